@@ -30,7 +30,7 @@ type Account struct {
 func Current(ctx context.Context) Account {
 	uid := os.Getuid()
 	if f, err := os.Open("/etc/passwd"); err == nil {
-		a, ok := parse(f, uid)
+		a, ok := parsePasswd(f, uid)
 		f.Close()
 		if ok {
 			return a
@@ -41,7 +41,7 @@ func Current(ctx context.Context) Account {
 	defer cancel()
 
 	if out, err := exec.CommandContext(ctx, "getent", "passwd", strconv.Itoa(uid)).Output(); err == nil {
-		if a, ok := parse(bytes.NewReader(out), uid); ok {
+		if a, ok := parsePasswd(bytes.NewReader(out), uid); ok {
 			return a
 		}
 	}
@@ -71,8 +71,8 @@ func Current(ctx context.Context) Account {
 	return a
 }
 
-// parse reads lines in passwd(5) format and returns the account with the given uid.
-func parse(r io.Reader, uid int) (Account, bool) {
+// parsePasswd reads lines in passwd(5) format and returns the account with the given uid.
+func parsePasswd(r io.Reader, uid int) (Account, bool) {
 	sc := bufio.NewScanner(r)
 	for sc.Scan() {
 		f := strings.Split(sc.Text(), ":")
@@ -94,21 +94,21 @@ func parse(r io.Reader, uid int) (Account, bool) {
 	return Account{}, false
 }
 
-// Expand replaces a leading ~ with the home directory, as a shell does.
-func (a Account) Expand(path string) string {
+// ExpandHome replaces a leading ~ with the home directory, as a shell does.
+func (a Account) ExpandHome(path string) string {
 	if rest, ok := strings.CutPrefix(path, "~"); ok && (rest == "" || rest[0] == '/') {
 		return a.Home + rest
 	}
 	return path
 }
 
-// inherited lists variables that are copied from agentd's environment to a session.
-var inherited = []string{"LANG", "LANGUAGE", "LC_ALL", "LC_CTYPE", "LC_MESSAGES", "LC_TIME", "LC_NUMERIC", "LC_COLLATE", "TZ"}
+// inheritedVariables lists variables that are copied from agentd's environment to a session.
+var inheritedVariables = []string{"LANG", "LANGUAGE", "LC_ALL", "LC_CTYPE", "LC_MESSAGES", "LC_TIME", "LC_NUMERIC", "LC_COLLATE", "TZ"}
 
 const defaultPath = "/usr/local/sbin:/usr/local/bin:/usr/sbin:/usr/bin:/sbin:/bin"
 
 // Environ returns the environment of a new session, before the variables that the client requested are added.
-// It resembles the environment of a new login. Only PATH, TMPDIR and the variables in `inherited` are copied
+// It resembles the environment of a new login. Only PATH, TMPDIR and the variables in inheritedVariables are copied
 // from agentd's own environment.
 func (a Account) Environ(getenv func(string) string) []string {
 	path := getenv("PATH")
@@ -117,7 +117,7 @@ func (a Account) Environ(getenv func(string) string) []string {
 	}
 
 	env := []string{"HOME=" + a.Home, "USER=" + a.Name, "LOGNAME=" + a.Name, "SHELL=" + a.Shell, "PATH=" + path}
-	for _, k := range inherited {
+	for _, k := range inheritedVariables {
 		if v := getenv(k); v != "" {
 			env = append(env, k+"="+v)
 		}
@@ -126,7 +126,7 @@ func (a Account) Environ(getenv func(string) string) []string {
 	if getenv("LANG") == "" && getenv("LC_ALL") == "" && runtime.GOOS != "darwin" {
 		env = append(env, "LANG=C.UTF-8")
 	}
-	if dir := getenv("TMPDIR"); dir != "" && usableTemp(dir) {
+	if dir := getenv("TMPDIR"); dir != "" && isUsableTempDir(dir) {
 		env = append(env, "TMPDIR="+dir)
 	}
 
@@ -134,9 +134,9 @@ func (a Account) Environ(getenv func(string) string) []string {
 	// from systemd.
 	if runtime.GOOS == "linux" {
 		dir := "/run/user/" + strconv.Itoa(a.UID)
-		if owned(dir, a.UID) {
+		if isOwnedBy(dir, a.UID) {
 			env = append(env, "XDG_RUNTIME_DIR="+dir)
-			if owned(dir+"/bus", a.UID) {
+			if isOwnedBy(dir+"/bus", a.UID) {
 				env = append(env, "DBUS_SESSION_BUS_ADDRESS=unix:path="+dir+"/bus")
 			}
 		}
@@ -145,14 +145,14 @@ func (a Account) Environ(getenv func(string) string) []string {
 	return env
 }
 
-// usableTemp reports whether dir is a writable directory that a session can use as TMPDIR. The service's
+// isUsableTempDir reports whether dir is a writable directory that a session can use as TMPDIR. The service's
 // private temporary directory is not usable, because systemd removes it when the service stops.
-func usableTemp(dir string) bool {
+func isUsableTempDir(dir string) bool {
 	st, err := os.Stat(dir)
 	return err == nil && st.IsDir() && st.Mode().Perm()&0o200 != 0 && !strings.Contains(dir, "systemd-private-")
 }
 
-func owned(path string, uid int) bool {
+func isOwnedBy(path string, uid int) bool {
 	st, err := os.Lstat(path)
 	if err != nil {
 		return false

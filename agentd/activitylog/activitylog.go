@@ -40,10 +40,10 @@ import (
 )
 
 const (
-	// repeatWindow is how long AddOnce skips an equal activity, and maxRecent how many activities it remembers.
+	// repeatWindow is how long AddUnlessRecent skips an equal activity, and maxRecent how many activities it remembers.
 	repeatWindow  = 10 * time.Minute
 	maxRecent     = 64
-	maxName       = 128 // bytes
+	maxNameBytes  = 128 // bytes
 	syslogTimeout = 100 * time.Millisecond
 	// authprivInfo is the priority of a line for syslog (RFC 3164, section 4.1.1).
 	authprivInfo = 10<<3 | 6
@@ -51,18 +51,18 @@ const (
 
 // Record is the activity record of one agent. It is safe for concurrent use. A nil Record records nothing.
 type Record struct {
-	Path   string
-	Syslog string // the path of syslog's socket, or ""
-	Log    hclog.Logger
+	Path         string
+	SyslogSocket string // the path of syslog's socket, or ""
+	Log          hclog.Logger
 
-	mu      sync.Mutex
-	failing bool
-	recent  map[string]time.Time
+	mu             sync.Mutex
+	writesFailing  bool
+	recentAddTimes map[string]time.Time
 }
 
-// In returns the record of the agent with this data directory.
-func In(data string, log hclog.Logger) *Record {
-	return &Record{Path: filepath.Join(data, agentpath.ActivityFile), Syslog: systemSyslog(), Log: log}
+// InDataDir returns the record of the agent with this data directory.
+func InDataDir(data string, log hclog.Logger) *Record {
+	return &Record{Path: filepath.Join(data, agentpath.ActivityFile), SyslogSocket: systemSyslog(), Log: log}
 }
 
 func systemSyslog() string {
@@ -76,11 +76,13 @@ type actorKey struct{}
 
 // WithActor returns a context whose work is recorded for this person.
 func WithActor(ctx context.Context, by wire.Actor) context.Context {
-	by.Name = shortName(by.Name)
+	by.Name = truncateName(by.Name)
 	return context.WithValue(ctx, actorKey{}, by)
 }
 
-func shortName(name string) string { return strings.ToValidUTF8(name[:min(len(name), maxName)], "") }
+func truncateName(name string) string {
+	return strings.ToValidUTF8(name[:min(len(name), maxNameBytes)], "")
+}
 
 // ActorOf returns the person of WithActor, or an unknown one.
 func ActorOf(ctx context.Context) wire.Actor {
@@ -105,16 +107,16 @@ func (r *Record) Add(ctx context.Context, a wire.Activity) {
 	a.At = wire.Time{Time: time.Now()}
 	a.By = ActorOf(ctx)
 	r.write(a)
-	r.tellSyslog(a)
+	r.sendToSyslog(a)
 }
 
-// AddAgent records that the person of ctx has stopped or started the agent.
-func (r *Record) AddAgent(ctx context.Context, verb string) {
+// AddAgentAction records that the person of ctx has stopped or started the agent.
+func (r *Record) AddAgentAction(ctx context.Context, verb string) {
 	r.Add(ctx, wire.Activity{Kind: wire.ActivityAgent, Argv: []string{verb}, Result: Result(true)})
 }
 
-// AddOnce is like Add, but skips a recent repetition. A forward would otherwise have a line for each connection.
-func (r *Record) AddOnce(ctx context.Context, a wire.Activity) {
+// AddUnlessRecent is like Add, but skips a recent repetition. A forward would otherwise have a line for each connection.
+func (r *Record) AddUnlessRecent(ctx context.Context, a wire.Activity) {
 	if r != nil && r.isNew(fmt.Sprint(ActorOf(ctx), a)) {
 		r.Add(ctx, a)
 	}
@@ -123,18 +125,18 @@ func (r *Record) AddOnce(ctx context.Context, a wire.Activity) {
 func (r *Record) isNew(key string) bool {
 	r.mu.Lock()
 	defer r.mu.Unlock()
-	if time.Since(r.recent[key]) < repeatWindow {
+	if time.Since(r.recentAddTimes[key]) < repeatWindow {
 		return false
 	}
-	if r.recent == nil || len(r.recent) >= maxRecent {
-		r.recent = map[string]time.Time{}
+	if r.recentAddTimes == nil || len(r.recentAddTimes) >= maxRecent {
+		r.recentAddTimes = map[string]time.Time{}
 	}
-	r.recent[key] = time.Now()
+	r.recentAddTimes[key] = time.Now()
 	return true
 }
 
-// End records how an activity has ended, and reports whether the line is written. "exit" can be nil.
-func (r *Record) End(id string, at time.Time, result string, exit *int) bool {
+// AddEnd records how an activity has ended, and reports whether the line is written. "exit" can be nil.
+func (r *Record) AddEnd(id string, at time.Time, result string, exit *int) bool {
 	return r != nil && r.write(wire.Activity{ID: id, EndedAt: wire.Time{Time: at}, Result: result, Exit: exit})
 }
 
@@ -145,10 +147,10 @@ func (r *Record) write(a wire.Activity) bool {
 	if err == nil {
 		err = r.appendLine(append(line, '\n'))
 	}
-	if err != nil && !r.failing {
+	if err != nil && !r.writesFailing {
 		r.Log.Warn("cannot write the activity record", "error", err)
 	}
-	r.failing = err != nil
+	r.writesFailing = err != nil
 	return err == nil
 }
 
@@ -176,15 +178,15 @@ func (r *Record) appendLine(line []byte) error {
 
 	if size+int64(len(line)) > wire.MaxActivityRecord {
 		const kept = wire.MaxActivityRecord / 4 * 3
-		return r.replace(io.MultiReader(io.NewSectionReader(f, size-kept, kept), bytes.NewReader(line)))
+		return r.replaceFile(io.MultiReader(io.NewSectionReader(f, size-kept, kept), bytes.NewReader(line)))
 	}
 
 	_, err = f.Write(line)
 	return err
 }
 
-// replace gives the file a new content. Readers skip its first line if that is incomplete.
-func (r *Record) replace(content io.Reader) error {
+// replaceFile gives the file a new content. Readers skip its first line if that is incomplete.
+func (r *Record) replaceFile(content io.Reader) error {
 	next, err := durable.CreateTemp(filepath.Split(r.Path))
 	if err != nil {
 		return err
@@ -197,12 +199,12 @@ func (r *Record) replace(content io.Reader) error {
 	return durable.Rename(next.Name(), r.Path)
 }
 
-// tellSyslog ignores errors, because many machines have no syslog. Package log/syslog would wait without a deadline.
-func (r *Record) tellSyslog(a wire.Activity) {
-	if r.Syslog == "" {
+// sendToSyslog ignores errors, because many machines have no syslog. Package log/syslog would wait without a deadline.
+func (r *Record) sendToSyslog(a wire.Activity) {
+	if r.SyslogSocket == "" {
 		return
 	}
-	conn, err := net.DialTimeout("unixgram", r.Syslog, syslogTimeout)
+	conn, err := net.DialTimeout("unixgram", r.SyslogSocket, syslogTimeout)
 	if err != nil {
 		return
 	}

@@ -44,7 +44,7 @@ func TestFullRecordLosesOldestLines(t *testing.T) {
 func TestRepeatsAreRecordedOnceForEachPerson(t *testing.T) {
 	r := recordWith(t, "")
 	for _, name := range []string{"dana", "mo", "dana"} {
-		r.AddOnce(WithActor(t.Context(), wire.Actor{Name: name}), wire.Activity{Kind: wire.ActivityForward})
+		r.AddUnlessRecent(WithActor(t.Context(), wire.Actor{Name: name}), wire.Activity{Kind: wire.ActivityForward})
 	}
 	if got := linesSince(t, r, time.Time{}); strings.Count(got, "\n") != 2 {
 		t.Errorf("the record has %s", got)

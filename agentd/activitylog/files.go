@@ -11,32 +11,32 @@ import (
 // maxFilesText limits the paths of one copy, in bytes of JSON, so that large copies do not displace the rest of the record.
 const maxFilesText = 4 << 10
 
-// Files collects the paths that a copy writes. It is safe for concurrent use.
-type Files struct {
-	mu    sync.Mutex
-	paths []string
-	size  int
-	more  int
+// WrittenFiles collects the paths that a copy writes. It is safe for concurrent use.
+type WrittenFiles struct {
+	mu        sync.Mutex
+	paths     []string
+	pathBytes int
+	omitted   int
 }
 
 // Add lists a path, or only counts it if the list is full.
-func (f *Files) Add(path string) {
+func (f *WrittenFiles) Add(path string) {
 	f.mu.Lock()
 	defer f.mu.Unlock()
-	if f.more == 0 {
+	if f.omitted == 0 {
 		text, _ := json.Marshal(path) // every string has an encoding
-		f.size += len(text) + len(",")
+		f.pathBytes += len(text) + len(",")
 	}
-	if f.size > maxFilesText {
-		f.more++
+	if f.pathBytes > maxFilesText {
+		f.omitted++
 		return
 	}
 	f.paths = append(f.paths, path)
 }
 
-// EndCopy records that a copy has ended now.
-func (r *Record) EndCopy(id string, succeeded bool, written *Files) {
+// AddCopyEnd records that a copy has ended now.
+func (r *Record) AddCopyEnd(id string, succeeded bool, written *WrittenFiles) {
 	if r != nil {
-		r.write(wire.Activity{ID: id, EndedAt: wire.Time{Time: time.Now()}, Result: Result(succeeded), Files: written.paths, MoreFiles: written.more})
+		r.write(wire.Activity{ID: id, EndedAt: wire.Time{Time: time.Now()}, Result: Result(succeeded), Files: written.paths, MoreFiles: written.omitted})
 	}
 }

@@ -8,12 +8,12 @@ import (
 )
 
 func TestFilesOfALargeCopyFitIntoOneLine(t *testing.T) {
-	var f Files
+	var f WrittenFiles
 	for range 10000 {
 		f.Add("/etc/\x01\x02")
 	}
 	text, _ := json.Marshal(f.paths)
-	if len(f.paths) == 0 || len(f.paths)+f.more != 10000 || len(text) > wire.MaxActivityLine/2 {
-		t.Errorf("%d paths in %d bytes, and %d more", len(f.paths), len(text), f.more)
+	if len(f.paths) == 0 || len(f.paths)+f.omitted != 10000 || len(text) > wire.MaxActivityLine/2 {
+		t.Errorf("%d paths in %d bytes, and %d more", len(f.paths), len(text), f.omitted)
 	}
 }

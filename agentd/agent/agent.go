@@ -1,7 +1,7 @@
 // Package agent connects the parts of agentd and decides when it exits.
 //
 // agentd exits in only five cases (R29): it is stopped explicitly, it hands over to another program in a
-// restart or update, it must pick up new groups (see AwaitsGroups), it receives a signal, or a new installation
+// restart or update, it must pick up new groups (see IsRestartingForGroups), it receives a signal, or a new installation
 // has replaced its data directory. A refusal from the plane, an error, a full disk, a missing network or a
 // missing socket directory never makes it exit. It reports such a state and tries again. If it hangs, it crashes
 // on purpose (see heartbeat).
@@ -70,9 +70,9 @@ import (
 )
 
 const (
-	// reasonHolds is how long agentd remembers the reason passed to Agent.Stop. If agentd stops within this time,
+	// stopReasonLifetime is how long agentd remembers the reason passed to Agent.Stop. If agentd stops within this time,
 	// it reports that reason to the plane.
-	reasonHolds = 2 * time.Minute
+	stopReasonLifetime = 2 * time.Minute
 	// recheckInterval is how often agentd measures the capacity, and refreshes the facts and the blockers it detects itself.
 	recheckInterval = 30 * time.Second
 )
@@ -86,97 +86,97 @@ type Agent struct {
 	Account account.Account
 	Getenv  func(string) string
 	Umask   int
-	// Children lists the PIDs that this process must reap. The caller of Run carries the list across a restart:
+	// ChildPIDs lists the PIDs that this process must reap. The caller of Run carries the list across a restart:
 	// it sets the field before Run and passes the final value to the restarted agentd.
-	Children []int
-	// Groups holds the group IDs that the account had when the process started (login.Groups.AtStart). Like
-	// Children, it is passed on to the restarted agentd.
-	Groups []int
+	ChildPIDs []int
+	// GroupsAtStart holds the group IDs that the account had when the process started (login.Groups.AtStart). Like
+	// ChildPIDs, it is passed on to the restarted agentd.
+	GroupsAtStart []int
 	// Sockets holds the listening sockets that stay open during a restart. The caller sets the field before Run
 	// and passes the final value to the restarted agentd.
 	Sockets *Sockets
 	// Trial is the version to start after Run returns. If Trial is empty, the caller starts the version that
 	// the `current` symlink points to.
 	Trial Trial
-	// Listen is the address of the loopback port. If it is empty, the address is read from the file
+	// LoopbackAddr is the address of the loopback port. If it is empty, the address is read from the file
 	// `listen` in the data directory. Without that file, there is no loopback port.
-	Listen string
-	// Repaired is the result of Repair, which the caller runs before Run.
-	Repaired []string
+	LoopbackAddr string
+	// RepairedFiles is the result of Repair, which the caller runs before Run.
+	RepairedFiles []string
 
-	record   wire.ServiceRecord
-	host     string
-	started  time.Time
-	programs string               // directory of agentd, agentd-shim and agentd-probes
-	plugins  []wire.MachinePlugin // the plugins of vendors in that directory
+	serviceRecord wire.ServiceRecord
+	hostname      string
+	startedAt     time.Time
+	programDir    string               // directory of agentd, agentd-shim and agentd-probes
+	plugins       []wire.MachinePlugin // the plugins of vendors in that directory
 
-	lockFile, lockedDir *os.File // nil until the data directory is locked; see Agent.replaced
+	lockFile, lockedDir *os.File // nil until the data directory is locked; see Agent.isDataDirReplaced
 
-	store          *credential.Store
-	certs          *certificate.Store
-	checkInLoop    atomic.Pointer[check.Loop]
-	probes         *readiness.Keeper
-	capacity       *capacity.Reader
-	facts          *facts.Reader
-	health         *health.Keeper
-	releases       *release.Keeper
-	releasesFailed atomic.Bool // the log has the last failure of resolveReleaseAttempts
-	sessions       *session.Manager
-	workspaces     *workspace.Manager
-	orders         atomic.Pointer[order.Runner] // nil until the journal of orders has been opened
-	journalTried   <-chan struct{}              // see startedRunner
-	depotWatch     depotwatch.Watcher
-	depotPorts     depot.PortHistory
-	uploads        *outputupload.Uploader
-	tokens         *token.Set
-	groups         *login.Groups
-	exiting        sync.Once // makes AwaitsGroups trigger the exit only once
-	draining       atomic.Bool
-	latched        atomic.Bool
-	sockErr        atomic.Pointer[string]
-	factsWritten   atomic.Pointer[time.Time]    // nil if the next run of the probes must write its facts
-	unwritable     atomic.Pointer[wire.Blocker] // set while the data directory is read-only or over quota
-	loopErr        atomic.Pointer[string]
-	proxy          atomic.Pointer[proxyState]
-	proxyWatch     proxywatch.Watcher
-	proxySource    *proxy.Source
-	signers        atomic.Pointer[signerReport] // never nil after setUp
-	readingSigners sync.Mutex                   // keeps an earlier report from replacing a later one
-	ordersErr      atomic.Pointer[string]       // why this machine cannot run orders; nil if it can
-	loopback       atomic.Pointer[string]       // address on which the loopback port is served
-	handingOver    atomic.Bool                  // the socket files must stay, because the next agentd process will use them
+	credentials        *credential.Store
+	certs              *certificate.Store
+	checkInLoop        atomic.Pointer[check.Loop]
+	probes             *readiness.Keeper
+	capacity           *capacity.Reader
+	facts              *facts.Reader
+	health             *health.Keeper
+	releases           *release.Keeper
+	releaseErrLogged   atomic.Bool // the log has the last failure of resolveReleaseAttempts
+	sessions           *session.Manager
+	workspaces         *workspace.Manager
+	orderRunner        atomic.Pointer[order.Runner] // nil until the journal of orders has been opened
+	journalOpenTried   <-chan struct{}              // see awaitRunner
+	depotWatch         depotwatch.Watcher
+	depotPorts         depot.PortHistory
+	uploads            *outputupload.Uploader
+	tokens             *token.Set
+	groups             *login.Groups
+	groupExitOnce      sync.Once // makes IsRestartingForGroups trigger the exit only once
+	draining           atomic.Bool
+	stopLatched        atomic.Bool
+	socketErr          atomic.Pointer[string]
+	factsWrittenAt     atomic.Pointer[time.Time]    // nil if the next run of the probes must write its facts
+	unwritableBlocker  atomic.Pointer[wire.Blocker] // set while the data directory is read-only or over quota
+	loopbackErr        atomic.Pointer[string]
+	proxy              atomic.Pointer[proxyState]
+	proxyWatch         proxywatch.Watcher
+	proxySource        *proxy.Source
+	signerReport       atomic.Pointer[signerReport] // never nil after setUp
+	readSignersMu      sync.Mutex                   // keeps an earlier report from replacing a later one
+	ordersErr          atomic.Pointer[string]       // why this machine cannot run orders; nil if it can
+	servedLoopbackAddr atomic.Pointer[string]       // address on which the loopback port is served
+	handingOver        atomic.Bool                  // the socket files must stay, because the next agentd process will use them
 
-	boots    int64                  // see wire.CheckBody.Boots
-	inMemory atomic.Pointer[string] // the last result of volatile.Reason; never nil after setUp
-	forgot   atomic.Bool            // the plane has seen that a boot undid changes to the data directory
+	bootCount         int64                  // see wire.CheckBody.Boots
+	volatileReason    atomic.Pointer[string] // the last result of volatile.Reason; never nil after setUp
+	planeSawDiskReset atomic.Bool            // the plane has seen that a boot undid changes to the data directory
 
-	repairs       repairs
-	journalLostAt atomic.Pointer[time.Time]      // nil unless the journal of orders was lost
-	key           atomic.Pointer[machinekey.Key] // see signingKey
-	journalSeen   fs.FileInfo                    // the journal's file when keepJournal last found it intact
+	repairs           repairState
+	journalLostAt     atomic.Pointer[time.Time]      // nil unless the journal of orders was lost
+	cachedSigningKey  atomic.Pointer[machinekey.Key] // see signingKey
+	intactJournalInfo fs.FileInfo                    // the journal's file when repairJournalIfChanged last found it intact
 
-	logRequests, probeRequests *answerer
+	logRequests, probeRequests *requestHandler
 
 	actions chan action // requests to the main loop in Run
 
-	mu       sync.Mutex
-	expected string // announced reason for the next stop; see reasonHolds
-	until    time.Time
+	mu               sync.Mutex
+	stopReason       string // announced reason for the next stop; see stopReasonLifetime
+	stopReasonExpiry time.Time
 }
 
 // action is a request to the main loop in Run.
 type action struct {
-	kind   string // actionStop, actionStart, actionRestart or actionLeave
-	reason string
-	trial  Trial
-	signal bool // a signal caused this action, so the process must exit
+	kind       string // actionStop, actionStart, actionRestart or actionExit
+	reason     string
+	trial      Trial
+	fromSignal bool // a signal caused this action, so the process must exit
 }
 
 const (
 	actionStop    = "stop"
 	actionStart   = "start"
 	actionRestart = "restart"
-	actionLeave   = "leave" // exit because the data directory was replaced
+	actionExit    = "leave" // exit because the data directory was replaced
 )
 
 // ErrHandoff tells the caller of Run to exec the version in Trial or, if Trial is empty, the version that the
@@ -189,7 +189,7 @@ func (a *Agent) Run(ctx context.Context) (err error) {
 	pings, stopHeartbeat := a.startHeartbeat()
 	defer stopHeartbeat()
 
-	unlock, err := a.lock(ctx)
+	unlock, err := a.lockDataDir(ctx)
 	if err != nil {
 		return err
 	}
@@ -218,37 +218,37 @@ func (a *Agent) Run(ctx context.Context) (err error) {
 	opening, tried := context.WithTimeout(rctx, journalOpenTimeout)
 	defer tried()
 
-	a.journalTried = opening.Done()
+	a.journalOpenTried = opening.Done()
 	var wg sync.WaitGroup
 	wg.Go(func() { a.capacity.Run(rctx) })
 	wg.Go(func() { a.probes.Run(rctx) })
 	wg.Go(func() { a.health.Serve(rctx) })
-	wg.Go(func() { a.answerProbes(rctx) })
-	wg.Go(func() { a.answerLogs(rctx) })
-	wg.Go(func() { a.serve(rctx) })
+	wg.Go(func() { a.serveProbeRequests(rctx) })
+	wg.Go(func() { a.serveLogRequests(rctx) })
+	wg.Go(func() { a.serveSockets(rctx) })
 	wg.Go(func() { a.sessions.Reap(rctx) })
 	wg.Go(func() { a.runOrders(rctx, tried) })
 	wg.Go(func() { a.uploads.Run(rctx) })
 	wg.Go(func() { a.depotWatch.Run(rctx) })
 	wg.Go(func() { a.proxyWatch.Run(rctx) })
 
-	wg.Go(func() { a.keepGuard(rctx, restartedInPlace) })
+	wg.Go(func() { a.maintainGuard(rctx, restartedInPlace) })
 	defer func() {
-		a.handingOver.Store(errors.Is(err, ErrHandoff) || a.replaced())
+		a.handingOver.Store(errors.Is(err, ErrHandoff) || a.isDataDirReplaced())
 		cancel()
 		wg.Wait()
 		a.sessions.Close()
-		a.Children, a.Groups = a.sessions.Children(), a.groups.AtStart
+		a.ChildPIDs, a.GroupsAtStart = a.sessions.ChildPIDs(), a.groups.AtStart
 	}()
 
 	checkIns := a.startCheckIns()
-	a.notify(daemon.SdNotifyReady)
-	a.Log.Info("agentd is running", "version", a.Version, "machine", a.store.Machine(), "pid", os.Getpid())
+	a.notifySystemd(daemon.SdNotifyReady)
+	a.Log.Info("agentd is running", "version", a.Version, "machine", a.credentials.Machine(), "pid", os.Getpid())
 	// Do not notify the service manager of a stop during a restart. It would kill this process, which the
 	// restarted agentd reuses.
 	defer func() {
 		if !errors.Is(err, ErrHandoff) {
-			a.notify(daemon.SdNotifyStopping)
+			a.notifySystemd(daemon.SdNotifyStopping)
 		}
 	}()
 
@@ -264,21 +264,21 @@ func (a *Agent) Run(ctx context.Context) (err error) {
 			a.checkInBody() // takes the locks that a check-in needs, so that a deadlock on one of them stops the heartbeat
 			continue
 		case <-recheck.C:
-			if a.replaced() {
-				next = action{kind: actionLeave}
+			if a.isDataDirReplaced() {
+				next = action{kind: actionExit}
 				break
 			}
 
-			if a.unwritable.Load() != nil {
+			if a.unwritableBlocker.Load() != nil {
 				a.probes.ProbeSoon() // each probe run tests whether the disk is writable again
 			}
 
 			a.capacity.MeasureSoon()
 			a.health.PollDir()
-			a.probes.Recheck()
+			a.probes.RecheckOwn()
 			stopfile.Stop(a.Dirs).Persist()
 			stopfile.Drain(a.Dirs).Persist()
-			if checkIns == nil && !a.staysWhenStopped() && stopfile.Stop(a.Dirs).Present() {
+			if checkIns == nil && !a.idlesWhenStopped() && stopfile.Stop(a.Dirs).IsSet() {
 				return nil // the latch is on disk now, so the service manager will not restart agentd
 			}
 
@@ -290,33 +290,33 @@ func (a *Agent) Run(ctx context.Context) (err error) {
 				a.Reload()
 				continue
 			}
-			next = action{kind: actionStop, reason: a.reason(), signal: true}
+			next = action{kind: actionStop, reason: a.signalStopReason(), fromSignal: true}
 			a.Log.Info("received a signal", "signal", sig.String(), "reason", next.reason)
-			a.sessions.NoteShutdown(hostshutdown.Underway)
+			a.sessions.PrepareForShutdown(hostshutdown.IsUnderway)
 		case next = <-a.actions:
 		}
 
 		switch next.kind {
-		case actionLeave:
+		case actionExit:
 			a.pauseOrders()
-			checkIns.end() // send no final check-in, because it could use the credential of the new installation
-			return errReplaced
+			checkIns.stopSilently() // send no final check-in, because it could use the credential of the new installation
+			return errDataDirReplaced
 		case actionStart:
-			if a.latched.Swap(false) {
+			if a.stopLatched.Swap(false) {
 				checkIns = a.startCheckIns()
 				a.stopIfLatched() // a person may have stopped the agent again since the start request
 			}
 			continue
 		case actionStop:
 			a.pauseOrders()
-			checkIns.stop(a.Log, next.reason)
+			checkIns.stopAndReport(a.Log, next.reason)
 			checkIns = nil
-			if next.reason == wire.ReasonPerson && !next.signal && a.staysWhenStopped() {
+			if next.reason == wire.ReasonPerson && !next.fromSignal && a.idlesWhenStopped() {
 				a.Log.Info("the agent is stopped and sends no checks; its process keeps running, because otherwise the service manager would restart it")
 				continue
 			}
 
-			if next.reason == wire.ReasonPerson && !next.signal && len(a.actions) > 0 && !stopfile.Stop(a.Dirs).Present() {
+			if next.reason == wire.ReasonPerson && !next.fromSignal && len(a.actions) > 0 && !stopfile.Stop(a.Dirs).IsSet() {
 				continue // a person has started the agent again during the final check-in
 			}
 
@@ -324,7 +324,7 @@ func (a *Agent) Run(ctx context.Context) (err error) {
 			return nil
 		case actionRestart:
 			a.pauseOrders()
-			checkIns.stop(a.Log, next.reason)
+			checkIns.stopAndReport(a.Log, next.reason)
 			a.Trial = next.trial
 			a.Log.Info("agentd is restarting", "reason", next.reason)
 			return ErrHandoff
@@ -333,21 +333,21 @@ func (a *Agent) Run(ctx context.Context) (err error) {
 }
 
 func (a *Agent) setUp(ctx context.Context) error {
-	a.started = time.Now()
+	a.startedAt = time.Now()
 	a.actions = make(chan action, 8)
-	a.host, _ = os.Hostname()
-	a.host = clip(a.host, 253)
+	a.hostname, _ = os.Hostname()
+	a.hostname = truncate(a.hostname, 253)
 	if exe, err := os.Executable(); err == nil {
 		if real, err := filepath.EvalSymlinks(exe); err == nil {
 			exe = real
 		}
-		a.programs = filepath.Dir(exe)
-		a.plugins = artifact.ContentsIn(a.programs).Plugins
+		a.programDir = filepath.Dir(exe)
+		a.plugins = artifact.ContentsIn(a.programDir).Plugins
 	}
 
-	a.noteRepairs(a.Repaired, nil)
+	a.recordRepairs(a.RepairedFiles, nil)
 	if rec, err := installation.ReadService(a.Dirs.Data); err == nil {
-		a.record = *rec
+		a.serviceRecord = *rec
 	} else if !errors.Is(err, fs.ErrNotExist) {
 		a.Log.Warn("cannot read the service record", "error", err)
 	}
@@ -357,24 +357,24 @@ func (a *Agent) setUp(ctx context.Context) error {
 	}
 
 	_, err := os.Lstat(filepath.Join(a.Dirs.Data, agentpath.DrainFile))
-	a.draining.Store(!errors.Is(err, fs.ErrNotExist) || stopfile.Drain(a.Dirs).Present()) // any error except "not found" counts as drained
+	a.draining.Store(!errors.Is(err, fs.ErrNotExist) || stopfile.Drain(a.Dirs).IsSet()) // any error except "not found" counts as drained
 
 	// Some service managers ignore the latch, and none sees a temporary latch, so agentd can be started even though a
 	// person has stopped it. agentd then begins in the stopped state. In all other cases, `agentd run` exits earlier
 	// if the latch exists. A latch found here is then a new stop request, which stopIfLatched handles.
-	a.latched.Store(a.staysWhenStopped() && stopfile.Stop(a.Dirs).Present())
+	a.stopLatched.Store(a.idlesWhenStopped() && stopfile.Stop(a.Dirs).IsSet())
 	a.recordUnattendedStart()
-	a.boots = countBoot(a.Dirs.Data, hostshutdown.BootID())
-	a.lookAtMount()
+	a.bootCount = countBoot(a.Dirs.Data, hostshutdown.BootID())
+	a.detectVolatileMount()
 	a.proxySource = newProxySource(a.Dirs.Data)
 	a.loadProxy()
 
-	a.store = credential.Open(credential.Dir(a.Dirs.Data))
+	a.credentials = credential.Open(credential.Dir(a.Dirs.Data))
 	a.readSigners() // for the first check-in; findings reports an error
-	a.certs = certificate.Open(credential.Dir(a.Dirs.Data), a.store.Machine)
+	a.certs = certificate.Open(credential.Dir(a.Dirs.Data), a.credentials.Machine)
 	a.tokens = &token.Set{}
 
-	a.groups = &login.Groups{Account: a.Account.Name, AtStart: a.Groups, Inherited: a.underSystemd("user")}
+	a.groups = &login.Groups{Account: a.Account.Name, AtStart: a.GroupsAtStart, FromServiceManager: a.underSystemd("user")}
 	// A system service needs no file that records the account's groups, because systemd always starts it with the
 	// current ones.
 	if !a.underSystemd("system") {
@@ -384,81 +384,81 @@ func (a *Agent) setUp(ctx context.Context) error {
 		a.Sockets = &Sockets{}
 	}
 
-	a.logRequests, a.probeRequests = newAnswerer(), newAnswerer()
+	a.logRequests, a.probeRequests = newRequestHandler(), newRequestHandler()
 	a.facts = &facts.Reader{
-		Dir:      filepath.Join(a.Dirs.Data, agentpath.FactsDir),
-		Log:      a.Log,
-		Sessions: func() (wire.SessionCounts, uint64) { return a.sessions.CountNamed(ctx) },
+		CustomDir:     filepath.Join(a.Dirs.Data, agentpath.FactsDir),
+		Log:           a.Log,
+		CountSessions: func() (wire.SessionCounts, uint64) { return a.sessions.CountNamed(ctx) },
 	}
 
-	if err := os.Mkdir(a.facts.Dir, 0o700); err != nil && !errors.Is(err, fs.ErrExist) {
+	if err := os.Mkdir(a.facts.CustomDir, 0o700); err != nil && !errors.Is(err, fs.ErrExist) {
 		a.Log.Warn("cannot create the directory for facts", "error", err)
 	}
 
 	a.setUpReleases()
 	a.setUpHealth()
-	a.capacity = &capacity.Reader{Measure: a.measure, Crossed: func() { a.probes.ProbeSoon() }}
+	a.capacity = &capacity.Reader{Measure: a.measureCapacity, OnFloorCrossed: func() { a.probes.ProbeSoon() }}
 	a.capacity.Init()
-	a.sessions = &session.Manager{Dir: filepath.Join(a.Dirs.Data, agentpath.SessionsDir), Run: a.Dirs.Runtime,
-		Shim: filepath.Join(a.programs, "agentd-shim"), Account: a.Account, Getenv: a.Getenv, Umask: a.Umask,
-		Host: a.host, Machine: a.store.Machine, Log: a.Log, Changed: func() { a.probes.Recheck() }, Started: a.capacity.WorkStarted, Ended: a.orderEnded}
+	a.sessions = &session.Manager{Dir: filepath.Join(a.Dirs.Data, agentpath.SessionsDir), RuntimeDir: a.Dirs.Runtime,
+		ShimPath: filepath.Join(a.programDir, "agentd-shim"), Account: a.Account, Getenv: a.Getenv, Umask: a.Umask,
+		Hostname: a.hostname, MachineID: a.credentials.Machine, Log: a.Log, OnUsabilityChange: func() { a.probes.RecheckOwn() }, OnStarted: a.capacity.WorkStarted, OnOrderEnded: a.onOrderEnded}
 
 	a.workspaces = &workspace.Manager{
-		Dir:     filepath.Join(a.Dirs.Data, agentpath.WorkspacesDir),
-		Run:     a.Dirs.Runtime,
-		Account: a.Account,
-		Getenv:  a.Getenv,
-		Umask:   a.Umask,
-		Log:     a.Log,
+		Dir:        filepath.Join(a.Dirs.Data, agentpath.WorkspacesDir),
+		RuntimeDir: a.Dirs.Runtime,
+		Account:    a.Account,
+		Getenv:     a.Getenv,
+		Umask:      a.Umask,
+		Log:        a.Log,
 	}
 
-	a.uploads = &outputupload.Uploader{Sessions: a.sessions, Dial: a.dialDepot, Paused: a.latched.Load, Key: a.signingKey, PlaneNow: a.planeNow, Log: a.Log}
+	a.uploads = &outputupload.Uploader{Sessions: a.sessions, Dial: a.dialDepot, IsPaused: a.stopLatched.Load, SigningKey: a.signingKey, PlaneNow: a.planeNow, Log: a.Log}
 	a.uploads.Init()
 	a.setUpDepotWatch()
 	a.setUpProxyWatch()
-	a.sessions.Delegated = a.underSystemd("user") || a.underSystemd("system")
-	a.sessions.Activity = activitylog.In(a.Dirs.Data, a.Log)
-	a.sessions.Halted = a.haltsOrders
-	a.sessions.Adopt(a.Children)
+	a.sessions.CgroupsDelegated = a.underSystemd("user") || a.underSystemd("system")
+	a.sessions.Activity = activitylog.InDataDir(a.Dirs.Data, a.Log)
+	a.sessions.MustDelayContinuation = a.mustDelayContinuation
+	a.sessions.AdoptChildren(a.ChildPIDs)
 	a.sessions.SweepSoon()
-	a.sessions.Resume()
+	a.sessions.ResumeOrders()
 
-	a.probes = &readiness.Keeper{Program: filepath.Join(a.programs, "agentd-probes"), Data: a.Dirs.Data,
-		Env: a.Account.Environ(a.Getenv), Own: a.findings, Log: a.Log, Changed: a.checkInSoon,
-		Facts: func() {
-			a.AwaitsGroups(ctx, true)
-			a.capacity.Read()
-			a.lookAtMount()
+	a.probes = &readiness.Keeper{Program: filepath.Join(a.programDir, "agentd-probes"), DataDir: a.Dirs.Data,
+		Env: a.Account.Environ(a.Getenv), OwnBlockers: a.detectBlockers, Log: a.Log, OnBlockerChange: a.checkInSoon,
+		WriteFacts: func() {
+			a.IsRestartingForGroups(ctx, true)
+			a.capacity.MeasureNow()
+			a.detectVolatileMount()
 			a.fillReserve()
-			a.writeFacts()
+			a.writeProbeFacts()
 		}}
 
 	a.probes.Init()
 	if a.diskForgets() { // an install asks for this warning before the probes have run
-		a.probes.Recheck()
+		a.probes.RecheckOwn()
 	}
 
 	return nil
 }
 
-// findings returns the blockers that agentd itself detects (R30).
-func (a *Agent) findings() []wire.Blocker {
+// detectBlockers returns the blockers that agentd itself detects (R30).
+func (a *Agent) detectBlockers() []wire.Blocker {
 	out := append(a.fileBlockers(), a.health.Blockers()...)
 	add := func(code, severity, detail, remedy string) {
 		out = append(out, wire.Blocker{Code: code, Severity: severity, Detail: detail, Remedy: remedy})
 	}
-	st, cert := a.store.Status(), a.certs.Status()
-	st.Damaged = append(st.Damaged, cert.Damaged...)
-	if problem := cmp.Or(st.Problem, cert.Problem); problem != "" {
+	st, cert := a.credentials.Status(), a.certs.Status()
+	st.DamagedFiles = append(st.DamagedFiles, cert.DamagedFiles...)
+	if problem := cmp.Or(st.WriteProblem, cert.WriteProblem); problem != "" {
 		add("credential_unwritable", wire.SeverityBlock, problem, "free some disk space, and make the agent's data directory writable")
 	}
 
-	if len(st.Damaged) > 0 {
-		add("credential_damaged", wire.SeverityWarn, strings.Join(st.Damaged, "; "),
+	if len(st.DamagedFiles) > 0 {
+		add("credential_damaged", wire.SeverityWarn, strings.Join(st.DamagedFiles, "; "),
 			"if fleet ls shows this machine as absent, install the machine again; agentd keeps the damaged file")
 	}
-	if st.Refused != "" {
-		add("statement_refused", wire.SeverityWarn, st.Refused,
+	if st.StatementRejection != "" {
+		add("statement_refused", wire.SeverityWarn, st.StatementRejection,
 			"to change which keys this machine trusts, run fleet signers add MACHINE or fleet install HOST --signers FILE; to see the rotation's progress, run fleet rotate url --status or fleet rotate ca --status")
 	}
 	if st.State == wire.CredentialBehind {
@@ -480,17 +480,17 @@ func (a *Agent) findings() []wire.Blocker {
 	if a.draining.Load() {
 		add("draining", wire.SeverityBlock, "a user drained this machine, so it does not start new sessions", "fleet undrain MACHINE")
 	}
-	if f := a.sessions.Unusable(); f != nil {
+	if f := a.sessions.UnusableBlocker(); f != nil {
 		out = append(out, *f)
 	}
-	if b := a.unwritable.Load(); b != nil {
+	if b := a.unwritableBlocker.Load(); b != nil {
 		out = append(out, *b)
 	}
 
-	if b := a.forgetsBlocker(); b != nil {
+	if b := a.diskForgetsBlocker(); b != nil {
 		out = append(out, *b)
 	}
-	if b := a.returnBlocker(); b != nil {
+	if b := a.rollbackBlocker(); b != nil {
 		out = append(out, *b)
 	}
 	if b := a.serviceBlocker(); b != nil {
@@ -508,11 +508,11 @@ func (a *Agent) findings() []wire.Blocker {
 	}
 
 	if a.proxyWatch.IsRejected() {
-		out = append(out, *depotwatch.RejectedCredentials())
+		out = append(out, *depotwatch.ProxyAuthWarning())
 	} else if b := a.depotWatch.Warning(); b != nil {
 		out = append(out, *b)
 	}
-	if e := a.sockErr.Load(); e != nil {
+	if e := a.socketErr.Load(); e != nil {
 		add("socket_unusable", wire.SeverityBlock, *e,
 			"make sure that the agent's account can write to its runtime directory; if the account has a new user ID, run fleet install again")
 	}
@@ -527,10 +527,10 @@ func (a *Agent) findings() []wire.Blocker {
 		add("orders_unusable", wire.SeverityWarn, *e, "make the agent's data directory readable and writable")
 	}
 
-	if e := a.loopErr.Load(); e != nil {
+	if e := a.loopbackErr.Load(); e != nil {
 		add("listener_unusable", wire.SeverityWarn,
 			*e, "to use another port, run fleet install HOST --listen ADDR; to disable the listener, run fleet install HOST --listen off"+
-				byRepair+printable.Shell("rm", filepath.Join(a.Dirs.Data, agentpath.ListenFile))+" && fleet restart MACHINE --or-order")
+				repairRemedySuffix+printable.Shell("rm", filepath.Join(a.Dirs.Data, agentpath.ListenFile))+" && fleet restart MACHINE --or-order")
 	}
 
 	return out
@@ -547,13 +547,13 @@ func OrderAudience(data string) string {
 	return hex.EncodeToString(sum[:])
 }
 
-func (a *Agent) notify(state string) {
+func (a *Agent) notifySystemd(state string) {
 	if _, err := daemon.SdNotify(false, state); err != nil {
 		a.Log.Debug("cannot notify the service manager", "error", err)
 	}
 }
 
-func clip(s string, n int) string {
+func truncate(s string, n int) string {
 	if len(s) > n {
 		return strings.ToValidUTF8(s[:n], "")
 	}

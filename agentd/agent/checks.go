@@ -29,7 +29,7 @@ type checkInLoop struct {
 
 // startCheckIns starts the check-in loop, unless the agent is stopped.
 func (a *Agent) startCheckIns() *checkInLoop {
-	if a.latched.Load() {
+	if a.stopLatched.Load() {
 		return nil
 	}
 
@@ -44,13 +44,13 @@ func (a *Agent) startCheckIns() *checkInLoop {
 
 	worked := func() {
 		receipts.SaveIfDue()
-		a.keepChangedFiles()
+		a.repairFilesIfChanged()
 	}
 
 	c := &checkInLoop{receipts: receipts, cancel: cancel, done: make(chan struct{}), loop: &check.Loop{
-		Store: a.store, Body: a.checkInBody, Log: a.Log, Changed: func() { a.probes.Recheck() },
-		Skewed: a.probes.ProbeSoon, Clock: clock.New(clock.Machine()), Accepted: a.onCheckInAccepted,
-		Worked: worked, DiskForgets: a.diskForgets, Failed: a.proxyWatch.Failed, SignReadmission: a.signReadmission,
+		Store: a.credentials, Body: a.checkInBody, Log: a.Log, OnBlockerChange: func() { a.probes.RecheckOwn() },
+		OnClockSkew: a.probes.ProbeSoon, Clock: clock.New(clock.SystemSource()), OnAccepted: a.onCheckInAccepted,
+		OnWorkDone: worked, DiskForgets: a.diskForgets, OnFailed: a.proxyWatch.ReportFailure, SignReadmission: a.signReadmission,
 		Dial: func(p credential.Plane, gate *wire.CredentialGate) (check.Plane, error) {
 			return asWitness(plane.New(p, gate, a.proxy.Load().Setting))
 		},
@@ -71,21 +71,21 @@ func (a *Agent) startCheckIns() *checkInLoop {
 	return c
 }
 
-// end stops the loop without sending a final check-in.
-func (c *checkInLoop) end() {
+// stopSilently stops the loop without sending a final check-in.
+func (c *checkInLoop) stopSilently() {
 	if c != nil {
 		c.cancel()
 		<-c.done
 	}
 }
 
-// stop ends the loop and sends a final check-in, which tells the plane why agentd is stopping.
-func (c *checkInLoop) stop(log hclog.Logger, reason string) {
+// stopAndReport ends the loop and sends a final check-in, which tells the plane why agentd is stopping.
+func (c *checkInLoop) stopAndReport(log hclog.Logger, reason string) {
 	if c == nil {
 		return
 	}
-	c.end()
-	if err := c.loop.Last(reason); err != nil {
+	c.stopSilently()
+	if err := c.loop.SendFinalCheckIn(reason); err != nil {
 		log.Warn("cannot report the stop to the plane", "error", err)
 	}
 	c.receipts.Save()
@@ -93,28 +93,28 @@ func (c *checkInLoop) stop(log hclog.Logger, reason string) {
 
 // checkInBody returns the content of a check-in. It reads only memory, never the disk (R17).
 func (a *Agent) checkInBody() wire.CheckBody {
-	b := wire.CheckBody{Boot: hostshutdown.BootID(), Boots: a.boots, Name: a.host, Version: a.Version, OS: runtime.GOOS, Arch: runtime.GOARCH,
-		Scope: a.record.Scope, ServiceManager: a.record.Manager, Answers: wire.AgentFeatures, Proxy: a.usesProxy()}
+	b := wire.CheckBody{Boot: hostshutdown.BootID(), Boots: a.bootCount, Name: a.hostname, Version: a.Version, OS: runtime.GOOS, Arch: runtime.GOARCH,
+		Scope: a.serviceRecord.Scope, ServiceManager: a.serviceRecord.Manager, Answers: wire.AgentFeatures, Proxy: a.usesProxy()}
 
 	// Read the acknowledgements (Echo) before the probe results. Otherwise a check-in could acknowledge a probe
 	// request but carry results from before that request.
-	b.Echo.Probe, b.Echo.Logs = a.probeRequests.echo.Load(), a.logRequests.echo.Load()
+	b.Echo.Probe, b.Echo.Logs = a.probeRequests.lastAnswered.Load(), a.logRequests.lastAnswered.Load()
 	b.Capacity = a.capacity.Last()
 	b.Facts = a.facts.Last() // after the capacity: to the plane, a capacity without facts means that there are none
 	b.Releases = ReportReleases(a.releases, a.health)
-	b.FormerReleases = a.releases.Former()
+	b.FormerReleases = a.releases.FormerReleases()
 	b.FormerID = a.releases.FormerID()
 	b.Plugins = a.plugins[:min(len(a.plugins), wire.MaxPlugins)]
 	b.Readiness, b.Own = a.probes.Snapshot()
-	signers := a.signers.Load()
+	signers := a.signerReport.Load()
 	b.Signers, b.SignerKinds = signers.fingerprints, signers.kinds
 
-	st := a.store.Status()
-	if b.Have = st.Have; st.Gate > 0 {
+	st := a.credentials.Status()
+	if b.Have = st.AppliedVersions; st.GateVersion > 0 {
 		if b.Have == nil {
 			b.Have = map[string]int64{}
 		}
-		b.Have[wire.MaterialGate] = st.Gate
+		b.Have[wire.MaterialGate] = st.GateVersion
 	}
 
 	return b
@@ -123,25 +123,25 @@ func (a *Agent) checkInBody() wire.CheckBody {
 // checkInSoon schedules a check-in for as soon as the minimum time between check-ins has passed (R10).
 func (a *Agent) checkInSoon() {
 	if l := a.checkInLoop.Load(); l != nil {
-		l.Kick()
+		l.CheckInSoon()
 	}
 }
 
 // onCheckInAccepted hands the plane's log and probe requests to their goroutines, and tells the order runner
 // whether orders are waiting. It does not block.
 func (a *Agent) onCheckInAccepted(answer *wire.CheckAnswer) {
-	if answer.DiskForgot && !a.forgot.Swap(true) {
+	if answer.DiskForgot && !a.planeSawDiskReset.Swap(true) {
 		a.probes.ProbeSoon()
 	}
-	a.logRequests.offer(answer.Requests.Logs, answer.Requests.LogLines)
-	a.probeRequests.offer(answer.Requests.Probe, 0)
-	if r := a.orders.Load(); r != nil {
+	a.logRequests.setPending(answer.Requests.Logs, answer.Requests.LogLines)
+	a.probeRequests.setPending(answer.Requests.Probe, 0)
+	if r := a.orderRunner.Load(); r != nil {
 		r.OnCheckIn(answer.OrdersWaiting)
 	}
 }
 
-// measure returns the exact capacity of the machine, and refreshes the facts and the releases. It may block on disk I/O.
-func (a *Agent) measure() (wire.Capacity, error) {
+// measureCapacity returns the exact capacity of the machine, and refreshes the facts and the releases. It may block on disk I/O.
+func (a *Agent) measureCapacity() (wire.Capacity, error) {
 	a.resolveReleaseAttempts()
 	before := a.facts.Last()
 	a.facts.Read()
@@ -149,15 +149,15 @@ func (a *Agent) measure() (wire.Capacity, error) {
 		a.checkInSoon()
 	}
 
-	c, err := capacity.System(a.Dirs.Data)
-	if err == nil && c.DiskBytes < release.LowDisk {
-		release.FilesIn(a.Dirs.Data).MakeRoom(0)
-		c, err = capacity.System(a.Dirs.Data)
+	c, err := capacity.MeasureSystem(a.Dirs.Data)
+	if err == nil && c.DiskBytes < release.LowDiskBytes {
+		release.ArchiveCacheIn(a.Dirs.Data).MakeRoom(0)
+		c, err = capacity.MeasureSystem(a.Dirs.Data)
 	}
 
-	c.Sessions = a.sessions.Running()
-	if r := a.orders.Load(); r != nil && c.Sessions > 0 {
-		for _, e := range r.Journal.Orders() {
+	c.Sessions = a.sessions.RunningCount()
+	if r := a.orderRunner.Load(); r != nil && c.Sessions > 0 {
+		for _, e := range r.Journal.OpenOrders() {
 			if e.State == wire.OrderRunning && !e.Relay && c.Sessions > 0 { // each order runs as a session, so do not count it twice
 				c.Orders++
 				c.Sessions--

@@ -11,16 +11,16 @@ import (
 	"fleet.example/fleet/core/system/agentpath"
 )
 
-// byRepair ends the remedy of a blocker that holds ordinary orders.
-const byRepair = "; without SSH: fleet run MACHINE --repair -- "
+// repairRemedySuffix ends the remedy of a blocker that holds ordinary orders.
+const repairRemedySuffix = "; without SSH: fleet run MACHINE --repair -- "
 
-// errReplaced is the error that Run returns if the data directory now belongs to a new installation.
-var errReplaced = errors.New("the data directory was deleted and replaced by a new installation")
+// errDataDirReplaced is the error that Run returns if the data directory now belongs to a new installation.
+var errDataDirReplaced = errors.New("the data directory was deleted and replaced by a new installation")
 
-// replaced reports whether the data directory was deleted and then recreated by a new installation. If so,
+// isDataDirReplaced reports whether the data directory was deleted and then recreated by a new installation. If so,
 // this process's lock no longer keeps a second agent out. The result is false if the directory was merely
 // unmounted, or if only the lock file was deleted (R29).
-func (a *Agent) replaced() bool {
+func (a *Agent) isDataDirReplaced() bool {
 	var lock syscall.Stat_t
 	if a.lockFile == nil || syscall.Fstat(int(a.lockFile.Fd()), &lock) != nil || lock.Nlink > 0 {
 		return false
@@ -57,6 +57,6 @@ func diskBlocker(data string, err error) *wire.Blocker {
 	default:
 		return nil
 	}
-	b.Remedy += byRepair + "COMMAND"
+	b.Remedy += repairRemedySuffix + "COMMAND"
 	return b
 }

@@ -16,7 +16,7 @@ import (
 func TestOnlyNewInstallationReplacesDataDirectory(t *testing.T) { // R29
 	data := t.TempDir()
 	a := &Agent{Dirs: agentpath.Dirs{Data: data}, Log: hclog.NewNullLogger()}
-	unlock, err := a.lock(t.Context())
+	unlock, err := a.lockDataDir(t.Context())
 	if err != nil {
 		t.Fatal(err)
 	}
@@ -24,8 +24,8 @@ func TestOnlyNewInstallationReplacesDataDirectory(t *testing.T) { // R29
 
 	install := func() error { return os.WriteFile(filepath.Join(data, agentpath.InstallationFile), nil, 0o600) }
 	expect := func(when string, err error, want bool) {
-		if err != nil || a.replaced() != want {
-			t.Errorf("%s: replaced %v, error %v", when, a.replaced(), err)
+		if err != nil || a.isDataDirReplaced() != want {
+			t.Errorf("%s: replaced %v, error %v", when, a.isDataDirReplaced(), err)
 		}
 	}
 

@@ -9,13 +9,13 @@ import (
 	"fleet.example/fleet/core/protocol/wire"
 )
 
-// depotOrders tells the watcher about downloads and relays that cannot reach the depot. They run in other processes, so only
+// depotUseTracker tells the watcher about downloads and relays that cannot reach the depot. They run in other processes, so only
 // their sessions show it.
-type depotOrders struct {
+type depotUseTracker struct {
 	watcher *depotwatch.Watcher
 
-	mu      sync.Mutex
-	running map[string]depotUse // by session ID
+	mu            sync.Mutex
+	usesBySession map[string]depotUse // by session ID
 }
 
 type depotUse struct {
@@ -23,11 +23,11 @@ type depotUse struct {
 	isRelay bool
 }
 
-func newDepotOrders(watcher *depotwatch.Watcher) *depotOrders {
-	return &depotOrders{watcher: watcher, running: map[string]depotUse{}}
+func newDepotUseTracker(watcher *depotwatch.Watcher) *depotUseTracker {
+	return &depotUseTracker{watcher: watcher, usesBySession: map[string]depotUse{}}
 }
 
-func (d *depotOrders) started(id string, o *wire.Order) {
+func (d *depotUseTracker) recordStart(id string, o *wire.Order) {
 	var use depotUse
 	switch {
 	case o.Relay != nil:
@@ -38,25 +38,25 @@ func (d *depotOrders) started(id string, o *wire.Order) {
 		return
 	}
 
-	d.watcher.Retry(use.depot)
+	d.watcher.RetryNow(use.depot)
 	d.mu.Lock()
 	defer d.mu.Unlock()
-	d.running[id] = use
+	d.usesBySession[id] = use
 }
 
-func (d *depotOrders) observe(id string, outcome session.Outcome) {
+func (d *depotUseTracker) recordOutcome(id string, outcome session.Outcome) {
 	d.mu.Lock()
-	use, found := d.running[id]
+	use, found := d.usesBySession[id]
 	if outcome.State != wire.SessionRunning {
-		delete(d.running, id)
+		delete(d.usesBySession, id)
 	}
 	d.mu.Unlock()
-	if found && use.failedIn(outcome) {
-		d.watcher.Note(use.depot, depot.ErrUnreachable)
+	if found && use.failedToReachDepot(outcome) {
+		d.watcher.RecordResult(use.depot, depot.ErrUnreachable)
 	}
 }
 
-func (u depotUse) failedIn(outcome session.Outcome) bool {
+func (u depotUse) failedToReachDepot(outcome session.Outcome) bool {
 	if u.isRelay {
 		return outcome.Exit == wire.ExitRelayNoDepot || outcome.Exit == wire.ExitRelayPin
 	}

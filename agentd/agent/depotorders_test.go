@@ -32,13 +32,13 @@ func TestFailedRelaysAndDownloadsRaiseDepotWarning(t *testing.T) {
 		"depot responds with an error":    {command, stuck(wire.StuckFailing), false},
 	} {
 		synctest.Test(t, func(t *testing.T) {
-			watcher := &depotwatch.Watcher{Changed: func() {}, CheckedInSince: func(time.Time) bool { return true },
+			watcher := &depotwatch.Watcher{OnWarningChange: func() {}, CheckedInSince: func(time.Time) bool { return true },
 				Probe: func(context.Context, depot.Location) error { return depot.ErrUnreachable }}
 			watcher.Init()
 			go watcher.Run(t.Context())
-			orders := newDepotOrders(watcher)
-			orders.started("s", c.order)
-			orders.observe("s", c.outcome)
+			orders := newDepotUseTracker(watcher)
+			orders.recordStart("s", c.order)
+			orders.recordOutcome("s", c.outcome)
 			time.Sleep(2 * time.Minute)
 			if got := watcher.Warning(); (got != nil) != c.warns {
 				t.Errorf("%s: got the warning %v", name, got)

@@ -17,8 +17,8 @@ import (
 func TestSecondAgentDoesNotStart(t *testing.T) { // R29
 	synctest.Test(t, func(t *testing.T) {
 		dirs := agentpath.Dirs{Data: t.TempDir()}
-		for _, want := range []error{nil, ErrRunning} {
-			unlock, err := (&Agent{Dirs: dirs, Log: hclog.NewNullLogger()}).lock(t.Context())
+		for _, want := range []error{nil, ErrAlreadyRunning} {
+			unlock, err := (&Agent{Dirs: dirs, Log: hclog.NewNullLogger()}).lockDataDir(t.Context())
 			if err == nil {
 				t.Cleanup(unlock)
 			}
@@ -33,7 +33,7 @@ func TestDrainAndUnknownPlaneTimeHoldOrders(t *testing.T) { // R37, R43
 	for draining, want := range map[bool]string{true: wire.CodeDraining, false: wire.CodeClockSkew} {
 		a := new(Agent)
 		a.draining.Store(draining)
-		if got := a.holdsOrders(); got != want {
+		if got := a.orderBlockerCode(); got != want {
 			t.Errorf("got %q, want %q", got, want)
 		}
 	}
@@ -41,12 +41,12 @@ func TestDrainAndUnknownPlaneTimeHoldOrders(t *testing.T) { // R37, R43
 
 func TestStoppedAgentDoesNotCheckIn(t *testing.T) { // R29
 	a := &Agent{Dirs: agentpath.Dirs{Data: t.TempDir()}, Log: hclog.NewNullLogger(), probes: new(readiness.Keeper)}
-	a.store = credential.Open(credential.Dir(a.Dirs.Data))
-	a.certs = certificate.Open(credential.Dir(a.Dirs.Data), a.store.Machine)
+	a.credentials = credential.Open(credential.Dir(a.Dirs.Data))
+	a.certs = certificate.Open(credential.Dir(a.Dirs.Data), a.credentials.Machine)
 	for _, latched := range []bool{false, true} {
-		a.latched.Store(latched)
+		a.stopLatched.Store(latched)
 		c := a.startCheckIns()
-		c.end()
+		c.stopSilently()
 		if (c == nil) != latched {
 			t.Errorf("latched %t: got a loop %t", latched, c != nil)
 		}

@@ -43,15 +43,15 @@ func readBoots(data string) (count int64, last string) {
 	return count, last
 }
 
-func (a *Agent) lookAtMount() { a.inMemory.Store(new(volatile.Reason(a.Dirs.Data))) }
+func (a *Agent) detectVolatileMount() { a.volatileReason.Store(new(volatile.Reason(a.Dirs.Data))) }
 
 // diskForgets reports whether the next boot will undo the changes to the data directory. It reads only memory.
-func (a *Agent) diskForgets() bool { return a.forgetsBlocker() != nil }
+func (a *Agent) diskForgets() bool { return a.diskForgetsBlocker() != nil }
 
-// forgetsBlocker returns a warning if diskForgets is true.
-func (a *Agent) forgetsBlocker() *wire.Blocker {
-	why := *a.inMemory.Load()
-	if why == "" && a.forgot.Load() {
+// diskForgetsBlocker returns a warning if diskForgets is true.
+func (a *Agent) diskForgetsBlocker() *wire.Blocker {
+	why := *a.volatileReason.Load()
+	if why == "" && a.planeSawDiskReset.Load() {
 		why = "the last reboot discarded the changes to " + a.Dirs.Data
 	}
 	if why == "" {

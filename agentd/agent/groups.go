@@ -14,31 +14,31 @@ import (
 
 // underSystemd reports whether systemd has started this process, in the given scope.
 func (a *Agent) underSystemd(scope string) bool {
-	return a.record.Manager == "systemd" && a.record.Scope == scope && a.Getenv("INVOCATION_ID") != ""
+	return a.serviceRecord.Manager == "systemd" && a.serviceRecord.Scope == scope && a.Getenv("INVOCATION_ID") != ""
 }
 
-// AwaitsGroups reports whether this process is about to exit to pick up changed groups. If so, the caller must
+// IsRestartingForGroups reports whether this process is about to exit to pick up changed groups. If so, the caller must
 // not start work. Only a systemd system service exits for this reason; systemd then restarts it with the
 // account's current groups. Setting `ask` forces a group lookup; otherwise the groups are looked up only if
 // /etc/group has changed.
-func (a *Agent) AwaitsGroups(ctx context.Context, ask bool) bool {
-	if ask || a.groups.Outdated() {
-		before := a.groups.Change()
+func (a *Agent) IsRestartingForGroups(ctx context.Context, ask bool) bool {
+	if ask || a.groups.FilesChanged() {
+		before := a.groups.LastChange()
 		a.groups.Compare(ctx)
-		if !reflect.DeepEqual(before, a.groups.Change()) {
-			a.probes.Recheck()
+		if !reflect.DeepEqual(before, a.groups.LastChange()) {
+			a.probes.RecheckOwn()
 		}
 	}
 
-	if a.groups.Change() == nil || !a.underSystemd("system") {
+	if a.groups.LastChange() == nil || !a.underSystemd("system") {
 		return false
 	}
 
-	a.exiting.Do(func() {
+	a.groupExitOnce.Do(func() {
 		a.Log.Info("the account's groups have changed; exiting so that systemd restarts agentd with the new groups")
 		// The file makes `agentd login` wait for the restart. Writing it is best effort.
 		os.WriteFile(filepath.Join(a.Dirs.Runtime, agentpath.RestartingFile), nil, 0o600)
-		a.send(action{kind: actionStop, reason: wire.ReasonRestart})
+		a.sendAction(action{kind: actionStop, reason: wire.ReasonRestart})
 	})
 
 	return true
@@ -47,7 +47,7 @@ func (a *Agent) AwaitsGroups(ctx context.Context, ask bool) bool {
 // groupBlocker returns a blocker if the account's group memberships have changed and agentd cannot pick up the
 // change without help.
 func (a *Agent) groupBlocker() *wire.Blocker {
-	c := a.groups.Change()
+	c := a.groups.LastChange()
 	if c == nil || a.underSystemd("system") {
 		return nil
 	}
@@ -64,6 +64,6 @@ func (a *Agent) groupBlocker() *wire.Blocker {
 		b.Remedy = fmt.Sprintf("restart all services and sessions of the account: sudo systemctl restart user@%d.service", a.Account.UID)
 	}
 
-	b.Remedy += byRepair + "sudo -n reboot"
+	b.Remedy += repairRemedySuffix + "sudo -n reboot"
 	return b
 }

@@ -19,22 +19,22 @@ import (
 	"fleet.example/fleet/core/system/agentpath"
 )
 
-// trialPoll is how often a version on trial checks whether it has become current.
-const trialPoll = 2 * time.Second
+// trialPollInterval is how often a version on trial checks whether it has become current.
+const trialPollInterval = 2 * time.Second
 
-// keepGuard repairs the guard's script, and applies this version's service files if nobody has, as after an update by a
+// maintainGuard repairs the guard's script, and applies this version's service files if nobody has, as after an update by a
 // released installer or a return by the guard. A version on trial changes nothing.
-func (a *Agent) keepGuard(ctx context.Context, retry bool) {
-	installed := filepath.Base(filepath.Dir(a.programs)) == agentpath.VersionsDir
-	if a.record.Manager == "" || !installed {
+func (a *Agent) maintainGuard(ctx context.Context, retry bool) {
+	installed := filepath.Base(filepath.Dir(a.programDir)) == agentpath.VersionsDir
+	if a.serviceRecord.Manager == "" || !installed {
 		return
 	}
 
-	for !a.isCurrent() {
+	for !a.isCurrentVersion() {
 		select {
 		case <-ctx.Done():
 			return
-		case <-time.After(trialPoll):
+		case <-time.After(trialPollInterval):
 		}
 	}
 
@@ -43,12 +43,12 @@ func (a *Agent) keepGuard(ctx context.Context, retry bool) {
 		return
 	}
 
-	if !servicestate.Pending(a.Dirs.Data, filepath.Base(a.programs), retry) {
+	if !servicestate.Pending(a.Dirs.Data, filepath.Base(a.programDir), retry) {
 		return
 	}
 
 	// The step restarts this process, so it must not be its child. It logs its own result.
-	cmd := exec.CommandContext(ctx, "/bin/sh", "-c", `"$@" &`, "sh", filepath.Join(a.programs, artifact.Plugins), "service",
+	cmd := exec.CommandContext(ctx, "/bin/sh", "-c", `"$@" &`, "sh", filepath.Join(a.programDir, artifact.Plugins), "service",
 		"--data", a.Dirs.Data, "--runtime", a.Dirs.Runtime, "--retry="+strconv.FormatBool(retry), "catch-up")
 	cmd.Env = a.Account.Environ(a.Getenv)
 	cmd.Dir = "/"
@@ -60,22 +60,22 @@ func (a *Agent) keepGuard(ctx context.Context, retry bool) {
 
 // serviceBlocker returns a warning if the service files are not those of this version.
 func (a *Agent) serviceBlocker() *wire.Blocker {
-	if state := servicestate.Read(a.Dirs.Data); state.Version == filepath.Base(a.programs) {
+	if state := servicestate.Read(a.Dirs.Data); state.Version == filepath.Base(a.programDir) {
 		return state.Outdated
 	}
 	return nil
 }
 
-// isCurrent reports whether this process runs the version that the link `current` names.
-func (a *Agent) isCurrent() bool {
+// isCurrentVersion reports whether this process runs the version that the link `current` names.
+func (a *Agent) isCurrentVersion() bool {
 	to, err := os.Readlink(filepath.Join(a.Dirs.Data, agentpath.CurrentLink))
-	return err == nil && filepath.Base(to) == filepath.Base(a.programs)
+	return err == nil && filepath.Base(to) == filepath.Base(a.programDir)
 }
 
-// returnBlocker returns a warning if this version runs because the guard or a failed update has left another one.
-func (a *Agent) returnBlocker() *wire.Blocker {
+// rollbackBlocker returns a warning if this version runs because the guard or a failed update has left another one.
+func (a *Agent) rollbackBlocker() *wire.Blocker {
 	r := crashguard.LastReturn(a.Dirs.Data)
-	if r == nil || !a.isCurrent() {
+	if r == nil || !a.isCurrentVersion() {
 		return nil
 	}
 

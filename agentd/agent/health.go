@@ -15,18 +15,18 @@ import (
 	"fleet.example/fleet/core/system/agentpath"
 )
 
-// healthWait is how long a person who asks for the probes waits for the health checks.
-const healthWait = 10 * time.Second
+// healthCheckTimeout is how long a person who asks for the probes waits for the health checks.
+const healthCheckTimeout = 10 * time.Second
 
 func (a *Agent) setUpHealth() {
 	a.health = &health.Keeper{
-		Dir:    filepath.Join(a.Dirs.Data, agentpath.ChecksDir),
-		Note:   filepath.Join(a.Dirs.Data, agentpath.FailingChecksFile),
-		Run:    a.runHealthCheck,
-		Others: releaseChecks{a}.all,
-		Paused: a.latched.Load,
-		Changed: func() {
-			a.probes.Recheck()
+		Dir:         filepath.Join(a.Dirs.Data, agentpath.ChecksDir),
+		FailingFile: filepath.Join(a.Dirs.Data, agentpath.FailingChecksFile),
+		RunCheck:    a.runHealthCheck,
+		ExtraChecks: releaseChecks{a}.all,
+		IsPaused:    a.stopLatched.Load,
+		OnBlockerChange: func() {
+			a.probes.RecheckOwn()
 			a.checkInSoon() // Recheck compares only codes, and all checks have the same
 		},
 		Log: a.Log,
@@ -39,23 +39,23 @@ func (a *Agent) setUpHealth() {
 }
 
 func (a *Agent) runHealthCheck(ctx context.Context, path string) health.Outcome {
-	return health.ExecuteFile(ctx, a.sessions.NewCheck(), path, a.checkEnviron(ctx))
+	return health.ExecuteFile(ctx, a.sessions.NewHealthCheckJob(), path, a.healthCheckEnviron(ctx))
 }
 
-// checkEnviron returns the variables that every order gets.
-func (a *Agent) checkEnviron(ctx context.Context) []string {
-	kept, _ := login.Kept(a.Dirs.Data) // orders log this error
-	env := login.Environ(login.With(ctx, kept), a.Account.Environ(a.Getenv))
-	return append(env, session.Variables(a.Dirs.Data)...)
+// healthCheckEnviron returns the variables that every order gets.
+func (a *Agent) healthCheckEnviron(ctx context.Context) []string {
+	kept, _ := login.Load(a.Dirs.Data) // orders log this error
+	env := login.Environ(login.NewContext(ctx, kept), a.Account.Environ(a.Getenv))
+	return append(env, session.DataDirVariables(a.Dirs.Data)...)
 }
 
 // probeNow runs the health checks and the probes, and waits for them.
 func (a *Agent) probeNow(ctx context.Context) error {
-	limited, cancel := context.WithTimeout(ctx, healthWait)
+	limited, cancel := context.WithTimeout(ctx, healthCheckTimeout)
 	defer cancel()
-	a.health.Now(limited)
-	a.factsWritten.Store(nil) // the write tests the disk
-	return a.probes.Now(ctx)
+	a.health.RunNow(limited)
+	a.factsWrittenAt.Store(nil) // the write tests the disk
+	return a.probes.ProbeNow(ctx)
 }
 
 // HealthChecks implements api.Agent.

@@ -14,9 +14,9 @@ import (
 const (
 	// heartbeatInterval is the longest time between two heartbeats of a working agent.
 	heartbeatInterval = 30 * time.Second
-	// hungAfter is how many heartbeats in a row agentd misses before it ends itself. Each takes two intervals, so
+	// maxMissedBeats is how many heartbeats in a row agentd misses before it ends itself. Each takes two intervals, so
 	// systemd's watchdog acts first where there is one.
-	hungAfter = 4
+	maxMissedBeats = 4
 )
 
 // heartbeat decides whether the agent is hung (R29).
@@ -25,20 +25,20 @@ const (
 // help an agent that waits for its disk, and would end the check-ins that report the machine as present (R17). The
 // heartbeat counts rounds and reads no clock, so a suspend of any length costs at most one round.
 type heartbeat struct {
-	interval time.Duration
-	loop     chan<- struct{} // the main loop receives from it whenever it is free
-	disk     func()          // returns once the disk has answered, with or without an error
-	beat     func()
-	hung     func()
+	interval  time.Duration
+	loopPings chan<- struct{} // the main loop receives from it whenever it is free
+	touchDisk func()          // returns once the disk has answered, with or without an error
+	onBeat    func()
+	onHung    func()
 
-	diskDone chan struct{} // closed when the last call of disk has returned; nil before the first call
+	diskDone chan struct{} // closed when the last call of touchDisk has returned; nil before the first call
 }
 
-// startHeartbeat starts the heartbeat, and returns the channel for the main loop. stop() waits for the heartbeat's end.
+// startHeartbeat starts the heartbeat, and returns the channel for the main loop. stopAndReport() waits for the heartbeat's end.
 func (a *Agent) startHeartbeat() (pings <-chan struct{}, stop func()) {
 	loop := make(chan struct{})
-	h := &heartbeat{interval: heartbeatInterval, loop: loop, disk: a.touchDisk, hung: crashHung}
-	h.beat = func() { a.notify(daemon.SdNotifyWatchdog) }
+	h := &heartbeat{interval: heartbeatInterval, loopPings: loop, touchDisk: a.touchDisk, onHung: crashWithStacks}
+	h.onBeat = func() { a.notifySystemd(daemon.SdNotifyWatchdog) }
 	if timeout, err := daemon.SdWatchdogEnabled(false); err == nil && timeout > 0 {
 		h.interval = min(h.interval, timeout/4)
 	}
@@ -57,7 +57,7 @@ func (a *Agent) startHeartbeat() (pings <-chan struct{}, stop func()) {
 }
 
 func (h *heartbeat) run(ctx context.Context) {
-	h.beat() // after a restart in place, the watchdog's time is already running
+	h.onBeat() // after a restart in place, the watchdog's time is already running
 	missed := 0
 	for {
 		select {
@@ -66,23 +66,23 @@ func (h *heartbeat) run(ctx context.Context) {
 		case <-time.After(h.interval):
 		}
 
-		if h.loopAnswers(ctx) || !h.diskAnswers(ctx) {
+		if h.loopResponds(ctx) || !h.diskResponds(ctx) {
 			missed = 0
-			h.beat()
+			h.onBeat()
 			continue
 		}
 
 		missed++
-		if missed == hungAfter {
-			h.hung()
+		if missed == maxMissedBeats {
+			h.onHung()
 			return
 		}
 	}
 }
 
-func (h *heartbeat) loopAnswers(ctx context.Context) bool {
+func (h *heartbeat) loopResponds(ctx context.Context) bool {
 	select {
-	case h.loop <- struct{}{}:
+	case h.loopPings <- struct{}{}:
 	case <-ctx.Done():
 	case <-time.After(h.interval):
 		return false
@@ -90,9 +90,9 @@ func (h *heartbeat) loopAnswers(ctx context.Context) bool {
 	return true
 }
 
-// diskAnswers reports whether a write returns within half an interval. A write cannot be cancelled, so its goroutine
+// diskResponds reports whether a write returns within half an interval. A write cannot be cancelled, so its goroutine
 // lives as long as the disk hangs. No second one starts meanwhile.
-func (h *heartbeat) diskAnswers(ctx context.Context) bool {
+func (h *heartbeat) diskResponds(ctx context.Context) bool {
 	if h.diskDone != nil {
 		select {
 		case <-h.diskDone:
@@ -105,7 +105,7 @@ func (h *heartbeat) diskAnswers(ctx context.Context) bool {
 	h.diskDone = done
 	go func() {
 		defer close(done)
-		h.disk()
+		h.touchDisk()
 	}()
 
 	select {
@@ -129,8 +129,8 @@ func (a *Agent) touchDisk() {
 	os.Remove(file.Name())
 }
 
-// crashHung ends the process with the stacks of all goroutines, so that the service manager restarts it.
-func crashHung() {
+// crashWithStacks ends the process with the stacks of all goroutines, so that the service manager restarts it.
+func crashWithStacks() {
 	debug.SetTraceback("all")
 	panic("agentd is hung: its main loop is not responding")
 }

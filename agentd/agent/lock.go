@@ -13,8 +13,8 @@ import (
 	"fleet.example/fleet/core/system/filelock"
 )
 
-// lock makes sure that only one agentd uses the data directory.
-func (a *Agent) lock(ctx context.Context) (func(), error) {
+// lockDataDir makes sure that only one agentd uses the data directory.
+func (a *Agent) lockDataDir(ctx context.Context) (func(), error) {
 	// Retry for a few seconds: an exiting agentd may still hold the lock, or the host may be temporarily out of
 	// file descriptors.
 	deadline := time.Now().Add(8 * time.Second)
@@ -38,7 +38,7 @@ func (a *Agent) lock(ctx context.Context) (func(), error) {
 	switch {
 	case errors.Is(err, filelock.ErrHeld):
 		f.Close()
-		return nil, ErrRunning
+		return nil, ErrAlreadyRunning
 	case err != nil && errors.Is(err, ctx.Err()):
 		f.Close()
 		return nil, err
@@ -53,8 +53,8 @@ func (a *Agent) lock(ctx context.Context) (func(), error) {
 	return func() { f.Close(); a.lockedDir.Close() }, nil
 }
 
-// ErrRunning means that another agentd uses the data directory.
-var ErrRunning = errors.New("another agentd is using this data directory")
+// ErrAlreadyRunning means that another agentd uses the data directory.
+var ErrAlreadyRunning = errors.New("another agentd is using this data directory")
 
 // openLock opens the lock file for reading, because a file that is open for writing prevents a read-only remount. Only
 // NFS needs write access for an exclusive lock (flock(2)).

@@ -18,7 +18,7 @@ func TestAgentStartsWithoutUsableLockFile(t *testing.T) { // R29
 	if err := os.Mkdir(filepath.Join(a.Dirs.Data, agentpath.LockFile), 0o700); err != nil {
 		t.Fatal(err)
 	}
-	unlock, err := a.lock(t.Context())
+	unlock, err := a.lockDataDir(t.Context())
 	if err != nil {
 		t.Fatal(err)
 	}
@@ -48,7 +48,7 @@ func TestAgentWaitsForFreeFileDescriptorToLock(t *testing.T) { // R29
 				time.AfterFunc(time.Second, restore)
 			}
 
-			unlock, err := a.lock(t.Context())
+			unlock, err := a.lockDataDir(t.Context())
 			restore()
 			if err != nil {
 				t.Fatal(err)

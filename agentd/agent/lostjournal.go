@@ -14,19 +14,19 @@ import (
 // A new journal of orders has a new key, so the machine refuses all orders until people know that key. It announces the
 // key in a blocker, in a form that the plane cannot forge (order.AudienceKey.Announcement).
 
-// journalNote is the content of the file that shows whether the journal was replaced.
-type journalNote struct {
+// journalMarker is the content of the file that shows whether the journal was replaced.
+type journalMarker struct {
 	Recipient string    `json:"recipient"`        // the public key of the journal that agentd has opened last
 	LostAt    time.Time `json:"lost_at,omitzero"` // when agentd found a journal with another key
 }
 
-// noteJournal compares the journal's key with that of the last run. "damaged" means that agentd has just replaced a
+// detectLostJournal compares the journal's key with that of the last run. "damaged" means that agentd has just replaced a
 // damaged journal.
-func (a *Agent) noteJournal(recipient string, damaged bool) {
+func (a *Agent) detectLostJournal(recipient string, damaged bool) {
 	file := filepath.Join(a.Dirs.Data, agentpath.OrdersNoteFile)
-	var note journalNote
+	var note journalMarker
 	if b, err := durable.ReadPrivate(file, 1<<10); err != nil || json.Unmarshal(b, &note) != nil {
-		note = journalNote{}
+		note = journalMarker{}
 	}
 
 	if note.Recipient != recipient {
@@ -45,30 +45,30 @@ func (a *Agent) noteJournal(recipient string, damaged bool) {
 	}
 }
 
-// keepJournal calls mendJournal if the journal's file has changed. It costs an idle agent one system call. Only findings
+// repairJournalIfChanged calls repairJournal if the journal's file has changed. It costs an idle agent one system call. Only findings
 // calls it, so calls do not overlap.
-func (a *Agent) keepJournal() {
+func (a *Agent) repairJournalIfChanged() {
 	now, err := os.Stat(filepath.Join(a.Dirs.Data, agentpath.OrdersFile))
-	was := a.journalSeen
+	was := a.intactJournalInfo
 	if err == nil && was != nil && now.Size() == was.Size() && now.ModTime().Equal(was.ModTime()) {
 		return
 	}
-	a.journalSeen = nil
-	if a.mendJournal() {
-		a.journalSeen = now
+	a.intactJournalInfo = nil
+	if a.repairJournal() {
+		a.intactJournalInfo = now
 	}
 }
 
-// mendJournal writes the journal again if its file is damaged, and reports whether the file is intact afterwards. It
+// repairJournal writes the journal again if its file is damaged, and reports whether the file is intact afterwards. It
 // leaves the directory alone if the installation is gone, because the journal's key must go with it.
-func (a *Agent) mendJournal() (intact bool) {
-	r := a.orders.Load()
+func (a *Agent) repairJournal() (intact bool) {
+	r := a.orderRunner.Load()
 	if r == nil {
 		return false
 	}
 
-	if !r.Journal.Intact() {
-		if r.Gate.Own.Audience != OrderAudience(a.Dirs.Data) {
+	if !r.Journal.IsIntact() {
+		if r.Gate.AudienceKey.Audience != OrderAudience(a.Dirs.Data) {
 			return false
 		}
 		if err := r.Journal.Rewrite(); err != nil {
@@ -76,7 +76,7 @@ func (a *Agent) mendJournal() (intact bool) {
 			a.ordersErr.Store(&problem)
 			return false
 		}
-		a.noteRepairs([]string{agentpath.OrdersFile}, nil)
+		a.recordRepairs([]string{agentpath.OrdersFile}, nil)
 	}
 
 	a.ordersErr.Store(nil)
@@ -86,17 +86,17 @@ func (a *Agent) mendJournal() (intact bool) {
 // journalBlocker returns the blocker for a lost journal, or nil. It blocks until an order with the new key has arrived.
 // It then warns for as long as an order can wait, because other people's computers need the key too.
 func (a *Agent) journalBlocker() *wire.Blocker {
-	lostAt, r := a.journalLostAt.Load(), a.orders.Load()
+	lostAt, r := a.journalLostAt.Load(), a.orderRunner.Load()
 	if lostAt == nil || r == nil {
 		return nil
 	}
 
 	b := &wire.Blocker{Code: wire.OrderJournalLost, Severity: wire.SeverityBlock,
 		Detail: "the machine lost its order journal, and rejects orders from any workstation that does not have its new encryption key" +
-			r.Gate.Own.SignedNote(a.signingKey(), a.store.Machine()),
-		Remedy: "run fleet host audience MACHINE " + r.Gate.Own.Announcement() + " and submit an order"}
+			r.Gate.AudienceKey.SignedNote(a.signingKey(), a.credentials.Machine()),
+		Remedy: "run fleet host audience MACHINE " + r.Gate.AudienceKey.Announcement() + " and submit an order"}
 
-	if r.Journal.Unused() {
+	if r.Journal.IsUnused() {
 		return b
 	}
 	if time.Since(*lostAt) > wire.MaxOrderLifetime {

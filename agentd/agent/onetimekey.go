@@ -24,15 +24,15 @@ type oneTimeKey struct {
 	Until wire.Time `json:"until"` // by then, all orders from before the machine joined have expired
 }
 
-// AdoptOneTime lets the machine accept the orders for the one-time key of its admission. It returns the machine's own keys.
-func AdoptOneTime(data string, admission *join.Admission, own orderformat.AudienceKey) (join.Keys, error) {
+// AdoptOneTimeKey lets the machine accept the orders for the one-time key of its admission. It returns the machine's own keys.
+func AdoptOneTimeKey(data string, admission *join.Admission, own orderformat.AudienceKey) (join.Keys, error) {
 	oneTime := admission.OneTime
 	public, err := oneTime.Public()
 	if err != nil {
 		return join.Keys{}, err
 	}
 
-	keys, err := OwnKeys(data, own)
+	keys, err := PublicKeys(data, own)
 	if err != nil {
 		return join.Keys{}, err
 	}
@@ -47,8 +47,8 @@ func AdoptOneTime(data string, admission *join.Admission, own orderformat.Audien
 	return keys, err
 }
 
-// OwnKeys returns the public keys of a machine with this audience and key. It creates the signing key if there is none.
-func OwnKeys(data string, own orderformat.AudienceKey) (join.Keys, error) {
+// PublicKeys returns the public keys of a machine with this audience and key. It creates the signing key if there is none.
+func PublicKeys(data string, own orderformat.AudienceKey) (join.Keys, error) {
 	if err := createSigningKey(data); err != nil {
 		return join.Keys{}, err
 	}

@@ -26,7 +26,7 @@ func TestOneTimeKeyOutlastsSettingOfClock(t *testing.T) { // R7
 	}
 
 	trueTime := time.Now().AddDate(50, 0, 0)
-	if _, err := AdoptOneTime(data, &join.Admission{ExpiresAt: trueTime.Add(time.Hour), OneTime: oneTime}, own); err != nil {
+	if _, err := AdoptOneTimeKey(data, &join.Admission{ExpiresAt: trueTime.Add(time.Hour), OneTime: oneTime}, own); err != nil {
 		t.Fatal(err)
 	}
 

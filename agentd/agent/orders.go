@@ -35,22 +35,22 @@ func (a *Agent) runOrders(ctx context.Context, tried func()) {
 	}
 
 	a.readSigners() // a new key signs the report; findings reports an error
-	sessions := &orderSessions{sessions: a.sessions, workspaces: a.workspaces, uploads: a.uploads, route: a.depotRoute, data: a.Dirs.Data,
-		planeNow: a.planeNow, releases: a.releases, checks: releaseChecks{a}, resolveAttempts: a.resolveReleaseAttempts, depotUses: newDepotOrders(&a.depotWatch)}
-	r := &order.Runner{Journal: j, Sessions: sessions, Dial: a.dialForOrders, Holds: a.holdsOrders,
-		Now: time.Now, Log: a.Log, ShutdownPending: func() bool { return hostshutdown.Pending(time.Now()) }, CheckIn: a.checkInSoon, DiskForgets: a.diskForgets,
+	sessions := &orderSessions{sessions: a.sessions, workspaces: a.workspaces, uploads: a.uploads, depotRoute: a.depotRoute, dataDir: a.Dirs.Data,
+		planeNow: a.planeNow, releases: a.releases, healthChecks: releaseChecks{a}, resolveAttempts: a.resolveReleaseAttempts, depotUses: newDepotUseTracker(&a.depotWatch)}
+	r := &order.Runner{Journal: j, Sessions: sessions, Dial: a.dialForOrders, BlockerCode: a.orderBlockerCode,
+		Now: time.Now, Log: a.Log, ShutdownPending: func() bool { return hostshutdown.IsPending(time.Now()) }, CheckIn: a.checkInSoon, DiskForgets: a.diskForgets,
 		SigningKey: a.signingKey}
-	r.Gate = NewGate(a.Dirs.Data, j, a.store.Machine, func() time.Time { return a.clocks().Earliest() })
-	r.Gate.Lists = a.teamLists(ctx)
+	r.Gate = NewGate(a.Dirs.Data, j, a.credentials.Machine, func() time.Time { return a.clocks().Earliest() })
+	r.Gate.ApplyMemberLists = a.teamListApplier(ctx)
 	r.PlaneNow = a.planeNow
 	r.Zone = clock.Zone
 	r.Signers = a.readableSigners
 	r.RelaysOff = a.relaysOff
 	a.endUntrustedSessions()
 
-	sessions.rebootStrands = a.rebootStrands
-	sessions.runtime = a.Dirs.Runtime
-	sessions.openEach = r.Gate.OpenEach
+	sessions.wouldStayDownAfterReboot = a.wouldStayDownAfterReboot
+	sessions.runtimeDir = a.Dirs.Runtime
+	sessions.decryptEach = r.Gate.DecryptEach
 	a.continueOrders(j)
 
 	lostAt := a.journalLostAt.Load()
@@ -58,32 +58,32 @@ func (a *Agent) runOrders(ctx context.Context, tried func()) {
 		r.JournalLostAt = *lostAt
 	}
 
-	a.orders.Store(r)
+	a.orderRunner.Store(r)
 	tried()
 	a.resolveReleaseAttempts()
 	if lostAt != nil {
-		a.probes.Recheck()
+		a.probes.RecheckOwn()
 	}
 
 	r.Run(ctx)
-	a.mendJournal() // a bit can flip without a change of the file's size or time
+	a.repairJournal() // a bit can flip without a change of the file's size or time
 }
 
 // NewGate returns the gate for the keys and the signers in a data directory. The caller sets its Lists.
 func NewGate(data string, j *order.Journal, machine func() string, now func() time.Time) *order.Gate {
 	own := orderformat.AudienceKey{Audience: OrderAudience(data), EncryptionKey: j.Recipient()}
-	return &order.Gate{Machine: machine, Key: j, Own: own,
-		Signature: order.SignedBy(func() ([]wire.Signer, error) { return signers.Readable(data) }),
-		OneTime:   func() (orderformat.AudienceKey, order.Opener) { return readOneTimeKey(data, own, now()) }}
+	return &order.Gate{MachineID: machine, Key: j, AudienceKey: own,
+		Verify:     order.NewVerifier(func() ([]wire.Signer, error) { return signers.ListReadable(data) }),
+		OneTimeKey: func() (orderformat.AudienceKey, order.Opener) { return readOneTimeKey(data, own, now()) }}
 }
 
-func (a *Agent) readableSigners() ([]wire.Signer, error) { return signers.Readable(a.Dirs.Data) }
+func (a *Agent) readableSigners() ([]wire.Signer, error) { return signers.ListReadable(a.Dirs.Data) }
 
-// startedRunner returns the runner for a request, or nil if the machine cannot run orders. The socket opens before the
+// awaitRunner returns the runner for a request, or nil if the machine cannot run orders. The socket opens before the
 // journal does, so it first waits for one attempt to open the journal.
-func (a *Agent) startedRunner() *order.Runner {
-	<-a.journalTried
-	return a.orders.Load()
+func (a *Agent) awaitRunner() *order.Runner {
+	<-a.journalOpenTried
+	return a.orderRunner.Load()
 }
 
 // openJournal opens the order journal, retrying until it succeeds. It calls failed() after each failure, and returns nil
@@ -92,12 +92,12 @@ func (a *Agent) openJournal(ctx context.Context, failed func()) *order.Journal {
 	for {
 		file := filepath.Join(a.Dirs.Data, agentpath.OrdersFile)
 		_, absent := os.Lstat(file)
-		j, created, err := order.Open(order.Disk(file))
+		j, created, err := order.Open(order.DiskFile(file))
 		if err == nil {
 			if created {
 				a.Log.Info("created a new journal of orders; this machine refuses all orders that were submitted before the journal was created")
 			}
-			a.noteJournal(j.Recipient(), created && absent == nil)
+			a.detectLostJournal(j.Recipient(), created && absent == nil)
 			a.setOrdersError(nil)
 			return j
 		}
@@ -117,20 +117,20 @@ func (a *Agent) openJournal(ctx context.Context, failed func()) *order.Journal {
 func (a *Agent) setOrdersError(err error) {
 	if err == nil {
 		if a.ordersErr.Swap(nil) != nil {
-			a.probes.Recheck()
+			a.probes.RecheckOwn()
 		}
 		return
 	}
 	msg := err.Error()
 	if old := a.ordersErr.Swap(&msg); old == nil || *old != msg {
 		a.Log.Error("this machine cannot run orders", "error", err)
-		a.probes.Recheck()
+		a.probes.RecheckOwn()
 	}
 }
 
 // dialForOrders returns the client for requests about orders, which uses the connection of the check-ins.
 func (a *Agent) dialForOrders() (order.Plane, error) {
-	c, cred, err := a.checkInLoop.Load().Share()
+	c, cred, err := a.checkInLoop.Load().SharedClient()
 	if err != nil {
 		return nil, err
 	}
@@ -138,12 +138,12 @@ func (a *Agent) dialForOrders() (order.Plane, error) {
 	if !ok {
 		return nil, errors.New("this connection does not support orders")
 	}
-	return withFacts{plane.Orders{Client: client, Credential: cred}, a}, nil
+	return factsReportingPlane{plane.OrderClient{Client: client, Credential: cred}, a}, nil
 }
 
 // pauseOrders suspends all requests about orders until the plane accepts another check-in.
 func (a *Agent) pauseOrders() {
-	if r := a.orders.Load(); r != nil {
+	if r := a.orderRunner.Load(); r != nil {
 		r.Pause()
 	}
 }
@@ -156,14 +156,14 @@ type signerReport struct {
 
 // readSigners refreshes the report about the signers, and schedules a check-in if it has changed.
 func (a *Agent) readSigners() error {
-	a.readingSigners.Lock()
-	defer a.readingSigners.Unlock()
-	fingerprints, kinds, err := ReportSigners(a.Dirs.Data, a.Account.Home, a.store.Machine(), a.signingKey)
+	a.readSignersMu.Lock()
+	defer a.readSignersMu.Unlock()
+	fingerprints, kinds, err := ReportSigners(a.Dirs.Data, a.Account.Home, a.credentials.Machine(), a.signingKey)
 	report := &signerReport{fingerprints, kinds}
-	old := a.signers.Swap(report)
+	old := a.signerReport.Swap(report)
 	if old != nil && !reflect.DeepEqual(old, report) {
 		a.endUntrustedSessions()
-		a.health.Refresh() // a check ends with its author
+		a.health.RunSoon() // a check ends with its author
 		a.checkInSoon()
 	}
 	return err
@@ -172,15 +172,15 @@ func (a *Agent) readSigners() error {
 // orderRecipient returns the public key for encrypting orders to this machine, or "" if the order journal is
 // not open.
 func (a *Agent) orderRecipient() string {
-	if r := a.startedRunner(); r != nil {
-		return r.Gate.Own.EncryptionKey
+	if r := a.awaitRunner(); r != nil {
+		return r.Gate.AudienceKey.EncryptionKey
 	}
 	return ""
 }
 
-// holdsOrders returns the code of a blocker that prevents orders from starting, or "" if orders can start. It prefers
+// orderBlockerCode returns the code of a blocker that prevents orders from starting, or "" if orders can start. It prefers
 // the blocker that holds the most kinds of orders.
-func (a *Agent) holdsOrders() string {
+func (a *Agent) orderBlockerCode() string {
 	if a.draining.Load() {
 		return wire.CodeDraining
 	}
@@ -208,7 +208,7 @@ func (a *Agent) holdsOrders() string {
 		}
 	}
 
-	if a.AwaitsGroups(context.Background(), false) {
+	if a.IsRestartingForGroups(context.Background(), false) {
 		return "groups_changed"
 	}
 
@@ -217,7 +217,7 @@ func (a *Agent) holdsOrders() string {
 
 // PickUpOrders implements api.Agent.
 func (a *Agent) PickUpOrders(ctx context.Context, id string) (session string) {
-	r := a.startedRunner()
+	r := a.awaitRunner()
 	if r == nil {
 		return ""
 	}
@@ -226,35 +226,35 @@ func (a *Agent) PickUpOrders(ctx context.Context, id string) (session string) {
 
 // CancelOrder implements api.Agent.
 func (a *Agent) CancelOrder(id string, at time.Time) error {
-	r := a.startedRunner()
+	r := a.awaitRunner()
 	if r == nil {
 		return errors.New("the order journal is not open")
 	}
-	return r.Journal.Cancel(order.Name{Machine: a.store.Machine(), ID: id}, at)
+	return r.Journal.RecordCancel(order.Name{Machine: a.credentials.Machine(), ID: id}, at)
 }
 
-// orderEnded tells the runner and the uploader that the session of an order has ended. It does not block.
-func (a *Agent) orderEnded() {
-	a.uploads.Changed()
+// onOrderEnded tells the runner and the uploader that the session of an order has ended. It does not block.
+func (a *Agent) onOrderEnded() {
+	a.uploads.OnSessionChange()
 	a.endUntrustedSessions()
-	if r := a.orders.Load(); r != nil {
-		r.SessionEnded()
+	if r := a.orderRunner.Load(); r != nil {
+		r.OnSessionEnded()
 	}
 }
 
-// existing wraps the journal file for commands other than `agentd run`. These commands may create a missing journal,
+// nonReplacingJournal wraps the journal file for commands other than `agentd run`. These commands may create a missing journal,
 // but only `agentd run` may replace a damaged one, at startup.
-type existing struct{ order.Disk }
+type nonReplacingJournal struct{ order.DiskFile }
 
 // Replace implements order.File.
-func (existing) Replace([]byte) error {
+func (nonReplacingJournal) Replace([]byte) error {
 	return errors.New("the existing journal is damaged; restart agentd to replace it")
 }
 
 // OrderRecipient returns the public key for encrypting orders to this machine. It reads the key from the order
 // journal, which it creates if necessary.
 func OrderRecipient(data string) (string, error) {
-	j, _, err := order.Open(existing{order.Disk(filepath.Join(data, agentpath.OrdersFile))})
+	j, _, err := order.Open(nonReplacingJournal{order.DiskFile(filepath.Join(data, agentpath.OrdersFile))})
 	if err != nil {
 		return "", err
 	}

@@ -12,11 +12,11 @@ import (
 func TestEarlyRequestWaitsForJournal(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		tried := make(chan struct{})
-		a := &Agent{journalTried: tried}
+		a := &Agent{journalOpenTried: tried}
 		answer := make(chan string, 1)
 		go func() { answer <- a.orderRecipient() }()
 		synctest.Wait()
-		a.orders.Store(&order.Runner{Gate: &order.Gate{Own: orderformat.AudienceKey{EncryptionKey: "key"}}})
+		a.orderRunner.Store(&order.Runner{Gate: &order.Gate{AudienceKey: orderformat.AudienceKey{EncryptionKey: "key"}}})
 		close(tried)
 		if got := <-answer; got != "key" {
 			t.Errorf("the recipient is %q", got)

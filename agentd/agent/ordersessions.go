@@ -24,35 +24,35 @@ type orderSessions struct {
 	sessions        *session.Manager
 	workspaces      *workspace.Manager
 	uploads         *outputupload.Uploader
-	depotUses       *depotOrders
-	route           func() depot.Route
-	data            string // the data directory
-	runtime         string // the runtime directory
+	depotUses       *depotUseTracker
+	depotRoute      func() depot.Route
+	dataDir         string // the data directory
+	runtimeDir      string // the runtime directory
 	planeNow        func() time.Time
 	releases        *release.Keeper
-	checks          releaseChecks
+	healthChecks    releaseChecks
 	resolveAttempts func() // see Agent.resolveReleaseAttempts
-	openEach        func(sealed []byte) ([]byte, error)
+	decryptEach     func(sealed []byte) ([]byte, error)
 
-	rebootStrands func() bool
+	wouldStayDownAfterReboot func() bool
 }
 
 // Start implements order.Sessions.
 func (s *orderSessions) Start(ctx context.Context, o *wire.Order, id string, begin func() error) error {
 	err := s.start(ctx, o, id, begin)
 	if err == nil {
-		s.depotUses.started(id, o)
+		s.depotUses.recordStart(id, o)
 	}
 	return err
 }
 
 func (s *orderSessions) start(ctx context.Context, o *wire.Order, id string, begin func() error) error {
-	kept, unusable := login.Kept(s.data)
+	kept, unusable := login.Load(s.dataDir)
 	if unusable != nil {
 		s.sessions.Log.Warn("starting an order without the saved login environment; run fleet install to save it again", "error", unusable)
 	}
 
-	ctx = login.With(ctx, kept)
+	ctx = login.NewContext(ctx, kept)
 	if o.Relay != nil {
 		return s.startRelay(ctx, o, id, begin)
 	}
@@ -67,7 +67,7 @@ func (s *orderSessions) start(ctx context.Context, o *wire.Order, id string, beg
 func (s *orderSessions) startSession(ctx context.Context, o *wire.Order, id string, begin func(wire.SessionRequest) error) (err error) {
 	var each []byte
 	if o.Each != nil {
-		if each, err = s.openEach(o.Each.Sealed); err != nil {
+		if each, err = s.decryptEach(o.Each.Sealed); err != nil {
 			return &order.NotStarted{State: wire.OrderRefused, Code: wire.OrderEachUnreadable}
 		}
 	}
@@ -90,10 +90,10 @@ func (s *orderSessions) startSession(ctx context.Context, o *wire.Order, id stri
 			}
 			return ctx.Err()
 		case err != nil:
-			return notStarted(s.explainConflict(o.Workspace, err))
+			return toNotStartedError(s.explainConflict(o.Workspace, err))
 		}
 		defer leave()
-		req.Dir, req.Env = workspace.Inside(ws, s.workspaces.Account.Expand(req.Dir)), workspace.Variables(ws, req.Env)
+		req.Dir, req.Env = workspace.SessionDir(ws, s.workspaces.Account.ExpandHome(req.Dir)), workspace.Variables(ws, req.Env)
 	}
 
 	if r := o.Release; r != nil {
@@ -104,59 +104,59 @@ func (s *orderSessions) startSession(ctx context.Context, o *wire.Order, id stri
 
 	timeout := time.Duration(min(o.TimeoutS, int64(math.MaxInt64/time.Second))) * time.Second
 	if o.Phases != nil && o.Phases.Reboot {
-		if err := hostshutdown.CanReboot(ctx); err != nil {
+		if err := hostshutdown.CheckCanReboot(ctx); err != nil {
 			s.sessions.Log.Warn("the agent's account cannot reboot this machine", "order", o.ID)
 			return cmp.Or(ctx.Err(), error(&order.NotStarted{State: wire.OrderRefused, Code: wire.OrderCannotReboot}))
 		}
-		if s.rebootStrands() {
+		if s.wouldStayDownAfterReboot() {
 			return &order.NotStarted{State: wire.OrderRefused, Code: wire.CodeNotAtBoot}
 		}
 	}
 
 	// Ask only here and not before each claim, because the question starts programs.
-	isShuttingDown := hostshutdown.Pending
+	isShuttingDown := hostshutdown.IsPending
 	if o.Repair { // it may be the order that calls a scheduled shutdown off
-		isShuttingDown = hostshutdown.Underway
+		isShuttingDown = hostshutdown.IsUnderway
 	}
 	if isShuttingDown(time.Now()) {
 		return &order.NotStarted{State: wire.OrderWaiting, Code: wire.OrderShuttingDown}
 	}
 
 	signer := order.SignerOf(ctx)
-	setting := orderrun.Setting{
+	setting := orderrun.PlanOptions{
 		Each:   each,
-		Route:  s.route(),
+		Route:  s.depotRoute(),
 		Expiry: s.expiryOf(o, signer),
-		Fence:  orderrun.FenceFor(signer, s.data, s.runtime),
-		Checks: s.checks.forCarrier(ctx, o, req),
-		Keys: &orderrun.Keys{Data: wire.Exact(s.data), Audience: OrderAudience(s.data), Release: o.Release,
+		Fence:  orderrun.FenceFor(signer, s.dataDir, s.runtimeDir),
+		Checks: s.healthChecks.forCarrier(ctx, o, req),
+		Keys: &orderrun.SignerKeys{Data: wire.Exact(s.dataDir), Audience: OrderAudience(s.dataDir), Release: o.Release,
 			Fingerprints: []string{signer.Fingerprint, authorOf(o, signer)}},
 	}
 
 	err = s.sessions.CreateForOrder(ctx, req, session.Order{
-		ID:      o.ID,
-		Input:   o.Input,
-		Script:  o.Script,
-		Timeout: timeout,
-		Alone:   o.Alone,
-		Repair:  o.Repair,
-		Upload:  outputupload.CheckpointFor(o),
-		Carry:   orderrun.PlanFor(o, setting),
-		Phased:  o.Phases != nil,
-		Begin:   func() error { return begin(req) },
+		ID:               o.ID,
+		Input:            o.Input,
+		Script:           o.Script,
+		Timeout:          timeout,
+		Alone:            o.Alone,
+		Repair:           o.Repair,
+		UploadCheckpoint: outputupload.CheckpointFor(o),
+		CarrierPlan:      orderrun.PlanFor(o, setting),
+		HasPhases:        o.Phases != nil,
+		BeforeCreate:     func() error { return begin(req) },
 	})
 
 	if o.Depot != nil {
-		s.uploads.Changed()
+		s.uploads.OnSessionChange()
 	}
 
-	return notStarted(err)
+	return toNotStartedError(err)
 }
 
 // expiryOf returns the expiry for the carrier, which compares it with both clocks. A clock that is ahead must not cut short
 // an order that only the plane's clock judges.
 func (s *orderSessions) expiryOf(o *wire.Order, by wire.Signer) time.Time {
-	if order.GoesByPlane(o, by) {
+	if order.UsesOnlyPlaneClock(o, by) {
 		return o.ExpiresAt.Add(max(0, time.Since(s.planeNow())))
 	}
 	return o.ExpiresAt.Time
@@ -182,11 +182,11 @@ func (s *orderSessions) explainConflict(name string, err error) error {
 	return wire.Refuse(wire.CodeWorkspaceFailed, "%s", refusal)
 }
 
-// notStarted translates a workspace or session error into one that package order understands.
-func notStarted(err error) error {
+// toNotStartedError translates a workspace or session error into one that package order understands.
+func toNotStartedError(err error) error {
 	var ws *wire.Refusal
 	var request *session.RequestError
-	var alone *session.AloneError
+	var alone *session.ExclusiveOrderError
 
 	waits := func(code string) error { return &order.NotStarted{State: wire.OrderWaiting, Code: code} }
 	switch {
@@ -210,7 +210,7 @@ func notStarted(err error) error {
 // Poll implements order.Sessions. A version is therefore recorded before the result of its order is.
 func (s *orderSessions) Poll(id string) order.Outcome {
 	outcome := s.sessions.Outcome(id)
-	s.depotUses.observe(id, outcome)
+	s.depotUses.recordOutcome(id, outcome)
 	if outcome.State == wire.SessionExited {
 		s.resolveAttempts()
 	}
@@ -222,5 +222,5 @@ func (s *orderSessions) Stop(ctx context.Context, id string, signedAt time.Time)
 	return s.sessions.Stop(ctx, id, signedAt)
 }
 
-// Idle implements order.Sessions.
-func (s *orderSessions) Idle() bool { return s.sessions.Idle() && s.workspaces.InUse() == 0 }
+// IsIdle implements order.Sessions.
+func (s *orderSessions) IsIdle() bool { return s.sessions.IsIdle() && s.workspaces.BusyCount() == 0 }

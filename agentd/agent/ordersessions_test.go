@@ -27,10 +27,10 @@ import (
 // sessionsWithoutHost returns sessions that are prepared in full, but fail to start.
 func sessionsWithoutHost(t *testing.T) *orderSessions {
 	data, run := t.TempDir(), t.TempDir()
-	m := &session.Manager{Dir: filepath.Join(data, "sessions"), Run: run, Log: hclog.NewNullLogger(), Getenv: func(string) string { return "" }}
+	m := &session.Manager{Dir: filepath.Join(data, "sessions"), RuntimeDir: run, Log: hclog.NewNullLogger(), Getenv: func(string) string { return "" }}
 	t.Cleanup(func() { m.Close() })
-	return &orderSessions{sessions: m, data: data, runtime: run, uploads: new(outputupload.Uploader),
-		route: func() depot.Route { return depot.Route{} }, planeNow: func() time.Time { return time.Unix(1e9, 0) }}
+	return &orderSessions{sessions: m, dataDir: data, runtimeDir: run, uploads: new(outputupload.Uploader),
+		depotRoute: func() depot.Route { return depot.Route{} }, planeNow: func() time.Time { return time.Unix(1e9, 0) }}
 }
 
 func readJSON[T shim.Config | carriedFetch](t *testing.T, file string) (value T) {
@@ -45,15 +45,15 @@ func readJSON[T shim.Config | carriedFetch](t *testing.T, file string) (value T)
 func TestRelayLastsAtMostEightHours(t *testing.T) { // R50
 	for asked, want := range map[time.Duration]time.Duration{7 * time.Hour: 7 * time.Hour, 9 * time.Hour: 8 * time.Hour} {
 		s := sessionsWithoutHost(t)
-		s.sessions.Shim = filepath.Join(s.data, "host")
+		s.sessions.ShimPath = filepath.Join(s.dataDir, "host")
 		const saveConfig = "#!/bin/sh\nread -r line; printf %s \"$line\" >\"$0.json\"\n"
-		if err := errors.Join(createSigningKey(s.data), os.WriteFile(s.sessions.Shim, []byte(saveConfig), 0o700)); err != nil {
+		if err := errors.Join(createSigningKey(s.dataDir), os.WriteFile(s.sessions.ShimPath, []byte(saveConfig), 0o700)); err != nil {
 			t.Fatal(err)
 		}
 
 		o := &wire.Order{Relay: &wire.OrderRelay{Until: wire.HashedTime{Time: s.planeNow().Add(asked)}}}
 		t.Log(s.start(t.Context(), o, wire.NewSessionID(), nil))
-		config := readJSON[shim.Config](t, s.sessions.Shim+".json")
+		config := readJSON[shim.Config](t, s.sessions.ShimPath+".json")
 
 		var plan wire.RelayPlan
 		if err := json.Unmarshal(config.Input, &plan); err != nil || plan.Lifetime != want || config.TimeoutS != want.Seconds()+60 {
@@ -71,7 +71,7 @@ type oneOrder struct {
 	started chan context.Context
 }
 
-func (*oneOrder) Idle() bool                                { return true }
+func (*oneOrder) IsIdle() bool                              { return true }
 func (*oneOrder) Open(sealed []byte) (_, _ []byte, _ error) { return sealed, nil, nil }
 
 func (o *oneOrder) ClaimOrder(context.Context, wire.OrderClaim) (*wire.OrderOffer, error) {
@@ -87,7 +87,7 @@ func (o *oneOrder) Start(ctx context.Context, _ *wire.Order, _ string, _ func() 
 // contextSignedBy returns the context that a runner provides for an order from this signer.
 func contextSignedBy(t *testing.T, by wire.Signer) (ctx context.Context) {
 	synctest.Test(t, func(t *testing.T) {
-		j, _, err := order.Open(order.Disk(filepath.Join(t.TempDir(), "orders")))
+		j, _, err := order.Open(order.DiskFile(filepath.Join(t.TempDir(), "orders")))
 		if err != nil {
 			t.Fatal(err)
 		}
@@ -105,10 +105,10 @@ func contextSignedBy(t *testing.T, by wire.Signer) (ctx context.Context) {
 		one := &oneOrder{offer: wire.OrderOffer{ID: o.ID, Sealed: text}, started: make(chan context.Context, 1)}
 		r := &order.Runner{Journal: j, Sessions: one, Now: time.Now, Log: hclog.NewNullLogger()}
 		r.Dial = func() (order.Plane, error) { return one, nil }
-		r.Holds = func() string { return "" }
-		r.Gate = &order.Gate{Key: one, Own: orderformat.AudienceKey{Audience: o.Audience, EncryptionKey: o.Recipient}}
-		r.Gate.Machine = func() string { return o.Machine }
-		r.Gate.Signature = func(string, []byte, []byte) (wire.Signer, error) { return by, nil }
+		r.BlockerCode = func() string { return "" }
+		r.Gate = &order.Gate{Key: one, AudienceKey: orderformat.AudienceKey{Audience: o.Audience, EncryptionKey: o.Recipient}}
+		r.Gate.MachineID = func() string { return o.Machine }
+		r.Gate.Verify = func(string, []byte, []byte) (wire.Signer, error) { return by, nil }
 		r.OnCheckIn(true)
 		go r.Run(t.Context())
 		ctx = context.WithoutCancel(<-one.started)
@@ -138,7 +138,7 @@ func TestFetchOfLimitedKeyStartsInsideFence(t *testing.T) { // R37
 
 		want := carriedFetch{Fetch: []string{"/var/log/app"}}
 		if limits != nil {
-			want = carriedFetch{Fence: orderrun.Fence{Below: limits.Fetch, Except: []string{s.data, s.runtime}}}
+			want = carriedFetch{Fence: orderrun.Fence{Below: limits.Fetch, Except: []string{s.dataDir, s.runtimeDir}}}
 		}
 		if fmt.Sprint(got) != fmt.Sprint(want) {
 			t.Errorf("got %v, error %v; want %v", got, err, want)
@@ -147,7 +147,7 @@ func TestFetchOfLimitedKeyStartsInsideFence(t *testing.T) { // R37
 }
 
 func TestRefusedOrderKeepsOnlyTheCode(t *testing.T) { // R39
-	err := notStarted(wire.Refuse(wire.CodeWorkspaceFailed, "script output"))
+	err := toNotStartedError(wire.Refuse(wire.CodeWorkspaceFailed, "script output"))
 	if refusalCode(err) != wire.CodeWorkspaceFailed || strings.Contains(err.Error(), "script output") {
 		t.Errorf("got %v", err)
 	}

@@ -20,24 +20,26 @@ const versionQueryTimeout = 10 * time.Second
 // continueOrders lets the orders go on that a boot has interrupted. It needs neither the plane nor a probe.
 func (a *Agent) continueOrders(j *order.Journal) {
 	running := map[string]bool{}
-	for _, e := range j.Orders() {
+	for _, e := range j.OpenOrders() {
 		running[e.Session] = e.State == wire.OrderRunning
 	}
-	a.sessions.Continue(func(session string) bool { return running[session] })
+	a.sessions.ContinueUnfinished(func(session string) bool { return running[session] })
 }
 
-// haltsOrders reports whether an interrupted order must wait. During a shutdown it would be cut off again, and a stopped
+// mustDelayContinuation reports whether an interrupted order must wait. During a shutdown it would be cut off again, and a stopped
 // agent would fail its verification.
-func (a *Agent) haltsOrders() bool { return a.latched.Load() || hostshutdown.Underway(time.Now()) }
+func (a *Agent) mustDelayContinuation() bool {
+	return a.stopLatched.Load() || hostshutdown.IsUnderway(time.Now())
+}
 
 // canFinishOrders returns an error if an order is unfinished, and the installed version could not continue it.
 func (a *Agent) canFinishOrders(artifact string) error {
-	if len(a.sessions.Unfinished()) == 0 {
+	if len(a.sessions.UnfinishedIDs()) == 0 {
 		return nil
 	}
 	ctx, cancel := context.WithTimeout(context.Background(), versionQueryTimeout)
 	defer cancel()
-	cmd := exec.CommandContext(ctx, filepath.Join(a.Dirs.Data, agentpath.VersionsDir, artifact, "agentd"), shim.CarryVerb, orderrun.Question)
+	cmd := exec.CommandContext(ctx, filepath.Join(a.Dirs.Data, agentpath.VersionsDir, artifact, "agentd"), shim.CarryVerb, orderrun.SupportsPhasesArg)
 	cmd.Env = []string{}
 	if cmd.Run() != nil {
 		return wire.Refuse(wire.CodeConflict, "a multi-phase order is still in progress, and version %s would not be able to resume it", artifact[:12])

@@ -33,8 +33,8 @@ func TestUnfinishedOrderRequiresVersionWithPhases(t *testing.T) { // R47
 	for exit, want := range []bool{true, false} {
 		s := sessionsWithoutHost(t)
 		a := &Agent{Dirs: s.sessions.Dirs(), sessions: s.sessions, actions: make(chan action, 1), Log: hclog.NewNullLogger()}
-		writeAgent(t, filepath.Join(s.data, agentpath.VersionsDir, version), exit)
-		if err := shim.Save(filepath.Join(s.sessions.Dir, wire.NewSessionID()), new(shim.Config)); err != nil {
+		writeAgent(t, filepath.Join(s.dataDir, agentpath.VersionsDir, version), exit)
+		if err := shim.SaveUnfinished(filepath.Join(s.sessions.Dir, wire.NewSessionID()), new(shim.Config)); err != nil {
 			t.Fatal(err)
 		}
 		if err := a.Update(version, 0); (err == nil) != want {
@@ -45,12 +45,12 @@ func TestUnfinishedOrderRequiresVersionWithPhases(t *testing.T) { // R47
 
 func TestNewProcessDecidesWhetherPlaneIsReachable(t *testing.T) { // R47
 	for exit, want := range []bool{true, false} {
-		a := &Agent{Dirs: agentpath.Dirs{Data: t.TempDir()}, programs: t.TempDir(), Log: hclog.NewNullLogger()}
-		a.store = credential.Open(credential.Dir(a.Dirs.Data))
-		l := &check.Loop{Store: a.store}
+		a := &Agent{Dirs: agentpath.Dirs{Data: t.TempDir()}, programDir: t.TempDir(), Log: hclog.NewNullLogger()}
+		a.credentials = credential.Open(credential.Dir(a.Dirs.Data))
+		l := &check.Loop{Store: a.credentials}
 		l.Init()
 		a.checkInLoop.Store(l)
-		writeAgent(t, a.programs, exit)
+		writeAgent(t, a.programDir, exit)
 		if err := a.Reach(t.Context(), wire.OrderReach{}); (err == nil) != want {
 			t.Errorf("exit %d: got %v", exit, err)
 		}
@@ -61,14 +61,14 @@ func TestDrainDoesNotDelayInterruptedUndo(t *testing.T) { // R47
 	synctest.Test(t, func(t *testing.T) {
 		s := sessionsWithoutHost(t)
 		dir := filepath.Join(s.sessions.Dir, wire.NewSessionID())
-		j, _, err := order.Open(order.Disk(filepath.Join(s.data, agentpath.OrdersFile)))
-		err = errors.Join(err, shim.Save(dir, new(shim.Config)), os.WriteFile(filepath.Join(dir, shim.PhaseFile), []byte(`{"phase":"undo"}`), 0o600))
+		j, _, err := order.Open(order.DiskFile(filepath.Join(s.dataDir, agentpath.OrdersFile)))
+		err = errors.Join(err, shim.SaveUnfinished(dir, new(shim.Config)), os.WriteFile(filepath.Join(dir, shim.PhaseFile), []byte(`{"phase":"undo"}`), 0o600))
 		if err != nil {
 			t.Fatal(err)
 		}
 
 		resumed := false
-		s.sessions.Halted = func() bool { // the last check before a session host starts
+		s.sessions.MustDelayContinuation = func() bool { // the last check before a session host starts
 			resumed = true
 			return true
 		}
@@ -86,7 +86,7 @@ func TestDrainDoesNotDelayInterruptedUndo(t *testing.T) { // R47
 func TestRebootThatWouldStrandMachineIsRefused(t *testing.T) { // R47
 	t.Setenv("PATH", t.TempDir()) // never run the real sudo
 	s := sessionsWithoutHost(t)
-	s.rebootStrands = func() bool { return true }
+	s.wouldStayDownAfterReboot = func() bool { return true }
 
 	o := &wire.Order{Argv: []wire.Exact{"true"}, Phases: &wire.OrderPhases{Reboot: true}}
 	err := s.start(t.Context(), o, wire.NewSessionID(), func() error {
@@ -95,7 +95,7 @@ func TestRebootThatWouldStrandMachineIsRefused(t *testing.T) { // R47
 	})
 
 	want := wire.CodeNotAtBoot
-	if hostshutdown.CanReboot(t.Context()) != nil {
+	if hostshutdown.CheckCanReboot(t.Context()) != nil {
 		want = wire.OrderCannotReboot
 	}
 	if refusalCode(err) != want {

@@ -24,21 +24,21 @@ const (
 	maxFactsSize  = 64 << 10
 )
 
-// writeFacts gives the probes the facts that only agentd knows, such as the clock offset. It leaves the file alone if
+// writeProbeFacts gives the probes the facts that only agentd knows, such as the clock offset. It leaves the file alone if
 // that has these facts, and nothing suggests that a write would fail.
-func (a *Agent) writeFacts() {
+func (a *Agent) writeProbeFacts() {
 	defer debug.FreeOSMemory() // agentd is idle most of the time
-	facts := wire.AgentFacts{Schema: wire.SchemaAgentFacts, CredentialError: cmp.Or(a.store.Status().Problem, a.certs.Status().Problem)}
+	facts := wire.AgentFacts{Schema: wire.SchemaAgentFacts, CredentialError: cmp.Or(a.credentials.Status().WriteProblem, a.certs.Status().WriteProblem)}
 	if l := a.checkInLoop.Load(); l != nil {
-		if off := l.Offset(); off != nil {
+		if off := l.ClockOffset(); off != nil {
 			facts.ClockOffsetMS = new(float64(off.Microseconds()) / 1000)
 		}
 	}
 
 	path := filepath.Join(a.Dirs.Data, agentpath.FactsFile)
-	written := a.factsWritten.Load()
+	written := a.factsWrittenAt.Load()
 	isRecent := written != nil && time.Since(*written) < rewriteFactsAfter
-	if isRecent && unix.Access(a.Dirs.Data, unix.W_OK) == nil && hasFacts(path, facts) {
+	if isRecent && unix.Access(a.Dirs.Data, unix.W_OK) == nil && fileHasFacts(path, facts) {
 		return
 	}
 
@@ -48,17 +48,17 @@ func (a *Agent) writeFacts() {
 	}
 
 	err = durable.WriteFile(path, append(text, '\n'), 0o600)
-	a.unwritable.Store(diskBlocker(a.Dirs.Data, err))
+	a.unwritableBlocker.Store(diskBlocker(a.Dirs.Data, err))
 	if err != nil {
-		a.factsWritten.Store(nil)
+		a.factsWrittenAt.Store(nil)
 		a.Log.Warn("cannot save the clock offset for the probes", "error", err)
 		return
 	}
-	a.factsWritten.Store(new(time.Now()))
+	a.factsWrittenAt.Store(new(time.Now()))
 }
 
-// hasFacts reports whether the file has these facts, apart from the noise in the clock offset.
-func hasFacts(path string, facts wire.AgentFacts) bool {
+// fileHasFacts reports whether the file has these facts, apart from the noise in the clock offset.
+func fileHasFacts(path string, facts wire.AgentFacts) bool {
 	var stored wire.AgentFacts
 	text, err := durable.ReadPrivate(path, maxFactsSize)
 	if err != nil || json.Unmarshal(text, &stored) != nil {

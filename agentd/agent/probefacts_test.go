@@ -25,7 +25,7 @@ func TestOnlyChangedFactsNeedWrite(t *testing.T) {
 		if err := os.WriteFile(path, []byte(c.file), 0o600); err != nil {
 			t.Fatal(err)
 		}
-		if got := hasFacts(path, c.facts); got != c.want {
+		if got := fileHasFacts(path, c.facts); got != c.want {
 			t.Errorf("%s: got %v", name, got)
 		}
 	}

@@ -32,22 +32,22 @@ func newProxySource(data string) *proxy.Source {
 
 // usesProxy reports whether requests for the plane's URL go through a proxy.
 func (a *Agent) usesProxy() bool {
-	p, _ := a.store.Plane()
+	p, _ := a.credentials.Plane()
 	return p != nil && a.proxy.Load().UsedFor(p.URL)
 }
 
 func (a *Agent) setUpProxyWatch() {
 	w := &a.proxyWatch
-	w.Data = a.Dirs.Data
+	w.DataDir = a.Dirs.Data
 	w.Log = a.Log
-	w.Current = func() (proxy.Setting, bool) { return a.proxy.Load().Setting, a.usesProxy() }
-	w.Changed = func() { a.probes.Recheck() }
-	w.Adopted = a.Reload
-	w.Reach = func(ctx context.Context, via proxy.Setting) error {
-		if a.latched.Load() {
+	w.CurrentSetting = func() (proxy.Setting, bool) { return a.proxy.Load().Setting, a.usesProxy() }
+	w.OnRejectionChange = func() { a.probes.RecheckOwn() }
+	w.OnAdopted = a.Reload
+	w.ReachPlane = func(ctx context.Context, via proxy.Setting) error {
+		if a.stopLatched.Load() {
 			return errors.New("the agent is stopped")
 		}
-		return check.Reach(ctx, a.store, a.certs, via)
+		return check.Reach(ctx, a.credentials, a.certs, via)
 	}
 	w.Init()
 }

@@ -37,24 +37,24 @@ const (
 // Reach implements api.Agent.
 func (a *Agent) Reach(ctx context.Context, to wire.OrderReach) error {
 	loop := a.checkInLoop.Load()
-	if loop == nil || a.latched.Load() {
+	if loop == nil || a.stopLatched.Load() {
 		return errors.New("the agent is stopped")
 	}
 	if to.Depot != "" {
 		return a.reachInNewProcess(ctx, to.Depot, to.Pin, a.clockLag().String())
 	}
 
-	a.keepFiles() // a start repairs damaged files too
+	a.repairFiles() // a start repairs damaged files too
 	if err := a.reachInNewProcess(ctx); err != nil {
-		a.proxyWatch.Suspect() // check-ins may still succeed, through a tunnel that is already open
+		a.proxyWatch.ReportSuspicion() // check-ins may still succeed, through a tunnel that is already open
 		return err
 	}
 
 	ctx, cancel := context.WithTimeout(ctx, reportTimeout)
 	defer cancel()
 
-	r := a.orders.Load()
-	paused := r != nil && !r.Report(ctx)
+	r := a.orderRunner.Load()
+	paused := r != nil && !r.ReportNow(ctx)
 	if last := loop.Status(); paused || (last != nil && !last.OK) {
 		a.checkInSoon() // the way is open again, but failed check-ins have made the delay long
 	}
@@ -63,7 +63,7 @@ func (a *Agent) Reach(ctx context.Context, to wire.OrderReach) error {
 }
 
 func (a *Agent) reachInNewProcess(ctx context.Context, depotArgs ...string) error {
-	if filepath.Base(filepath.Dir(a.programs)) == agentpath.VersionsDir { // the service starts the program through this link
+	if filepath.Base(filepath.Dir(a.programDir)) == agentpath.VersionsDir { // the service starts the program through this link
 		if _, err := exec.LookPath(filepath.Join(a.Dirs.Data, agentpath.CurrentLink, "agentd")); err != nil {
 			return fmt.Errorf("the agent could not restart: %w", err)
 		}
@@ -72,12 +72,12 @@ func (a *Agent) reachInNewProcess(ctx context.Context, depotArgs ...string) erro
 	ctx, cancel := context.WithTimeout(ctx, reachTimeout)
 	defer cancel()
 
-	cmd := exec.CommandContext(ctx, filepath.Join(a.programs, "agentd"), append([]string{ReachVerb, a.Dirs.Data}, depotArgs...)...)
+	cmd := exec.CommandContext(ctx, filepath.Join(a.programDir, "agentd"), append([]string{ReachVerb, a.Dirs.Data}, depotArgs...)...)
 	cmd.WaitDelay = time.Second
 	_, err := cmd.Output()
 	if failed, exited := errors.AsType[*exec.ExitError](err); exited && len(failed.Stderr) > 0 {
 		reason, _, _ := strings.Cut(string(failed.Stderr), "\n")
-		return errors.New(clip(reason, wire.MaxBlockerText))
+		return errors.New(truncate(reason, wire.MaxBlockerText))
 	}
 	if err != nil {
 		return fmt.Errorf("a new agent process failed: %w", err)

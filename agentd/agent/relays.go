@@ -34,22 +34,22 @@ func (s *orderSessions) startRelay(ctx context.Context, o *wire.Order, id string
 		return err
 	}
 
-	route := s.route()
+	route := s.depotRoute()
 	plan, err := json.Marshal(wire.RelayPlan{OrderRelay: *o.Relay, Lifetime: lifetime, Signer: signer, Data: dirs.Data, Runtime: dirs.Runtime,
 		KeySeed: seed.Reveal(), Audience: o.Audience, Proxy: route.Proxy.URL.Reveal(), NoProxy: route.Proxy.NoProxy, ProxyRoots: route.ProxyRoots})
 	if err != nil {
 		return err
 	}
 
-	program := filepath.Join(filepath.Dir(s.sessions.Shim), artifact.Plugins)
+	program := filepath.Join(filepath.Dir(s.sessions.ShimPath), artifact.Plugins)
 	request := wire.SessionRequest{ID: id, Argv: []string{program, wire.RelayVerb}, Dir: "/", Stdin: true}
-	return notStarted(s.sessions.CreateForOrder(ctx, request, session.Order{
-		ID:      o.ID,
-		Input:   plan,
-		Timeout: lifetime + relayGrace,
-		Repair:  true,
-		Relay:   &session.Relay{Session: id, Signer: signer, Person: cmp.Or(o.Relay.Person, signer)},
-		Begin:   begin,
+	return toNotStartedError(s.sessions.CreateForOrder(ctx, request, session.Order{
+		ID:           o.ID,
+		Input:        plan,
+		Timeout:      lifetime + relayGrace,
+		Repair:       true,
+		Relay:        &session.Relay{Session: id, Signer: signer, Person: cmp.Or(o.Relay.Person, signer)},
+		BeforeCreate: begin,
 	}))
 }
 

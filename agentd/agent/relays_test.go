@@ -26,7 +26,7 @@ import (
 )
 
 func TestRelayedSessionEndsWithItsSigner(t *testing.T) { // R50
-	t.Run("order ended", func(t *testing.T) { testRelayedSessionEnds(t, (*Agent).orderEnded) })
+	t.Run("order ended", func(t *testing.T) { testRelayedSessionEnds(t, (*Agent).onOrderEnded) })
 	t.Run("signers changed", func(t *testing.T) { testRelayedSessionEnds(t, func(a *Agent) { a.readSigners() }) })
 	t.Run("agentd started", func(t *testing.T) { testRelayedSessionEnds(t, startOrders) })
 }
@@ -43,7 +43,7 @@ func testRelayedSessionEnds(t *testing.T, event func(*Agent)) {
 			}
 		}
 
-		a.sessions = &session.Manager{Dir: filepath.Join(a.Dirs.Data, "sessions"), Run: t.TempDir(), Log: hclog.NewNullLogger()}
+		a.sessions = &session.Manager{Dir: filepath.Join(a.Dirs.Data, "sessions"), RuntimeDir: t.TempDir(), Log: hclog.NewNullLogger()}
 		id, relay := wire.NewSessionID(), wire.NewSessionID()
 		dir, relayDir := filepath.Join(a.sessions.Dir, id), filepath.Join(a.sessions.Dir, relay)
 		record := fmt.Appendf(nil, `{"id": %q, "meeting": {"session": %q, "signer": %q}}`, id, relay, guest.Fingerprint)
@@ -54,20 +54,20 @@ func testRelayedSessionEnds(t *testing.T, event func(*Agent)) {
 		)
 
 		if state == "cancelled" {
-			err = errors.Join(err, shim.Mark(relayDir, shim.StopFile))
+			err = errors.Join(err, shim.CreateMarker(relayDir, shim.StopFile))
 		}
 		if err != nil {
 			t.Fatal(err)
 		}
 
 		holdSessionLock(t, dir)
-		a.store = credential.Open(credential.Dir(a.Dirs.Data))
+		a.credentials = credential.Open(credential.Dir(a.Dirs.Data))
 		a.health = new(health.Keeper)
 		a.uploads = new(outputupload.Uploader)
-		a.signers.Store(new(signerReport))
+		a.signerReport.Store(new(signerReport))
 		event(a)
 		a.sessions.Close()
-		if ended := shim.Marked(dir, shim.StopFile); ended == (state == "trusted") {
+		if ended := shim.HasMarker(dir, shim.StopFile); ended == (state == "trusted") {
 			t.Errorf("%s: got ended %t", state, ended)
 		}
 	}
@@ -89,7 +89,7 @@ func TestExpiredRelayDoesNotStart(t *testing.T) { // R50
 func startOrders(a *Agent) {
 	a.Log = hclog.NewNullLogger()
 	a.releases = &release.Keeper{File: filepath.Join(a.Dirs.Data, "releases")}
-	a.signers.Store(nil) // a new process has no earlier report to compare with
+	a.signerReport.Store(nil) // a new process has no earlier report to compare with
 	ctx, cancel := context.WithCancel(context.Background())
 	defer cancel()
 	a.runOrders(ctx, cancel)

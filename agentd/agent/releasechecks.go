@@ -17,23 +17,23 @@ import (
 	"fleet.example/fleet/core/protocol/wire"
 )
 
-// releaseCheckLimit is the time that a verification gives one try.
-const releaseCheckLimit = time.Minute
+// releaseCheckTimeout is the time that a verification gives one try.
+const releaseCheckTimeout = time.Minute
 
 // releaseChecks makes and runs the checks that stay after the orders of releases. Only its method load reads a stored
 // check for running, so no check starts after its author has ended (R51).
 type releaseChecks struct{ *Agent }
 
-// checkName has a slash, so that no file in the directory of the checks has the same name.
-func checkName(v release.Version) string { return "release/" + v.String() }
+// healthCheckName has a slash, so that no file in the directory of the checks has the same name.
+func healthCheckName(v release.Version) string { return "release/" + v.String() }
 
 // authorOf returns the fingerprint of the key that wrote the work of an order.
 func authorOf(o *wire.Order, signer wire.Signer) string {
 	return cmp.Or(o.Author(), signer.Fingerprint)
 }
 
-// of returns the check that stays after an order, or nil.
-func (a releaseChecks) of(o *wire.Order, req wire.SessionRequest) *release.HealthScript {
+// scriptFor returns the check that stays after an order, or nil.
+func (a releaseChecks) scriptFor(o *wire.Order, req wire.SessionRequest) *release.HealthScript {
 	if o.Phases == nil || o.Phases.Verify == nil || o.Release.Removes() {
 		return nil
 	}
@@ -63,7 +63,7 @@ func (a releaseChecks) forCarrier(ctx context.Context, o *wire.Order, req wire.S
 	}
 
 	checks := &orderrun.Checks{EachDir: wire.Exact(a.releases.EachDir(req.ID))}
-	if own := a.of(o, req); own != nil {
+	if own := a.scriptFor(o, req); own != nil {
 		checks.Own = a.permanentForm(ctx, req.ID, own)
 	}
 
@@ -76,9 +76,9 @@ func (a releaseChecks) forCarrier(ctx context.Context, o *wire.Order, req wire.S
 	return checks
 }
 
-// adopt gives the check of a version that the machine has to the author of a new order of that version. A limited key
+// transferAuthorship gives the check of a version that the machine has to the author of a new order of that version. A limited key
 // cannot adopt a check, because the script need not be one of its own.
-func (a releaseChecks) adopt(o *wire.Order, signer wire.Signer) {
+func (a releaseChecks) transferAuthorship(o *wire.Order, signer wire.Signer) {
 	if signer.Confined() {
 		return
 	}
@@ -89,13 +89,13 @@ func (a releaseChecks) adopt(o *wire.Order, signer wire.Signer) {
 
 // permanentForm has the variables and the directory of the check's order, but not the order's files.
 func (a releaseChecks) permanentForm(ctx context.Context, session string, c *release.HealthScript) *orderrun.VerifyScript {
-	dir := a.Account.Expand(string(c.Dir))
+	dir := a.Account.ExpandHome(string(c.Dir))
 	if !filepath.IsAbs(dir) {
 		dir = filepath.Join(a.Account.Home, dir)
 	}
 
 	permanent := &orderrun.VerifyScript{Script: c.Script, Path: wire.Exact(a.releases.ScriptPath(session, c)), Argv: c.Argv, Dir: wire.Exact(dir)}
-	for _, variable := range a.checkEnviron(ctx) {
+	for _, variable := range a.healthCheckEnviron(ctx) {
 		permanent.Env = append(permanent.Env, wire.Exact(variable))
 	}
 
@@ -123,7 +123,7 @@ func (a releaseChecks) all() (checks []health.Check) {
 	for _, v := range a.releases.Current() {
 		if v.Checked {
 			run := func(ctx context.Context) health.Outcome { return a.runUnlessDeploying(ctx, v) }
-			checks = append(checks, health.Check{Name: checkName(v), Limit: releaseCheckLimit, Run: run})
+			checks = append(checks, health.Check{Name: healthCheckName(v), Timeout: releaseCheckTimeout, Run: run})
 		}
 	}
 	return checks
@@ -131,11 +131,11 @@ func (a releaseChecks) all() (checks []health.Check) {
 
 // runUnlessDeploying has no outcome while another version is being installed, which can stop what the check looks at.
 func (a releaseChecks) runUnlessDeploying(ctx context.Context, v release.Version) health.Outcome {
-	if a.releases.Deploying(v.Name) {
+	if a.releases.IsDeploying(v.Name) {
 		return health.Outcome{}
 	}
 	outcome := a.run(ctx, v)
-	if a.releases.Deploying(v.Name) {
+	if a.releases.IsDeploying(v.Name) {
 		return health.Outcome{}
 	}
 	return outcome
@@ -150,15 +150,15 @@ func (a releaseChecks) run(ctx context.Context, v release.Version) health.Outcom
 		err = errors.New(notStarted.Code)
 	}
 	if err != nil {
-		return health.CannotStart(err)
+		return health.CannotStartOutcome(err)
 	}
 
 	cmd, err := c.Command()
 	if err != nil {
-		return health.CannotStart(err)
+		return health.CannotStartOutcome(err)
 	}
 
-	outcome := health.Execute(ctx, a.sessions.NewCheck(), cmd.Args[0], cmd.Dir, cmd.Env, cmd.Args[1:]...)
+	outcome := health.Execute(ctx, a.sessions.NewHealthCheckJob(), cmd.Args[0], cmd.Dir, cmd.Env, cmd.Args[1:]...)
 	if outcome.State == wire.HealthWarning { // a verification knows only success and failure
 		outcome.State = wire.HealthCritical
 	}

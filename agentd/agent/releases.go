@@ -14,10 +14,10 @@ import (
 
 func (a *Agent) setUpReleases() {
 	a.releases = &release.Keeper{
-		File: filepath.Join(a.Dirs.Data, agentpath.ReleasesFile),
-		Dir:  filepath.Join(a.Dirs.Data, agentpath.ReleaseChecksDir),
-		Changed: func() {
-			a.health.Refresh()
+		File:      filepath.Join(a.Dirs.Data, agentpath.ReleasesFile),
+		ChecksDir: filepath.Join(a.Dirs.Data, agentpath.ReleaseChecksDir),
+		OnCurrentChange: func() {
+			a.health.RunSoon()
 			a.checkInSoon()
 		},
 	}
@@ -25,17 +25,17 @@ func (a *Agent) setUpReleases() {
 	if err := a.releases.Load(); err != nil {
 		a.Log.Error("this machine does not know its releases", "error", err)
 	}
-	a.releases.ForgetFormer(a.store.Machine())
+	a.releases.ForgetFormer(a.credentials.Machine())
 }
 
 // resolveReleaseAttempts records the versions whose orders have succeeded.
 func (a *Agent) resolveReleaseAttempts() {
-	r := a.orders.Load()
+	r := a.orderRunner.Load()
 	if r == nil {
 		return
 	}
 	err := a.releases.ResolveAttempts(func(session string) release.Outcome { return a.outcomeOf(session, r.Journal) })
-	if failed := err != nil; a.releasesFailed.Swap(failed) != failed && failed {
+	if failed := err != nil; a.releaseErrLogged.Swap(failed) != failed && failed {
 		a.Log.Warn("cannot record the machine's releases; trying again", "error", err)
 	}
 }
@@ -43,8 +43,8 @@ func (a *Agent) resolveReleaseAttempts() {
 // outcomeOf leaves a missing session to the runner, because it can still appear after a crash.
 func (a *Agent) outcomeOf(session string, j *order.Journal) release.Outcome {
 	switch o := a.sessions.Outcome(session); {
-	case o.State == wire.SessionExited && o.Exit == 0 && o.CutOff == "":
-		if a.sessions.Warning(session) == wire.WarningCheckNotKept {
+	case o.State == wire.SessionExited && o.Exit == 0 && o.CutOffCause == "":
+		if a.sessions.OrderWarning(session) == wire.WarningCheckNotKept {
 			return release.SucceededWithoutCheck
 		}
 		return release.Succeeded
@@ -54,7 +54,7 @@ func (a *Agent) outcomeOf(session string, j *order.Journal) release.Outcome {
 		return release.Undecided
 	}
 
-	for _, e := range j.Orders() {
+	for _, e := range j.OpenOrders() {
 		if e.Session == session && e.State == wire.OrderRunning {
 			return release.Undecided
 		}
@@ -66,30 +66,30 @@ func (a *Agent) outcomeOf(session string, j *order.Journal) release.Outcome {
 // startRelease is Start for the order of a release (R51).
 func (s *orderSessions) startRelease(ctx context.Context, o *wire.Order, id string, begin func() error) error {
 	s.resolveAttempts()
-	switch err := s.releases.Reserve(o, id, s.planeNow()); {
-	case errors.Is(err, release.ErrCurrent):
-		return s.startSession(ctx, nothingToDo(o), id, func(wire.SessionRequest) error {
+	switch err := s.releases.ReserveAttempt(o, id, s.planeNow()); {
+	case errors.Is(err, release.ErrAlreadyCurrent):
+		return s.startSession(ctx, noOpOrder(o), id, func(wire.SessionRequest) error {
 			if err := begin(); err != nil {
 				return err
 			}
-			s.checks.adopt(o, order.SignerOf(ctx))
+			s.healthChecks.transferAuthorship(o, order.SignerOf(ctx))
 			return nil
 		})
 	case err != nil:
-		return NotReserved(err)
+		return TranslateReserveError(err)
 	}
-	defer s.releases.Started(o.Release.Name)
+	defer s.releases.FinishStarting(o.Release.Name)
 
 	return s.startSession(ctx, o, id, func(req wire.SessionRequest) error {
-		if err := s.releases.Record(o.Release.Name, s.checks.of(o, req)); err != nil {
+		if err := s.releases.RecordAttempt(o.Release.Name, s.healthChecks.scriptFor(o, req)); err != nil {
 			return err
 		}
 		return begin()
 	})
 }
 
-// NotReserved translates an error of release.Keeper.Reserve into one that package order understands.
-func NotReserved(err error) error {
+// TranslateReserveError translates an error of release.Keeper.ReserveAttempt into one that package order understands.
+func TranslateReserveError(err error) error {
 	refused := func(code string) error { return &order.NotStarted{State: wire.OrderRefused, Code: code} }
 	switch {
 	case errors.Is(err, release.ErrOlder):
@@ -98,7 +98,7 @@ func NotReserved(err error) error {
 		return refused(wire.OrderEntryOlder)
 	case errors.Is(err, release.ErrAhead):
 		return refused(wire.OrderReleaseAhead)
-	case errors.Is(err, release.ErrFull):
+	case errors.Is(err, release.ErrTooManyReleases):
 		return refused(wire.OrderReleasesFull)
 	case errors.Is(err, release.ErrBusy):
 		return &order.NotStarted{State: wire.OrderWaiting, Code: wire.OrderWaitsTurn}
@@ -107,8 +107,8 @@ func NotReserved(err error) error {
 	return err
 }
 
-// nothingToDo returns the order that takes the place of one whose version the machine has.
-func nothingToDo(o *wire.Order) *wire.Order {
+// noOpOrder returns the order that takes the place of one whose version the machine has.
+func noOpOrder(o *wire.Order) *wire.Order {
 	line := "agentd: this machine already has " + o.Release.String() + ", so nothing was run"
 	if o.Release.Removes() {
 		line = "agentd: this machine has already removed the release " + o.Release.Name
@@ -130,8 +130,8 @@ func ReportReleases(releases *release.Keeper, checks *health.Keeper) []wire.Mach
 	}
 	reported := []wire.MachineRelease{}
 	for _, v := range current {
-		reported = append(reported, wire.MachineRelease{ReleaseMark: v.ReleaseMark, Unhealthy: v.Checked && checks.Fails(checkName(v)),
-			Entry: v.Entry, CheckStopped: checks.Stopped(checkName(v)), CheckUnbound: v.Checked && !v.Bound})
+		reported = append(reported, wire.MachineRelease{ReleaseMark: v.ReleaseMark, Unhealthy: v.Checked && checks.IsFailing(healthCheckName(v)),
+			Entry: v.Entry, CheckStopped: checks.IsStopped(healthCheckName(v)), CheckUnbound: v.Checked && !v.Bound})
 	}
 	return reported
 }

@@ -17,43 +17,43 @@ import (
 	"fleet.example/fleet/core/system/durable"
 )
 
-// answerer handles one kind of request from the plane (R16).
+// requestHandler handles one kind of request from the plane (R16).
 //
 // The check-in loop only passes the request on, so disk access, probes and uploads never delay a check-in (R17). The
 // plane repeats an open request in its response to every check-in. If a request is dropped, fails or is
 // interrupted by a restart, it simply arrives again.
-type answerer struct {
-	next chan request
-	echo atomic.Pointer[time.Time] // timestamp of the last request answered since agentd started; nil if none
+type requestHandler struct {
+	pending      chan planeRequest
+	lastAnswered atomic.Pointer[time.Time] // timestamp of the last request answered since agentd started; nil if none
 }
 
-type request struct {
-	at    time.Time
-	lines int // number of lines to upload; log requests only
+type planeRequest struct {
+	requestedAt time.Time
+	logLines    int // number of lines to upload; log requests only
 }
 
-func newAnswerer() *answerer { return &answerer{next: make(chan request, 1)} }
+func newRequestHandler() *requestHandler { return &requestHandler{pending: make(chan planeRequest, 1)} }
 
-// offer replaces the pending request with the one whose timestamp is `at`. If `at` is nil, the plane has no open
-// request, and offer only drops the pending one. Only the check-in loop calls offer, so the channel send never blocks.
-func (w *answerer) offer(at *time.Time, lines int) {
+// setPending replaces the pending request with the one whose timestamp is `at`. If `at` is nil, the plane has no open
+// request, and setPending only drops the pending one. Only the check-in loop calls it, so the channel send never blocks.
+func (w *requestHandler) setPending(at *time.Time, lines int) {
 	select {
-	case <-w.next:
+	case <-w.pending:
 	default:
 	}
 	if at != nil {
-		w.next <- request{*at, lines}
+		w.pending <- planeRequest{*at, lines}
 	}
 }
 
-// run calls `answer` for each unanswered request until the context ends. On success, `answer` must set w.echo.
-func (w *answerer) run(ctx context.Context, answer func(request)) {
+// run calls `answer` for each unanswered request until the context ends. On success, `answer` must set w.lastAnswered.
+func (w *requestHandler) run(ctx context.Context, answer func(planeRequest)) {
 	for {
 		select {
 		case <-ctx.Done():
 			return
-		case r := <-w.next:
-			if last := w.echo.Load(); last == nil || !last.Equal(r.at) {
+		case r := <-w.pending:
+			if last := w.lastAnswered.Load(); last == nil || !last.Equal(r.requestedAt) {
 				answer(r)
 			}
 		}
@@ -67,30 +67,30 @@ const (
 	probeWindow     = 5 * time.Minute
 )
 
-// answerProbes runs the probes when the plane asks, until the context ends.
-func (a *Agent) answerProbes(ctx context.Context) {
+// serveProbeRequests runs the probes when the plane asks, until the context ends.
+func (a *Agent) serveProbeRequests(ctx context.Context) {
 	var ran [probesPerWindow]time.Time
 	oldest := 0
-	a.probeRequests.run(ctx, func(r request) {
+	a.probeRequests.run(ctx, func(r planeRequest) {
 		if time.Since(ran[oldest]) < probeWindow {
 			return
 		}
 		ran[oldest], oldest = time.Now(), (oldest+1)%len(ran)
 		if a.probeNow(ctx) == nil {
-			a.probeRequests.echo.Store(&r.at)
+			a.probeRequests.lastAnswered.Store(&r.requestedAt)
 			a.checkInSoon()
 		}
 	})
 }
 
-// answerLogs uploads the log when the plane asks, until the context ends.
-func (a *Agent) answerLogs(ctx context.Context) {
+// serveLogRequests uploads the log when the plane asks, until the context ends.
+func (a *Agent) serveLogRequests(ctx context.Context) {
 	logged := ""
-	a.logRequests.run(ctx, func(r request) {
-		switch err := a.answerLog(ctx, r); {
+	a.logRequests.run(ctx, func(r planeRequest) {
+		switch err := a.handleLogRequest(ctx, r); {
 		case err == nil:
 			logged = ""
-			a.logRequests.echo.Store(&r.at)
+			a.logRequests.lastAnswered.Store(&r.requestedAt)
 		case ctx.Err() == nil && err.Error() != logged:
 			logged = err.Error()
 			a.Log.Warn("cannot upload the log; trying again after each check", "error", err)
@@ -98,9 +98,9 @@ func (a *Agent) answerLogs(ctx context.Context) {
 	})
 }
 
-// answerLog uploads the log, unless an earlier run of agentd has already answered the same request.
-func (a *Agent) answerLog(ctx context.Context, r request) error {
-	note, value := filepath.Join(a.Dirs.Data, agentpath.LogRequestFile), r.at.UTC().Format(time.RFC3339Nano)+"\n"
+// handleLogRequest uploads the log, unless an earlier run of agentd has already answered the same request.
+func (a *Agent) handleLogRequest(ctx context.Context, r planeRequest) error {
+	note, value := filepath.Join(a.Dirs.Data, agentpath.LogRequestFile), r.requestedAt.UTC().Format(time.RFC3339Nano)+"\n"
 	if b, err := durable.ReadPrivate(note, 256); err == nil && string(b) == value {
 		return nil
 	}
@@ -109,12 +109,12 @@ func (a *Agent) answerLog(ctx context.Context, r request) error {
 	// Read in a goroutine, because a read from a hung disk cannot be interrupted. A stuck goroutine does not
 	// keep agentd from exiting or restarting.
 	read := make(chan []byte, 1)
-	go func() { read <- a.LogFile.Tail(cmp.Or(r.lines, wire.DefaultLogLines)) }()
+	go func() { read <- a.LogFile.Tail(cmp.Or(r.logLines, wire.DefaultLogLines)) }()
 	select {
 	case <-ctx.Done():
 		return ctx.Err()
 	case lines := <-read:
-		if err := a.uploadLog(ctx, r.at, lines); err != nil {
+		if err := a.uploadLog(ctx, r.requestedAt, lines); err != nil {
 			return err
 		}
 	}
@@ -128,12 +128,12 @@ func (a *Agent) answerLog(ctx context.Context, r request) error {
 }
 
 func (a *Agent) uploadLog(ctx context.Context, request time.Time, lines []byte) error {
-	if a.latched.Load() {
+	if a.stopLatched.Load() {
 		return errors.New("a user stopped this agent")
 	}
 
-	packed, truncated := logtext.Pack(logfile.WithoutPaths(lines))
-	c, cred, err := a.checkInLoop.Load().Connect()
+	packed, truncated := logtext.Pack(logfile.RedactPaths(lines))
+	c, cred, err := a.checkInLoop.Load().NewClient()
 	if err != nil {
 		return err
 	}

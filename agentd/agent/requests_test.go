@@ -22,14 +22,14 @@ import (
 
 func TestRequestIsAnsweredOnce(t *testing.T) { // R16
 	synctest.Test(t, func(t *testing.T) {
-		w, answered := newAnswerer(), []int64{}
-		go w.run(t.Context(), func(r request) {
-			answered = append(answered, r.at.Unix())
-			w.echo.Store(&r.at)
+		w, answered := newRequestHandler(), []int64{}
+		go w.run(t.Context(), func(r planeRequest) {
+			answered = append(answered, r.requestedAt.Unix())
+			w.lastAnswered.Store(&r.requestedAt)
 		})
 
 		for _, at := range []int64{1, 1, 2} {
-			w.offer(new(time.Unix(at, 0)), 0)
+			w.setPending(new(time.Unix(at, 0)), 0)
 			synctest.Wait()
 		}
 
@@ -66,7 +66,7 @@ func TestUploadedLogHasNoPaths(t *testing.T) { // R39
 
 		l.Body = func() wire.CheckBody { return wire.CheckBody{} }
 		l.Dial = func(at credential.Plane, _ *wire.CredentialGate) (check.Plane, error) {
-			return plane.Over(p, at, nil), nil
+			return plane.NewWithTransport(p, at, nil), nil
 		}
 		l.Init()
 		go l.Run(t.Context())

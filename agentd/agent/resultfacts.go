@@ -9,21 +9,21 @@ import (
 	"fleet.example/fleet/core/protocol/wire"
 )
 
-// factsWait is how long a result waits for the facts.
-const factsWait = 2 * time.Second
+// factsTimeout is how long a result waits for the facts.
+const factsTimeout = 2 * time.Second
 
-// withFacts is a connection that adds the machine's facts and releases to the result of each order, so that a person who has
+// factsReportingPlane is a connection that adds the machine's facts and releases to the result of each order, so that a person who has
 // seen the result also sees what the order has changed.
-type withFacts struct {
+type factsReportingPlane struct {
 	order.Plane
 	agent *Agent
 }
 
 // ReportOrder implements order.Plane.
-func (p withFacts) ReportOrder(ctx context.Context, id string, r wire.OrderReport) (*wire.OrderLease, error) {
+func (p factsReportingPlane) ReportOrder(ctx context.Context, id string, r wire.OrderReport) (*wire.OrderLease, error) {
 	if r.State == wire.OrderDone || r.State == wire.OrderInterrupted {
-		p.agent.addFromSession(&r, id)
-		r.Facts = p.agent.facts.Fresh(factsWait)
+		p.agent.addSessionDetails(&r, id)
+		r.Facts = p.agent.facts.ReadWithTimeout(factsTimeout)
 		r.Releases = ReportReleases(p.agent.releases, p.agent.health)
 		facts, _ := json.Marshal(r.Facts)
 		releases, _ := json.Marshal(r.Releases)
@@ -36,11 +36,11 @@ func (p withFacts) ReportOrder(ctx context.Context, id string, r wire.OrderRepor
 	return p.Plane.ReportOrder(ctx, id, r)
 }
 
-// addFromSession completes the result of an order. The session has these parts, because the journal's format is fixed.
-func (a *Agent) addFromSession(r *wire.OrderReport, id string) {
-	e, known := a.orders.Load().Journal.Lookup(order.Name{Machine: a.store.Machine(), ID: id})
+// addSessionDetails completes the result of an order. The session has these parts, because the journal's format is fixed.
+func (a *Agent) addSessionDetails(r *wire.OrderReport, id string) {
+	e, known := a.orderRunner.Load().Journal.Lookup(order.Name{Machine: a.credentials.Machine(), ID: id})
 	if known && e.Session != "" {
-		r.Warning = a.sessions.Warning(e.Session)
+		r.Warning = a.sessions.OrderWarning(e.Session)
 		r.Download = a.sessions.Downloaded(e.Session)
 	}
 }

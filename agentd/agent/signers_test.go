@@ -57,7 +57,7 @@ func refusalCode(err error) string {
 func TestHealthCheckRequiresTrustedAuthor(t *testing.T) { // R51
 	a, key := agentWithSigner(t)
 	for author, want := range map[string]string{ssh.FingerprintSHA256(key.PublicKey()): "", "SHA256:removed": wire.OrderAuthorEnded} {
-		a.releases = &release.Keeper{File: filepath.Join(t.TempDir(), "releases"), Dir: t.TempDir()}
+		a.releases = &release.Keeper{File: filepath.Join(t.TempDir(), "releases"), ChecksDir: t.TempDir()}
 		v := release.Version{ReleaseMark: wire.ReleaseMark{Name: "till", Version: "v1", Number: 1}, Session: "s_1"}
 		script := &release.HealthScript{
 			Script: []byte("true"),
@@ -65,10 +65,10 @@ func TestHealthCheckRequiresTrustedAuthor(t *testing.T) { // R51
 			Env:    map[string]wire.Exact{wire.AuthorVariable: wire.Exact(author)},
 		}
 
-		if err := a.releases.Reserve(&wire.Order{Release: &v.ReleaseMark}, v.Session, time.Now()); err != nil {
+		if err := a.releases.ReserveAttempt(&wire.Order{Release: &v.ReleaseMark}, v.Session, time.Now()); err != nil {
 			t.Fatal(err)
 		}
-		if err := a.releases.Record(v.Name, script); err != nil {
+		if err := a.releases.RecordAttempt(v.Name, script); err != nil {
 			t.Fatal(err)
 		}
 		if _, err := (releaseChecks{a}).load(t.Context(), v); refusalCode(err) != want {
@@ -109,7 +109,7 @@ func TestOrderIsRejectedIfItsMemberListIsMissing(t *testing.T) { // R49
 		"malformed":                     wire.OrderUnreadable,
 	} {
 		sent := teamlist.Update{First: first.Digest, Head: head}
-		if err := a.teamLists(t.Context())(sent.Format(), func() bool { return true }); refusalCode(err) != want {
+		if err := a.teamListApplier(t.Context())(sent.Format(), func() bool { return true }); refusalCode(err) != want {
 			t.Errorf("list %s: got %v, want code %q", head, err, want)
 		}
 	}

@@ -57,14 +57,14 @@ func createSigningKey(data string) error {
 
 // signingKey returns the machine's key, or nil. It derives the key at the first use, which saves an idle agent memory.
 func (a *Agent) signingKey() *machinekey.Key {
-	if key := a.key.Load(); key != nil {
+	if key := a.cachedSigningKey.Load(); key != nil {
 		return key
 	}
 	key, err := SigningKey(a.Dirs.Data)
 	if err != nil {
 		return nil
 	}
-	a.key.Store(key)
+	a.cachedSigningKey.Store(key)
 	return key
 }
 

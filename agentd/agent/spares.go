@@ -24,29 +24,29 @@ import (
 	"fleet.example/fleet/core/text/printable"
 )
 
-// spared lists the files that have a copy. The gate token needs none, because the machine can fetch it again. The journal
+// backedUpFiles lists the files that have a copy. The gate token needs none, because the machine can fetch it again. The journal
 // of orders and the lists of signers never come back from one, because that could repeat an order or a removed key. The
 // records of removed keys, of a team's last list and of releases do, because they only forbid. The latches need none, because
 // only their presence counts, and removing one is how a person ends it.
-var spared = []statebackup.File{
-	{Name: credential.CurrentFile, Valid: credential.IsCredential, Witnesses: []string{credential.PreviousFile, credential.ReplacedFile}},
-	{Name: credential.PlaneFile, Valid: credential.IsPlane, Witnesses: []string{credential.PreviousPlaneFile, credential.ReplacedFile}},
-	{Name: certificate.CurrentFile, Valid: certificate.IsKey, Witnesses: []string{certificate.PreviousFile, credential.ReplacedFile}},
-	{Name: agentpath.InstallationFile, Valid: isInstallationID, Witnesses: []string{credential.ReplacedFile}},
-	{Name: agentpath.SigningKeyFile, Valid: isSeed},
-	{Name: proxy.File, Valid: json.Valid},
-	{Name: agentpath.ServiceFile, Valid: json.Valid},
-	{Name: agentpath.LoginFile, Valid: json.Valid},
-	{Name: agentpath.RemovedSignersFile, Valid: json.Valid},
-	{Name: agentpath.TeamListFile, Valid: json.Valid},
-	{Name: agentpath.ReleasesFile, Valid: json.Valid},
-	{Name: agentpath.HostFile, Valid: isHostLine},
-	{Name: agentpath.ListenFile, Valid: isNotEmpty, Optional: true},
-	{Name: agentpath.SkippedVersionFile, Valid: isNotEmpty, Optional: true},
-	{Name: enroll.SignersFile, Valid: isSignerList, ReportOnly: true},
-	{Name: agentpath.SignersFile, Valid: isSignerList, ReportOnly: true},
-	{Name: agentpath.OrderSignersFile, Valid: isSignerList, ReportOnly: true},
-	{Name: agentpath.LimitedSignersFile, Valid: isSignerList, ReportOnly: true},
+var backedUpFiles = []statebackup.File{
+	{Name: credential.CurrentFile, IsValid: credential.IsCredentialFile, Witnesses: []string{credential.PreviousFile, credential.ReplacedFile}},
+	{Name: credential.PlaneFile, IsValid: credential.IsPlaneFile, Witnesses: []string{credential.PreviousPlaneFile, credential.ReplacedFile}},
+	{Name: certificate.CurrentFile, IsValid: certificate.IsKeyFile, Witnesses: []string{certificate.PreviousFile, credential.ReplacedFile}},
+	{Name: agentpath.InstallationFile, IsValid: isInstallationID, Witnesses: []string{credential.ReplacedFile}},
+	{Name: agentpath.SigningKeyFile, IsValid: isSeed},
+	{Name: proxy.File, IsValid: json.Valid},
+	{Name: agentpath.ServiceFile, IsValid: json.Valid},
+	{Name: agentpath.LoginFile, IsValid: json.Valid},
+	{Name: agentpath.RemovedSignersFile, IsValid: json.Valid},
+	{Name: agentpath.TeamListFile, IsValid: json.Valid},
+	{Name: agentpath.ReleasesFile, IsValid: json.Valid},
+	{Name: agentpath.HostFile, IsValid: isHostLine},
+	{Name: agentpath.ListenFile, IsValid: isNotEmpty, Optional: true},
+	{Name: agentpath.SkippedVersionFile, IsValid: isNotEmpty, Optional: true},
+	{Name: enroll.SignersFile, IsValid: isSignerList, ReportOnly: true},
+	{Name: agentpath.SignersFile, IsValid: isSignerList, ReportOnly: true},
+	{Name: agentpath.OrderSignersFile, IsValid: isSignerList, ReportOnly: true},
+	{Name: agentpath.LimitedSignersFile, IsValid: isSignerList, ReportOnly: true},
 }
 
 func isInstallationID(content []byte) bool {
@@ -69,7 +69,7 @@ func serviceScripts(data string) (scripts []statebackup.File) {
 		name := filepath.Join(agentpath.ServiceDir, strings.TrimSuffix(entry.Name(), statebackup.Suffix))
 		isScript := filepath.Ext(name) == ".sh" || filepath.Ext(name) == ".run"
 		if isScript && !slices.ContainsFunc(scripts, func(f statebackup.File) bool { return f.Name == name }) {
-			scripts = append(scripts, statebackup.File{Name: name, Valid: isNotEmpty, Witnesses: []string{agentpath.ServiceFile}})
+			scripts = append(scripts, statebackup.File{Name: name, IsValid: isNotEmpty, Witnesses: []string{agentpath.ServiceFile}})
 		}
 	}
 	return scripts
@@ -82,33 +82,33 @@ func isSignerList(content []byte) bool {
 
 // Repair repairs the damaged files in the data directory from their copies, and updates the other copies.
 func Repair(data string) (statebackup.Result, error) {
-	return statebackup.Keep(data, slices.Concat(spared, serviceScripts(data)), credential.Dir(data).Lock)
+	return statebackup.RepairAndRefresh(data, slices.Concat(backedUpFiles, serviceScripts(data)), credential.Dir(data).Lock)
 }
 
 // repairShownFor is how long the plane shows that a file was repaired, unless agentd restarts.
 const repairShownFor = 24 * time.Hour
 
-// repairs remembers what Repair has found during this run.
-type repairs struct {
-	mu         sync.Mutex
-	repaired   []string
-	repairedAt time.Time
-	problem    string // the last error that was logged
+// repairState remembers what Repair has found during this run.
+type repairState struct {
+	mu            sync.Mutex
+	repairedFiles []string
+	repairedAt    time.Time
+	lastLoggedErr string // the last error that was logged
 
-	dirChanged atomic.Int64 // the data directory's time of change when keepChangedFiles last looked
+	dirChangedAt atomic.Int64 // the data directory's time of change when repairFilesIfChanged last looked
 }
 
-// keepFiles calls Repair, and makes the running agent use the files that it has repaired.
-func (a *Agent) keepFiles() (damaged []string) {
+// repairFiles calls Repair, and makes the running agent use the files that it has repaired.
+func (a *Agent) repairFiles() (damaged []string) {
 	result, err := Repair(a.Dirs.Data)
-	a.noteRepairs(result.Repaired, err)
-	if a.store.TakeRestored() { // from the copy in memory, if a check-in has noticed the damage first
-		a.noteRepairs([]string{credential.CurrentFile}, nil)
+	a.recordRepairs(result.Repaired, err)
+	if a.credentials.TakeRestoredFlag() { // from the copy in memory, if a check-in has noticed the damage first
+		a.recordRepairs([]string{credential.CurrentFile}, nil)
 	}
 
 	if len(result.Repaired) > 0 {
 		a.loadProxy()
-		a.store.Reload()
+		a.credentials.Reload()
 		a.certs.Reload()
 		if l := a.checkInLoop.Load(); l != nil {
 			l.Reload()
@@ -118,33 +118,33 @@ func (a *Agent) keepFiles() (damaged []string) {
 	return result.Damaged
 }
 
-// keepChangedFiles calls keepFiles if a file was replaced or looks damaged. It costs an idle agent one system call.
-func (a *Agent) keepChangedFiles() {
+// repairFilesIfChanged calls repairFiles if a file was replaced or looks damaged. It costs an idle agent one system call.
+func (a *Agent) repairFilesIfChanged() {
 	dir, err := os.Stat(a.Dirs.Data)
 	if err != nil {
 		return
 	}
 	changed := dir.ModTime().UnixNano()
-	before := a.repairs.dirChanged.Swap(changed)
-	if changed != before || len(a.store.Status().Damaged) > 0 {
-		a.keepFiles()
+	before := a.repairs.dirChangedAt.Swap(changed)
+	if changed != before || len(a.credentials.Status().DamagedFiles) > 0 {
+		a.repairFiles()
 	}
 }
 
-func (a *Agent) noteRepairs(repaired []string, err error) {
+func (a *Agent) recordRepairs(repaired []string, err error) {
 	r := &a.repairs
 	r.mu.Lock()
 	defer r.mu.Unlock()
-	if err != nil && err.Error() != r.problem {
-		r.problem = err.Error()
+	if err != nil && err.Error() != r.lastLoggedErr {
+		r.lastLoggedErr = err.Error()
 		a.Log.Warn("cannot keep the copies of the agent's files", "error", err)
 	}
 
 	for _, name := range repaired {
 		a.Log.Warn("repaired a damaged file", "file", name)
 		r.repairedAt = time.Now()
-		if !slices.Contains(r.repaired, name) {
-			r.repaired = append(r.repaired, name)
+		if !slices.Contains(r.repairedFiles, name) {
+			r.repairedFiles = append(r.repairedFiles, name)
 		}
 	}
 }
@@ -153,7 +153,7 @@ func (a *Agent) noteRepairs(repaired []string, err error) {
 // can do it only while the list of full signers is intact.
 func (a *Agent) signersRemedy(damaged []string) string {
 	const install = "run fleet install HOST --signers FILE"
-	lost := slices.Concat(damaged, signers.Unreadable(a.Dirs.Data))
+	lost := slices.Concat(damaged, signers.UnreadableFiles(a.Dirs.Data))
 	slices.Sort(lost)
 	if len(lost) == 0 || slices.Contains(lost, agentpath.SignersFile) {
 		return install + "; without SSH, run agentd enroll --signers FILE on the machine"
@@ -170,8 +170,8 @@ func (a *Agent) signersRemedy(damaged []string) string {
 
 // fileBlockers repairs what it can, and returns the blockers for damaged files.
 func (a *Agent) fileBlockers() (out []wire.Blocker) {
-	damaged := a.keepFiles()
-	a.keepJournal()
+	damaged := a.repairFiles()
+	a.repairJournalIfChanged()
 	if i := slices.Index(damaged, enroll.SignersFile); i >= 0 {
 		damaged = slices.Delete(damaged, i, i+1)
 		out = append(out, wire.Blocker{Code: "artifact_signers_damaged", Severity: wire.SeverityWarn,
@@ -196,9 +196,9 @@ func (a *Agent) fileBlockers() (out []wire.Blocker) {
 	r.mu.Lock()
 	defer r.mu.Unlock()
 
-	if len(r.repaired) > 0 && time.Since(r.repairedAt) < repairShownFor {
+	if len(r.repairedFiles) > 0 && time.Since(r.repairedAt) < repairShownFor {
 		out = append(out, wire.Blocker{Code: "file_repaired", Severity: wire.SeverityWarn,
-			Detail: "agentd repaired damaged files: " + strings.Join(r.repaired, ", "),
+			Detail: "agentd repaired damaged files: " + strings.Join(r.repairedFiles, ", "),
 			Remedy: "check the machine's disk; this warning clears after a day, or when agentd restarts"})
 	}
 

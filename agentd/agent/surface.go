@@ -22,24 +22,24 @@ import (
 	"fleet.example/fleet/core/system/durable"
 )
 
-const sockRetry = 15 * time.Second
+const socketRetryDelay = 15 * time.Second
 
-// serve serves both UNIX sockets. If it cannot create them, it reports a blocker and tries again.
-func (a *Agent) serve(ctx context.Context) {
+// serveSockets serves both UNIX sockets. If it cannot create them, it reports a blocker and tries again.
+func (a *Agent) serveSockets(ctx context.Context) {
 	watches := &watch.Set{}
 	defer watches.Close()
 
 	s := &api.Server{
-		Agent:          a,
-		Sessions:       a.sessions,
-		Tokens:         a.tokens,
-		Log:            a.LogFile,
-		Logger:         a.Log,
-		Watches:        watches,
-		AwaitsGroups:   a.AwaitsGroups,
-		SessionWarning: a.logoutWarning,
-		Workspaces:     a.workspaces,
-		Files:          &files.Files{Tree: files.Everything{}, Home: a.Account.Home, Umask: fs.FileMode(a.Umask)},
+		Agent:                 a,
+		Sessions:              a.sessions,
+		Tokens:                a.tokens,
+		LogFile:               a.LogFile,
+		Logger:                a.Log,
+		Watches:               watches,
+		IsRestartingForGroups: a.IsRestartingForGroups,
+		SessionWarning:        a.logoutWarning,
+		Workspaces:            a.workspaces,
+		Files:                 &files.Files{Tree: files.Unconfined{}, Home: a.Account.Home, Umask: fs.FileMode(a.Umask)},
 	}
 
 	handOver := a.handingOver.Load
@@ -58,28 +58,28 @@ func (a *Agent) serve(ctx context.Context) {
 		}
 		if err != nil {
 			msg := "cannot create the agent's socket: " + err.Error()
-			if old := a.sockErr.Swap(&msg); old == nil || *old != msg {
+			if old := a.socketErr.Swap(&msg); old == nil || *old != msg {
 				a.Log.Error("cannot create the sockets", "error", err)
 			}
-			a.probes.Recheck()
+			a.probes.RecheckOwn()
 			select {
 			case <-ctx.Done():
-			case <-time.After(sockRetry):
+			case <-time.After(socketRetryDelay):
 			}
 			continue
 		}
 
-		a.sockErr.Store(nil)
+		a.socketErr.Store(nil)
 		a.stopIfLatched() // `agentd stop` may have created the latch before the socket existed
-		a.probes.Recheck()
+		a.probes.RecheckOwn()
 		sctx, cancel := context.WithCancel(ctx)
 		var wg sync.WaitGroup
 		wg.Go(func() { api.Serve(sctx, s.AgentServer(), agent, handOver); cancel() })
 		wg.Go(func() { api.Serve(sctx, s.MintServer(), mint, handOver); cancel() })
-		wg.Go(func() { a.guardSockets(sctx); cancel() })
+		wg.Go(func() { a.awaitSocketLoss(sctx); cancel() })
 		wg.Wait()
-		a.Sockets.Put(agentpath.AgentSocket, agent.Left())
-		a.Sockets.Put(agentpath.MintSocket, mint.Left())
+		a.Sockets.Put(agentpath.AgentSocket, agent.HandoverFiles())
+		a.Sockets.Put(agentpath.MintSocket, mint.HandoverFiles())
 	}
 }
 
@@ -89,7 +89,7 @@ const loopbackName = "loopback"
 // serveLoopback serves the loopback port, if one is configured. If it cannot open the port, it reports a
 // blocker and tries again.
 func (a *Agent) serveLoopback(ctx context.Context, s *api.Server) {
-	addr := a.Listen
+	addr := a.LoopbackAddr
 	if addr == "" {
 		b, err := durable.ReadPrivate(filepath.Join(a.Dirs.Data, agentpath.ListenFile), 256)
 		if err != nil {
@@ -113,10 +113,10 @@ func (a *Agent) serveLoopback(ctx context.Context, s *api.Server) {
 		if err == nil {
 			a.setLoopbackError(nil)
 			at := l.Addr().String()
-			a.loopback.Store(&at)
+			a.servedLoopbackAddr.Store(&at)
 			api.Serve(ctx, srv, l, a.handingOver.Load)
-			a.loopback.Store(nil)
-			a.Sockets.Put(loopbackName, l.Left())
+			a.servedLoopbackAddr.Store(nil)
+			a.Sockets.Put(loopbackName, l.HandoverFiles())
 			if ctx.Err() != nil {
 				return
 			}
@@ -126,7 +126,7 @@ func (a *Agent) serveLoopback(ctx context.Context, s *api.Server) {
 		a.setLoopbackError(err)
 		select {
 		case <-ctx.Done():
-		case <-time.After(sockRetry):
+		case <-time.After(socketRetryDelay):
 		}
 	}
 }
@@ -134,21 +134,21 @@ func (a *Agent) serveLoopback(ctx context.Context, s *api.Server) {
 // setLoopbackError records why the loopback port cannot be served. A nil err clears the error.
 func (a *Agent) setLoopbackError(err error) {
 	if err == nil {
-		if a.loopErr.Swap(nil) != nil {
-			a.probes.Recheck()
+		if a.loopbackErr.Swap(nil) != nil {
+			a.probes.RecheckOwn()
 		}
 		return
 	}
 	msg := "cannot listen on the loopback port: " + err.Error()
-	if old := a.loopErr.Swap(&msg); old == nil || *old != msg {
+	if old := a.loopbackErr.Swap(&msg); old == nil || *old != msg {
 		a.Log.Error("cannot serve the loopback port", "error", err)
-		a.probes.Recheck()
+		a.probes.RecheckOwn()
 	}
 }
 
-// guardSockets blocks until a socket file has disappeared, so that the caller can recreate it.
-func (a *Agent) guardSockets(ctx context.Context) {
-	t := time.NewTicker(sockRetry)
+// awaitSocketLoss blocks until a socket file has disappeared, so that the caller can recreate it.
+func (a *Agent) awaitSocketLoss(ctx context.Context) {
+	t := time.NewTicker(socketRetryDelay)
 	defer t.Stop()
 
 	for {
@@ -156,8 +156,8 @@ func (a *Agent) guardSockets(ctx context.Context) {
 		case <-ctx.Done():
 			return
 		case <-t.C:
-			if a.replaced() {
-				a.send(action{kind: actionLeave})
+			if a.isDataDirReplaced() {
+				a.sendAction(action{kind: actionExit})
 				continue
 			}
 			for _, name := range []string{agentpath.AgentSocket, agentpath.MintSocket} {
@@ -172,19 +172,19 @@ func (a *Agent) guardSockets(ctx context.Context) {
 
 // Identity returns the response to GET /v1/identity.
 func (a *Agent) Identity() wire.Identity {
-	st := a.store.Status()
+	st := a.credentials.Status()
 	id := wire.Identity{Schema: wire.SchemaIdentity, ForwardsToHosts: true,
 		Machine: st.Machine, Account: a.Account.Name, UID: a.Account.UID,
-		Host: a.host, Plane: st.Plane, Credential: st.State, Generation: st.Generation,
+		Host: a.hostname, Plane: st.PlaneURL, Credential: st.State, Generation: st.Generation,
 		OrderAudience: OrderAudience(a.Dirs.Data), OrderRecipient: a.orderRecipient(), Version: a.Version}
 	id.SigningKey = a.publicKey() // after the recipient, which is known only once the key is
 	if st.Record != nil {
 		row := &wire.IdentityRow{Machine: st.Record.Machine, ConfirmedAt: wire.Time{Time: st.Record.At}, AgeS: time.Since(st.Record.At).Seconds()}
-		row.FirstCheck = !a.latched.Load() // the socket can open before the loop exists
+		row.FirstCheck = !a.stopLatched.Load() // the socket can open before the loop exists
 		if l := a.checkInLoop.Load(); l != nil {
-			row.FirstCheck = l.Starting() // before Fresh, because the check-in can end in between
-			row.Fresh = l.Fresh()
-			if age, ok := l.Answered(); ok {
+			row.FirstCheck = l.IsStarting() // before Fresh, because the check-in can end in between
+			row.Fresh = l.HasRecentCheckIn()
+			if age, ok := l.LastAcceptedAge(); ok {
 				row.AgeS = age.Seconds()
 			}
 		}
@@ -196,13 +196,13 @@ func (a *Agent) Identity() wire.Identity {
 
 // Status returns the response to GET /v1/status.
 func (a *Agent) Status() wire.AgentStatus {
-	st := a.store.Status()
-	s := wire.AgentStatus{Schema: wire.SchemaAgent, State: "running", Latched: a.latched.Load(), Machine: st.Machine,
-		Version: a.Version, PID: os.Getpid(), StartedAt: wire.TimeOf(a.started), Plane: st.Plane, Credential: st.State,
-		Generation: st.Generation, Sessions: a.sessions.Running(), Draining: a.draining.Load(),
+	st := a.credentials.Status()
+	s := wire.AgentStatus{Schema: wire.SchemaAgent, State: "running", Latched: a.stopLatched.Load(), Machine: st.Machine,
+		Version: a.Version, PID: os.Getpid(), StartedAt: wire.TimeOf(a.startedAt), Plane: st.PlaneURL, Credential: st.State,
+		Generation: st.Generation, Sessions: a.sessions.RunningCount(), Draining: a.draining.Load(),
 		DataDir: a.Dirs.Data, Socket: filepath.Join(a.Dirs.Runtime, agentpath.AgentSocket)}
 
-	if at := a.loopback.Load(); at != nil {
+	if at := a.servedLoopbackAddr.Load(); at != nil {
 		s.Listen = *at
 	}
 
@@ -219,7 +219,7 @@ func (a *Agent) Status() wire.AgentStatus {
 		s.State = "revoked"
 	}
 
-	if dir, id := filepath.Split(a.programs); filepath.Base(dir) == agentpath.VersionsDir {
+	if dir, id := filepath.Split(a.programDir); filepath.Base(dir) == agentpath.VersionsDir {
 		s.Artifact = id
 	}
 
@@ -241,7 +241,7 @@ func (a *Agent) Status() wire.AgentStatus {
 func (a *Agent) Stop(reason string) error {
 	if reason != wire.ReasonPerson {
 		a.mu.Lock()
-		a.expected, a.until = reason, time.Now().Add(reasonHolds)
+		a.stopReason, a.stopReasonExpiry = reason, time.Now().Add(stopReasonLifetime)
 		a.mu.Unlock()
 		return nil
 	}
@@ -254,43 +254,43 @@ func (a *Agent) Stop(reason string) error {
 
 // stopIfLatched stops the agent if the latch exists.
 func (a *Agent) stopIfLatched() {
-	if stopfile.Stop(a.Dirs).Present() && !a.latched.Swap(true) {
+	if stopfile.Stop(a.Dirs).IsSet() && !a.stopLatched.Swap(true) {
 		a.Log.Info("a person stopped this agent")
-		a.send(action{kind: actionStop, reason: wire.ReasonPerson})
+		a.sendAction(action{kind: actionStop, reason: wire.ReasonPerson})
 	}
 }
 
-// announced returns the reason passed to a recent Stop call, or "".
-func (a *Agent) announced() string {
+// announcedStopReason returns the reason passed to a recent Stop call, or "".
+func (a *Agent) announcedStopReason() string {
 	a.mu.Lock()
 	defer a.mu.Unlock()
-	if time.Now().Before(a.until) {
-		return a.expected
+	if time.Now().Before(a.stopReasonExpiry) {
+		return a.stopReason
 	}
 	return ""
 }
 
 // restartReason returns the reason that is reported to the plane before a restart.
 func (a *Agent) restartReason() string {
-	if reason := a.announced(); reason != "" {
+	if reason := a.announcedStopReason(); reason != "" {
 		return reason
 	}
 	next, err := filepath.EvalSymlinks(filepath.Join(a.Dirs.Data, agentpath.CurrentLink))
-	if err == nil && next != a.programs {
+	if err == nil && next != a.programDir {
 		return wire.ReasonHandoff
 	}
 	return wire.ReasonRestart
 }
 
-// reason returns the reason that is reported to the plane when a signal stops agentd.
-func (a *Agent) reason() string {
-	if reason := a.announced(); reason != "" {
+// signalStopReason returns the reason that is reported to the plane when a signal stops agentd.
+func (a *Agent) signalStopReason() string {
+	if reason := a.announcedStopReason(); reason != "" {
 		return reason
 	}
-	if stopfile.Stop(a.Dirs).Present() { // `agentd stop` creates the latch before the service manager sends the signal
+	if stopfile.Stop(a.Dirs).IsSet() { // `agentd stop` creates the latch before the service manager sends the signal
 		return wire.ReasonPerson
 	}
-	if hostshutdown.Rebooting() {
+	if hostshutdown.IsRebooting() {
 		return wire.ReasonReboot
 	}
 	return wire.ReasonSignal
@@ -301,13 +301,13 @@ func (a *Agent) Start() error {
 	if err := stopfile.Stop(a.Dirs).Clear(); err != nil {
 		return err
 	}
-	a.send(action{kind: actionStart})
+	a.sendAction(action{kind: actionStart})
 	return nil
 }
 
 // Restart makes agentd re-execute itself as the version that the `current` symlink points to.
 func (a *Agent) Restart() error {
-	a.send(action{kind: actionRestart, reason: a.restartReason()})
+	a.sendAction(action{kind: actionRestart, reason: a.restartReason()})
 	return nil
 }
 
@@ -318,12 +318,12 @@ type Trial struct {
 	Timeout  time.Duration // time limit for the first answered check-in; 0 means the default
 }
 
-var artifactID = regexp.MustCompile(`^[0-9a-f]{64}$`)
+var artifactIDPattern = regexp.MustCompile(`^[0-9a-f]{64}$`)
 
 // Update makes agentd re-execute itself as another installed version. The `current` symlink keeps pointing to
 // the old version until the plane has answered a check-in from the new one.
 func (a *Agent) Update(artifact string, timeout time.Duration) error {
-	if !artifactID.MatchString(artifact) {
+	if !artifactIDPattern.MatchString(artifact) {
 		return errors.New("the version must be 64 hexadecimal digits")
 	}
 
@@ -336,11 +336,11 @@ func (a *Agent) Update(artifact string, timeout time.Duration) error {
 		return err
 	}
 
-	a.send(action{kind: actionRestart, reason: wire.ReasonUpdate, trial: Trial{artifact, timeout}})
+	a.sendAction(action{kind: actionRestart, reason: wire.ReasonUpdate, trial: Trial{artifact, timeout}})
 	return nil
 }
 
-func (a *Agent) send(next action) {
+func (a *Agent) sendAction(next action) {
 	select {
 	case a.actions <- next:
 	default: // the main loop is exiting already
@@ -362,7 +362,7 @@ func (a *Agent) Drain(on bool) error {
 		a.Log.Info("changed the drain setting", "on", on)
 	}
 
-	a.probes.Recheck()
+	a.probes.RecheckOwn()
 	return nil
 }
 
@@ -377,22 +377,22 @@ func (a *Agent) Probe(ctx context.Context) error {
 
 // Reload rereads the credential files and the proxy setting, and then triggers a check-in.
 func (a *Agent) Reload() {
-	if a.replaced() {
-		a.send(action{kind: actionLeave})
+	if a.isDataDirReplaced() {
+		a.sendAction(action{kind: actionExit})
 		return
 	}
 
-	a.keepFiles()
+	a.repairFiles()
 	a.loadProxy()
 	a.proxyWatch.Reset()
-	a.store.Reload()
-	if a.releases.ForgetFormer(a.store.Machine()) {
-		a.health.Refresh()
+	a.credentials.Reload()
+	if a.releases.ForgetFormer(a.credentials.Machine()) {
+		a.health.RunSoon()
 	}
 
 	a.certs.Reload()
-	a.Log.Info("the credential files were read again", "machine", a.store.Machine())
-	a.probes.Recheck()
+	a.Log.Info("the credential files were read again", "machine", a.credentials.Machine())
+	a.probes.RecheckOwn()
 	if l := a.checkInLoop.Load(); l != nil {
 		l.Reload()
 	}
@@ -401,14 +401,14 @@ func (a *Agent) Reload() {
 // Refresh rereads the signers and the next proxy setting, and then triggers a check-in. Unlike Reload, it keeps the
 // connection to the plane, which a proxy with a new password would not let the agent reopen.
 func (a *Agent) Refresh() {
-	a.keepFiles()
+	a.repairFiles()
 	a.proxyWatch.Reset()
-	a.probes.Recheck()
+	a.probes.RecheckOwn()
 	a.checkInSoon()
 }
 
-// staysWhenStopped reports whether agentd must stay alive but idle after a stop, because its service manager
+// idlesWhenStopped reports whether agentd must stay alive but idle after a stop, because its service manager
 // would restart it if it exited.
-func (a *Agent) staysWhenStopped() bool {
-	return a.record.StayWhenStopped || stopfile.Stop(a.Dirs).Temporary()
+func (a *Agent) idlesWhenStopped() bool {
+	return a.serviceRecord.StayWhenStopped || stopfile.Stop(a.Dirs).Temporary()
 }

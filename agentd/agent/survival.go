@@ -28,7 +28,7 @@ const reprobeTimeout = 5 * time.Second
 // logoutWarning returns a warning if sessions stop at the account's last logout, or "".
 func (a *Agent) logoutWarning(ctx context.Context) string {
 	// Without lingering, the agent has often just started with this login. The user may also have just run the remedy.
-	if mayBeFixed := a.logoutBlocker() != nil && a.lingers(); mayBeFixed || a.mayLackLingering() {
+	if mayBeFixed := a.logoutBlocker() != nil && a.hasLingering(); mayBeFixed || a.mayLackLingering() {
 		ctx, cancel := context.WithTimeout(ctx, reprobeTimeout)
 		defer cancel()
 		a.probeNow(ctx) // after a failure, the previous result counts
@@ -48,14 +48,14 @@ func (a *Agent) logoutBlocker() *wire.Blocker {
 // mayLackLingering is a cheap test that spares other machines the wait for the first run of the probes.
 func (a *Agent) mayLackLingering() bool {
 	_, probed := a.probes.Blockers()
-	if probed || a.record.Scope != agentpath.User || !slices.Contains(a.record.Needs, needLinger) {
+	if probed || a.serviceRecord.Scope != agentpath.User || !slices.Contains(a.serviceRecord.Needs, needLinger) {
 		return false
 	}
-	return !a.lingers()
+	return !a.hasLingering()
 }
 
-func (a *Agent) lingers() bool {
-	_, err := os.Stat(filepath.Join("/var/lib/systemd/linger", a.record.Account))
+func (a *Agent) hasLingering() bool {
+	_, err := os.Stat(filepath.Join("/var/lib/systemd/linger", a.serviceRecord.Account))
 	return err == nil
 }
 
@@ -64,7 +64,7 @@ func (a *Agent) recordUnattendedStart() {
 	boot := hostshutdown.BootID()
 	count, last := readBoots(a.Dirs.Data)
 	isFirstOfBoot := count > 0 && last != boot
-	if !isFirstOfBoot || a.Getenv("SSH_CONNECTION") != "" || !hostshutdown.Unattended() {
+	if !isFirstOfBoot || a.Getenv("SSH_CONNECTION") != "" || !hostshutdown.CanStartUnattended() {
 		return
 	}
 	if err := durable.WriteFile(filepath.Join(a.Dirs.Data, agentpath.UnattendedFile), []byte(boot), 0o600); err != nil {
@@ -72,16 +72,16 @@ func (a *Agent) recordUnattendedStart() {
 	}
 }
 
-// rebootStrands reports whether the agent would stay down after a reboot.
-func (a *Agent) rebootStrands() bool {
+// wouldStayDownAfterReboot reports whether the agent would stay down after a reboot.
+func (a *Agent) wouldStayDownAfterReboot() bool {
 	blockers, _ := a.probes.Blockers()
 	boot, err := durable.ReadPrivate(filepath.Join(a.Dirs.Data, agentpath.UnattendedFile), 256)
-	return staysDown(blockers, a.record.Needs, err == nil && string(boot) == hostshutdown.BootID())
+	return staysDownAfterReboot(blockers, a.serviceRecord.Needs, err == nil && string(boot) == hostshutdown.BootID())
 }
 
-// staysDown implements rebootStrands. The probes do not know every way to start the agent, such as rc.local, so an
+// staysDownAfterReboot implements wouldStayDownAfterReboot. The probes do not know every way to start the agent, such as rc.local, so an
 // unattended start in this boot overrules their warning.
-func staysDown(blockers []wire.Blocker, needs []string, startedUnattended bool) bool {
+func staysDownAfterReboot(blockers []wire.Blocker, needs []string, startedUnattended bool) bool {
 	has := func(code string) bool { return wire.FindBlocker(blockers, code) != nil }
 	// KillUserProcesses also causes login_bound_service, but it spares an agent that starts at boot.
 	onlyLoginStarts := has(wire.CodeLingerDisabled) || (has(wire.CodeLoginBound) && slices.Contains(needs, needLogin))

@@ -18,7 +18,7 @@ func TestStaysDownAfterReboot(t *testing.T) {
 		{name: "no crontab line", code: wire.CodeNotAtBoot, need: "crontab", want: true},
 		{name: "started by rc.local", code: wire.CodeNotAtBoot, need: "crontab", unattended: true},
 	} {
-		if got := staysDown([]wire.Blocker{{Code: c.code}}, []string{c.need}, c.unattended); got != c.want {
+		if got := staysDownAfterReboot([]wire.Blocker{{Code: c.code}}, []string{c.need}, c.unattended); got != c.want {
 			t.Errorf("%s: staysDown = %v, want %v", c.name, got, c.want)
 		}
 	}

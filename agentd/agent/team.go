@@ -15,11 +15,11 @@ import (
 	"fleet.example/fleet/core/protocol/wire"
 )
 
-// teamLists returns the function for order.Gate.Lists.
-func (a *Agent) teamLists(ctx context.Context) func([]byte, func() bool) error {
+// teamListApplier returns the function for order.Gate.ApplyMemberLists.
+func (a *Agent) teamListApplier(ctx context.Context) func([]byte, func() bool) error {
 	logins := func(list signerfile.TeamList) error {
-		return reserve.Retry(a.Dirs.Data, func() error {
-			_, err := authorizedkeys.Sync(authorizedkeys.Path(a.Account.Home), authorizedkeys.Wanted(a.Dirs.Data, list))
+		return reserve.RetryFreeingSlots(a.Dirs.Data, func() error {
+			_, err := authorizedkeys.Sync(authorizedkeys.Path(a.Account.Home), authorizedkeys.ListToSync(a.Dirs.Data, list))
 			return err
 		})
 	}
@@ -33,12 +33,12 @@ func (a *Agent) teamLists(ctx context.Context) func([]byte, func() bool) error {
 			return &order.NotStarted{State: wire.OrderRefused, Code: wire.OrderUnreadable}
 		}
 
-		before, _ := signers.Readable(a.Dirs.Data) // findings reports an error
-		changed, err := signers.Follow(ctx, a.Dirs.Data, signers.Delivery{Update: update, ByFullSigner: byFullSigner, Logins: logins})
+		before, _ := signers.ListReadable(a.Dirs.Data) // findings reports an error
+		changed, err := signers.ApplyDelivery(ctx, a.Dirs.Data, signers.Delivery{Update: update, IsFromFullSigner: byFullSigner, UpdateLogins: logins})
 		if changed {
-			after, _ := signers.Readable(a.Dirs.Data)
+			after, _ := signers.ListReadable(a.Dirs.Data)
 			list := wire.Actor{Name: "team list " + update.Head.Short(), Source: wire.SourceSignature}
-			a.sessions.Activity.AddSigners(activitylog.WithActor(ctx, list), before, after)
+			a.sessions.Activity.AddSignerChanges(activitylog.WithActor(ctx, list), before, after)
 			a.Log.Info("an order has changed the team's keys", "list", update.Head.Short())
 			a.readSigners() // findings reports an error
 		}
@@ -60,7 +60,7 @@ func ReportSigners(data, home, machine string, signingKey func() *machinekey.Key
 	fingerprints, kinds := signers.Report(keys)
 	kinds.Incomplete = kinds.Incomplete || unreadable != nil
 
-	inForce := signers.Chain(data)
+	inForce := signers.ReadChain(data)
 	if inForce == nil {
 		return fingerprints, kinds, unreadable
 	}
@@ -70,7 +70,7 @@ func ReportSigners(data, home, machine string, signingKey func() *machinekey.Key
 		former = append(former, f.Fingerprint)
 	}
 
-	logins, err := authorizedkeys.Find(authorizedkeys.Path(home), former)
+	logins, err := authorizedkeys.FindKeys(authorizedkeys.Path(home), former)
 	kinds.Incomplete = kinds.Incomplete || err != nil || len(logins) > wire.MaxReportedSigners
 	kinds.Team = &wire.TeamReport{Identity: string(inForce.Head.Identity()), List: string(inForce.Head.Digest), Number: inForce.Head.Number,
 		Logins: logins[:min(len(logins), wire.MaxReportedSigners)]}

@@ -13,7 +13,7 @@ import (
 
 // depotRoute returns the machine's current way to a depot.
 func (a *Agent) depotRoute() depot.Route {
-	route := routeToDepot(a.store, a.proxy.Load().Setting, a.clockLag)
+	route := routeToDepot(a.credentials, a.proxy.Load().Setting, a.clockLag)
 	route.Ports = &a.depotPorts
 	return route
 }
@@ -30,38 +30,38 @@ func (a *Agent) dialDepot(grant *wire.DepotGrant, stuck bool) outputupload.Stora
 	route := a.depotRoute()
 	route.CurrentProxy = func() proxy.Setting { return a.proxy.Load().Setting }
 	route.SaveTraffic = stuck // the watcher still probes both ports, at a rate that R45 allows
-	return watchedWriter{depot.NewWriter(grant, route), func(err error) {
-		a.depotWatch.Note(depot.Location{URL: grant.URL, Pin: grant.Pin}, err)
+	return reportingWriter{depot.NewWriter(grant, route), func(err error) {
+		a.depotWatch.RecordResult(depot.Location{URL: grant.URL, Pin: grant.Pin}, err)
 	}}
 }
 
-// watchedWriter reports the result of each upload.
-type watchedWriter struct {
+// reportingWriter reports the result of each upload.
+type reportingWriter struct {
 	*depot.Writer
-	report func(error)
+	onResult func(error)
 }
 
-func (w watchedWriter) Put(ctx context.Context, o depot.Object, data []byte) error {
+func (w reportingWriter) Put(ctx context.Context, o depot.Object, data []byte) error {
 	err := w.Writer.Put(ctx, o, data)
-	w.report(err)
+	w.onResult(err)
 	return err
 }
 
 func (a *Agent) setUpDepotWatch() {
 	a.depotWatch.Probe = func(ctx context.Context, at depot.Location) error { return reachDepot(ctx, at, a.depotRoute()) }
 	a.depotWatch.CheckedInSince = a.checkedInSince
-	a.depotWatch.Changed = func() {
-		a.probes.Recheck()
-		a.proxyWatch.Failed()
+	a.depotWatch.OnWarningChange = func() {
+		a.probes.RecheckOwn()
+		a.proxyWatch.ReportFailure()
 	}
 	a.depotWatch.Init()
 }
 
 func (a *Agent) checkedInSince(t time.Time) bool {
 	loop := a.checkInLoop.Load()
-	if loop == nil || a.latched.Load() {
+	if loop == nil || a.stopLatched.Load() {
 		return false
 	}
-	age, answered := loop.Answered()
+	age, answered := loop.LastAcceptedAge()
 	return answered && age < time.Since(t)
 }

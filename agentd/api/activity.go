@@ -9,8 +9,8 @@ import (
 	"fleet.example/fleet/core/protocol/wire"
 )
 
-// maxTarget limits a path or port in the activity record, in bytes.
-const maxTarget = 4 << 10
+// maxTargetBytes limits a path or port in the activity record, in bytes.
+const maxTargetBytes = 4 << 10
 
 // actorFor returns the person for a new token. A relay and the gateway set their headers themselves, and override what the
 // client has stated. Only root can state that a name comes from sudo.
@@ -34,34 +34,34 @@ func (s *Server) actorFor(r *http.Request, stated wire.Actor) wire.Actor {
 	return wire.Actor{Name: stated.Name, Source: wire.SourceClaimed}
 }
 
-// operation describes an activity that is not a session.
-func operation(kind, verb, target string) wire.Activity {
-	return wire.Activity{Kind: kind, Argv: []string{verb, target[:min(len(target), maxTarget)]}, ArgvCut: len(target) > maxTarget}
+// newActivity describes an activity that is not a session.
+func newActivity(kind, verb, target string) wire.Activity {
+	return wire.Activity{Kind: kind, Argv: []string{verb, target[:min(len(target), maxTargetBytes)]}, ArgvCut: len(target) > maxTargetBytes}
 }
 
-// record records an operation with its result.
-func (s *Server) record(r *http.Request, a wire.Activity, err error) {
+// recordActivity records an operation with its result.
+func (s *Server) recordActivity(r *http.Request, a wire.Activity, err error) {
 	a.Result = activitylog.Result(err == nil)
 	s.Sessions.Activity.Add(r.Context(), a)
 }
 
-// recordOnce is like record, for an operation that clients repeat by themselves.
-func (s *Server) recordOnce(r *http.Request, a wire.Activity, err error) {
+// recordUnlessRecent is like recordActivity, for an operation that clients repeat by themselves.
+func (s *Server) recordUnlessRecent(r *http.Request, a wire.Activity, err error) {
 	a.Result = activitylog.Result(err == nil)
-	s.Sessions.Activity.AddOnce(r.Context(), a)
+	s.Sessions.Activity.AddUnlessRecent(r.Context(), a)
 }
 
 // recordAttach records that a person can now type into another person's session.
 func (s *Server) recordAttach(r *http.Request, id string) {
 	if by, isOrder := s.Sessions.StartedBy(id); !isOrder && by != activitylog.ActorOf(r.Context()) {
-		s.recordOnce(r, wire.Activity{ID: id, Kind: wire.ActivityAttach}, nil)
+		s.recordUnlessRecent(r, wire.Activity{ID: id, Kind: wire.ActivityAttach}, nil)
 	}
 }
 
 func (s *Server) listActivity(w http.ResponseWriter, r *http.Request) error {
 	since, err := time.Parse(time.RFC3339, r.URL.Query().Get("since"))
 	if err != nil {
-		return refuse(http.StatusBadRequest, wire.CodeBadRequest, "since must be an RFC 3339 timestamp")
+		return newStatusError(http.StatusBadRequest, wire.CodeBadRequest, "since must be an RFC 3339 timestamp")
 	}
 	s.Sessions.RecordEnds()
 	w.Header().Set("Content-Type", "application/jsonl")

@@ -18,7 +18,7 @@
 //   - The limit applies to the API only. A command has the full rights of the account.
 //
 // When agentd restarts in place, the new program inherits the listening sockets, their queues, and all
-// connections that have not sent anything yet (see Left). No client is refused during the restart.
+// connections that have not sent anything yet (see HandoverFiles). No client is refused during the restart.
 //
 // The package translates HTTP requests into calls to the agent and the session manager, and maps errors to
 // error codes. It keeps state only for open connections and requests in progress.
@@ -88,29 +88,29 @@ type Server struct {
 	Files      *files.Files
 	Watches    *watch.Set
 	Workspaces *workspace.Manager
-	Log        *logfile.File // served by the logs route
+	LogFile    *logfile.File // served by the logs route
 	Logger     hclog.Logger
-	// AwaitsGroups reports whether agentd is about to restart to pick up the account's new groups (see
-	// agent.Agent.AwaitsGroups). It can be nil.
-	AwaitsGroups func(ctx context.Context, ask bool) bool
+	// IsRestartingForGroups reports whether agentd is about to restart to pick up the account's new groups (see
+	// agent.Agent.IsRestartingForGroups). It can be nil.
+	IsRestartingForGroups func(ctx context.Context, ask bool) bool
 	// SessionWarning returns the text of wire.HeaderWarning, or "". It can be nil.
 	SessionWarning func(ctx context.Context) string
 
-	forwards  atomic.Int32 // open forwarded connections
-	fileCalls fileCallSet
-	copies    copies
-	sshAgents sshagent.Sockets
-	reverses  reverse.Set
+	openForwards     atomic.Int32 // open forwarded connections
+	fileCalls        fileCallSet
+	copies           copyRegistry
+	sshAgents        sshagent.Sockets
+	reverseListeners reverse.Set
 }
 
 const (
 	maxBody       = 4 << 20 // enough for a session request with its environment
 	headerTimeout = 10 * time.Second
-	// firstTimeout is how long agentd waits for the first request on a connection. Workstations
+	// firstRequestTimeout is how long agentd waits for the first request on a connection. Workstations
 	// open some connections in advance and keep them for up to 90 seconds.
-	firstTimeout = 2 * time.Minute
-	bodyTimeout  = 30 * time.Second
-	idleTimeout  = 5 * time.Minute
+	firstRequestTimeout = 2 * time.Minute
+	bodyTimeout         = 30 * time.Second
+	idleTimeout         = 5 * time.Minute
 )
 
 type route struct {
@@ -137,11 +137,11 @@ var agentRoutes = []route{
 	{"GET", wire.PathSessions + "/{id}", anyToken, (*Server).showSession},
 	{"GET", wire.PathSessions + "/{id}/stream", anyToken, (*Server).streamSession},
 	{"POST", wire.PathSessions + "/{id}/signal", anyToken, (*Server).signalSession},
-	{"GET", wire.PathSessions + "/{id}" + wire.PathSSHAgent, fullToken, (*Server).lendSSHAgent},
+	{"GET", wire.PathSessions + "/{id}" + wire.PathSSHAgent, fullToken, (*Server).forwardSSHAgent},
 	{"GET", wire.PathForward, anyToken, (*Server).forward},
 	{"GET", wire.PathReverse + "/{id}", fullToken, (*Server).listenReverse},
 	{"GET", wire.PathReverse + "/{id}" + wire.PathAccept, fullToken, (*Server).acceptReverse},
-	{"POST", wire.PathTree, anyToken, (*Server).tree},
+	{"POST", wire.PathTree, anyToken, (*Server).serveTree},
 	{"GET", wire.PathWorkspaces, fullToken, (*Server).listWorkspaces},
 	{"POST", wire.PathWorkspaces, fullToken, (*Server).createWorkspace},
 	{"GET", wire.PathWorkspaces + "/{name}", anyToken, (*Server).showWorkspace},
@@ -165,7 +165,7 @@ var agentRoutes = []route{
 
 // mintRoutes are the routes of mint.sock.
 var mintRoutes = []route{
-	{"POST", wire.PathTokens, noToken, (*Server).mint},
+	{"POST", wire.PathTokens, noToken, (*Server).mintToken},
 	{"DELETE", wire.PathTokens, noToken, (*Server).revokeTokens},
 	{"GET", wire.PathIdentity, noToken, (*Server).identity},
 	{"GET", wire.PathStatus, noToken, (*Server).status},
@@ -192,17 +192,17 @@ func (s *Server) mux(routes []route) http.Handler {
 
 	return http.HandlerFunc(func(w http.ResponseWriter, r *http.Request) {
 		_, pattern := mux.Handler(r)
-		if scope := scopeOf(r); scope != "" && !inWorkspace[pattern] {
+		if scope := workspaceScopeOf(r); scope != "" && !inWorkspace[pattern] {
 			writeError(w, scopeError(scope))
 			return
 		}
 
 		if pattern == "" {
 			if _, p := mux.Handler(&http.Request{Method: otherMethod(r.Method), URL: r.URL, Host: r.Host}); p != "" {
-				writeError(w, refuse(http.StatusMethodNotAllowed, wire.CodeBadRequest, "method not allowed: "+r.Method))
+				writeError(w, newStatusError(http.StatusMethodNotAllowed, wire.CodeBadRequest, "method not allowed: "+r.Method))
 				return
 			}
-			writeError(w, refuse(http.StatusNotFound, wire.CodeNotFound, "no such path"))
+			writeError(w, newStatusError(http.StatusNotFound, wire.CodeNotFound, "no such path"))
 			return
 		}
 
@@ -229,27 +229,27 @@ func (s *Server) authenticate(next http.Handler) http.Handler {
 
 		// A restart to pick up the account's new groups invalidates all tokens. If such a restart is pending,
 		// refuse the token now, so that the client asks for a new one.
-		if !valid || !loopback.Admit(r) || s.awaitsGroups(r, false) {
-			writeError(w, refuse(http.StatusUnauthorized, wire.CodeUnauthorized, ""))
+		if !valid || !loopback.Admit(r) || s.isRestartingForGroups(r, false) {
+			writeError(w, newStatusError(http.StatusUnauthorized, wire.CodeUnauthorized, ""))
 			return
 		}
 
-		ctx := session.InRelay(login.With(r.Context(), grant.Login), grant.Relay)
+		ctx := session.WithRelay(login.NewContext(r.Context(), grant.Login), grant.RelaySession)
 		ctx = activitylog.WithActor(ctx, grant.By)
 		next.ServeHTTP(w, withScope(r.WithContext(ctx), grant.Scope))
 	})
 }
 
-func (s *Server) awaitsGroups(r *http.Request, ask bool) bool {
-	return s.AwaitsGroups != nil && s.AwaitsGroups(r.Context(), ask)
+func (s *Server) isRestartingForGroups(r *http.Request, ask bool) bool {
+	return s.IsRestartingForGroups != nil && s.IsRestartingForGroups(r.Context(), ask)
 }
 
 // AgentServer returns the server for agent.sock. The server requires a listener created by Listen.
 func (s *Server) AgentServer() *HTTP {
 	rest := s.mux(agentRoutes)
-	srv := s.server(s.authenticate(limitConns(http.HandlerFunc(func(w http.ResponseWriter, r *http.Request) {
+	srv := s.newHTTPServer(s.authenticate(limitConns(http.HandlerFunc(func(w http.ResponseWriter, r *http.Request) {
 		if strings.HasPrefix(r.URL.EscapedPath(), wire.PathFiles) {
-			if err := s.files(w, r); err != nil {
+			if err := s.serveFiles(w, r); err != nil {
 				writeError(w, err)
 			}
 			return
@@ -275,25 +275,25 @@ func (s *Server) AgentServer() *HTTP {
 type shutdownKey struct{}
 
 // MintServer returns the server for mint.sock.
-func (s *Server) MintServer() *HTTP { return s.server(limitConns(s.mux(mintRoutes))) }
+func (s *Server) MintServer() *HTTP { return s.newHTTPServer(limitConns(s.mux(mintRoutes))) }
 
-func (s *Server) server(h http.Handler) *HTTP {
+func (s *Server) newHTTPServer(h http.Handler) *HTTP {
 	return &HTTP{endStreams: func() {}, Server: &http.Server{
 		Handler:           h,
-		ReadHeaderTimeout: firstTimeout,
+		ReadHeaderTimeout: firstRequestTimeout,
 		IdleTimeout:       idleTimeout,
 		MaxHeaderBytes:    16 << 10,
 		ErrorLog:          s.Logger.StandardLogger(&hclog.StandardLoggerOptions{ForceLevel: hclog.Debug}),
-		ConnState:         recordState,
+		ConnState:         recordConnState,
 		ConnContext:       withConn,
 
 		DisableGeneralOptionsHandler: true, // otherwise, net/http would answer "OPTIONS *" without checking the token
 	}}
 }
 
-func answer(w http.ResponseWriter, doc any) error { return answerWith(w, http.StatusOK, doc) }
+func writeJSON(w http.ResponseWriter, doc any) error { return writeJSONStatus(w, http.StatusOK, doc) }
 
-func answerWith(w http.ResponseWriter, status int, doc any) error {
+func writeJSONStatus(w http.ResponseWriter, status int, doc any) error {
 	b, err := json.Marshal(doc)
 	if err != nil {
 		return err
@@ -304,20 +304,20 @@ func answerWith(w http.ResponseWriter, status int, doc any) error {
 	return nil
 }
 
-// refusal is an error with its HTTP status.
-type refusal struct {
+// statusError is an error with its HTTP status.
+type statusError struct {
 	status int
 	wire.ErrorDetail
 }
 
-func (r *refusal) Error() string { return r.Message }
+func (r *statusError) Error() string { return r.Message }
 
-func refuse(status int, code, message string) error {
-	return &refusal{status, wire.ErrorDetail{Code: code, Message: message}}
+func newStatusError(status int, code, message string) error {
+	return &statusError{status, wire.ErrorDetail{Code: code, Message: message}}
 }
 
-// statuses maps wire.Refusal codes to HTTP statuses. Unlisted codes get status 500.
-var statuses = map[string]int{
+// statusByCode maps wire.Refusal codes to HTTP statuses. Unlisted codes get status 500.
+var statusByCode = map[string]int{
 	wire.CodeBadRequest: http.StatusBadRequest, wire.CodeDamaged: http.StatusBadRequest, wire.CodeNotJSON: http.StatusBadRequest,
 	wire.CodeForbidden: http.StatusForbidden, wire.CodeNotFound: http.StatusNotFound, wire.CodeWorkspaceMissing: http.StatusNotFound,
 	wire.CodeNotAFile: http.StatusConflict, wire.CodeNotADir: http.StatusConflict, wire.CodeExists: http.StatusConflict,
@@ -328,21 +328,21 @@ var statuses = map[string]int{
 	wire.CodeBusy: http.StatusTooManyRequests, wire.CodeWatchLimit: http.StatusTooManyRequests,
 }
 
-// explain turns an error into a response.
-func explain(err error) (status int, d wire.ErrorDetail) {
-	if r := new(refusal); errors.As(err, &r) {
+// errorResponse turns an error into a response.
+func errorResponse(err error) (status int, d wire.ErrorDetail) {
+	if r := new(statusError); errors.As(err, &r) {
 		return r.status, r.ErrorDetail
 	}
 	d = wire.ErrorDetail{Code: wire.CodeInternal, Message: err.Error()}
 	if e := new(wire.Refusal); errors.As(err, &e) {
 		d = wire.ErrorDetail{Code: e.Code, Message: e.Msg, Hint: e.Hint}
 	}
-	return cmp.Or(statuses[d.Code], http.StatusInternalServerError), d
+	return cmp.Or(statusByCode[d.Code], http.StatusInternalServerError), d
 }
 
 func writeError(w http.ResponseWriter, err error) {
-	status, d := explain(err)
-	answerWith(w, status, wire.Error{Error: d})
+	status, d := errorResponse(err)
+	writeJSONStatus(w, status, wire.Error{Error: d})
 }
 
 // readBody decodes a JSON body of limited size into v. It leaves v unchanged if the body is
@@ -353,9 +353,9 @@ func readBody(w http.ResponseWriter, r *http.Request, v any) error {
 	var long *http.MaxBytesError
 	switch {
 	case errors.As(err, &long):
-		return refuse(http.StatusRequestEntityTooLarge, wire.CodeTooLarge, fmt.Sprintf("the request is too large (limit %d bytes)", maxBody))
+		return newStatusError(http.StatusRequestEntityTooLarge, wire.CodeTooLarge, fmt.Sprintf("the request is too large (limit %d bytes)", maxBody))
 	case err != nil:
-		return refuse(http.StatusBadRequest, wire.CodeBadRequest, "the request is incomplete")
+		return newStatusError(http.StatusBadRequest, wire.CodeBadRequest, "the request is incomplete")
 	}
 
 	http.NewResponseController(w).SetReadDeadline(time.Time{})
@@ -364,7 +364,7 @@ func readBody(w http.ResponseWriter, r *http.Request, v any) error {
 	}
 
 	if err := json.Unmarshal(b, v); err != nil {
-		return refuse(http.StatusBadRequest, wire.CodeBadRequest, "invalid JSON: "+err.Error())
+		return newStatusError(http.StatusBadRequest, wire.CodeBadRequest, "invalid JSON: "+err.Error())
 	}
 
 	return nil

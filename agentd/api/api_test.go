@@ -45,9 +45,9 @@ func (*fakeAgent) Reload()                                      {}
 func newTestServer(t testing.TB) (*Server, *fakeAgent) {
 	a := &fakeAgent{}
 	dir := t.TempDir()
-	return &Server{Agent: a, Tokens: &token.Set{}, Watches: &watch.Set{}, Log: logfile.Open(filepath.Join(dir, "log")), Logger: hclog.NewNullLogger(),
-		Sessions: &session.Manager{Dir: filepath.Join(dir, "sessions"), Run: dir, Shim: "/nonexistent", Getenv: func(string) string { return "" },
-			Account: account.Account{Home: "/"}, Machine: func() string { return "" }, Log: hclog.NewNullLogger()}}, a
+	return &Server{Agent: a, Tokens: &token.Set{}, Watches: &watch.Set{}, LogFile: logfile.Open(filepath.Join(dir, "log")), Logger: hclog.NewNullLogger(),
+		Sessions: &session.Manager{Dir: filepath.Join(dir, "sessions"), RuntimeDir: dir, ShimPath: "/nonexistent", Getenv: func(string) string { return "" },
+			Account: account.Account{Home: "/"}, MachineID: func() string { return "" }, Log: hclog.NewNullLogger()}}, a
 }
 
 func TestEveryAgentRouteNeedsToken(t *testing.T) { // R31
@@ -217,7 +217,7 @@ func TestRelayedOutputReachesClientThatStillAcknowledges(t *testing.T) { // R34
 	relayed := make(chan struct{})
 	go func() {
 		defer close(relayed)
-		relay(nearClient, nearShim, []byte("x"))
+		proxySession(nearClient, nearShim, []byte("x"))
 	}()
 
 	const total = 128 << 10

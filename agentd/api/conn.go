@@ -14,8 +14,8 @@ import (
 	"fleet.example/fleet/core/system/socket/loopback"
 )
 
-// stream is the set of methods that UNIX and TCP connections share.
-type stream interface {
+// socketConn is the set of methods that UNIX and TCP connections share.
+type socketConn interface {
 	net.Conn
 	CloseRead() error
 	CloseWrite() error
@@ -25,26 +25,26 @@ type stream interface {
 // slotConn is a connection that occupies one of the listener's slots while it is open. If nothing has been read
 // from the connection, it can be handed over to the restarted agentd.
 type slotConn struct {
-	stream
-	listener *Listener
-	once     sync.Once
+	socketConn
+	listener  *Listener
+	closeOnce sync.Once
 
-	mu          sync.Mutex
-	slot        chan struct{}
-	used        bool
-	state       http.ConnState
-	handingOver bool
-	deadline    time.Time
+	mu           sync.Mutex
+	slot         chan struct{}
+	hasRead      bool
+	state        http.ConnState
+	handingOver  bool
+	readDeadline time.Time
 }
 
 func (c *slotConn) Read(p []byte) (int, error) {
-	n, err := c.stream.Read(p)
+	n, err := c.socketConn.Read(p)
 	if n > 0 {
 		c.mu.Lock()
-		if c.handingOver && !c.used { // a request arrived during the handover: restore the deadline and serve it here
-			c.stream.SetReadDeadline(c.deadline)
+		if c.handingOver && !c.hasRead { // a request arrived during the handover: restore the deadline and serve it here
+			c.socketConn.SetReadDeadline(c.readDeadline)
 		}
-		c.used = true
+		c.hasRead = true
 		c.mu.Unlock()
 	}
 	return n, err
@@ -55,40 +55,40 @@ func (c *slotConn) Read(p []byte) (int, error) {
 func (c *slotConn) handOver() {
 	c.mu.Lock()
 	defer c.mu.Unlock()
-	if !c.used {
+	if !c.hasRead {
 		c.handingOver = true
-		c.stream.SetReadDeadline(longAgo)
+		c.socketConn.SetReadDeadline(longAgo)
 	}
 }
 
 func (c *slotConn) SetReadDeadline(t time.Time) error {
 	c.mu.Lock()
 	defer c.mu.Unlock()
-	if c.deadline = t; c.handingOver && !c.used {
+	if c.readDeadline = t; c.handingOver && !c.hasRead {
 		return nil
 	}
-	return c.stream.SetReadDeadline(t)
+	return c.socketConn.SetReadDeadline(t)
 }
 
 func (c *slotConn) SetDeadline(t time.Time) error {
 	if err := c.SetReadDeadline(t); err != nil {
 		return err
 	}
-	return c.stream.SetWriteDeadline(t)
+	return c.socketConn.SetWriteDeadline(t)
 }
 
 func (c *slotConn) Close() error {
-	c.once.Do(func() {
+	c.closeOnce.Do(func() {
 		c.mu.Lock()
-		if c.handingOver && !c.used {
-			if f, err := c.stream.File(); err == nil {
+		if c.handingOver && !c.hasRead {
+			if f, err := c.socketConn.File(); err == nil {
 				c.listener.addHandedOver(f)
 			}
 		}
 		c.mu.Unlock()
 
 		c.listener.mu.Lock()
-		delete(c.listener.open, c)
+		delete(c.listener.openConns, c)
 		c.listener.mu.Unlock()
 
 		c.mu.Lock()
@@ -98,7 +98,7 @@ func (c *slotConn) Close() error {
 		c.slot = nil
 	})
 
-	return c.stream.Close()
+	return c.socketConn.Close()
 }
 
 // hasSlot reports whether the connection is within the maxConns limit. A connection that was accepted over the
@@ -107,14 +107,14 @@ func (c *slotConn) hasSlot() bool {
 	c.mu.Lock()
 	defer c.mu.Unlock()
 
-	if c.slot != c.listener.extra {
+	if c.slot != c.listener.extraSlots {
 		return true
 	}
 
 	select {
-	case c.listener.slots <- struct{}{}:
+	case c.listener.connSlots <- struct{}{}:
 		<-c.slot
-		c.slot = c.listener.slots
+		c.slot = c.listener.connSlots
 		return true
 	default:
 		return false
@@ -137,15 +137,15 @@ func limitConns(next http.Handler) http.Handler {
 		if c, ok := r.Context().Value(connKey{}).(*slotConn); ok && !c.hasSlot() {
 			w.Header().Set("Connection", "close")
 			w.Header().Set("Retry-After", "5")
-			writeError(w, refuse(http.StatusServiceUnavailable, wire.CodeBusy, fmt.Sprintf("too many connections to the agent (limit %d)", maxConns)))
+			writeError(w, newStatusError(http.StatusServiceUnavailable, wire.CodeBusy, fmt.Sprintf("too many connections to the agent (limit %d)", maxConns)))
 			return
 		}
 		next.ServeHTTP(w, r)
 	})
 }
 
-// recordState stores the state that the HTTP server reports for a connection.
-func recordState(conn net.Conn, state http.ConnState) {
+// recordConnState stores the state that the HTTP server reports for a connection.
+func recordConnState(conn net.Conn, state http.ConnState) {
 	if guarded, ok := conn.(*loopback.Conn); ok {
 		conn = guarded.Stream
 	}
@@ -156,9 +156,9 @@ func recordState(conn net.Conn, state http.ConnState) {
 	}
 }
 
-// busy reports whether a request is being read or answered. A new connection is busy too, because its first
+// isBusy reports whether a request is being read or answered. A new connection is busy too, because its first
 // bytes may have just arrived. During a handover, a new connection stays busy until the old agentd closes it.
-func (c *slotConn) busy() bool {
+func (c *slotConn) isBusy() bool {
 	c.mu.Lock()
 	defer c.mu.Unlock()
 	return c.state == http.StateNew || c.state == http.StateActive
@@ -170,7 +170,7 @@ func rawConn(c net.Conn) net.Conn {
 		c = guarded.Stream
 	}
 	if s, ok := c.(*slotConn); ok {
-		return s.stream
+		return s.socketConn
 	}
 	return c
 }

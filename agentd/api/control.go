@@ -15,16 +15,16 @@ import (
 )
 
 func (s *Server) identity(w http.ResponseWriter, _ *http.Request) error {
-	return answer(w, s.Agent.Identity())
+	return writeJSON(w, s.Agent.Identity())
 }
 
 func (s *Server) status(w http.ResponseWriter, _ *http.Request) error {
 	st := s.Agent.Status()
-	st.Forwards, st.Copies, st.Workspaces = int(s.forwards.Load()), s.copies.count()+s.fileCalls.count(), s.Workspaces.InUse()
-	return answer(w, st)
+	st.Forwards, st.Copies, st.Workspaces = int(s.openForwards.Load()), s.copies.count()+s.fileCalls.count(), s.Workspaces.BusyCount()
+	return writeJSON(w, st)
 }
 
-func (s *Server) mint(w http.ResponseWriter, r *http.Request) error {
+func (s *Server) mintToken(w http.ResponseWriter, r *http.Request) error {
 	var req wire.TokenMint
 	if err := readBody(w, r, &req); err != nil {
 		return err
@@ -37,32 +37,32 @@ func (s *Server) mint(w http.ResponseWriter, r *http.Request) error {
 	}
 
 	if !(req.LifetimeS >= 0 && req.LifetimeS <= token.MaxLifetime.Seconds()) {
-		return refuse(http.StatusBadRequest, wire.CodeBadRequest, fmt.Sprintf("invalid token lifetime (limit %v)", token.MaxLifetime))
+		return newStatusError(http.StatusBadRequest, wire.CodeBadRequest, fmt.Sprintf("invalid token lifetime (limit %v)", token.MaxLifetime))
 	}
 
 	if req.Login != nil {
-		if err := login.Check(req.Login); err != nil {
-			return refuse(http.StatusBadRequest, wire.CodeBadRequest, err.Error())
+		if err := login.Validate(req.Login); err != nil {
+			return newStatusError(http.StatusBadRequest, wire.CodeBadRequest, err.Error())
 		}
 	}
 
-	if s.awaitsGroups(r, req.Login != nil) {
-		return refuse(http.StatusServiceUnavailable, wire.CodeBusy, "the agent is restarting because the account's groups have changed")
+	if s.isRestartingForGroups(r, req.Login != nil) {
+		return newStatusError(http.StatusServiceUnavailable, wire.CodeBusy, "the agent is restarting because the account's groups have changed")
 	}
 
-	grant := token.Grant{Scope: req.Workspace, Login: req.Login, Relay: r.Header.Get(wire.HeaderRelay), By: s.actorFor(r, req.By)}
-	if grant.Relay != "" { // a relay has no SSH login, so it gets the one that orders have
-		grant.Login, _ = login.Kept(s.Sessions.Dirs().Data) // the start of the relay has logged the error
+	grant := token.Grant{Scope: req.Workspace, Login: req.Login, RelaySession: r.Header.Get(wire.HeaderRelay), By: s.actorFor(r, req.By)}
+	if grant.RelaySession != "" { // a relay has no SSH login, so it gets the one that orders have
+		grant.Login, _ = login.Load(s.Sessions.Dirs().Data) // the start of the relay has logged the error
 	}
 
 	t, until := s.Tokens.Mint(time.Duration(req.LifetimeS*float64(time.Second)), grant)
-	answer(w, wire.TokenMinted{Token: t.Reveal(), ExpiresAt: wire.Time{Time: until}})
-	s.Sessions.Prepare() // the client is likely to start a session next
+	writeJSON(w, wire.TokenMinted{Token: t.Reveal(), ExpiresAt: wire.Time{Time: until}})
+	s.Sessions.PrestartHost() // the client is likely to start a session next
 	return nil
 }
 
 func (s *Server) revokeTokens(w http.ResponseWriter, _ *http.Request) error {
-	return answer(w, map[string]int{"revoked": s.Tokens.RevokeAll()})
+	return writeJSON(w, map[string]int{"revoked": s.Tokens.RevokeAll()})
 }
 
 func (s *Server) stop(w http.ResponseWriter, r *http.Request) error {
@@ -74,38 +74,38 @@ func (s *Server) stop(w http.ResponseWriter, r *http.Request) error {
 	switch req.Reason {
 	case wire.ReasonPerson, wire.ReasonUpdate, wire.ReasonRestart, wire.ReasonUninstall:
 	default:
-		return refuse(http.StatusBadRequest, wire.CodeBadRequest, "the reason for a stop must be person, update, restart or uninstall")
+		return newStatusError(http.StatusBadRequest, wire.CodeBadRequest, "the reason for a stop must be person, update, restart or uninstall")
 	}
 
 	if session.RelayOf(r.Context()) != "" {
-		return refuse(http.StatusForbidden, wire.CodeForbidden,
+		return newStatusError(http.StatusForbidden, wire.CodeForbidden,
 			"cannot stop the agent over a relayed connection, because there would be no way to start it again")
 	}
 	if hasToken := r.Header.Get("Authorization") != ""; hasToken && req.Reason == wire.ReasonPerson { // agentd stop writes its own entry
-		s.Sessions.Activity.AddAgent(r.Context(), "stop")
+		s.Sessions.Activity.AddAgentAction(r.Context(), "stop")
 	}
 
-	return s.answerStatus(w, s.Agent.Stop(req.Reason))
+	return s.writeStatus(w, s.Agent.Stop(req.Reason))
 }
 
 func (s *Server) start(w http.ResponseWriter, _ *http.Request) error {
-	return s.answerStatus(w, s.Agent.Start())
+	return s.writeStatus(w, s.Agent.Start())
 }
 
 func (s *Server) restart(w http.ResponseWriter, _ *http.Request) error {
-	return s.answerStatus(w, s.Agent.Restart())
+	return s.writeStatus(w, s.Agent.Restart())
 }
 
 func (s *Server) drain(w http.ResponseWriter, _ *http.Request) error {
-	return s.answerStatus(w, s.Agent.Drain(true))
+	return s.writeStatus(w, s.Agent.Drain(true))
 }
 
 func (s *Server) undrain(w http.ResponseWriter, _ *http.Request) error {
-	return s.answerStatus(w, s.Agent.Drain(false))
+	return s.writeStatus(w, s.Agent.Drain(false))
 }
 
-// maxTrial is the longest time that a client can give a new version to prove that it works.
-const maxTrial = time.Hour
+// maxTrialTimeout is the longest time that a client can give a new version to prove that it works.
+const maxTrialTimeout = time.Hour
 
 // update switches to another installed version. It refuses while sessions are running or workspaces are being
 // prepared (R4), because such work may have begun since the client last asked for the status. A rollback
@@ -115,37 +115,37 @@ func (s *Server) update(w http.ResponseWriter, r *http.Request) error {
 	if err := readBody(w, r, &req); err != nil {
 		return err
 	}
-	if !(req.WithinS >= 0 && req.WithinS <= maxTrial.Seconds()) {
-		return refuse(http.StatusBadRequest, wire.CodeBadRequest,
-			fmt.Sprintf("the timeout for the new version's first check-in must be between 0 and %v", maxTrial))
+	if !(req.WithinS >= 0 && req.WithinS <= maxTrialTimeout.Seconds()) {
+		return newStatusError(http.StatusBadRequest, wire.CodeBadRequest,
+			fmt.Sprintf("the timeout for the new version's first check-in must be between 0 and %v", maxTrialTimeout))
 	}
-	if !req.BesideSessions && s.Sessions.Running()+s.Workspaces.InUse() > 0 {
-		return refuse(http.StatusConflict, wire.CodeDeferred, "the update is deferred because sessions are running or workspaces are being prepared")
+	if !req.BesideSessions && s.Sessions.RunningCount()+s.Workspaces.BusyCount() > 0 {
+		return newStatusError(http.StatusConflict, wire.CodeDeferred, "the update is deferred because sessions are running or workspaces are being prepared")
 	}
 
 	err := s.Agent.Update(req.Artifact, time.Duration(req.WithinS*float64(time.Second)))
 	if why, refused := errors.AsType[*wire.Refusal](err); refused {
-		return refuse(http.StatusConflict, why.Code, err.Error())
+		return newStatusError(http.StatusConflict, why.Code, err.Error())
 	}
 	if err != nil {
-		return refuse(http.StatusConflict, wire.CodeNoVersion, err.Error())
+		return newStatusError(http.StatusConflict, wire.CodeNoVersion, err.Error())
 	}
 
-	return answer(w, s.Agent.Status())
+	return writeJSON(w, s.Agent.Status())
 }
 
 func (s *Server) probe(w http.ResponseWriter, r *http.Request) error {
 	ctx, cancel := context.WithTimeout(r.Context(), 90*time.Second)
 	defer cancel()
-	return s.answerStatus(w, s.Agent.Probe(ctx))
+	return s.writeStatus(w, s.Agent.Probe(ctx))
 }
 
 func (s *Server) healthChecks(w http.ResponseWriter, _ *http.Request) error {
-	return answer(w, s.Agent.HealthChecks())
+	return writeJSON(w, s.Agent.HealthChecks())
 }
 
-// pickupWait is how long a client waits for its order to start (see wire.OrderPickup).
-const pickupWait = 5 * time.Second
+// pickupTimeout is how long a client waits for its order to start (see wire.OrderPickup).
+const pickupTimeout = 5 * time.Second
 
 func (s *Server) pickUpOrders(w http.ResponseWriter, r *http.Request) error {
 	var req wire.OrderPickup
@@ -153,11 +153,11 @@ func (s *Server) pickUpOrders(w http.ResponseWriter, r *http.Request) error {
 		return err
 	}
 	if req.Order != "" && !wire.IsOrderID(req.Order) {
-		return refuse(http.StatusBadRequest, wire.CodeBadRequest, "malformed order ID")
+		return newStatusError(http.StatusBadRequest, wire.CodeBadRequest, "malformed order ID")
 	}
-	ctx, cancel := context.WithTimeout(r.Context(), pickupWait)
+	ctx, cancel := context.WithTimeout(r.Context(), pickupTimeout)
 	defer cancel()
-	return answer(w, wire.OrderPickedUp{Session: s.Agent.PickUpOrders(ctx, req.Order)})
+	return writeJSON(w, wire.OrderPickedUp{Session: s.Agent.PickUpOrders(ctx, req.Order)})
 }
 
 func (s *Server) cancelOrder(w http.ResponseWriter, r *http.Request) error {
@@ -171,14 +171,14 @@ func (s *Server) cancelOrder(w http.ResponseWriter, r *http.Request) error {
 		now = at.Time
 	}
 	if !wire.IsOrderID(req.Order) || req.At.IsZero() || req.At.Sub(now) > wire.MaxOrderAhead {
-		return refuse(http.StatusBadRequest, wire.CodeBadRequest, "malformed order ID or time")
+		return newStatusError(http.StatusBadRequest, wire.CodeBadRequest, "malformed order ID or time")
 	}
 
 	if err := s.Agent.CancelOrder(req.Order, req.At.Time); err != nil {
-		return refuse(http.StatusServiceUnavailable, wire.CodeCannotTell, err.Error())
+		return newStatusError(http.StatusServiceUnavailable, wire.CodeCannotTell, err.Error())
 	}
 
-	return s.answerStatus(w, nil)
+	return s.writeStatus(w, nil)
 }
 
 func (s *Server) reachAfresh(w http.ResponseWriter, r *http.Request) error {
@@ -187,9 +187,9 @@ func (s *Server) reachAfresh(w http.ResponseWriter, r *http.Request) error {
 		return err
 	}
 	if err := s.Agent.Reach(r.Context(), to); err != nil {
-		return refuse(http.StatusServiceUnavailable, wire.CodeCannotTell, err.Error())
+		return newStatusError(http.StatusServiceUnavailable, wire.CodeCannotTell, err.Error())
 	}
-	return s.answerStatus(w, nil)
+	return s.writeStatus(w, nil)
 }
 
 func (s *Server) reload(w http.ResponseWriter, r *http.Request) error {
@@ -198,15 +198,15 @@ func (s *Server) reload(w http.ResponseWriter, r *http.Request) error {
 	} else {
 		s.Agent.Reload()
 	}
-	return s.answerStatus(w, nil)
+	return s.writeStatus(w, nil)
 }
 
-// answerStatus answers a control request with the agent's new status, or with err if it is not nil.
-func (s *Server) answerStatus(w http.ResponseWriter, err error) error {
+// writeStatus answers a control request with the agent's new status, or with err if it is not nil.
+func (s *Server) writeStatus(w http.ResponseWriter, err error) error {
 	if err != nil {
 		return err
 	}
-	return answer(w, s.Agent.Status())
+	return writeJSON(w, s.Agent.Status())
 }
 
 const maxLogLines = 100_000
@@ -216,7 +216,7 @@ func (s *Server) logs(w http.ResponseWriter, r *http.Request) error {
 	if q := r.URL.Query().Get("n"); q != "" {
 		var err error
 		if n, err = strconv.Atoi(q); err != nil || n < 0 {
-			return refuse(http.StatusBadRequest, wire.CodeBadRequest, "n must be a number of lines")
+			return newStatusError(http.StatusBadRequest, wire.CodeBadRequest, "n must be a number of lines")
 		}
 	}
 
@@ -224,7 +224,7 @@ func (s *Server) logs(w http.ResponseWriter, r *http.Request) error {
 	w.Header().Set("Content-Type", "text/plain; charset=utf-8")
 	follow := r.URL.Query().Get("follow")
 	if follow == "" || follow == "0" {
-		w.Write(s.Log.Tail(n))
+		w.Write(s.LogFile.Tail(n))
 		return nil
 	}
 
@@ -241,6 +241,6 @@ func (s *Server) logs(w http.ResponseWriter, r *http.Request) error {
 		defer context.AfterFunc(stopping, cancel)()
 	}
 
-	s.Log.Follow(ctx, n, after, w, func() { rc.Flush() })
+	s.LogFile.Follow(ctx, n, after, w, func() { rc.Flush() })
 	return nil
 }

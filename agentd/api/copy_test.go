@@ -15,7 +15,7 @@ import (
 // Invalid requests are refused before any file is opened.
 func TestInvalidCopyRequestsAreRefused(t *testing.T) {
 	s, _ := newTestServer(t)
-	s.Files = &files.Files{Tree: files.Everything{}, Home: t.TempDir()}
+	s.Files = &files.Files{Tree: files.Unconfined{}, Home: t.TempDir()}
 	h := s.AgentServer().Handler
 	tok, _ := s.Tokens.Mint(time.Minute, token.Grant{})
 
@@ -56,7 +56,7 @@ func TestInvalidCopyRequestsAreRefused(t *testing.T) {
 // The number of copies in progress is limited, because each one uses memory in the agent. Retrying a copy ends its
 // previous attempt.
 func TestNumberOfCopiesIsLimited(t *testing.T) {
-	var c copies
+	var c copyRegistry
 	var first *copyAttempt
 	for i := range maxCopies {
 		n, err := c.begin(string(rune('a'+i)), func() {})
@@ -73,7 +73,7 @@ func TestNumberOfCopiesIsLimited(t *testing.T) {
 	}
 
 	ended := false
-	first.end = func() {
+	first.cancel = func() {
 		if !ended {
 			ended = true
 			c.finish("a", first)

@@ -12,9 +12,9 @@ import (
 // maxCheckpoints limits how many copies the agent remembers.
 const maxCheckpoints = 256
 
-// checkpoints remembers how far the latest attempt of each recent group got, for clients that lost the connection first.
+// checkpointCache remembers how far the latest attempt of each recent group got, for clients that lost the connection first.
 // It includes finished copies, because their result can be lost too. It also remembers any copy whose flush has failed.
-type checkpoints struct {
+type checkpointCache struct {
 	mu     sync.Mutex
 	recent []keyedCheckpoint // oldest first
 }
@@ -26,16 +26,16 @@ type keyedCheckpoint struct {
 }
 
 // set replaces a copy's checkpoint. An empty checkpoint removes it.
-func (c *checkpoints) set(key string, checkpoint filecopy.Checkpoint) {
+func (c *checkpointCache) set(key string, checkpoint filecopy.Checkpoint) {
 	c.put(keyedCheckpoint{key: key, Checkpoint: checkpoint})
 }
 
-// fail records that a copy must not be retried. See filecopy.Receiver.FlushError.
-func (c *checkpoints) fail(key string, flushErr error) {
+// markFailed records that a copy must not be retried. See filecopy.Receiver.FlushError.
+func (c *checkpointCache) markFailed(key string, flushErr error) {
 	c.put(keyedCheckpoint{key: key, flushErr: flushErr})
 }
 
-func (c *checkpoints) put(latest keyedCheckpoint) {
+func (c *checkpointCache) put(latest keyedCheckpoint) {
 	c.mu.Lock()
 	defer c.mu.Unlock()
 
@@ -48,7 +48,7 @@ func (c *checkpoints) put(latest keyedCheckpoint) {
 	}
 }
 
-func (c *checkpoints) get(key string) keyedCheckpoint {
+func (c *checkpointCache) get(key string) keyedCheckpoint {
 	c.mu.Lock()
 	defer c.mu.Unlock()
 
@@ -60,15 +60,15 @@ func (c *checkpoints) get(key string) keyedCheckpoint {
 	return keyedCheckpoint{}
 }
 
-// checkpoint serves wire.TreeCheckpoint.
-func (s *Server) checkpoint(w http.ResponseWriter, key string) error {
+// serveCheckpoint serves wire.TreeCheckpoint.
+func (s *Server) serveCheckpoint(w http.ResponseWriter, key string) error {
 	n, err := s.copies.begin(key, func() {}) // waits for the previous attempt's last flush
 	if err != nil {
-		return refuse(http.StatusTooManyRequests, wire.CodeBusy, err.Error())
+		return newStatusError(http.StatusTooManyRequests, wire.CodeBusy, err.Error())
 	}
 	defer s.copies.finish(key, n)
 
-	if conn, err := upgraded(w, treeAnswer{checkpoint: s.copies.checkpoints.get(key).Checkpoint}); err == nil {
+	if conn, err := upgradeToCopy(w, copyHeaders{checkpoint: s.copies.checkpoints.get(key).Checkpoint}); err == nil {
 		conn.Close()
 	}
 	return nil

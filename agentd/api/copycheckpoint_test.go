@@ -8,7 +8,7 @@ import (
 )
 
 func TestCheckpointsKeepRecentCopies(t *testing.T) {
-	var c checkpoints
+	var c checkpointCache
 	for i := range maxCheckpoints + 1 {
 		c.set(strconv.Itoa(i), filecopy.Checkpoint{Next: "a"})
 	}

@@ -13,41 +13,41 @@ import (
 // copyRecord holds a copy's entries in the activity record, one for each source that the copy has reached. It is safe for
 // concurrent use.
 type copyRecord struct {
-	ctx       context.Context // identifies the person
-	log       *activitylog.Record
-	direction string
-	paths     map[string]string // by the item's name, or "" for a single source
-	dir       string            // a group's destination, with a final slash
+	ctx            context.Context // identifies the person
+	log            *activitylog.Record
+	direction      string
+	pathByItem     map[string]string // by the item's name, or "" for a single source
+	destinationDir string            // a group's destination, with a final slash
 
-	mu   sync.Mutex
-	open map[string]*copyEntry // by the same keys as paths
+	mu          sync.Mutex
+	openEntries map[string]*copyEntry // by the same keys as paths
 }
 
 type copyEntry struct {
 	id      string
-	written activitylog.Files
+	written activitylog.WrittenFiles
 }
 
 // recordCopy records the start of a single source, or prepares to record a group's items. dst can be nil.
 func recordCopy(ctx context.Context, log *activitylog.Record, req wire.TreeRequest, dst *filecopy.Destination) *copyRecord {
-	c := &copyRecord{ctx: ctx, log: log, direction: "to", paths: map[string]string{}, open: map[string]*copyEntry{}}
+	c := &copyRecord{ctx: ctx, log: log, direction: "to", pathByItem: map[string]string{}, openEntries: map[string]*copyEntry{}}
 	if req.Op == wire.TreeSend {
 		c.direction = "from"
 	}
 
 	switch {
 	case req.Group == nil && dst == nil:
-		c.paths[""] = string(req.Path)
+		c.pathByItem[""] = string(req.Path)
 	case req.Group == nil:
-		c.paths[""] = dst.Path()
+		c.pathByItem[""] = dst.Path()
 	case dst == nil:
 		for _, m := range req.Group.Members {
-			c.paths[string(m.Name)] = string(m.Path)
+			c.pathByItem[string(m.Name)] = string(m.Path)
 		}
 	default:
-		c.dir = dst.ItemPath("")
+		c.destinationDir = dst.ItemPath("")
 		for _, m := range req.Group.Members {
-			c.paths[string(m.Name)] = dst.ItemPath(string(m.Name))
+			c.pathByItem[string(m.Name)] = dst.ItemPath(string(m.Name))
 		}
 	}
 
@@ -57,15 +57,15 @@ func recordCopy(ctx context.Context, log *activitylog.Record, req wire.TreeReque
 	return c
 }
 
-// entry returns a source's open entry, and starts one if necessary. The caller holds c.mu.
-func (c *copyRecord) entry(name string) *copyEntry {
-	if c.open[name] == nil {
-		a := operation(wire.ActivityCopy, c.direction, c.paths[name])
+// ensureEntry returns a source's open entry, and starts one if necessary. The caller holds c.mu.
+func (c *copyRecord) ensureEntry(name string) *copyEntry {
+	if c.openEntries[name] == nil {
+		a := newActivity(wire.ActivityCopy, c.direction, c.pathByItem[name])
 		a.ID = "c_" + strings.TrimPrefix(wire.NewSessionID(), "s_") // all attempts of a copy have the same req.ID
 		c.log.Add(c.ctx, a)
-		c.open[name] = &copyEntry{id: a.ID}
+		c.openEntries[name] = &copyEntry{id: a.ID}
 	}
-	return c.open[name]
+	return c.openEntries[name]
 }
 
 // update records a source's new state.
@@ -73,24 +73,24 @@ func (c *copyRecord) update(name string, state filecopy.ItemState) {
 	c.mu.Lock()
 	defer c.mu.Unlock()
 
-	entry := c.entry(name)
+	entry := c.ensureEntry(name)
 	if state != filecopy.ItemBegun {
-		c.log.EndCopy(entry.id, state == filecopy.ItemFinished, &entry.written)
-		delete(c.open, name)
+		c.log.AddCopyEnd(entry.id, state == filecopy.ItemFinished, &entry.written)
+		delete(c.openEntries, name)
 	}
 }
 
-// wrote lists a path under its source, even if the client has written it out of turn.
-func (c *copyRecord) wrote(path string) {
+// addWrittenPath lists a path under its source, even if the client has written it out of turn.
+func (c *copyRecord) addWrittenPath(path string) {
 	c.mu.Lock()
 	defer c.mu.Unlock()
 
 	name := ""
-	if c.dir != "" {
-		name, _, _ = strings.Cut(strings.TrimPrefix(path, c.dir), "/")
+	if c.destinationDir != "" {
+		name, _, _ = strings.Cut(strings.TrimPrefix(path, c.destinationDir), "/")
 	}
-	if _, ok := c.paths[name]; ok { // an overlong path may have lost the name
-		c.entry(name).written.Add(path)
+	if _, ok := c.pathByItem[name]; ok { // an overlong path may have lost the name
+		c.ensureEntry(name).written.Add(path)
 	}
 }
 
@@ -99,7 +99,7 @@ func (c *copyRecord) end(copied bool) {
 	c.mu.Lock()
 	defer c.mu.Unlock()
 
-	for _, entry := range c.open {
-		c.log.EndCopy(entry.id, copied, &entry.written)
+	for _, entry := range c.openEntries {
+		c.log.AddCopyEnd(entry.id, copied, &entry.written)
 	}
 }

@@ -11,9 +11,9 @@ import (
 const (
 	// maxFileCalls is the maximum number of concurrent file requests.
 	maxFileCalls = 128
-	// slowAfter is how long a client may take to transfer one piece of a file before it is considered slow. Once
+	// slowClientThreshold is how long a client may take to transfer one piece of a file before it is considered slow. Once
 	// maxFileCalls is reached, a new request can evict a slow client's request.
-	slowAfter = 5 * time.Second
+	slowClientThreshold = 5 * time.Second
 )
 
 // fileCallSet holds the file requests in progress. If the limit is reached, a new request evicts the request
@@ -31,9 +31,9 @@ func (c *fileCallSet) begin(w http.ResponseWriter) *fileCall {
 
 	if len(c.open) >= maxFileCalls {
 		var slowest *fileCall
-		longest := slowAfter
+		longest := slowClientThreshold
 		for n := range c.open {
-			if waited := n.waiting(); waited >= longest {
+			if waited := n.currentWait(); waited >= longest {
 				slowest, longest = n, waited
 			}
 		}
@@ -77,23 +77,23 @@ func (c *fileCallSet) end(n *fileCall) {
 type fileCall struct {
 	rc *http.ResponseController
 
-	mu       sync.Mutex
-	moved    int                   // bytes transferred so far in the current piece
-	waited   time.Duration         // time spent waiting for the client during this piece
-	since    time.Time             // when the pending read or write began; zero if none is pending
-	until    func(time.Time) error // sets the deadline of the pending read or write
-	timedOut bool                  // the client was too slow, so its request is being ended
+	mu           sync.Mutex
+	pieceBytes   int                   // bytes transferred so far in the current piece
+	pieceWait    time.Duration         // time spent waiting for the client during this piece
+	pendingSince time.Time             // when the pending read or write began; zero if none is pending
+	setDeadline  func(time.Time) error // sets the deadline of the pending read or write
+	timedOut     bool                  // the client was too slow, so its request is being ended
 }
 
-// transfer performs one read or write on the client's connection. It sets a deadline with until() and then
+// transfer performs one read or write on the client's connection. It sets a deadline with setDeadline() and then
 // calls do(p).
-func (n *fileCall) transfer(p []byte, do func([]byte) (int, error), until func(time.Time) error) (int, error) {
+func (n *fileCall) transfer(p []byte, do func([]byte) (int, error), setDeadline func(time.Time) error) (int, error) {
 	n.mu.Lock()
-	n.since, n.until = time.Now(), until
+	n.pendingSince, n.setDeadline = time.Now(), setDeadline
 	if n.timedOut {
-		until(longAgo)
+		setDeadline(longAgo)
 	} else {
-		until(n.since.Add(stallTimeout))
+		setDeadline(n.pendingSince.Add(stallTimeout))
 	}
 	n.mu.Unlock()
 
@@ -101,25 +101,25 @@ func (n *fileCall) transfer(p []byte, do func([]byte) (int, error), until func(t
 	n.mu.Lock()
 	defer n.mu.Unlock()
 
-	n.waited += time.Since(n.since)
-	n.since = time.Time{}
-	if n.moved += done; n.moved >= pieceSize {
-		n.moved, n.waited = 0, 0
+	n.pieceWait += time.Since(n.pendingSince)
+	n.pendingSince = time.Time{}
+	if n.pieceBytes += done; n.pieceBytes >= pieceSize {
+		n.pieceBytes, n.pieceWait = 0, 0
 	}
 
 	n.timedOut = n.timedOut || errors.Is(err, os.ErrDeadlineExceeded)
 	return done, err
 }
 
-// waiting returns how long the client has kept agentd waiting for the current piece, or 0 if
+// currentWait returns how long the client has kept agentd waiting for the current piece, or 0 if
 // agentd is not waiting.
-func (n *fileCall) waiting() time.Duration {
+func (n *fileCall) currentWait() time.Duration {
 	n.mu.Lock()
 	defer n.mu.Unlock()
-	if n.since.IsZero() {
+	if n.pendingSince.IsZero() {
 		return 0
 	}
-	return n.waited + time.Since(n.since)
+	return n.pieceWait + time.Since(n.pendingSince)
 }
 
 // longAgo is a time in the past. Setting it as a deadline interrupts pending reads and writes.
@@ -129,7 +129,7 @@ var longAgo = time.Unix(1, 0)
 func (n *fileCall) abort() {
 	n.mu.Lock()
 	defer n.mu.Unlock()
-	if n.timedOut = true; !n.since.IsZero() {
-		n.until(longAgo)
+	if n.timedOut = true; !n.pendingSince.IsZero() {
+		n.setDeadline(longAgo)
 	}
 }

@@ -42,7 +42,7 @@ func TestSlowClientsDoNotBlockFileRequests(t *testing.T) {
 			t.Fatal(err)
 		}
 		s, _ := newTestServer(t)
-		s.Files = &files.Files{Tree: files.Everything{}, Home: dir}
+		s.Files = &files.Files{Tree: files.Unconfined{}, Home: dir}
 		tok, _ := s.Tokens.Mint(time.Hour, token.Grant{})
 		l := pipeListener{make(chan net.Conn), make(chan struct{})}
 		srv := s.AgentServer()
@@ -116,7 +116,7 @@ func TestSlowClientsDoNotBlockFileRequests(t *testing.T) {
 			t.Errorf("while all requests are new: status %d", got)
 		}
 
-		time.Sleep(slowAfter)
+		time.Sleep(slowClientThreshold)
 		for range maxFileCalls - 1 { // the server ends a slow request to make room for each of these
 			c, r := ask("GET", "large", "")
 			defer c.Close()

@@ -26,18 +26,18 @@ const (
 	pieceSize = 64 << 10
 )
 
-// files serves requests for files. The path of the file is one escaped segment of the URL. This route bypasses
+// serveFiles serves requests for files. The path of the file is one escaped segment of the URL. This route bypasses
 // http.ServeMux, which would rewrite paths that contain "..".
-func (s *Server) files(w http.ResponseWriter, r *http.Request) error {
+func (s *Server) serveFiles(w http.ResponseWriter, r *http.Request) error {
 	c := s.fileCalls.begin(w)
 	if c == nil {
-		return refuse(http.StatusTooManyRequests, wire.CodeBusy, "too many file requests are in progress")
+		return newStatusError(http.StatusTooManyRequests, wire.CodeBusy, "too many file requests are in progress")
 	}
 	defer s.fileCalls.end(c)
 
 	p, err := url.PathUnescape(strings.TrimPrefix(r.URL.EscapedPath(), wire.PathFiles))
 	if err != nil {
-		return refuse(http.StatusBadRequest, wire.CodeBadRequest, "invalid escape sequence in the path")
+		return newStatusError(http.StatusBadRequest, wire.CodeBadRequest, "invalid escape sequence in the path")
 	}
 
 	f, release, err := s.filesOf(r)
@@ -52,23 +52,23 @@ func (s *Server) files(w http.ResponseWriter, r *http.Request) error {
 		var i *wire.FileInfo
 		if i, err = f.Stat(p, q.Has("follow")); err == nil {
 			i.Schema = wire.SchemaFile
-			return answer(w, i)
+			return writeJSON(w, i)
 		}
 	case r.Method == http.MethodGet && q.Has("list"):
 		return listFiles(w, c, f, p)
 	case r.Method == http.MethodGet:
 		err = readFile(w, r, c, f, p)
-		s.recordOnce(r, operation(wire.ActivityFile, "read", p), err)
+		s.recordUnlessRecent(r, newActivity(wire.ActivityFile, "read", p), err)
 	case r.Method == http.MethodPut:
 		err = s.writeFile(w, r, c, f, p, q)
-		s.record(r, operation(wire.ActivityFile, "write", p), err)
+		s.recordActivity(r, newActivity(wire.ActivityFile, "write", p), err)
 	case r.Method == http.MethodDelete:
-		if err = f.Remove(p, unquote(r.Header.Get("If-Match")), q.Has("recursive")); err == nil {
+		if err = f.Remove(p, unquoteETag(r.Header.Get("If-Match")), q.Has("recursive")); err == nil {
 			w.WriteHeader(http.StatusNoContent)
 		}
-		s.record(r, operation(wire.ActivityFile, "remove", p), err)
+		s.recordActivity(r, newActivity(wire.ActivityFile, "remove", p), err)
 	default:
-		return refuse(http.StatusMethodNotAllowed, wire.CodeBadRequest, "method not allowed: "+r.Method)
+		return newStatusError(http.StatusMethodNotAllowed, wire.CodeBadRequest, "method not allowed: "+r.Method)
 	}
 
 	return err
@@ -76,7 +76,7 @@ func (s *Server) files(w http.ResponseWriter, r *http.Request) error {
 
 // listFiles streams the entries of a directory, one JSON line each.
 func listFiles(w http.ResponseWriter, c *fileCall, f *files.Files, p string) error {
-	enc := json.NewEncoder(pacedWriter{w, c})
+	enc := json.NewEncoder(deadlineWriter{w, c})
 	begun := false
 	err := f.List(p, func(i *wire.FileInfo) error {
 		begun = true
@@ -89,7 +89,7 @@ func listFiles(w http.ResponseWriter, c *fileCall, f *files.Files, p string) err
 	case !begun:
 		return err
 	default:
-		_, d := explain(err)
+		_, d := errorResponse(err)
 		enc.Encode(wire.FileLine{Error: &d})
 	}
 
@@ -105,7 +105,7 @@ func readFile(w http.ResponseWriter, r *http.Request, c *fileCall, f *files.File
 	}
 	defer file.Close()
 
-	if m := unquote(r.Header.Get("If-Match")); m != "" && m != "*" && m != i.ETag {
+	if m := unquoteETag(r.Header.Get("If-Match")); m != "" && m != "*" && m != i.ETag {
 		return &wire.Refusal{Code: wire.CodePrecondition, Msg: string(i.Path) + " does not match the given ETag"}
 	}
 
@@ -147,10 +147,10 @@ func readFile(w http.ResponseWriter, r *http.Request, c *fileCall, f *files.File
 	}
 
 	sum := sha256.New()
-	sent, err := io.CopyBuffer(io.MultiWriter(pacedWriter{w, c}, sum), content, make([]byte, pieceSize))
+	sent, err := io.CopyBuffer(io.MultiWriter(deadlineWriter{w, c}, sum), content, make([]byte, pieceSize))
 	state := wire.CodeChanged
 	// Fewer bytes than expected are no error, because sysfs files can be shorter than their reported size.
-	if err == nil && (f.Unchanged(file, i) == nil || files.OnlyGrew(file, i, io.NewSectionReader(file, from, sent), sum.Sum(nil))) {
+	if err == nil && (f.CheckUnchanged(file, i) == nil || files.OnlyGrew(file, i, io.NewSectionReader(file, from, sent), sum.Sum(nil))) {
 		state = wire.FileAsItWas
 	}
 
@@ -200,39 +200,39 @@ func parseRange(header string, size int64) (from, to int64, partial bool, err er
 
 // writeFile stores a file. The client may send the file's checksum in a trailer.
 func (s *Server) writeFile(w http.ResponseWriter, r *http.Request, c *fileCall, f *files.Files, p string, q url.Values) error {
-	i, err := f.Write(files.Content{
-		Path: p, Mode: q.Get("mode"), OnConflict: q.Get("on_conflict"), Match: unquote(r.Header.Get("If-Match")),
-		Parents: q.Get("parents") == "true",
-		Body:    pacedReader{r.Body, c}, Sum: func() string { return r.Trailer.Get(wire.HeaderSHA256) },
+	i, err := f.Write(files.WriteRequest{
+		Path: p, Mode: q.Get("mode"), OnConflict: q.Get("on_conflict"), IfMatch: unquoteETag(r.Header.Get("If-Match")),
+		MakeParents: q.Get("parents") == "true",
+		Body:        deadlineReader{r.Body, c}, ExpectedSum: func() string { return r.Trailer.Get(wire.HeaderSHA256) },
 	})
 	if err != nil {
 		return err
 	}
 	s.Logger.Info("file written", "bytes", i.Size)
 	i.Schema = wire.SchemaFile
-	return answer(w, i)
+	return writeJSON(w, i)
 }
 
-// unquote removes the quotes of an entity tag.
-func unquote(tag string) string { return strings.Trim(tag, `"`) }
+// unquoteETag removes the quotes of an entity tag.
+func unquoteETag(tag string) string { return strings.Trim(tag, `"`) }
 
-// pacedWriter writes to the client, setting a deadline for each piece.
-type pacedWriter struct {
+// deadlineWriter writes to the client, setting a deadline for each piece.
+type deadlineWriter struct {
 	io.Writer
 	*fileCall
 }
 
-func (m pacedWriter) Write(p []byte) (int, error) {
+func (m deadlineWriter) Write(p []byte) (int, error) {
 	return m.transfer(p, m.Writer.Write, m.rc.SetWriteDeadline)
 }
 
-// pacedReader reads the request body, setting a deadline for each piece.
-type pacedReader struct {
+// deadlineReader reads the request body, setting a deadline for each piece.
+type deadlineReader struct {
 	io.Reader
 	*fileCall
 }
 
-func (c pacedReader) Read(p []byte) (int, error) {
+func (c deadlineReader) Read(p []byte) (int, error) {
 	n, err := c.transfer(p, c.Reader.Read, c.rc.SetReadDeadline)
 	switch {
 	case err == nil || err == io.EOF:

@@ -41,10 +41,10 @@ func (s *Server) forward(w http.ResponseWriter, r *http.Request) error {
 	}
 
 	to := r.URL.Query().Get("to")
-	far, err := dialTarget(r.Context(), f, scopeOf(r), to)
+	far, err := dialTarget(r.Context(), f, workspaceScopeOf(r), to)
 	release()
 
-	s.recordOnce(r, operation(wire.ActivityForward, "to", to), err)
+	s.recordUnlessRecent(r, newActivity(wire.ActivityForward, "to", to), err)
 	if err != nil {
 		return targetError(to, err)
 	}
@@ -56,13 +56,13 @@ func (s *Server) forward(w http.ResponseWriter, r *http.Request) error {
 func (s *Server) beginForward(w http.ResponseWriter, r *http.Request) (done func(), _ error) {
 	if !strings.EqualFold(r.Header.Get("Upgrade"), wire.UpgradeForward) {
 		w.Header().Set("Upgrade", wire.UpgradeForward)
-		return nil, refuse(http.StatusUpgradeRequired, wire.CodeBadRequest, "a forwarding request needs the header Upgrade: "+wire.UpgradeForward)
+		return nil, newStatusError(http.StatusUpgradeRequired, wire.CodeBadRequest, "a forwarding request needs the header Upgrade: "+wire.UpgradeForward)
 	}
-	if s.forwards.Add(1) > maxForwards {
-		s.forwards.Add(-1)
-		return nil, refuse(http.StatusTooManyRequests, wire.CodeBusy, fmt.Sprintf("too many forwarded connections (limit %d)", maxForwards))
+	if s.openForwards.Add(1) > maxForwards {
+		s.openForwards.Add(-1)
+		return nil, newStatusError(http.StatusTooManyRequests, wire.CodeBusy, fmt.Sprintf("too many forwarded connections (limit %d)", maxForwards))
 	}
-	return func() { s.forwards.Add(-1) }, nil
+	return func() { s.openForwards.Add(-1) }, nil
 }
 
 // switchProtocol upgrades the client's connection to the given protocol and passes the connection to serve().
@@ -85,7 +85,7 @@ func switchProtocol(w http.ResponseWriter, protocol, header string, serve func(n
 	return nil
 }
 
-var errTarget = errors.New("not a port, HOST:PORT or a socket path")
+var errBadTarget = errors.New("not a port, HOST:PORT or a socket path")
 
 func dialTarget(ctx context.Context, f *files.Files, scope, to string) (net.Conn, error) {
 	ctx, cancel := context.WithTimeout(ctx, forwardTimeout)
@@ -93,7 +93,7 @@ func dialTarget(ctx context.Context, f *files.Files, scope, to string) (net.Conn
 
 	var d net.Dialer
 	if strings.HasPrefix(to, "~/") || strings.HasPrefix(to, "/") {
-		at, release, err := f.Socket(to)
+		at, release, err := f.SocketPath(to)
 		if err != nil {
 			return nil, err
 		}
@@ -110,7 +110,7 @@ func dialTarget(ctx context.Context, f *files.Files, scope, to string) (net.Conn
 
 	port, err := strconv.ParseUint(to, 10, 16)
 	if err != nil || port == 0 {
-		return nil, errTarget
+		return nil, errBadTarget
 	}
 
 	far, err := d.DialContext(ctx, "tcp", net.JoinHostPort("127.0.0.1", to))
@@ -131,17 +131,17 @@ func targetError(to string, err error) error {
 	_, _, isOtherHost := wire.ForwardHost(to)
 	switch {
 	case isOtherHost:
-		return refuse(http.StatusBadGateway, wire.CodeNoListener, fmt.Sprintf("the machine cannot reach %s: %v", to, err))
-	case errors.Is(err, errTarget):
-		return refuse(http.StatusBadRequest, wire.CodeBadRequest, fmt.Sprintf("cannot forward to %.64q: %v", to, err))
+		return newStatusError(http.StatusBadGateway, wire.CodeNoListener, fmt.Sprintf("the machine cannot reach %s: %v", to, err))
+	case errors.Is(err, errBadTarget):
+		return newStatusError(http.StatusBadRequest, wire.CodeBadRequest, fmt.Sprintf("cannot forward to %.64q: %v", to, err))
 	case errors.Is(err, syscall.ECONNREFUSED), errors.Is(err, fs.ErrNotExist):
-		return refuse(http.StatusBadGateway, wire.CodeNoListener, fmt.Sprintf("nothing is listening on %.64s on the machine", to))
+		return newStatusError(http.StatusBadGateway, wire.CodeNoListener, fmt.Sprintf("nothing is listening on %.64s on the machine", to))
 	case errors.Is(err, context.DeadlineExceeded), errors.Is(err, syscall.EAGAIN): // the target's listen queue is full
-		return refuse(http.StatusBadGateway, wire.CodeNoListener,
+		return newStatusError(http.StatusBadGateway, wire.CodeNoListener,
 			fmt.Sprintf("the program listening on %.64s on the machine is not accepting connections right now", to))
 	case errors.Is(err, fs.ErrPermission):
-		return refuse(http.StatusForbidden, wire.CodeForbidden, fmt.Sprintf("the account is not allowed to connect to %.64s", to))
+		return newStatusError(http.StatusForbidden, wire.CodeForbidden, fmt.Sprintf("the account is not allowed to connect to %.64s", to))
 	}
 
-	return refuse(http.StatusBadGateway, wire.CodeNoListener, fmt.Sprintf("cannot connect to %.64s on the machine: %v", to, err))
+	return newStatusError(http.StatusBadGateway, wire.CodeNoListener, fmt.Sprintf("cannot connect to %.64s on the machine: %v", to, err))
 }

@@ -53,7 +53,7 @@ func TestForwardNamesBusyListener(t *testing.T) {
 	late, cancel := context.WithDeadline(t.Context(), time.Unix(0, 0))
 	defer cancel()
 
-	f := &files.Files{Tree: files.Everything{}}
+	f := &files.Files{Tree: files.Unconfined{}}
 	for _, x := range []struct {
 		ctx  context.Context
 		to   string

@@ -6,12 +6,12 @@ import (
 	"strconv"
 )
 
-// Left holds the open files that survive an in-place restart of agentd. The first is a listening socket, which
+// HandoverFiles holds the open files that survive an in-place restart of agentd. The first is a listening socket, which
 // keeps queueing new connections. The rest are accepted connections that have not been read from yet.
-type Left []*os.File
+type HandoverFiles []*os.File
 
 // Close closes the files that remain in l. It skips those that were already taken as a listener or connection.
-func (l Left) Close() {
+func (l HandoverFiles) Close() {
 	for i, f := range l {
 		if f != nil {
 			f.Close()
@@ -20,7 +20,7 @@ func (l Left) Close() {
 	}
 }
 
-func (l Left) listener() net.Listener {
+func (l HandoverFiles) takeListener() net.Listener {
 	if len(l) == 0 || l[0] == nil {
 		return nil
 	}
@@ -33,7 +33,7 @@ func (l Left) listener() net.Listener {
 	return s
 }
 
-func (l Left) conns() (out []net.Conn) {
+func (l HandoverFiles) takeConns() (out []net.Conn) {
 	for i := 1; i < len(l); i++ {
 		if c, err := net.FileConn(l[i]); err == nil {
 			out = append(out, c)
@@ -44,8 +44,8 @@ func (l Left) conns() (out []net.Conn) {
 	return out
 }
 
-// Numbers returns the file descriptors as a comma-separated list.
-func (l Left) Numbers() string {
+// FormatFDs returns the file descriptors as a comma-separated list.
+func (l HandoverFiles) FormatFDs() string {
 	out := ""
 	for i, f := range l {
 		if i > 0 {

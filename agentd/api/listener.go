@@ -25,22 +25,22 @@ const maxSockPath = 103
 // 0600, and accepts only this account and root as peers. If `left` contains a socket from before a restart and
 // the socket file still exists, Listen reuses that socket. Otherwise it replaces any existing socket. That is
 // safe because the caller holds the lock that excludes other agentd processes.
-func Listen(path string, left Left) (*Listener, error) {
-	defer left.Close() // closes the files that Listen does not use
+func Listen(path string, inherited HandoverFiles) (*Listener, error) {
+	defer inherited.Close() // closes the files that Listen does not use
 	if len(path) > maxSockPath {
 		return nil, fmt.Errorf("socket path %s is too long: %d bytes (limit %d)", path, len(path), maxSockPath)
 	}
 
-	if err := installation.Prepare(filepath.Dir(path)); err != nil {
+	if err := installation.PrepareRuntimeDir(filepath.Dir(path)); err != nil {
 		return nil, err
 	}
 
 	st, err := os.Lstat(path)
 	exists := err == nil && st.Mode()&fs.ModeSocket != 0
 	l := &Listener{isOwnPeer: func(c net.Conn) bool { u, ok := c.(*net.UnixConn); return ok && socket.OwnPeer(u) }}
-	if kept, ok := left.listener().(*net.UnixListener); ok && exists {
+	if kept, ok := inherited.takeListener().(*net.UnixListener); ok && exists {
 		kept.SetUnlinkOnClose(true)
-		return l.use(kept, left.conns()), nil
+		return l.init(kept, inherited.takeConns()), nil
 	}
 
 	made, err := socket.ListenPrivate(path)
@@ -48,22 +48,22 @@ func Listen(path string, left Left) (*Listener, error) {
 		return nil, err
 	}
 
-	return l.use(made, nil), nil
+	return l.init(made, nil), nil
 }
 
 // ListenLoopback listens on the loopback interface. Every account and process on the machine can connect, so
 // tokens are the only protection.
-func ListenLoopback(addr string, left Left) (*Listener, error) {
-	defer left.Close()
+func ListenLoopback(addr string, inherited HandoverFiles) (*Listener, error) {
+	defer inherited.Close()
 	a, err := agentpath.Loopback(addr)
 	if err != nil {
 		return nil, err
 	}
 
-	l := &Listener{guarded: true}
-	if kept, ok := left.listener().(*net.TCPListener); ok {
+	l := &Listener{tracksUnauthenticated: true}
+	if kept, ok := inherited.takeListener().(*net.TCPListener); ok {
 		if at, ok := kept.Addr().(*net.TCPAddr); ok && at.AddrPort().Addr().Unmap() == a.Addr() && (a.Port() == 0 || at.AddrPort().Port() == a.Port()) {
-			return l.use(kept, left.conns()), nil
+			return l.init(kept, inherited.takeConns()), nil
 		}
 		kept.Close()
 	}
@@ -79,7 +79,7 @@ func ListenLoopback(addr string, left Left) (*Listener, error) {
 		return nil, fmt.Errorf("refusing to listen on %s: not a loopback address", made.Addr())
 	}
 
-	return l.use(made, nil), nil
+	return l.init(made, nil), nil
 }
 
 const (
@@ -93,17 +93,17 @@ const (
 // Listener accepts a limited number of connections. On a UNIX socket, it also checks the peer's UID.
 type Listener struct {
 	rawListener
-	isOwnPeer       func(net.Conn) bool           // nil for TCP, which does not identify the peer
-	guarded         bool                          // whether to track unauthenticated connections; true for TCP
-	unauthenticated loopback.UnauthenticatedConns // TCP connections that have sent no valid token yet
-	slots, extra    chan struct{}
-	once            sync.Once
-	closed          chan struct{}
+	isOwnPeer             func(net.Conn) bool           // nil for TCP, which does not identify the peer
+	tracksUnauthenticated bool                          // whether to track unauthenticated connections; true for TCP
+	unauthenticated       loopback.UnauthenticatedConns // TCP connections that have sent no valid token yet
+	connSlots, extraSlots chan struct{}
+	closeOnce             sync.Once
+	closed                chan struct{}
 
-	mu         sync.Mutex
-	inherited  []net.Conn // connections carried across a restart; they have no slot yet
-	handedOver *Left      // the files for the restarted agentd; nil until handOver is called
-	open       map[*slotConn]struct{}
+	mu             sync.Mutex
+	inheritedConns []net.Conn     // connections carried across a restart; they have no slot yet
+	handedOver     *HandoverFiles // the files for the restarted agentd; nil until handOver is called
+	openConns      map[*slotConn]struct{}
 }
 
 type rawListener interface {
@@ -111,22 +111,22 @@ type rawListener interface {
 	File() (*os.File, error)
 }
 
-func (l *Listener) use(s rawListener, left []net.Conn) *Listener {
-	l.rawListener, l.inherited = s, left
-	l.slots, l.extra = make(chan struct{}, maxConns), make(chan struct{}, extraConns)
-	l.closed, l.open = make(chan struct{}), map[*slotConn]struct{}{}
+func (l *Listener) init(s rawListener, inherited []net.Conn) *Listener {
+	l.rawListener, l.inheritedConns = s, inherited
+	l.connSlots, l.extraSlots = make(chan struct{}, maxConns), make(chan struct{}, extraConns)
+	l.closed, l.openConns = make(chan struct{}), map[*slotConn]struct{}{}
 	return l
 }
 
 // Close closes the listener. It also unblocks an Accept call that is waiting for a slot.
 func (l *Listener) Close() error {
-	l.once.Do(func() { close(l.closed) })
+	l.closeOnce.Do(func() { close(l.closed) })
 	l.mu.Lock()
 	if l.handedOver == nil {
-		for _, c := range l.inherited {
+		for _, c := range l.inheritedConns {
 			c.Close()
 		}
-		l.inherited = nil
+		l.inheritedConns = nil
 	}
 	l.mu.Unlock()
 	return l.rawListener.Close()
@@ -142,7 +142,7 @@ func (l *Listener) Accept() (net.Conn, error) {
 			}
 		}
 
-		s, ok := c.(stream)
+		s, ok := c.(socketConn)
 		if !ok || (l.isOwnPeer != nil && !l.isOwnPeer(c)) {
 			c.Close()
 			continue
@@ -150,16 +150,16 @@ func (l *Listener) Accept() (net.Conn, error) {
 
 		slot := l.takeSlot()
 		if slot == nil {
-			l.giveBack(c)
+			l.handOverOrClose(c)
 			return nil, net.ErrClosed
 		}
 
-		out := &slotConn{stream: s, listener: l, slot: slot}
+		out := &slotConn{socketConn: s, listener: l, slot: slot}
 		l.mu.Lock()
-		l.open[out] = struct{}{}
+		l.openConns[out] = struct{}{}
 		l.mu.Unlock()
 
-		if l.guarded {
+		if l.tracksUnauthenticated {
 			return l.unauthenticated.Guard(out), nil
 		}
 
@@ -173,8 +173,8 @@ func (l *Listener) Accept() (net.Conn, error) {
 func (l *Listener) takeSlot() chan struct{} {
 	for {
 		select {
-		case l.slots <- struct{}{}:
-			return l.slots
+		case l.connSlots <- struct{}{}:
+			return l.connSlots
 		default:
 		}
 
@@ -183,43 +183,43 @@ func (l *Listener) takeSlot() chan struct{} {
 		}
 
 		select {
-		case l.slots <- struct{}{}:
-			return l.slots
-		case l.extra <- struct{}{}:
-			return l.extra
+		case l.connSlots <- struct{}{}:
+			return l.connSlots
+		case l.extraSlots <- struct{}{}:
+			return l.extraSlots
 		case <-l.closed:
 			return nil
 		}
 	}
 }
 
-// giveBack disposes of an accepted connection that will not be served. During a restart, it saves the
+// handOverOrClose disposes of an accepted connection that will not be served. During a restart, it saves the
 // connection for the restarted agentd. Otherwise it closes the connection.
-func (l *Listener) giveBack(c net.Conn) {
+func (l *Listener) handOverOrClose(c net.Conn) {
 	l.mu.Lock()
 	defer l.mu.Unlock()
 	if l.handedOver == nil {
 		c.Close()
 		return
 	}
-	l.inherited = append(l.inherited, c)
+	l.inheritedConns = append(l.inheritedConns, c)
 }
 
 // nextInherited returns a connection that agentd accepted before it restarted, or nil.
 func (l *Listener) nextInherited() net.Conn {
 	l.mu.Lock()
 	defer l.mu.Unlock()
-	if len(l.inherited) == 0 {
+	if len(l.inheritedConns) == 0 {
 		return nil
 	}
-	c := l.inherited[0]
-	l.inherited = l.inherited[1:]
+	c := l.inheritedConns[0]
+	l.inheritedConns = l.inheritedConns[1:]
 	return c
 }
 
 // waitIdle waits until no request is being read or answered, or until the given time has passed.
 func (l *Listener) waitIdle(timeout time.Duration) {
-	busy := func() bool { return slices.ContainsFunc(l.conns(), (*slotConn).busy) }
+	busy := func() bool { return slices.ContainsFunc(l.conns(), (*slotConn).isBusy) }
 	for end := time.Now().Add(timeout); busy() && time.Now().Before(end); {
 		time.Sleep(2 * time.Millisecond)
 	}
@@ -244,7 +244,7 @@ func (l *Listener) handOver() {
 	}
 
 	l.mu.Lock()
-	l.handedOver = &Left{f}
+	l.handedOver = &HandoverFiles{f}
 	l.mu.Unlock()
 	l.Close()
 }
@@ -258,8 +258,8 @@ func (l *Listener) handOverConns() {
 		return
 	}
 
-	for _, c := range l.inherited { // conns() does not include these connections, because Accept never returned them
-		if s, ok := c.(stream); ok {
+	for _, c := range l.inheritedConns { // conns() does not include these connections, because Accept never returned them
+		if s, ok := c.(socketConn); ok {
 			if f, err := s.File(); err == nil {
 				*l.handedOver = append(*l.handedOver, f)
 			}
@@ -267,7 +267,7 @@ func (l *Listener) handOverConns() {
 		c.Close()
 	}
 
-	l.inherited = nil
+	l.inheritedConns = nil
 	l.mu.Unlock()
 
 	for _, c := range l.conns() {
@@ -280,12 +280,12 @@ func (l *Listener) handOverConns() {
 func (l *Listener) conns() []*slotConn {
 	l.mu.Lock()
 	defer l.mu.Unlock()
-	return slices.Collect(maps.Keys(l.open))
+	return slices.Collect(maps.Keys(l.openConns))
 }
 
-// Left returns the socket and the connections for the restarted agentd. Call it only after Serve
+// HandoverFiles returns the socket and the connections for the restarted agentd. Call it only after Serve
 // has returned.
-func (l *Listener) Left() Left {
+func (l *Listener) HandoverFiles() HandoverFiles {
 	l.mu.Lock()
 	defer l.mu.Unlock()
 	if l.handedOver == nil {

@@ -25,8 +25,8 @@ func fileRoutes(t *testing.T) (routes []route) {
 
 	s := &Server{Files: &files.Files{Tree: tree, Home: home}, Sessions: new(session.Manager)}
 	for _, method := range []string{"GET", "HEAD", "POST", "PUT", "PATCH", "DELETE"} {
-		err := s.files(httptest.NewRecorder(), httptest.NewRequest(method, wire.PathFiles+"missing%2Ffile", nil))
-		if status, _ := explain(err); status != http.StatusMethodNotAllowed {
+		err := s.serveFiles(httptest.NewRecorder(), httptest.NewRequest(method, wire.PathFiles+"missing%2Ffile", nil))
+		if status, _ := errorResponse(err); status != http.StatusMethodNotAllowed {
 			routes = append(routes, route{method: method, path: wire.PathFiles + "{path}", access: anyToken})
 		}
 	}

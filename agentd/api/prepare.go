@@ -19,9 +19,9 @@ const (
 	prepareWriteTimeout = 2 * time.Minute
 )
 
-// followPrepare returns the context for preparing the request's workspace. If the client sent
+// streamPrepareOutput returns the context for preparing the request's workspace. If the client sent
 // wire.HeaderPrepare, the prepare script's output is streamed to the client.
-func followPrepare(w http.ResponseWriter, r *http.Request) context.Context {
+func streamPrepareOutput(w http.ResponseWriter, r *http.Request) context.Context {
 	if r.Header.Get(wire.HeaderPrepare) == "" {
 		return r.Context()
 	}

@@ -14,11 +14,11 @@ import (
 // listenReverse listens on a port or socket on this machine until the client disconnects.
 func (s *Server) listenReverse(w http.ResponseWriter, r *http.Request) error {
 	if !strings.EqualFold(r.Header.Get("Upgrade"), wire.UpgradeReverse) {
-		return refuse(http.StatusBadRequest, wire.CodeBadRequest, "this request needs the header Upgrade: "+wire.UpgradeReverse)
+		return newStatusError(http.StatusBadRequest, wire.CodeBadRequest, "this request needs the header Upgrade: "+wire.UpgradeReverse)
 	}
 
-	l, leave, err := s.reverses.Open(r.PathValue("id"), s.Sessions.Account.Expand(r.URL.Query().Get("listen")))
-	s.recordOnce(r, operation(wire.ActivityForward, "from", r.URL.Query().Get("listen")), err)
+	l, leave, err := s.reverseListeners.Open(r.PathValue("id"), s.Sessions.Account.ExpandHome(r.URL.Query().Get("listen")))
+	s.recordUnlessRecent(r, newActivity(wire.ActivityForward, "from", r.URL.Query().Get("listen")), err)
 	if err != nil {
 		return err
 	}
@@ -36,7 +36,7 @@ func (s *Server) acceptReverse(w http.ResponseWriter, r *http.Request) error {
 		return err
 	}
 	defer done()
-	far, err := s.reverses.Take(r.Context(), r.PathValue("id"))
+	far, err := s.reverseListeners.TakeConn(r.Context(), r.PathValue("id"))
 	if err != nil {
 		return err
 	}

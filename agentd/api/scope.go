@@ -13,8 +13,8 @@ import (
 // scopeKey is the context key for the token's scope: the workspace to which the token is limited.
 type scopeKey struct{}
 
-// scopeOf returns the workspace to which the request's token is limited, or "".
-func scopeOf(r *http.Request) string {
+// workspaceScopeOf returns the workspace to which the request's token is limited, or "".
+func workspaceScopeOf(r *http.Request) string {
 	s, _ := r.Context().Value(scopeKey{}).(string)
 	return s
 }
@@ -26,9 +26,9 @@ func withScope(r *http.Request, workspace string) *http.Request {
 // filesOf returns the view of the file system that the request's token allows. The caller must call release()
 // once it has opened the files that it needs; those files stay open.
 func (s *Server) filesOf(r *http.Request) (f *files.Files, release func(), err error) {
-	scope := scopeOf(r)
+	scope := workspaceScopeOf(r)
 	within := func(tree files.Tree, home string) *files.Files {
-		f := s.Files.Within(tree, home)
+		f := s.Files.ConfinedTo(tree, home)
 		f.Umask = fs.FileMode(login.Umask(r.Context(), int(f.Umask)))
 		return f
 	}
@@ -51,5 +51,5 @@ func (s *Server) filesOf(r *http.Request) (f *files.Files, release func(), err e
 }
 
 func scopeError(scope string) error {
-	return refuse(http.StatusForbidden, wire.CodeForbidden, "this token is limited to workspace "+scope)
+	return newStatusError(http.StatusForbidden, wire.CodeForbidden, "this token is limited to workspace "+scope)
 }

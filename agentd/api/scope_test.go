@@ -45,7 +45,7 @@ func newScopeTest(t *testing.T) *scopeTest {
 		Log:     hclog.NewNullLogger(),
 	}
 
-	s.Files = &files.Files{Tree: files.Everything{}, Home: dir, Umask: 0o027}
+	s.Files = &files.Files{Tree: files.Unconfined{}, Home: dir, Umask: 0o027}
 	a := &scopeTest{t: t, s: s, h: s.AgentServer().Handler, dir: dir, bound: dir + "/bound", sessionOf: map[string]string{}}
 	if err := os.Mkdir(a.bound, 0o700); err != nil {
 		t.Fatal(err)

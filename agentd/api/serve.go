@@ -13,22 +13,22 @@ type HTTP struct {
 }
 
 const (
-	// endGrace is how long agentd waits for requests in progress when it exits. One of them may be the request
+	// shutdownGrace is how long agentd waits for requests in progress when it exits. One of them may be the request
 	// that stops agentd.
-	endGrace = time.Second
+	shutdownGrace = time.Second
 	// handOverGrace is how long agentd waits for requests in progress when it restarts in place. It can be
-	// longer than endGrace, because new clients are queued in the meantime instead of being refused.
+	// longer than shutdownGrace, because new clients are queued in the meantime instead of being refused.
 	handOverGrace = 5 * time.Second
 )
 
 // Serve handles connections from l until the context ends. Then it waits briefly for requests in progress. If
 // handOver() returns true at that point, the socket stays open for the restarted agentd, and so do all
-// connections on which no request has arrived yet. See Listener.Left.
+// connections on which no request has arrived yet. See Listener.HandoverFiles.
 func Serve(ctx context.Context, srv *HTTP, l *Listener, handOver func() bool) {
 	down, served := make(chan struct{}), make(chan struct{})
 	stop := context.AfterFunc(ctx, func() {
 		defer close(down)
-		grace := endGrace
+		grace := shutdownGrace
 		if handOver() {
 			grace = handOverGrace
 			l.handOver()

@@ -30,18 +30,18 @@ func (s *Server) listSessions(w http.ResponseWriter, r *http.Request) error {
 	own := list[:0]
 	for _, one := range list {
 		one.Schema = ""
-		if scope := scopeOf(r); scope == "" || scope == one.Workspace {
-			own = append(own, visible(r, one))
+		if scope := workspaceScopeOf(r); scope == "" || scope == one.Workspace {
+			own = append(own, redactSession(r, one))
 		}
 	}
 
-	return answer(w, wire.Sessions{Schema: wire.SchemaSessions, Sessions: own, HasNames: true})
+	return writeJSON(w, wire.Sessions{Schema: wire.SchemaSessions, Sessions: own, HasNames: true})
 }
 
-// visible returns the part of a session that the caller may see. It hides the command's arguments from
+// redactSession returns the part of a session that the caller may see. It hides the command's arguments from
 // workspace tokens, because someone other than the account's owner may hold such a token.
-func visible(r *http.Request, s wire.Session) wire.Session {
-	if scopeOf(r) != "" {
+func redactSession(r *http.Request, s wire.Session) wire.Session {
+	if workspaceScopeOf(r) != "" {
 		s.Argv, s.ArgvCut = nil, false
 		s.Title = "" // many shells put the command line there
 	}
@@ -49,20 +49,20 @@ func visible(r *http.Request, s wire.Session) wire.Session {
 }
 
 func (s *Server) showSession(w http.ResponseWriter, r *http.Request) error {
-	if err := s.mayReach(r); err != nil {
+	if err := s.checkSessionAccess(r); err != nil {
 		return err
 	}
 	one, err := s.Sessions.Get(r.Context(), r.PathValue("id"))
 	if err != nil {
 		return sessionError(err)
 	}
-	return answer(w, visible(r, *one))
+	return writeJSON(w, redactSession(r, *one))
 }
 
-// mayReach returns an error if the token does not give access to the session. The error is the same
+// checkSessionAccess returns an error if the token does not give access to the session. The error is the same
 // as for a session that does not exist.
-func (s *Server) mayReach(r *http.Request) error {
-	scope := scopeOf(r)
+func (s *Server) checkSessionAccess(r *http.Request) error {
+	scope := workspaceScopeOf(r)
 	if scope == "" {
 		return nil
 	}
@@ -86,11 +86,11 @@ func (s *Server) createSession(w http.ResponseWriter, r *http.Request) error {
 		return err
 	}
 
-	if err := s.checkDraining(req.ID); err != nil {
+	if err := s.refuseIfDraining(req.ID); err != nil {
 		return err
 	}
 
-	if scope := scopeOf(r); scope != "" {
+	if scope := workspaceScopeOf(r); scope != "" {
 		if req.Workspace == "" {
 			req.Workspace = scope
 		}
@@ -100,15 +100,15 @@ func (s *Server) createSession(w http.ResponseWriter, r *http.Request) error {
 		}
 	}
 
-	s.warnOfLogout(w, r)
+	s.addLogoutWarning(w, r)
 	leave := func() {}
 	if req.Workspace != "" {
 		var err error
-		if leave, err = s.enterWorkspace(followPrepare(w, r), &req); err != nil {
+		if leave, err = s.enterWorkspace(streamPrepareOutput(w, r), &req); err != nil {
 			return err
 		}
 		defer leave()
-		if err := s.checkDraining(req.ID); err != nil { // a drain may have begun while the workspace was being prepared
+		if err := s.refuseIfDraining(req.ID); err != nil { // a drain may have begun while the workspace was being prepared
 			return err
 		}
 	}
@@ -126,7 +126,7 @@ func (s *Server) createSession(w http.ResponseWriter, r *http.Request) error {
 			s.Logger.Warn("cannot reach the session host of a new session", "session", id, "error", err)
 			return sessionError(session.ErrUnclear)
 		}
-		return s.stream(w, r, id, host, req.First)
+		return s.upgradeToStream(w, r, id, host, req.First)
 	}
 
 	one, err := s.Sessions.Get(r.Context(), id)
@@ -134,10 +134,10 @@ func (s *Server) createSession(w http.ResponseWriter, r *http.Request) error {
 		return sessionError(err)
 	}
 
-	return answerWith(w, http.StatusCreated, visible(r, *one))
+	return writeJSONStatus(w, http.StatusCreated, redactSession(r, *one))
 }
 
-func (s *Server) warnOfLogout(w http.ResponseWriter, r *http.Request) {
+func (s *Server) addLogoutWarning(w http.ResponseWriter, r *http.Request) {
 	if s.SessionWarning == nil {
 		return
 	}
@@ -146,16 +146,16 @@ func (s *Server) warnOfLogout(w http.ResponseWriter, r *http.Request) {
 	}
 }
 
-// checkDraining refuses to start a session while the machine drains. It accepts a repeated request
+// refuseIfDraining refuses to start a session while the machine drains. It accepts a repeated request
 // for an existing session.
-func (s *Server) checkDraining(id string) error {
+func (s *Server) refuseIfDraining(id string) error {
 	if !s.Agent.Draining() {
 		return nil
 	}
 	if _, err := s.Sessions.WorkspaceOf(id); err == nil {
 		return nil
 	}
-	return &refusal{http.StatusConflict, wire.ErrorDetail{
+	return &statusError{http.StatusConflict, wire.ErrorDetail{
 		Code:    wire.CodeDraining,
 		Message: "this machine is draining and does not accept new sessions",
 		Hint:    "to let the machine accept work again, run fleet undrain MACHINE",
@@ -168,7 +168,7 @@ func (s *Server) signalSession(w http.ResponseWriter, r *http.Request) error {
 		return err
 	}
 
-	if err := s.mayReach(r); err != nil {
+	if err := s.checkSessionAccess(r); err != nil {
 		return err
 	}
 
@@ -177,49 +177,49 @@ func (s *Server) signalSession(w http.ResponseWriter, r *http.Request) error {
 		return sessionError(err)
 	}
 
-	s.record(r, wire.Activity{ID: id, Kind: wire.ActivitySignal, Argv: []string{strings.ToUpper(req.Signal)}}, nil)
+	s.recordActivity(r, wire.Activity{ID: id, Kind: wire.ActivitySignal, Argv: []string{strings.ToUpper(req.Signal)}}, nil)
 	s.Logger.Info("session signalled", "session", id, "signal", strings.ToUpper(req.Signal))
 	one, err := s.Sessions.Get(r.Context(), id)
 	if err != nil {
 		return sessionError(err)
 	}
 
-	return answer(w, visible(r, *one))
+	return writeJSON(w, redactSession(r, *one))
 }
 
 func sessionError(err error) error {
 	var bad *session.RequestError
-	var alone *session.AloneError
+	var alone *session.ExclusiveOrderError
 	switch {
 	case errors.As(err, &alone):
-		return &refusal{http.StatusConflict, wire.ErrorDetail{
+		return &statusError{http.StatusConflict, wire.ErrorDetail{
 			Code:    wire.CodeOrderAlone,
 			Message: err.Error(),
 			Hint:    "if the order hangs, you can still open an interactive shell: fleet shell MACHINE",
 		}}
 	case errors.As(err, &bad), errors.Is(err, session.ErrBadSignal):
-		return refuse(http.StatusBadRequest, wire.CodeBadRequest, err.Error())
+		return newStatusError(http.StatusBadRequest, wire.CodeBadRequest, err.Error())
 	case errors.Is(err, session.ErrNotFound):
-		return refuse(http.StatusNotFound, wire.CodeNotFound, err.Error())
+		return newStatusError(http.StatusNotFound, wire.CodeNotFound, err.Error())
 	case errors.Is(err, session.ErrEnded):
-		return refuse(http.StatusConflict, wire.CodeConflict, err.Error())
+		return newStatusError(http.StatusConflict, wire.CodeConflict, err.Error())
 	case errors.Is(err, session.ErrNameTaken):
-		return refuse(http.StatusConflict, wire.CodeExists, err.Error())
+		return newStatusError(http.StatusConflict, wire.CodeExists, err.Error())
 	case errors.Is(err, session.ErrTooMany):
-		return refuse(http.StatusTooManyRequests, wire.CodeBusy, err.Error())
+		return newStatusError(http.StatusTooManyRequests, wire.CodeBusy, err.Error())
 	case errors.Is(err, session.ErrUnclear):
-		return refuse(http.StatusServiceUnavailable, wire.CodeCannotTell, err.Error())
+		return newStatusError(http.StatusServiceUnavailable, wire.CodeCannotTell, err.Error())
 	case wire.DiskFull(err), strings.HasSuffix(err.Error(), syscall.ENOSPC.Error()): // the session host reports errors as text
-		return &refusal{http.StatusInsufficientStorage, wire.ErrorDetail{
+		return &statusError{http.StatusInsufficientStorage, wire.ErrorDetail{
 			Code:    wire.CodeDiskFull,
 			Message: err.Error(),
 			Hint:    "free some space on the machine with fleet file ls and fleet file rm, which work even if the disk is full",
 		}}
-	case session.MayLackTasks(err):
-		return &refusal{http.StatusInternalServerError, wire.ErrorDetail{Code: wire.CodeSessionUnusable, Message: err.Error(), Hint: shim.TaskLimitHint}}
+	case session.MayBeTaskLimit(err):
+		return &statusError{http.StatusInternalServerError, wire.ErrorDetail{Code: wire.CodeSessionUnusable, Message: err.Error(), Hint: shim.TaskLimitHint}}
 	}
 
-	return refuse(http.StatusInternalServerError, wire.CodeSessionUnusable, err.Error())
+	return newStatusError(http.StatusInternalServerError, wire.CodeSessionUnusable, err.Error())
 }
 
 func wantsStream(r *http.Request) bool {
@@ -229,10 +229,10 @@ func wantsStream(r *http.Request) bool {
 func (s *Server) streamSession(w http.ResponseWriter, r *http.Request) error {
 	if !wantsStream(r) {
 		w.Header().Set("Upgrade", wire.UpgradeSession)
-		return refuse(http.StatusUpgradeRequired, wire.CodeBadRequest, "a stream request needs the header Upgrade: "+wire.UpgradeSession)
+		return newStatusError(http.StatusUpgradeRequired, wire.CodeBadRequest, "a stream request needs the header Upgrade: "+wire.UpgradeSession)
 	}
 
-	if err := s.mayReach(r); err != nil {
+	if err := s.checkSessionAccess(r); err != nil {
 		return err
 	}
 
@@ -243,13 +243,13 @@ func (s *Server) streamSession(w http.ResponseWriter, r *http.Request) error {
 	}
 
 	s.recordAttach(r, id)
-	return s.stream(w, r, id, host, nil)
+	return s.upgradeToStream(w, r, id, host, nil)
 }
 
-// stream upgrades the connection to the session's stream and hands it to the session host. `first` holds the first
+// upgradeToStream upgrades the connection to the session's stream and hands it to the session host. `first` holds the first
 // bytes of the client's stream, if the client sent them inside the HTTP request. If the session host runs an older
 // version that cannot take over connections, agentd relays the bytes.
-func (s *Server) stream(w http.ResponseWriter, request *http.Request, id string, host *session.HostConn, first []byte) error {
+func (s *Server) upgradeToStream(w http.ResponseWriter, request *http.Request, id string, host *session.HostConn, first []byte) error {
 	nc, rw, err := http.NewResponseController(w).Hijack()
 	if err != nil {
 		if host != nil {
@@ -298,7 +298,7 @@ func (s *Server) stream(w http.ResponseWriter, request *http.Request, id string,
 		err = s.Sessions.Replay(nc, frame.NewReader(bytes.NewReader(read)), id)
 		closeAfterClient(nc)
 	case answer != nil:
-		relay(nc, host.Conn, answer)
+		proxySession(nc, host.Conn, answer)
 	default:
 		host.Close()
 	}
@@ -355,15 +355,15 @@ func (s *Server) handToHost(ctx context.Context, id string, host *session.HostCo
 	return nil, nil, nil
 }
 
-// relay copies bytes between a client and a session host until one side closes. `answer` contains the first
-// bytes from the session host, which relay sends to the client first. When the client disconnects, relay tells
+// proxySession copies bytes between a client and a session host until one side closes. `answer` contains the first
+// bytes from the session host, which it sends to the client first. When the client disconnects, it tells
 // the session host, which then ends the stream. A failed write to the session host does not end the relay,
 // because the final frame may still be on its way to the client.
-func relay(client, host net.Conn, answer []byte) {
+func proxySession(client, host net.Conn, answer []byte) {
 	sent := make(chan struct{})
 	go func() {
 		defer close(sent)
-		defer endOfInput(host)
+		defer sendEndOfInput(host)
 		io.Copy(host, rawConn(client))
 	}()
 
@@ -393,8 +393,8 @@ func closeAfterClient(client net.Conn) {
 	}
 }
 
-// endOfInput tells the session host that the client has disconnected.
-func endOfInput(host net.Conn) {
+// sendEndOfInput tells the session host that the client has disconnected.
+func sendEndOfInput(host net.Conn) {
 	if h, ok := host.(interface{ CloseWrite() error }); ok {
 		h.CloseWrite()
 		return

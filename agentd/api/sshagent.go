@@ -10,14 +10,14 @@ import (
 	"fleet.example/fleet/core/protocol/wire"
 )
 
-// lendSSHAgent forwards the client's ssh-agent to a session until the client disconnects.
-func (s *Server) lendSSHAgent(w http.ResponseWriter, r *http.Request) error {
+// forwardSSHAgent forwards the client's ssh-agent to a session until the client disconnects.
+func (s *Server) forwardSSHAgent(w http.ResponseWriter, r *http.Request) error {
 	id := r.PathValue("id")
 	if !wire.IsSessionID(id) || !strings.EqualFold(r.Header.Get("Upgrade"), wire.UpgradeSSHAgent) {
-		return refuse(http.StatusBadRequest, wire.CodeBadRequest, "this request needs a session ID and the header Upgrade: "+wire.UpgradeSSHAgent)
+		return newStatusError(http.StatusBadRequest, wire.CodeBadRequest, "this request needs a session ID and the header Upgrade: "+wire.UpgradeSSHAgent)
 	}
 
-	path := filepath.Join(s.Sessions.Run, id+".auth")
+	path := filepath.Join(s.Sessions.RuntimeDir, id+".auth")
 	lender, leave, err := s.sshAgents.Open(path)
 	if err != nil { // the runtime directory may be on a full or read-only disk, so try the fallback directory
 		if dir, unusable := installation.PrepareFallback(s.Sessions.Dirs()); unusable == nil {

@@ -21,7 +21,7 @@ func TestWorkDefersUpdateButNotRollback(t *testing.T) { // R4
 		a := newScopeTest(t)
 		if c.session {
 			// A session with saved phases counts as running without a session host.
-			if err := os.MkdirAll(filepath.Join(a.s.Sessions.Dir, a.sessionOf["mine"], shim.SavedFile), 0o700); err != nil {
+			if err := os.MkdirAll(filepath.Join(a.s.Sessions.Dir, a.sessionOf["mine"], shim.SavedConfigFile), 0o700); err != nil {
 				t.Fatal(err)
 			}
 		}

@@ -8,11 +8,11 @@ import (
 )
 
 const (
-	// readerStall is how long a client may stop reading before agentd disconnects it. The client can then
+	// readerStallTimeout is how long a client may stop reading before agentd disconnects it. The client can then
 	// reconnect and resume with the resume token from its last event.
-	readerStall = 10 * time.Minute
-	// eventsAtOnce is approximately how many bytes of events are sent in one write.
-	eventsAtOnce = 64 << 10
+	readerStallTimeout = 10 * time.Minute
+	// eventBatchBytes is approximately how many bytes of events are sent in one write.
+	eventBatchBytes = 64 << 10
 )
 
 // watch streams the changes of a file or directory until the client disconnects.
@@ -29,8 +29,8 @@ func (s *Server) watch(w http.ResponseWriter, r *http.Request) error {
 		return err
 	}
 
-	reader, err := s.Watches.Open(watch.Target{Dir: target.Dir, Path: target.Path, Name: target.Name, Real: !f.Confined(), Scope: scopeOf(r),
-		Shallow: q.Has("shallow"), Initial: q.Has("initial")}, q.Get("from"))
+	reader, err := s.Watches.Open(watch.Target{Dir: target.Dir, Path: target.Path, Name: target.Name, MayOpenByPath: !f.IsConfined(), Scope: workspaceScopeOf(r),
+		Shallow: q.Has("shallow"), ReportExisting: q.Has("initial")}, q.Get("from"))
 	if err != nil {
 		return err
 	}
@@ -43,13 +43,13 @@ func (s *Server) watch(w http.ResponseWriter, r *http.Request) error {
 	w.WriteHeader(http.StatusOK)
 	rc.Flush()
 
-	buf := make([]byte, 0, eventsAtOnce+4<<10)
+	buf := make([]byte, 0, eventBatchBytes+4<<10)
 	for {
-		buf, err = reader.Next(r.Context(), buf[:0], eventsAtOnce)
+		buf, err = reader.Next(r.Context(), buf[:0], eventBatchBytes)
 		if err != nil || len(buf) == 0 {
 			return nil
 		}
-		rc.SetWriteDeadline(time.Now().Add(readerStall))
+		rc.SetWriteDeadline(time.Now().Add(readerStallTimeout))
 		if _, err = w.Write(buf); err != nil || rc.Flush() != nil {
 			return nil
 		}

@@ -14,7 +14,7 @@ func (s *Server) listWorkspaces(w http.ResponseWriter, r *http.Request) error {
 		return err
 	}
 
-	running, err := s.Sessions.RunningIn()
+	running, err := s.Sessions.RunningByWorkspace()
 	if err != nil {
 		return err
 	}
@@ -23,29 +23,29 @@ func (s *Server) listWorkspaces(w http.ResponseWriter, r *http.Request) error {
 		list[i].Schema, list[i].Sessions = "", running[list[i].Name]
 	}
 
-	kept := s.Workspaces.Kept()
+	kept := s.Workspaces.ListKept()
 	if r.URL.Query().Get("usage") == "1" {
 		s.Workspaces.Measure(r.Context(), list, kept)
 	}
 
-	return answer(w, wire.Workspaces{Schema: wire.SchemaWorkspaces, Workspaces: list, Kept: kept})
+	return writeJSON(w, wire.Workspaces{Schema: wire.SchemaWorkspaces, Workspaces: list, Kept: kept})
 }
 
 func (s *Server) showWorkspace(w http.ResponseWriter, r *http.Request) error {
 	name := r.PathValue("name")
-	if scope := scopeOf(r); scope != "" && scope != name {
+	if scope := workspaceScopeOf(r); scope != "" && scope != name {
 		return scopeError(scope) // the answer must not reveal whether the workspace exists
 	}
 
 	one, err := s.Workspaces.Get(name)
 	if err == nil {
-		one.Sessions, err = s.runningIn(name)
+		one.Sessions, err = s.countRunningIn(name)
 	}
 	if err != nil {
 		return err
 	}
 
-	return answer(w, one)
+	return writeJSON(w, one)
 }
 
 func (s *Server) createWorkspace(w http.ResponseWriter, r *http.Request) error {
@@ -54,11 +54,11 @@ func (s *Server) createWorkspace(w http.ResponseWriter, r *http.Request) error {
 		return err
 	}
 	one, err := s.Workspaces.Create(r.Context(), req)
-	s.record(r, operation(wire.ActivityFile, "create-workspace", req.Name), err)
+	s.recordActivity(r, newActivity(wire.ActivityFile, "create-workspace", req.Name), err)
 	if err != nil {
 		return err
 	}
-	return answerWith(w, http.StatusCreated, one)
+	return writeJSONStatus(w, http.StatusCreated, one)
 }
 
 func (s *Server) removeWorkspace(w http.ResponseWriter, r *http.Request) error {
@@ -74,23 +74,23 @@ func (s *Server) removeWorkspace(w http.ResponseWriter, r *http.Request) error {
 
 	done, err := s.Workspaces.Remove(r.Context(), name, req,
 		func() (int, error) { return s.Sessions.CountUsing(name) },
-		func() error { return s.Sessions.Forget(name) })
-	s.record(r, operation(wire.ActivityFile, "remove-workspace", name), err)
+		func() error { return s.Sessions.DeleteByWorkspace(name) })
+	s.recordActivity(r, newActivity(wire.ActivityFile, "remove-workspace", name), err)
 	if err != nil {
 		return err
 	}
 
-	s.Tokens.Revoke(name) // the old tokens must not work for a new workspace with the same name
-	return answer(w, done)
+	s.Tokens.RevokeScope(name) // the old tokens must not work for a new workspace with the same name
+	return writeJSON(w, done)
 }
 
 func (s *Server) freeWorkspace(w http.ResponseWriter, r *http.Request, keptName string) error {
-	err := s.Workspaces.Free(keptName)
-	s.record(r, operation(wire.ActivityFile, "remove-workspace", keptName), err)
+	err := s.Workspaces.DeleteKept(keptName)
+	s.recordActivity(r, newActivity(wire.ActivityFile, "remove-workspace", keptName), err)
 	if err != nil {
 		return err
 	}
-	return answer(w, wire.WorkspaceRemoved{Schema: wire.SchemaWorkspace, Name: keptName})
+	return writeJSON(w, wire.WorkspaceRemoved{Schema: wire.SchemaWorkspace, Name: keptName})
 }
 
 func (s *Server) cleanWorkspace(w http.ResponseWriter, r *http.Request) error {
@@ -100,11 +100,11 @@ func (s *Server) cleanWorkspace(w http.ResponseWriter, r *http.Request) error {
 	}
 	name := r.PathValue("name")
 	kept, err := s.Workspaces.Clean(r.Context(), name, req.Env, func() (int, error) { return s.Sessions.CountUsing(name) })
-	s.record(r, operation(wire.ActivityFile, "clean-workspace", name), err)
+	s.recordActivity(r, newActivity(wire.ActivityFile, "clean-workspace", name), err)
 	if err != nil {
 		return err
 	}
-	return answer(w, kept)
+	return writeJSON(w, kept)
 }
 
 func (s *Server) unsavedInWorkspace(w http.ResponseWriter, r *http.Request) error {
@@ -112,11 +112,11 @@ func (s *Server) unsavedInWorkspace(w http.ResponseWriter, r *http.Request) erro
 	if err != nil {
 		return err
 	}
-	return answer(w, unsaved)
+	return writeJSON(w, unsaved)
 }
 
-func (s *Server) runningIn(workspace string) (int, error) {
-	n, err := s.Sessions.RunningIn()
+func (s *Server) countRunningIn(workspace string) (int, error) {
+	n, err := s.Sessions.RunningByWorkspace()
 	return n[workspace], err
 }
 
@@ -141,7 +141,7 @@ func (s *Server) enterWorkspace(ctx context.Context, req *wire.SessionRequest) (
 
 	// Apply the workspace's settings to a retried request too: if the first attempt failed to start the
 	// session, the retry will start it.
-	req.Dir = workspace.Inside(ws, s.Workspaces.Account.Expand(req.Dir))
+	req.Dir = workspace.SessionDir(ws, s.Workspaces.Account.ExpandHome(req.Dir))
 	req.Env = workspace.Variables(ws, req.Env)
 	return leave, nil
 }

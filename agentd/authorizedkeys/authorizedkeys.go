@@ -26,17 +26,17 @@ import (
 )
 
 const (
-	begin   = signerfile.LoginsBegin
-	end     = signerfile.LoginsEnd
-	maxFile = 4 << 20 // bytes
+	beginMarker = signerfile.LoginsBegin
+	endMarker   = signerfile.LoginsEnd
+	maxFile     = 4 << 20 // bytes
 )
 
 // Path returns sshd's default file for an account.
 func Path(home string) string { return filepath.Join(home, ".ssh", "authorized_keys") }
 
-// Wanted returns the list for Sync. It asks for no new block if people reach the agent in "data" through sudo, because
+// ListToSync returns the list for Sync. It asks for no new block if people reach the agent in "data" through sudo, because
 // the block would let them log in as root.
-func Wanted(data string, list signerfile.TeamList) signerfile.TeamList {
+func ListToSync(data string, list signerfile.TeamList) signerfile.TeamList {
 	if UsesSudo(data) {
 		list.AuthorizedKeys = false
 	}
@@ -52,8 +52,8 @@ func UsesSudo(data string) bool {
 // Result says what Sync found and did.
 type Result struct {
 	Changed bool
-	// Former has the former keys that can still log in, because the file has no block.
-	Former []string
+	// RemainingFormerKeys has the former keys that can still log in, because the file has no block.
+	RemainingFormerKeys []string
 }
 
 // Sync writes the team's full signers into the block. If there is no block, it adds one only if the list asks for it.
@@ -63,7 +63,7 @@ func Sync(path string, list signerfile.TeamList) (Result, error) {
 		return Result{}, err
 	}
 
-	text, result, err := edit(string(content), list, list.AuthorizedKeys)
+	text, result, err := rewriteBlock(string(content), list, list.AuthorizedKeys)
 	if err != nil {
 		return Result{}, fmt.Errorf("%s: %w", path, err)
 	}
@@ -74,16 +74,16 @@ func Sync(path string, list signerfile.TeamList) (Result, error) {
 	return result, write(path, text)
 }
 
-func edit(content string, list signerfile.TeamList, create bool) (string, Result, error) {
+func rewriteBlock(content string, list signerfile.TeamList, create bool) (string, Result, error) {
 	var before, after, former []string
 	outside := &before
 	begins, ends := 0, 0
 	for line := range strings.Lines(content) {
 		fingerprint := fingerprintOf(line)
 		switch trimmed := strings.TrimSpace(line); {
-		case trimmed == begin:
+		case trimmed == beginMarker:
 			begins++
-		case trimmed == end && begins > 0:
+		case trimmed == endMarker && begins > 0:
 			ends++
 			outside = &after
 		case begins > ends:
@@ -96,13 +96,13 @@ func edit(content string, list signerfile.TeamList, create bool) (string, Result
 
 	switch {
 	case begins != ends || begins > 1:
-		return "", Result{}, fmt.Errorf("the lines %q and %q must each appear once", begin, end)
+		return "", Result{}, fmt.Errorf("the lines %q and %q must each appear once", beginMarker, endMarker)
 	case begins == 0 && !create:
-		return content, Result{Former: former}, nil
+		return content, Result{RemainingFormerKeys: former}, nil
 	}
 
 	keys := signerfile.FormatPlain(signerfile.OfKind(list.Keys, wire.SignerFull))
-	text := strings.Join(before, "") + begin + "\n" + string(keys) + end + "\n" + strings.Join(after, "")
+	text := strings.Join(before, "") + beginMarker + "\n" + string(keys) + endMarker + "\n" + strings.Join(after, "")
 	return text, Result{Changed: text != content}, nil
 }
 
@@ -136,8 +136,8 @@ func write(path, text string) error {
 	return durable.SyncDir(filepath.Dir(filepath.Dir(path))) // .ssh may be new
 }
 
-// Find returns those of the fingerprints whose keys are in the file.
-func Find(path string, fingerprints []string) (found []string, err error) {
+// FindKeys returns those of the fingerprints whose keys are in the file.
+func FindKeys(path string, fingerprints []string) (found []string, err error) {
 	content, err := artifact.ReadFile(path, maxFile)
 	if err != nil && !errors.Is(err, fs.ErrNotExist) {
 		return nil, err

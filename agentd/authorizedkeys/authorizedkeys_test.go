@@ -15,7 +15,7 @@ const (
 	ira  = "ssh-ed25519 AAAAC3NzaC1lZDI1NTE5AAAAIKNkeriseWCSOXTGgKmkA9utUvx1vF6MQvo7g+3D0YDt ira\n"
 	job  = "ssh-ed25519 AAAAC3NzaC1lZDI1NTE5AAAAIKNkeriseWCSOXTGgKmkA9utUvx1vF6MQvo7g+3D0YDu job\n"
 
-	block = begin + "\n" + dana + end + "\n"
+	block = beginMarker + "\n" + dana + endMarker + "\n"
 )
 
 // teamList has dana and a limited job. ira has left.
@@ -35,21 +35,21 @@ func TestEditChangesOnlyBlockAndFormerKeys(t *testing.T) {
 		"an empty file":        {"", block, true},
 		"no last line end":     {"# mine", "# mine\n" + block, true},
 		"a file without block": {ira, ira, false},
-		"an outdated block":    {"# a\n" + begin + "\n" + ira + end + "\n" + job, "# a\n" + block + job, false},
+		"an outdated block":    {"# a\n" + beginMarker + "\n" + ira + endMarker + "\n" + job, "# a\n" + block + job, false},
 		"a former key outside": {`from="10.0.0.1" ` + ira + block + "# " + ira, block + "# " + ira, false},
 	} {
-		got, result, err := edit(test.content, teamList(t), test.create)
+		got, result, err := rewriteBlock(test.content, teamList(t), test.create)
 		if err != nil || got != test.want || result.Changed != (got != test.content) {
 			t.Errorf("%s: got %q, %+v, %v", name, got, result, err)
 		}
 	}
 
-	if _, result, _ := edit(ira, teamList(t), false); !slices.Equal(result.Former, []string{fingerprintOf(ira)}) {
+	if _, result, _ := rewriteBlock(ira, teamList(t), false); !slices.Equal(result.RemainingFormerKeys, []string{fingerprintOf(ira)}) {
 		t.Errorf("the former key is not named: %+v", result)
 	}
 
-	for _, broken := range []string{begin + "\n" + job, block + block} {
-		if _, _, err := edit(broken, teamList(t), true); err == nil {
+	for _, broken := range []string{beginMarker + "\n" + job, block + block} {
+		if _, _, err := rewriteBlock(broken, teamList(t), true); err == nil {
 			t.Errorf("%q is accepted", broken)
 		}
 	}
@@ -78,15 +78,15 @@ func TestSyncKeepsSymbolicLinkAndMode(t *testing.T) {
 
 func FuzzEdit(f *testing.F) {
 	f.Add(job + block + ira)
-	f.Add(end + "\n" + ira)
+	f.Add(endMarker + "\n" + ira)
 	list := teamList(f)
 
 	f.Fuzz(func(t *testing.T, content string) {
-		once, _, err := edit(content, list, true)
+		once, _, err := rewriteBlock(content, list, true)
 		if err != nil {
 			return
 		}
-		if twice, result, err := edit(once, list, false); err != nil || result.Changed || !strings.Contains(twice, block) {
+		if twice, result, err := rewriteBlock(once, list, false); err != nil || result.Changed || !strings.Contains(twice, block) {
 			t.Errorf("%q is not stable: %q, %v", once, twice, err)
 		}
 	})

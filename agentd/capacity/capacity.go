@@ -24,38 +24,40 @@ import (
 
 const (
 	busyInterval       = 2 * time.Second  // the time between two measurements while sessions or orders run
-	minCrossedInterval = 15 * time.Second // the shortest time between two calls of Reader.Crossed
+	minCrossedInterval = 15 * time.Second // the shortest time between two calls of Reader.OnFloorCrossed
 )
 
 // Reader keeps the capacity of the machine up to date. It is safe for concurrent use.
 type Reader struct {
 	// Measure returns the exact values and may use the disk. If it fails, the Reader keeps the previous values.
 	Measure func() (wire.Capacity, error)
-	// Crossed is called when free memory or disk space crosses a blocker's threshold in either direction. It
+	// OnFloorCrossed is called when free memory or disk space crosses a blocker's threshold in either direction. It
 	// must not block.
-	Crossed func()
+	OnFloorCrossed func()
 
-	soon, started chan struct{}
-	last          atomic.Pointer[wire.Capacity]
+	measureRequested, workStarted chan struct{}
+	last                          atomic.Pointer[wire.Capacity]
 
 	mu        sync.Mutex // held during a measurement, so that an older result never replaces a newer one
-	floors    floors
+	floors    floorsCrossed
 	crossedAt time.Time
 }
 
 // Init must be called before any other method.
-func (r *Reader) Init() { r.soon, r.started = make(chan struct{}, 1), make(chan struct{}, 1) }
+func (r *Reader) Init() {
+	r.measureRequested, r.workStarted = make(chan struct{}, 1), make(chan struct{}, 1)
+}
 
 // Last returns the rounded values, or nil before the first measurement. It never waits.
 func (r *Reader) Last() *wire.Capacity { return r.last.Load() }
 
 // MeasureSoon asks for a measurement. It does not wait.
-func (r *Reader) MeasureSoon() { poke(r.soon) }
+func (r *Reader) MeasureSoon() { trySignal(r.measureRequested) }
 
 // WorkStarted makes the Reader measure frequently until all sessions and orders have ended. It does not wait.
-func (r *Reader) WorkStarted() { poke(r.started) }
+func (r *Reader) WorkStarted() { trySignal(r.workStarted) }
 
-func poke(ch chan struct{}) {
+func trySignal(ch chan struct{}) {
 	select {
 	case ch <- struct{}{}:
 	default:
@@ -71,16 +73,16 @@ func (r *Reader) Run(ctx context.Context) {
 		select {
 		case <-ctx.Done():
 			return
-		case <-r.started:
+		case <-r.workStarted:
 			if busy == nil {
 				busy = time.After(busyInterval)
 			}
 			continue
 		case <-busy:
-		case <-r.soon:
+		case <-r.measureRequested:
 		}
 
-		r.Read()
+		r.MeasureNow()
 		busy = nil
 		if c := r.Last(); c != nil && c.Sessions+c.Orders > 0 {
 			busy = time.After(busyInterval)
@@ -88,8 +90,8 @@ func (r *Reader) Run(ctx context.Context) {
 	}
 }
 
-// Read takes a measurement synchronously and stores the result.
-func (r *Reader) Read() {
+// MeasureNow takes a measurement synchronously and stores the result.
+func (r *Reader) MeasureNow() {
 	r.mu.Lock()
 	defer r.mu.Unlock()
 
@@ -98,27 +100,27 @@ func (r *Reader) Read() {
 		return // no need to log: the probes hit the same error and log it
 	}
 
-	before, below := r.Last(), floorsOf(c)
+	before, below := r.Last(), floorsCrossedBy(c)
 	if before == nil {
 		before, r.floors = &wire.Capacity{}, below
 	}
 
-	c.Load = steadyLoad(before.Load, c.Load)
-	c.MemoryBytes = steadyBytes(before.MemoryBytes, c.MemoryBytes)
-	c.DiskBytes = steadyBytes(before.DiskBytes, c.DiskBytes)
+	c.Load = stableLoad(before.Load, c.Load)
+	c.MemoryBytes = stableBytes(before.MemoryBytes, c.MemoryBytes)
+	c.DiskBytes = stableBytes(before.DiskBytes, c.DiskBytes)
 	r.last.Store(&c)
 	if below != r.floors && time.Since(r.crossedAt) >= minCrossedInterval {
 		r.floors, r.crossedAt = below, time.Now()
-		r.Crossed()
+		r.OnFloorCrossed()
 	}
 }
 
-// floors records which disk and memory thresholds the machine has fallen below. The thresholds are those of the
+// floorsCrossed records which disk and memory thresholds the machine has fallen below. The thresholds are those of the
 // disk_floor and memory_floor blockers (R30).
-type floors struct{ diskBlock, diskWarn, memoryBlock, memoryWarn bool }
+type floorsCrossed struct{ diskBlock, diskWarn, memoryBlock, memoryWarn bool }
 
-func floorsOf(c wire.Capacity) floors {
-	return floors{
+func floorsCrossedBy(c wire.Capacity) floorsCrossed {
+	return floorsCrossed{
 		diskBlock:   c.DiskBytes < floor.DiskBlock,
 		diskWarn:    c.DiskBytes < floor.DiskWarn,
 		memoryBlock: c.MemoryBytes < floor.MemoryBlock,
@@ -126,31 +128,31 @@ func floorsOf(c wire.Capacity) floors {
 	}
 }
 
-// step returns the rounding unit for a size: 3 to 6 percent of the size, but at least 16 MiB.
-func step(size int64) int64 { return 1 << max(24, bits.Len64(uint64(size))-5) }
+// roundingUnit returns the rounding unit for a size: 3 to 6 percent of the size, but at least 16 MiB.
+func roundingUnit(size int64) int64 { return 1 << max(24, bits.Len64(uint64(size))-5) }
 
-// steadyBytes rounds the measured size down. It keeps the previously reported size until the measurement is
+// stableBytes rounds the measured size down. It keeps the previously reported size until the measurement is
 // half a step past a rounding boundary.
-func steadyBytes(reported, measured int64) int64 {
-	if s, off := step(reported), measured-reported; off >= -s/2 && off < s+s/2 {
+func stableBytes(reported, measured int64) int64 {
+	if s, off := roundingUnit(reported), measured-reported; off >= -s/2 && off < s+s/2 {
 		return reported
 	}
-	return measured - measured%step(measured)
+	return measured - measured%roundingUnit(measured)
 }
 
-// steadyLoad rounds the measured load to a multiple of 0.5. It keeps the previously reported load until the
+// stableLoad rounds the measured load to a multiple of 0.5. It keeps the previously reported load until the
 // measurement differs from it by at least 0.4 or one eighth, whichever is larger.
-func steadyLoad(reported, measured float64) float64 {
+func stableLoad(reported, measured float64) float64 {
 	if math.Abs(measured-reported) < max(0.4, reported/8) {
 		return reported
 	}
 	return math.Round(2*measured) / 2
 }
 
-// System measures the processor count, the load, the free memory, and the free space on dir's file system.
-func System(dir string) (c wire.Capacity, err error) {
+// MeasureSystem measures the processor count, the load, the free memory, and the free space on dir's file system.
+func MeasureSystem(dir string) (c wire.Capacity, err error) {
 	c.CPUs = runtime.NumCPU()
-	if c.Load, err = load(); err != nil {
+	if c.Load, err = loadAverage(); err != nil {
 		return c, err
 	}
 	if c.MemoryBytes, err = freeMemory(); err != nil {

@@ -11,9 +11,9 @@ import (
 
 func reader(c *wire.Capacity) (r *Reader, crossed *int) {
 	crossed = new(int)
-	r = &Reader{Measure: func() (wire.Capacity, error) { return *c, nil }, Crossed: func() { *crossed++ }}
+	r = &Reader{Measure: func() (wire.Capacity, error) { return *c, nil }, OnFloorCrossed: func() { *crossed++ }}
 	r.Init()
-	r.Read()
+	r.MeasureNow()
 	return r, crossed
 }
 
@@ -25,7 +25,7 @@ func TestValuesAtAnEdgeStayTheSame(t *testing.T) {
 		r, _ := reader(&c)
 		first := *r.Last()
 		c = pair[1]
-		if r.Read(); *r.Last() != first {
+		if r.MeasureNow(); *r.Last() != first {
 			t.Errorf("%+v became %+v", first, *r.Last())
 		}
 	}
@@ -33,7 +33,7 @@ func TestValuesAtAnEdgeStayTheSame(t *testing.T) {
 
 func TestValuesFollowSlowChange(t *testing.T) {
 	c := wire.Capacity{MemoryBytes: 1 << 40, Load: 50}
-	for r, _ := reader(&c); c.MemoryBytes > 0; r.Read() {
+	for r, _ := reader(&c); c.MemoryBytes > 0; r.MeasureNow() {
 		got := r.Last()
 		if off := got.MemoryBytes - c.MemoryBytes; max(off, -off) > max(24<<20, c.MemoryBytes/10) || got.Load > c.Load*1.15+0.4 {
 			t.Fatalf("reported %+v for %+v", got, c)
@@ -53,7 +53,7 @@ func TestCrossedLimitIsReportedAtIntervals(t *testing.T) { // R30
 		}{{0, 1 << 30, 0}, {0, 100 << 20, 1}, {time.Second, 2 << 30, 1}, {minCrossedInterval, 2 << 30, 2}, {time.Hour, 3 << 30, 2}} {
 			time.Sleep(s.after)
 			c.DiskBytes = s.disk
-			if r.Read(); *crossed != s.want {
+			if r.MeasureNow(); *crossed != s.want {
 				t.Fatalf("step %d: %d calls", i, *crossed)
 			}
 		}
@@ -63,7 +63,7 @@ func TestCrossedLimitIsReportedAtIntervals(t *testing.T) { // R30
 func TestLastDoesNotWaitForMeasurement(t *testing.T) { // R17
 	r, _ := reader(&wire.Capacity{CPUs: 2})
 	r.Measure = func() (wire.Capacity, error) { return *r.Last(), nil } // deadlocks if Last waits for the measurement
-	if r.Read(); r.Last().CPUs != 2 {
+	if r.MeasureNow(); r.Last().CPUs != 2 {
 		t.Fatalf("Last: got %v, want 2 CPUs", r.Last())
 	}
 }
@@ -95,9 +95,9 @@ func TestReaderRestsAfterWorkHasEnded(t *testing.T) {
 // BenchmarkRead measures the work that an idle agent does for its capacity every 30 seconds.
 func BenchmarkRead(b *testing.B) {
 	dir := b.TempDir()
-	r := &Reader{Measure: func() (wire.Capacity, error) { return System(dir) }, Crossed: func() {}}
+	r := &Reader{Measure: func() (wire.Capacity, error) { return MeasureSystem(dir) }, OnFloorCrossed: func() {}}
 	for b.Loop() {
-		r.Read()
+		r.MeasureNow()
 	}
 	if r.Last() == nil {
 		b.Fatal("no measurement succeeded")

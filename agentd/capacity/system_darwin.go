@@ -7,7 +7,7 @@ import (
 	"golang.org/x/sys/unix"
 )
 
-func load() (float64, error) {
+func loadAverage() (float64, error) {
 	// The value is a struct loadavg: three 32-bit numbers, padding, and a 64-bit scale.
 	b, err := unix.SysctlRaw("vm.loadavg")
 	if err != nil {

@@ -8,7 +8,7 @@ import (
 	"golang.org/x/sys/unix"
 )
 
-func load() (float64, error) {
+func loadAverage() (float64, error) {
 	var info unix.Sysinfo_t
 	err := unix.Sysinfo(&info)
 	return float64(info.Loads[1]) / (1 << unix.SI_LOAD_SHIFT), err

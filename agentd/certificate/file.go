@@ -27,24 +27,24 @@ const (
 // KeyPair is a private key together with its certificate, if the plane has issued one. A KeyPair is immutable.
 type KeyPair struct {
 	Machine string
-	// Answers is the timestamp of the rotation request for which this key was created, or zero if there was no
+	// RotationRequestedAt is the timestamp of the rotation request for which this key was created, or zero if there was no
 	// request.
-	Answers time.Time
-	// URL is the address of the mutual TLS listener. Plane is the URL of the plane that issued the certificate.
-	URL, Plane string
+	RotationRequestedAt time.Time
+	// ListenerURL is the address of the mutual TLS listener. IssuerURL is the URL of the plane that issued the certificate.
+	ListenerURL, IssuerURL string
 	// IssuedAt and Expires are times on the plane's clock. Expires is at most maxLifetime after IssuedAt, even if
 	// the certificate is valid for longer.
 	IssuedAt, Expires time.Time
 	// TLS is the key and certificate in the form that crypto/tls uses. It is nil until a certificate is issued.
 	TLS *tls.Certificate
 
-	key   *ecdsa.PrivateKey
-	chain string  // PEM
-	at    float64 // the certificate is renewed after this fraction of its lifetime
+	key           *ecdsa.PrivateKey
+	chainPEM      string  // PEM
+	renewFraction float64 // the certificate is renewed after this fraction of its lifetime
 }
 
-// Same reports whether h and o hold the same key.
-func (h *KeyPair) Same(o *KeyPair) bool { return h != nil && o != nil && h.key.Equal(o.key) }
+// HasSameKey reports whether h and o hold the same key.
+func (h *KeyPair) HasSameKey(o *KeyPair) bool { return h != nil && o != nil && h.key.Equal(o.key) }
 
 // KeyID returns a digest that identifies the key.
 func (h *KeyPair) KeyID() string {
@@ -56,8 +56,8 @@ func (h *KeyPair) KeyID() string {
 	return hex.EncodeToString(s[:])
 }
 
-// file is the JSON form of a KeyPair. Sum is the digest of all other fields.
-type file struct {
+// keyFile is the JSON form of a KeyPair. Sum is the digest of all other fields.
+type keyFile struct {
 	Schema   string    `json:"schema"`
 	Machine  string    `json:"machine"`
 	Answers  time.Time `json:"answers,omitzero"`
@@ -72,11 +72,11 @@ type file struct {
 
 const fileSchema = "fleet.machine-certificate/v1"
 
-func (f file) sum() string {
+func (f keyFile) sum() string {
 	f.Sum = ""
 	b, err := json.Marshal(f)
 	if err != nil {
-		panic(err) // json.Marshal cannot fail for strings, and for the times that KeyPair.with accepts
+		panic(err) // json.Marshal cannot fail for strings, and for the times that KeyPair.withCertificate accepts
 	}
 	s := sha256.Sum256(b)
 	return hex.EncodeToString(s[:])
@@ -87,7 +87,7 @@ func encode(h *KeyPair) ([]byte, error) {
 	if err != nil {
 		return nil, err
 	}
-	f := file{Schema: fileSchema, Machine: h.Machine, Answers: h.Answers, Chain: h.chain, URL: h.URL, Plane: h.Plane,
+	f := keyFile{Schema: fileSchema, Machine: h.Machine, Answers: h.RotationRequestedAt, Chain: h.chainPEM, URL: h.ListenerURL, Plane: h.IssuerURL,
 		IssuedAt: h.IssuedAt, Expires: h.Expires, Key: string(pem.EncodeToMemory(&pem.Block{Type: "PRIVATE KEY", Bytes: der}))}
 	f.Sum = f.sum()
 	b, err := json.Marshal(f)
@@ -98,7 +98,7 @@ var errDamaged = errors.New("the file is damaged")
 
 // decode reads a file. Its errors never quote the content, which includes a private key.
 func decode(b []byte) (*KeyPair, error) {
-	var f file
+	var f keyFile
 	if json.Unmarshal(b, &f) != nil || f.Schema != fileSchema || f.sum() != f.Sum || !wire.IsMachineID(f.Machine) {
 		return nil, errDamaged
 	}
@@ -118,27 +118,27 @@ func decode(b []byte) (*KeyPair, error) {
 		return nil, errDamaged
 	}
 
-	h := &KeyPair{Machine: f.Machine, Answers: f.Answers, key: key}
+	h := &KeyPair{Machine: f.Machine, RotationRequestedAt: f.Answers, key: key}
 	if f.Chain == "" {
 		return h, nil
 	}
 
 	// An older agentd may have stored a certificate that fails the current validation. In that case, keep only
 	// the key, so that the machine requests a new certificate.
-	if n, err := h.with(wire.CertificateAnswer{Machine: f.Machine, Chain: f.Chain, URL: f.URL, IssuedAt: f.IssuedAt}, f.Plane); err == nil {
+	if n, err := h.withCertificate(wire.CertificateAnswer{Machine: f.Machine, Chain: f.Chain, URL: f.URL, IssuedAt: f.IssuedAt}, f.Plane); err == nil {
 		return n, nil
 	}
 
 	return h, nil
 }
 
-// with returns a copy of h that includes the certificate from the plane's answer. It refuses a certificate for
+// withCertificate returns a copy of h that includes the certificate from the plane's answer. It refuses a certificate for
 // another key or machine, so that the key and the certificate in a file always match. The certificate must be
 // valid at a.IssuedAt. The expiry time comes from the certificate, not from a.ExpiresAt.
 //
 // The issuer of the certificate is not checked here, because the plane's listener checks it at
 // every connection (R27).
-func (h *KeyPair) with(a wire.CertificateAnswer, plane string) (*KeyPair, error) {
+func (h *KeyPair) withCertificate(a wire.CertificateAnswer, plane string) (*KeyPair, error) {
 	if len(a.Chain) > maxChainText {
 		return nil, errors.New("the plane returned a certificate chain that is too long")
 	}
@@ -176,7 +176,7 @@ func (h *KeyPair) with(a wire.CertificateAnswer, plane string) (*KeyPair, error)
 
 	c.PrivateKey, c.Leaf = h.key, leaf
 	n := *h
-	n.chain, n.URL, n.Plane, n.IssuedAt, n.Expires, n.TLS = a.Chain, a.URL, plane, a.IssuedAt.UTC(), leaf.NotAfter.UTC(), &c
+	n.chainPEM, n.ListenerURL, n.IssuerURL, n.IssuedAt, n.Expires, n.TLS = a.Chain, a.URL, plane, a.IssuedAt.UTC(), leaf.NotAfter.UTC(), &c
 	if last := n.IssuedAt.Add(maxLifetime); last.Before(n.Expires) {
 		n.Expires = last
 	}
@@ -184,7 +184,7 @@ func (h *KeyPair) with(a wire.CertificateAnswer, plane string) (*KeyPair, error)
 		return nil, errors.New("the plane returned a certificate with an invalid date")
 	}
 
-	n.at = renewAt()
+	n.renewFraction = randomRenewFraction()
 	return &n, nil
 }
 
@@ -197,8 +197,8 @@ const (
 	maxLifetime = 48 * time.Hour
 )
 
-// Request returns a PEM-encoded PKCS #10 certificate request for the key. The request has an empty subject.
-func (h *KeyPair) Request() (string, error) {
+// CertificateRequest returns a PEM-encoded PKCS #10 certificate request for the key. The request has an empty subject.
+func (h *KeyPair) CertificateRequest() (string, error) {
 	der, err := x509.CreateCertificateRequest(rand.Reader, &x509.CertificateRequest{}, h.key)
 	if err != nil {
 		return "", err
@@ -211,8 +211,8 @@ func (h *KeyPair) Sign(sum []byte) ([]byte, error) { return ecdsa.SignASN1(rand.
 
 func newKey() (*ecdsa.PrivateKey, error) { return ecdsa.GenerateKey(elliptic.P256(), rand.Reader) }
 
-// IsKey reports whether a file with this content holds a key.
-func IsKey(content []byte) bool {
+// IsKeyFile reports whether a file with this content holds a key.
+func IsKeyFile(content []byte) bool {
 	_, err := decode(content)
 	return err == nil
 }

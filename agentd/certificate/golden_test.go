@@ -8,6 +8,6 @@ import (
 
 func TestDocuments(t *testing.T) {
 	golden.Documents(t, map[string]any{
-		"machine-certificate": file{Schema: fileSchema},
+		"machine-certificate": keyFile{Schema: fileSchema},
 	})
 }

@@ -20,7 +20,7 @@ func TestKeysAreFlushed(t *testing.T) { // R21, R27
 
 		dropStaged := func() error { return s.retire(next) }
 
-		for i, step := range []func() error{stage, s.Promote, s.Retire, stage, dropStaged} {
+		for i, step := range []func() error{stage, s.PromoteNext, s.RetireCurrent, stage, dropStaged} {
 			if err := errors.Join(step(), disk.Check(dir)); err != nil {
 				t.Errorf("step %d: %v", i, err)
 			}

@@ -12,9 +12,9 @@ import (
 	"fleet.example/fleet/core/protocol/wire"
 )
 
-// renewAt returns when to renew a certificate, as a fraction of its lifetime. The fraction is random, so that
+// randomRenewFraction returns when to renew a certificate, as a fraction of its lifetime. The fraction is random, so that
 // machines do not all renew at once.
-func renewAt() float64 { return 0.45 + 0.1*rand.Float64() }
+func randomRenewFraction() float64 { return 0.45 + 0.1*rand.Float64() }
 
 type slot int
 
@@ -23,41 +23,41 @@ const (
 	current
 	previous
 	lasting
-	slots
+	numSlots
 )
 
-var names = [slots]string{NextFile, CurrentFile, PreviousFile, LastingFile}
+var fileNames = [numSlots]string{NextFile, CurrentFile, PreviousFile, LastingFile}
 
 // Store holds a machine's keys and certificates. It is safe for concurrent use.
 type Store struct {
 	fs credential.FS
-	// machine returns the machine ID that is stored in the credential.
-	machine func() string
-	io      sync.Mutex // serializes disk access; never held during a network request
+	// machineID returns the machine ID that is stored in the credential.
+	machineID func() string
+	ioMu      sync.Mutex // serializes disk access; never held during a network request
 
-	mu       sync.Mutex // guards the in-memory state; never held during disk access
-	keyPairs [slots]*KeyPair
-	damaged  [slots]string
-	blocked  error    // why a file could not be read
-	tried    *KeyPair // the key in certificate.next if its test connection has succeeded; otherwise nil
-	spoilt   *KeyPair // key that was refused in a handshake and needs a new certificate
-	problem  string
+	mu           sync.Mutex // guards the in-memory state; never held during disk access
+	keyPairs     [numSlots]*KeyPair
+	damageBySlot [numSlots]string
+	readErr      error    // why a file could not be read
+	testedKey    *KeyPair // the key in certificate.next if its test connection has succeeded; otherwise nil
+	refusedKey   *KeyPair // key that was refused in a handshake and needs a new certificate
+	writeProblem string
 }
 
 // Open reads the files. It never fails: a file that cannot be read is ignored.
 func Open(d credential.FS, machine func() string) *Store {
-	s := &Store{fs: d, machine: machine}
+	s := &Store{fs: d, machineID: machine}
 	s.Reload()
 	// The previous agentd process may already have authenticated with the key in certificate.next. If so, the
 	// plane now accepts no other key, so try that one first.
-	s.tried = s.keyPairs[next]
+	s.testedKey = s.keyPairs[next]
 	return s
 }
 
 // Reload reads the files again.
 func (s *Store) Reload() {
-	s.io.Lock()
-	defer s.io.Unlock()
+	s.ioMu.Lock()
+	defer s.ioMu.Unlock()
 	s.reload()
 }
 
@@ -66,10 +66,10 @@ func (s *Store) reload() {
 	had := s.keyPairs
 	s.mu.Unlock()
 
-	var keyPairs [slots]*KeyPair
-	var damaged [slots]string
+	var keyPairs [numSlots]*KeyPair
+	var damaged [numSlots]string
 	var blocked error
-	for i, name := range names {
+	for i, name := range fileNames {
 		b, err := s.fs.Read(name)
 		switch {
 		case errors.Is(err, fs.ErrNotExist):
@@ -84,7 +84,7 @@ func (s *Store) reload() {
 		switch {
 		case err != nil:
 			damaged[i] = name + ": " + err.Error()
-		case had[i].Same(h) && had[i].chain == h.chain:
+		case had[i].HasSameKey(h) && had[i].chainPEM == h.chainPEM:
 			keyPairs[i] = had[i] // the file is unchanged, so keep the value in memory and its random renewal time
 		default:
 			keyPairs[i] = h
@@ -95,115 +95,115 @@ func (s *Store) reload() {
 	defer s.mu.Unlock()
 
 	s.keyPairs = keyPairs
-	s.damaged = damaged
-	s.blocked = blocked
+	s.damageBySlot = damaged
+	s.readErr = blocked
 }
 
-// mine returns held[i] if it belongs to this machine.
-func (s *Store) mine(i slot) *KeyPair {
+// ownKeyPair returns keyPairs[i] if it belongs to this machine.
+func (s *Store) ownKeyPair(i slot) *KeyPair {
 	h := s.keyPairs[i]
-	if h == nil || h.Machine != s.machine() {
+	if h == nil || h.Machine != s.machineID() {
 		return nil
 	}
 	return h
 }
 
-// Present returns the key to use in TLS handshakes, or nil if there is none. It prefers the staged key
+// KeyToPresent returns the key to use in TLS handshakes, or nil if there is none. It prefers the staged key
 // (certificate.next) once a connection with that key has succeeded. It does not check certificate expiry.
-func (s *Store) Present() *KeyPair {
+func (s *Store) KeyToPresent() *KeyPair {
 	s.mu.Lock()
 	defer s.mu.Unlock()
-	if h := s.mine(next); h != nil && h.TLS != nil && s.tried.Same(h) {
+	if h := s.ownKeyPair(next); h != nil && h.TLS != nil && s.testedKey.HasSameKey(h) {
 		return h
 	}
-	return s.mine(current)
+	return s.ownKeyPair(current)
 }
 
 // Next returns the new key that is not in use yet, or nil.
 func (s *Store) Next() *KeyPair {
 	s.mu.Lock()
 	defer s.mu.Unlock()
-	return s.mine(next)
+	return s.ownKeyPair(next)
 }
 
 // Current returns the key in use, or nil if the machine uses a bearer token.
 func (s *Store) Current() *KeyPair {
 	s.mu.Lock()
 	defer s.mu.Unlock()
-	return s.mine(current)
+	return s.ownKeyPair(current)
 }
 
-// Earlier returns the keys that the machine used before the current one, newest first. A plane restored from a
+// EarlierKeys returns the keys that the machine used before the current one, newest first. A plane restored from a
 // backup may know only one of these.
-func (s *Store) Earlier() (keys []*KeyPair) {
+func (s *Store) EarlierKeys() (keys []*KeyPair) {
 	s.mu.Lock()
 	defer s.mu.Unlock()
 	for _, i := range []slot{previous, lasting} {
-		if h := s.mine(i); h != nil && !h.Same(s.mine(current)) && (len(keys) == 0 || !h.Same(keys[0])) {
+		if h := s.ownKeyPair(i); h != nil && !h.HasSameKey(s.ownKeyPair(current)) && (len(keys) == 0 || !h.HasSameKey(keys[0])) {
 			keys = append(keys, h)
 		}
 	}
 	return keys
 }
 
-// Usable reports whether h has a usable certificate. `now` is the current time on the plane's clock.
-func (s *Store) Usable(h *KeyPair, now time.Time) bool {
+// IsUsable reports whether h has a usable certificate. `now` is the current time on the plane's clock.
+func (s *Store) IsUsable(h *KeyPair, now time.Time) bool {
 	s.mu.Lock()
 	defer s.mu.Unlock()
-	return h.TLS != nil && h != s.spoilt && now.Before(h.Expires)
+	return h.TLS != nil && h != s.refusedKey && now.Before(h.Expires)
 }
 
-// early is how far in the future a certificate's IssuedAt may be. It allows for clock skew between the plane
+// maxClockSkew is how far in the future a certificate's IssuedAt may be. It allows for clock skew between the plane
 // and the machine.
-const early = time.Hour
+const maxClockSkew = time.Hour
 
-// Due reports whether h needs a new certificate: about half of the lifetime has passed, the issue time is in
+// NeedsRenewal reports whether h needs a new certificate: about half of the lifetime has passed, the issue time is in
 // the future, or the plane's URL has changed. `now` is the time on the plane's clock.
-func (s *Store) Due(h *KeyPair, now time.Time, plane string) bool {
+func (s *Store) NeedsRenewal(h *KeyPair, now time.Time, plane string) bool {
 	s.mu.Lock()
 	defer s.mu.Unlock()
 	lifetime := h.Expires.Sub(h.IssuedAt)
-	unusable := h.TLS == nil || h == s.spoilt || h.Plane != plane
-	notYetValid := now.Before(h.IssuedAt.Add(-early))
-	renewAt := h.IssuedAt.Add(time.Duration(float64(lifetime) * h.at))
+	unusable := h.TLS == nil || h == s.refusedKey || h.IssuerURL != plane
+	notYetValid := now.Before(h.IssuedAt.Add(-maxClockSkew))
+	renewAt := h.IssuedAt.Add(time.Duration(float64(lifetime) * h.renewFraction))
 	return unusable || notYetValid || !now.Before(renewAt)
 }
 
-// Tried records that a test connection with the staged key h has succeeded.
-func (s *Store) Tried(h *KeyPair) {
+// MarkTested records that a test connection with the staged key h has succeeded.
+func (s *Store) MarkTested(h *KeyPair) {
 	s.mu.Lock()
 	defer s.mu.Unlock()
-	s.tried = h
+	s.testedKey = h
 }
 
-// Refused records that a connection using h failed. If h is the staged key, check-ins stop using it until a test
+// MarkRefused records that a connection using h failed. If h is the staged key, check-ins stop using it until a test
 // connection succeeds. If `handshake` is true, the server refused h during the TLS handshake, so h needs a new
 // certificate.
-func (s *Store) Refused(h *KeyPair, handshake bool) {
+func (s *Store) MarkRefused(h *KeyPair, handshake bool) {
 	s.mu.Lock()
 	defer s.mu.Unlock()
-	if s.keyPairs[next].Same(h) {
-		s.tried = nil
+	if s.keyPairs[next].HasSameKey(h) {
+		s.testedKey = nil
 	}
 	if handshake {
-		s.spoilt = h
+		s.refusedKey = h
 	}
 }
 
 // Stage returns the key in certificate.next, creating it if necessary (step 1 in doc.go). `answers` is the
 // timestamp of the plane's rotation request; it is stored only with a newly created key.
 func (s *Store) Stage(answers time.Time) (*KeyPair, error) {
-	s.io.Lock()
-	defer s.io.Unlock()
+	s.ioMu.Lock()
+	defer s.ioMu.Unlock()
 
-	unlock, err := s.begin()
+	unlock, err := s.lockAndReload()
 	if err != nil {
 		return nil, err
 	}
 	defer unlock()
 
 	if h := s.Next(); h != nil {
-		return h, s.wrote(nil)
+		return h, s.recordWriteResult(nil)
 	}
 
 	key, err := newKey()
@@ -211,54 +211,54 @@ func (s *Store) Stage(answers time.Time) (*KeyPair, error) {
 		return nil, err
 	}
 
-	h := &KeyPair{Machine: s.machine(), Answers: answers, key: key}
-	return h, s.wrote(s.put(next, h))
+	h := &KeyPair{Machine: s.machineID(), RotationRequestedAt: answers, key: key}
+	return h, s.recordWriteResult(s.writeSlot(next, h))
 }
 
-// Certified writes the plane's certificate for h to the disk (step 3 in doc.go), and returns h with
+// SaveCertificate writes the plane's certificate for h to the disk (step 3 in doc.go), and returns h with
 // the certificate. `plane` is the URL of the plane that issued it.
-func (s *Store) Certified(h *KeyPair, a wire.CertificateAnswer, plane string) (*KeyPair, error) {
-	n, err := h.with(a, plane)
+func (s *Store) SaveCertificate(h *KeyPair, a wire.CertificateAnswer, plane string) (*KeyPair, error) {
+	n, err := h.withCertificate(a, plane)
 	if err != nil {
 		return nil, err
 	}
 
-	s.io.Lock()
-	defer s.io.Unlock()
+	s.ioMu.Lock()
+	defer s.ioMu.Unlock()
 
-	unlock, err := s.begin()
+	unlock, err := s.lockAndReload()
 	if err != nil {
 		return nil, err
 	}
 	defer unlock()
 
-	for i := range slots {
+	for i := range numSlots {
 		s.mu.Lock()
-		is := s.keyPairs[i].Same(h)
+		is := s.keyPairs[i].HasSameKey(h)
 		s.mu.Unlock()
 
 		if is && i >= previous {
 			// The plane was restored from a backup and knows only an earlier key. Stage that key in certificate.next.
-			if err := s.put(next, n); err != nil {
-				return nil, s.wrote(err)
+			if err := s.writeSlot(next, n); err != nil {
+				return nil, s.recordWriteResult(err)
 			}
-			return n, s.wrote(nil)
+			return n, s.recordWriteResult(nil)
 		}
 
 		if is {
-			return n, s.wrote(s.put(i, n))
+			return n, s.recordWriteResult(s.writeSlot(i, n))
 		}
 	}
 
 	return nil, errors.New("the new certificate's private key is missing")
 }
 
-// Promote makes the staged key the current one (step 5 in doc.go).
-func (s *Store) Promote() error {
-	s.io.Lock()
-	defer s.io.Unlock()
+// PromoteNext makes the staged key the current one (step 5 in doc.go).
+func (s *Store) PromoteNext() error {
+	s.ioMu.Lock()
+	defer s.ioMu.Unlock()
 
-	unlock, err := s.begin()
+	unlock, err := s.lockAndReload()
 	if err != nil {
 		return err
 	}
@@ -269,65 +269,65 @@ func (s *Store) Promote() error {
 	s.mu.Unlock()
 
 	if h == nil {
-		return s.wrote(nil)
+		return s.recordWriteResult(nil)
 	}
 
 	if old != nil {
 		if err := s.fs.Rename(CurrentFile, PreviousFile); err != nil {
-			return s.wrote(err)
+			return s.recordWriteResult(err)
 		}
-		s.set(func() { s.keyPairs[previous], s.keyPairs[current] = old, nil })
+		s.withLock(func() { s.keyPairs[previous], s.keyPairs[current] = old, nil })
 	}
 
 	if err := s.fs.Rename(NextFile, CurrentFile); err != nil {
-		return s.wrote(err)
+		return s.recordWriteResult(err)
 	}
 
-	s.set(func() { s.keyPairs[current], s.keyPairs[next], s.tried = h, nil, nil })
-	return s.wrote(s.fs.SyncDir())
+	s.withLock(func() { s.keyPairs[current], s.keyPairs[next], s.testedKey = h, nil, nil })
+	return s.recordWriteResult(s.fs.SyncDir())
 }
 
 // KeepLasting copies the current key to certificate.lasting, unless that file has this key already.
 // Call it once the plane has been accepting the machine's credential for a day.
 func (s *Store) KeepLasting() error {
 	s.mu.Lock()
-	h := s.mine(current)
-	done := h == nil || h.Same(s.keyPairs[lasting])
+	h := s.ownKeyPair(current)
+	done := h == nil || h.HasSameKey(s.keyPairs[lasting])
 	s.mu.Unlock()
 
 	if done {
 		return nil
 	}
 
-	s.io.Lock()
-	defer s.io.Unlock()
+	s.ioMu.Lock()
+	defer s.ioMu.Unlock()
 
-	unlock, err := s.begin()
+	unlock, err := s.lockAndReload()
 	if err != nil {
 		return err
 	}
 	defer unlock()
-	return s.wrote(s.put(lasting, h))
+	return s.recordWriteResult(s.writeSlot(lasting, h))
 }
 
-// Retire renames the current key's file to certificate.previous. Call it once the plane has accepted the bearer
+// RetireCurrent renames the current key's file to certificate.previous. Call it once the plane has accepted the bearer
 // token.
-func (s *Store) Retire() error { return s.putAway(current) }
+func (s *Store) RetireCurrent() error { return s.lockAndRetire(current) }
 
-// Abandon stops using the staged key, for example after the plane has refused to certify it. It renames
-// certificate.next to certificate.previous. If certificate.previous already exists, Abandon deletes the staged
+// AbandonNext stops using the staged key, for example after the plane has refused to certify it. It renames
+// certificate.next to certificate.previous. If certificate.previous already exists, AbandonNext deletes the staged
 // key instead, because the older key may be the only one that the plane knows.
-func (s *Store) Abandon() error { return s.putAway(next) }
+func (s *Store) AbandonNext() error { return s.lockAndRetire(next) }
 
-func (s *Store) putAway(i slot) error {
-	s.io.Lock()
-	defer s.io.Unlock()
-	unlock, err := s.begin()
+func (s *Store) lockAndRetire(i slot) error {
+	s.ioMu.Lock()
+	defer s.ioMu.Unlock()
+	unlock, err := s.lockAndReload()
 	if err != nil {
 		return err
 	}
 	defer unlock()
-	return s.wrote(s.retire(i))
+	return s.recordWriteResult(s.retire(i))
 }
 
 func (s *Store) retire(i slot) error {
@@ -343,88 +343,88 @@ func (s *Store) retire(i slot) error {
 		if err := s.fs.Remove(NextFile); err != nil {
 			return err
 		}
-		s.set(func() { s.keyPairs[next], s.tried = nil, nil })
+		s.withLock(func() { s.keyPairs[next], s.testedKey = nil, nil })
 		return s.fs.SyncDir()
 	}
 
-	if err := s.fs.Rename(names[i], PreviousFile); err != nil {
+	if err := s.fs.Rename(fileNames[i], PreviousFile); err != nil {
 		return err
 	}
 
-	s.set(func() { s.keyPairs[previous], s.keyPairs[i] = h, nil })
+	s.withLock(func() { s.keyPairs[previous], s.keyPairs[i] = h, nil })
 	return s.fs.SyncDir()
 }
 
-func (s *Store) set(f func()) {
+func (s *Store) withLock(f func()) {
 	s.mu.Lock()
 	defer s.mu.Unlock()
 	f()
 }
 
-// begin locks the files and rereads them, because another process may have changed them. It renames damaged
+// lockAndReload locks the files and rereads them, because another process may have changed them. It renames damaged
 // files so that they are not overwritten.
-func (s *Store) begin() (unlock func(), err error) {
+func (s *Store) lockAndReload() (unlock func(), err error) {
 	if unlock, err = s.fs.Lock(); err != nil {
-		return nil, s.wrote(err)
+		return nil, s.recordWriteResult(err)
 	}
 
 	s.reload()
 	s.mu.Lock()
-	damaged, blocked := s.damaged, s.blocked
+	damaged, blocked := s.damageBySlot, s.readErr
 	s.mu.Unlock()
 
 	for i, why := range damaged {
 		if why != "" && blocked == nil {
-			blocked = s.fs.Rename(names[i], names[i]+".damaged")
+			blocked = s.fs.Rename(fileNames[i], fileNames[i]+".damaged")
 		}
 	}
 
 	if blocked != nil {
 		unlock()
-		return nil, s.wrote(blocked)
+		return nil, s.recordWriteResult(blocked)
 	}
 
 	return unlock, nil
 }
 
-func (s *Store) put(i slot, h *KeyPair) error {
+func (s *Store) writeSlot(i slot, h *KeyPair) error {
 	b, err := encode(h)
 	if err != nil {
 		return err
 	}
-	if err := credential.Replace(s.fs, names[i], b); err != nil {
-		return fmt.Errorf("cannot write %s: %w", names[i], err)
+	if err := credential.ReplaceFile(s.fs, fileNames[i], b); err != nil {
+		return fmt.Errorf("cannot write %s: %w", fileNames[i], err)
 	}
-	s.set(func() { s.keyPairs[i], s.damaged[i] = h, "" })
+	s.withLock(func() { s.keyPairs[i], s.damageBySlot[i] = h, "" })
 	return nil
 }
 
-// wrote saves the result of a write so that Status can report it. It returns err unchanged.
-func (s *Store) wrote(err error) error {
+// recordWriteResult saves the result of a write so that Status can report it. It returns err unchanged.
+func (s *Store) recordWriteResult(err error) error {
 	s.mu.Lock()
 	defer s.mu.Unlock()
-	s.problem = ""
+	s.writeProblem = ""
 	if err != nil {
-		s.problem = err.Error()
+		s.writeProblem = err.Error()
 	}
 	return err
 }
 
 // Status describes the machine's kind of credential and its certificate.
 type Status struct {
-	Kind    string     // wire.KindBearer or wire.KindMTLS
-	Expires *time.Time // when the certificate in use expires
-	Problem string     // why the last write failed
-	Damaged []string
+	Kind         string     // wire.KindBearer or wire.KindMTLS
+	Expires      *time.Time // when the certificate in use expires
+	WriteProblem string     // why the last write failed
+	DamagedFiles []string
 }
 
 // Status returns the current status without reading a file.
 func (s *Store) Status() Status {
-	h := s.Present()
+	h := s.KeyToPresent()
 	s.mu.Lock()
 	defer s.mu.Unlock()
 
-	st := Status{Kind: wire.KindBearer, Problem: s.problem}
+	st := Status{Kind: wire.KindBearer, WriteProblem: s.writeProblem}
 	if h != nil {
 		st.Kind = wire.KindMTLS
 		if h.TLS != nil {
@@ -432,9 +432,9 @@ func (s *Store) Status() Status {
 		}
 	}
 
-	for _, d := range s.damaged {
+	for _, d := range s.damageBySlot {
 		if d != "" {
-			st.Damaged = append(st.Damaged, d)
+			st.DamagedFiles = append(st.DamagedFiles, d)
 		}
 	}
 

@@ -96,7 +96,7 @@ func newAuthority(t testing.TB) authority {
 
 func (a authority) answer(t testing.TB, h *KeyPair, from time.Time, lifetime time.Duration) wire.CertificateAnswer {
 	t.Helper()
-	text, err := h.Request()
+	text, err := h.CertificateRequest()
 	if err != nil {
 		t.Fatal(err)
 	}
@@ -124,7 +124,7 @@ type plane struct {
 }
 
 func (p *plane) use(h *KeyPair) {
-	if h.Same(p.next) {
+	if h.HasSameKey(p.next) {
 		if p.key != nil {
 			p.past = append(p.past, p.key)
 		}
@@ -149,24 +149,24 @@ func TestDiskAlwaysHoldsKeyThatPlaneKnows(t *testing.T) { // R21, R27
 				}
 
 				p.next = h
-				if h, err = s.Certified(h, a.answer(t, h, now, time.Hour), "https://plane.example"); err != nil {
+				if h, err = s.SaveCertificate(h, a.answer(t, h, now, time.Hour), "https://plane.example"); err != nil {
 					return err
 				}
 
 				p.use(h)
-				if err := s.Promote(); err != nil {
+				if err := s.PromoteNext(); err != nil {
 					return err
 				}
 
-				if _, err = s.Certified(h, a.answer(t, h, now.Add(time.Minute), time.Hour), "https://plane.example"); err != nil {
+				if _, err = s.SaveCertificate(h, a.answer(t, h, now.Add(time.Minute), time.Hour), "https://plane.example"); err != nil {
 					return err
 				}
-				if !s.Current().Same(p.key) || s.Next() != nil {
+				if !s.Current().HasSameKey(p.key) || s.Next() != nil {
 					t.Fatal("after a round, another key is in use")
 				}
 			}
 
-			return s.Retire()
+			return s.RetireCurrent()
 		}()
 
 		finished = err == nil
@@ -177,20 +177,20 @@ func TestDiskAlwaysHoldsKeyThatPlaneKnows(t *testing.T) { // R21, R27
 		d.left = -1
 		s := d.open()
 		if p.key != nil {
-			if !s.Current().Same(p.key) && !s.Next().Same(p.key) && !slices.ContainsFunc(s.Earlier(), p.key.Same) {
+			if !s.Current().HasSameKey(p.key) && !s.Next().HasSameKey(p.key) && !slices.ContainsFunc(s.EarlierKeys(), p.key.HasSameKey) {
 				t.Fatalf("after a crash at step %d, the key that the plane knows is lost: %v", n, d.files)
 			}
 			// After a crash, the machine must first present the key that it used last.
-			if h := s.Present(); !finished && h != nil && !h.Same(p.key) {
+			if h := s.KeyToPresent(); !finished && h != nil && !h.HasSameKey(p.key) {
 				for _, past := range p.past {
-					if h.Same(past) && s.Next().Same(p.key) {
+					if h.HasSameKey(past) && s.Next().HasSameKey(p.key) {
 						t.Fatalf("after a crash at step %d, an old key is presented", n)
 					}
 				}
 			}
 		}
 
-		if p.next != nil && s.Next() != nil && !s.Next().Same(p.next) {
+		if p.next != nil && s.Next() != nil && !s.Next().HasSameKey(p.next) {
 			t.Fatalf("after a crash at step %d, the next key is not the one that was sent to the plane", n)
 		}
 
@@ -210,7 +210,7 @@ func TestNextKeyIsNeverReplaced(t *testing.T) { // R20
 		t.Fatal(err)
 	}
 	again, err := d.open().Stage(time.Now().Add(time.Hour))
-	if err != nil || !again.Same(first) || !again.Answers.Equal(first.Answers) {
+	if err != nil || !again.HasSameKey(first) || !again.RotationRequestedAt.Equal(first.RotationRequestedAt) {
 		t.Errorf("the second Stage returned %+v (error: %v), want the key and the request time of the first", again, err)
 	}
 }
@@ -220,28 +220,28 @@ func TestFullDiskKeepsKeyAndCertificate(t *testing.T) { // R21
 	d := &disk{files: map[string][]byte{}, left: -1}
 	s := d.open()
 	h, _ := s.Stage(now)
-	if _, err := s.Certified(h, a.answer(t, h, now, time.Hour), "https://plane.example"); err != nil {
+	if _, err := s.SaveCertificate(h, a.answer(t, h, now, time.Hour), "https://plane.example"); err != nil {
 		t.Fatal(err)
 	}
 
-	if err := s.Promote(); err != nil {
+	if err := s.PromoteNext(); err != nil {
 		t.Fatal(err)
 	}
 
 	d.full = true
-	if _, err := s.Stage(now); err == nil || s.Status().Problem == "" || s.Next() != nil {
+	if _, err := s.Stage(now); err == nil || s.Status().WriteProblem == "" || s.Next() != nil {
 		t.Errorf("Stage on a full disk: got error %v, %v; want an error, a reported problem and nothing staged", err, s.Status())
 	}
 
-	if _, err := s.Certified(s.Current(), a.answer(t, h, now.Add(time.Hour), time.Hour), "https://plane.example"); err == nil {
+	if _, err := s.SaveCertificate(s.Current(), a.answer(t, h, now.Add(time.Hour), time.Hour), "https://plane.example"); err == nil {
 		t.Error("a certificate that is not on disk is used")
 	}
-	if c := s.Current(); !c.Same(h) || !c.Expires.Equal(now.Add(time.Hour)) {
+	if c := s.Current(); !c.HasSameKey(h) || !c.Expires.Equal(now.Add(time.Hour)) {
 		t.Errorf("Current: got %+v, want the same credential, expiring in an hour", c)
 	}
 
 	d.full = false
-	if _, err := s.Stage(now); err != nil || s.Status().Problem != "" {
+	if _, err := s.Stage(now); err != nil || s.Status().WriteProblem != "" {
 		t.Errorf("Stage: got error %v, %v; want no error and no problem", err, s.Status())
 	}
 }
@@ -274,7 +274,7 @@ func TestCertificateForAnotherKeyIsRefused(t *testing.T) {
 			ExpiresAt: good.ExpiresAt,
 		},
 	} {
-		if _, err := s.Certified(h, bad, "https://plane.example"); err == nil {
+		if _, err := s.SaveCertificate(h, bad, "https://plane.example"); err == nil {
 			t.Errorf("an answer with %s was accepted", name)
 		}
 	}
@@ -293,7 +293,7 @@ func TestOddTimesOfCertificateCauseNoCrash(t *testing.T) {
 	h, _ := s.Stage(now)
 	answer := a.answer(t, h, now, century)
 	answer.IssuedAt = now.In(time.FixedZone("", 24*60*60))
-	if _, err := s.Certified(h, answer, "https://plane.example"); err != nil || !d.open().Next().IssuedAt.Equal(now) {
+	if _, err := s.SaveCertificate(h, answer, "https://plane.example"); err != nil || !d.open().Next().IssuedAt.Equal(now) {
 		t.Errorf("Certified: got %v, want no error and a certificate issued now", err)
 	}
 
@@ -308,7 +308,7 @@ func TestOddTimesOfCertificateCauseNoCrash(t *testing.T) {
 	cert[0].FullBytes, _ = asn1.Marshal(fields)
 	block.Bytes, _ = asn1.Marshal(cert)
 	answer.Chain, answer.IssuedAt = string(pem.EncodeToMemory(block)), time.Date(9999, 12, 31, 0, 0, 0, 0, time.UTC)
-	if _, err := s.Certified(h, answer, "https://plane.example"); err == nil || !strings.Contains(err.Error(), "invalid date") {
+	if _, err := s.SaveCertificate(h, answer, "https://plane.example"); err == nil || !strings.Contains(err.Error(), "invalid date") {
 		t.Errorf(`Certified: got %v, want an error containing "invalid date"`, err)
 	}
 }
@@ -327,11 +327,11 @@ func TestCertificateIsUsedForTwoDaysAtMost(t *testing.T) { // R27
 	long := a.answer(t, h, now, 8*time.Hour)
 	long.ExpiresAt = now.Add(century)
 	for lifetime, bad := range map[time.Duration]wire.CertificateAnswer{8 * time.Hour: long, 48 * time.Hour: a.answer(t, h, now, century)} {
-		if _, err := s.Certified(h, bad, "https://plane.example"); err != nil {
+		if _, err := s.SaveCertificate(h, bad, "https://plane.example"); err != nil {
 			t.Fatal(err)
 		}
 		for _, s := range []*Store{s, d.open()} {
-			if n := s.Next(); !n.Expires.Equal(now.Add(lifetime)) || !s.Due(n, now.Add(lifetime*6/10), "https://plane.example") {
+			if n := s.Next(); !n.Expires.Equal(now.Add(lifetime)) || !s.NeedsRenewal(n, now.Add(lifetime*6/10), "https://plane.example") {
 				t.Errorf("the certificate is used until %v, want %v", n.Expires, now.Add(lifetime))
 			}
 		}
@@ -346,7 +346,7 @@ func TestStoredCertificateOfHostilePlaneIsReplaced(t *testing.T) { // R27
 	h, _ := d.open().Stage(now)
 	for name, issued := range map[string]time.Time{"outside its lifetime": now.Add(2 * century), "late in its lifetime": now.Add(century / 2)} {
 		bad := a.answer(t, h, now, century)
-		f := file{Schema: fileSchema, Machine: machine, Key: keyText(t, h), Chain: bad.Chain, URL: "https://evil.example:9443", Plane: "https://plane.example",
+		f := keyFile{Schema: fileSchema, Machine: machine, Key: keyText(t, h), Chain: bad.Chain, URL: "https://evil.example:9443", Plane: "https://plane.example",
 			IssuedAt: issued, Expires: now.Add(2 * century)}
 		f.Sum = f.sum()
 
@@ -357,7 +357,7 @@ func TestStoredCertificateOfHostilePlaneIsReplaced(t *testing.T) { // R27
 
 		d.files[CurrentFile] = b
 		s := d.open()
-		if n := s.Current(); !n.Same(h) || !s.Due(n, now, "https://plane.example") || len(s.Status().Damaged) > 0 {
+		if n := s.Current(); !n.HasSameKey(h) || !s.NeedsRenewal(n, now, "https://plane.example") || len(s.Status().DamagedFiles) > 0 {
 			t.Errorf("%s: Current: got %+v, %+v; want the same credential, due for renewal and undamaged", name, n, s.Status())
 		}
 	}
@@ -366,7 +366,7 @@ func TestStoredCertificateOfHostilePlaneIsReplaced(t *testing.T) { // R27
 func keyText(t *testing.T, h *KeyPair) string {
 	t.Helper()
 	b, err := encode(h)
-	var f file
+	var f keyFile
 	if err == nil {
 		err = json.Unmarshal(b, &f)
 	}
@@ -383,7 +383,7 @@ func TestFilesOfAnotherMachineAreNotPresented(t *testing.T) {
 		t.Fatal(err)
 	}
 	other := Open(d, func() string { return "m_bbbbbbbbbbbbbbbbbbbbbbbbbb" })
-	if other.Present() != nil || other.Next() != nil {
+	if other.KeyToPresent() != nil || other.Next() != nil {
 		t.Error("the key of another machine is presented")
 	}
 }
@@ -395,19 +395,19 @@ func TestRenewalTimesAreRandomAroundHalfLifetime(t *testing.T) { // R27
 
 	moments := map[float64]bool{}
 	for range 20 {
-		n, err := s.Certified(h, a.answer(t, h, now, 8*time.Hour), "https://plane.example")
+		n, err := s.SaveCertificate(h, a.answer(t, h, now, 8*time.Hour), "https://plane.example")
 		if err != nil {
 			t.Fatal(err)
 		}
 
-		moments[n.at] = true
-		if s.Due(n, now.Add(3*time.Hour+30*time.Minute), "https://plane.example") || !s.Due(n, now.Add(4*time.Hour+30*time.Minute), "https://plane.example") {
-			t.Errorf("the renewal is due after %v of its lifetime", n.at)
+		moments[n.renewFraction] = true
+		if s.NeedsRenewal(n, now.Add(3*time.Hour+30*time.Minute), "https://plane.example") || !s.NeedsRenewal(n, now.Add(4*time.Hour+30*time.Minute), "https://plane.example") {
+			t.Errorf("the renewal is due after %v of its lifetime", n.renewFraction)
 		}
-		if !s.Due(n, now, "https://moved.example") {
+		if !s.NeedsRenewal(n, now, "https://moved.example") {
 			t.Error("a plane with another URL does not make the renewal due")
 		}
-		if s.Usable(n, now.Add(8*time.Hour)) || !s.Usable(n, now.Add(-48*time.Hour)) {
+		if s.IsUsable(n, now.Add(8*time.Hour)) || !s.IsUsable(n, now.Add(-48*time.Hour)) {
 			t.Error("usable after its expiry, or unusable by a clock that is behind")
 		}
 	}
@@ -426,7 +426,7 @@ func FuzzDecode(f *testing.F) {
 	}
 
 	f.Add(d.files[NextFile])
-	if _, err := s.Certified(h, newAuthority(f).answer(f, h, time.Unix(1e9, 0), time.Hour), "https://plane.example"); err != nil {
+	if _, err := s.SaveCertificate(h, newAuthority(f).answer(f, h, time.Unix(1e9, 0), time.Hour), "https://plane.example"); err != nil {
 		f.Fatal(err)
 	}
 
@@ -441,7 +441,7 @@ func FuzzDecode(f *testing.F) {
 		if err != nil {
 			t.Fatal(err)
 		}
-		if again, err := decode(back); err != nil || !again.Same(h) || again.chain != h.chain {
+		if again, err := decode(back); err != nil || !again.HasSameKey(h) || again.chainPEM != h.chainPEM {
 			t.Fatalf("a decoded file does not survive encoding: %v", err)
 		}
 	})

@@ -17,18 +17,18 @@ import (
 	"syscall"
 )
 
-// maxMembership is how many bytes of /proc/self/cgroup are read.
-const maxMembership = 64 << 10
+// maxMembershipBytes is how many bytes of /proc/self/cgroup are read.
+const maxMembershipBytes = 64 << 10
 
-// OfService returns the directory of this process's cgroup, if that is the cgroup of a systemd service.
-func OfService() (string, error) {
+// ServiceDir returns the directory of this process's cgroup, if that is the cgroup of a systemd service.
+func ServiceDir() (string, error) {
 	f, err := os.Open("/proc/self/cgroup")
 	if err != nil {
 		return "", err
 	}
 	defer f.Close()
 
-	membership, err := io.ReadAll(io.LimitReader(f, maxMembership))
+	membership, err := io.ReadAll(io.LimitReader(f, maxMembershipBytes))
 	if err != nil {
 		return "", err
 	}

@@ -71,10 +71,10 @@ func TestHandshakeRefusalIsRecognized(t *testing.T) {
 		return err
 	}
 
-	if err := ask(tls.Certificate{Certificate: [][]byte{der}, PrivateKey: key}); !handshakeRefused(err) {
+	if err := ask(tls.Certificate{Certificate: [][]byte{der}, PrivateKey: key}); !isHandshakeRefusal(err) {
 		t.Errorf("%v is not recognized", err)
 	}
-	if !handshakeRefused(expiredAlert) {
+	if !isHandshakeRefusal(expiredAlert) {
 		t.Error("the error that other tests use is not recognized")
 	}
 
@@ -87,7 +87,7 @@ func TestHandshakeRefusalIsRecognized(t *testing.T) {
 	closed.Close()
 	_, dialErr := net.Dial("tcp", closed.Addr().String())
 	for _, err := range []error{nil, io.EOF, dialErr, os.ErrDeadlineExceeded, &net.OpError{Op: "read", Err: os.ErrDeadlineExceeded}} {
-		if handshakeRefused(err) {
+		if isHandshakeRefusal(err) {
 			t.Errorf("%v was mistaken for a refusal", err)
 		}
 	}

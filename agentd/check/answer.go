@@ -10,21 +10,21 @@ import (
 	"fleet.example/fleet/core/protocol/wire"
 )
 
-// awaitCertificate is called instead of a check-in when the machine has no valid certificate to
+// requestCertificateFirst is called instead of a check-in when the machine has no valid certificate to
 // present. It makes the worker request one, and the worker then triggers the check-in.
-func (l *Loop) awaitCertificate() {
-	poke(l.work)
-	l.url = l.home
+func (l *Loop) requestCertificateFirst() {
+	trySignal(l.wakeWorker)
+	l.lastURL = l.planeURL
 	now := l.Now()
-	wait := l.pace.failed()
-	l.due = now.Add(wait)
-	l.report(errExpired, now, wait)
+	wait := l.pacer.delayAfterFailure()
+	l.dueAt = now.Add(wait)
+	l.recordResult(errExpired, now, wait)
 }
 
-// noteClock records whether a wrong clock prevents this machine from reaching the plane. Any answer from the
+// recordClockProblem records whether a wrong clock prevents this machine from reaching the plane. Any answer from the
 // plane, even a refusal, proves that the plane's certificate is valid according to this machine's clock. A
 // failed connection says nothing about the clock.
-func (l *Loop) noteClock(err error) {
+func (l *Loop) recordClockProblem(err error) {
 	var off *plane.ClockError
 	var answered *plane.Refusal
 	problem := ""
@@ -41,32 +41,32 @@ func (l *Loop) noteClock(err error) {
 	l.mu.Unlock()
 
 	if changed {
-		poke(l.work)
+		trySignal(l.wakeWorker)
 	}
 }
 
-// unauthorized records that the plane refused a check-in with wire.CodeUnauthorized. It reports whether an earlier
+// recordUnauthorized records that the plane refused a check-in with wire.CodeUnauthorized. It reports whether an earlier
 // request for the gate token revealed that this machine was deleted. A machine with an outdated gate token can learn
 // of its deletion in no other way, because all its check-ins fail as unauthorized.
-func (l *Loop) unauthorized() (deleted bool) {
+func (l *Loop) recordUnauthorized() (deleted bool) {
 	l.mu.Lock()
 	defer l.mu.Unlock()
 	l.unauthorizedCheckIn = true
 	l.readmission.refusals++
-	poke(l.work)
-	return l.deleted
+	trySignal(l.wakeWorker)
+	return l.deletionRevealed
 }
 
-// refusal is called after a failed check-in. It returns the time until the next check-in.
-func (l *Loop) refusal(cred credential.Credential, err error, now time.Time) time.Duration {
+// handleFailure is called after a failed check-in. It returns the time until the next check-in.
+func (l *Loop) handleFailure(cred credential.Credential, err error, now time.Time) time.Duration {
 	var r *plane.Refusal
 	if !errors.As(err, &r) {
-		l.bearerUnanswered()
-		return l.pace.failed()
+		l.recordBearerUnanswered()
+		return l.pacer.delayAfterFailure()
 	}
 
 	code, machine := r.Code, r.Machine
-	if code == wire.CodeUnauthorized && l.unauthorized() {
+	if code == wire.CodeUnauthorized && l.recordUnauthorized() {
 		code, machine = wire.CodeRevoked, cred.Machine
 	}
 
@@ -75,64 +75,64 @@ func (l *Loop) refusal(cred credential.Credential, err error, now time.Time) tim
 		if l.revokedAt.IsZero() {
 			l.revokedAt = now
 			l.Log.Warn("the plane reports that this machine was deleted; asking again to confirm it", "machine", cred.Machine)
-		} else if now.Sub(l.revokedAt) >= l.pace.doubt() {
+		} else if now.Sub(l.revokedAt) >= l.pacer.revokedConfirmDelay() {
 			l.Log.Error("this machine was deleted; no more checks until a person installs it again", "machine", cred.Machine)
 			if !l.Store.Status().Revoked {
 				// The plane normally refuses this final check-in too. But if the deletion was reported by mistake, the
 				// check-in gets through and tells people why the machine has gone silent (R11).
-				l.Last(wire.ReasonRevoked)
+				l.SendFinalCheckIn(wire.ReasonRevoked)
 			}
 
-			l.askAgain = now.Add(deletionRecheckInterval)
+			l.recheckDeletionAt = now.Add(deletionRecheckInterval)
 			l.mu.Lock()
-			l.stopped = true
+			l.checkInsStopped = true
 			l.mu.Unlock()
 
-			poke(l.work)
+			trySignal(l.wakeWorker)
 			return idleWait
 		}
 
-		// Schedule the check-in that confirms the deletion. It must come at least l.pace.doubt() after this answer. The
+		// Schedule the check-in that confirms the deletion. It must come at least l.pacer.revokedConfirmDelay() after this answer. The
 		// caller measures the returned wait from the start of this check-in, so add the duration of this check-in. The
 		// duration is clamped, in case the clock was set during the check-in.
-		return min(max(now.Sub(l.started), 0), l.pace.doubt()) + max(l.pace.floor, l.pace.doubt()+l.pace.doubt()/20)
+		return min(max(now.Sub(l.lastStartedAt), 0), l.pacer.revokedConfirmDelay()) + max(l.pacer.floor, l.pacer.revokedConfirmDelay()+l.pacer.revokedConfirmDelay()/20)
 	case r.Code == wire.CodeBehind:
 		l.revokedAt = time.Time{}
-		l.Store.Refused(cred, r.Code)
-		soon := l.tryOther(auth{cred: cred})
-		poke(l.work)
-		if soon || !l.Store.Newest(cred) {
-			return l.pace.floor // check in again soon, because another credential is likely to work
+		l.Store.MarkRefused(cred, r.Code)
+		soon := l.selectNextCandidate(auth{cred: cred})
+		trySignal(l.wakeWorker)
+		if soon || !l.Store.IsNewest(cred) {
+			return l.pacer.floor // check in again soon, because another credential is likely to work
 		}
-		return l.pace.refused()
+		return l.pacer.delayAfterRefusal()
 	case r.Code == wire.CodeUnauthorized:
 		l.revokedAt = time.Time{}
-		l.Store.Refused(cred, r.Code)
-		soon := l.tryOther(auth{cred: cred})
-		poke(l.work)
+		l.Store.MarkRefused(cred, r.Code)
+		soon := l.selectNextCandidate(auth{cred: cred})
+		trySignal(l.wakeWorker)
 		if soon {
-			return l.pace.floor
+			return l.pacer.floor
 		}
-		return l.pace.refused()
+		return l.pacer.delayAfterRefusal()
 	case r.RetryAfter > 0:
-		return l.pace.asked(r.RetryAfter)
+		return l.pacer.delayForRetryAfter(r.RetryAfter)
 	}
 
-	return l.pace.failed()
+	return l.pacer.delayAfterFailure()
 }
 
-// note records the clock offset and the open requests (R16) from the plane's answer.
-func (l *Loop) note(a *wire.CheckAnswer, now time.Time, took time.Duration) {
+// recordResponse records the clock offset and the open requests (R16) from the plane's answer.
+func (l *Loop) recordResponse(a *wire.CheckAnswer, now time.Time, took time.Duration) {
 	l.mu.Lock()
 	defer l.mu.Unlock()
-	l.lastOK, l.okElapsed = now, l.Clock.Elapsed()
-	l.noteOffset(a.PlaneTime, now, took)
+	l.lastAcceptedAt, l.acceptedElapsed = now, l.Clock.Elapsed()
+	l.recordOffset(a.PlaneTime, now, took)
 	l.requests = a.Requests
 }
 
-// noteOffset records the offset to the plane's clock. `at` is the plane's time in its answer, `now`
+// recordOffset records the offset to the plane's clock. `at` is the plane's time in its answer, `now`
 // is when the answer arrived, and `took` is how long the request took. The caller holds mu.
-func (l *Loop) noteOffset(at, now time.Time, took time.Duration) {
+func (l *Loop) recordOffset(at, now time.Time, took time.Duration) {
 	if at.IsZero() {
 		return
 	}
@@ -140,24 +140,24 @@ func (l *Loop) noteOffset(at, now time.Time, took time.Duration) {
 	// The plane read its clock half a round trip ago. The round trip is measured on the monotonic
 	// clock, which cannot be set.
 	off := at.Sub(now.Add(-took / 2))
-	l.offset = &off
+	l.clockOffset = &off
 	l.planeTime, l.planeElapsed = at.Add(took/2), l.Clock.Elapsed()
 
 	moved, elapsed := off-l.reportedOffset, l.Clock.Elapsed()
-	if l.Skewed == nil || moved.Abs() <= offsetMatters {
+	if l.OnClockSkew == nil || moved.Abs() <= skewThreshold {
 		return
 	}
 
-	// Rate-limit the Skewed callback to one call per minSkewInterval. A skipped call leaves reportedOffset unchanged,
+	// Rate-limit the OnClockSkew callback to one call per minSkewInterval. A skipped call leaves reportedOffset unchanged,
 	// so the next check-in tries again.
-	if since := elapsed - l.skewedElapsed; l.reportedOffset == 0 || l.clockSet || since < 0 || since >= minSkewInterval {
-		l.reportedOffset, l.skewedElapsed, l.clockSet = off, elapsed, false
-		l.Skewed()
+	if since := elapsed - l.skewedElapsed; l.reportedOffset == 0 || l.clockWasSet || since < 0 || since >= minSkewInterval {
+		l.reportedOffset, l.skewedElapsed, l.clockWasSet = off, elapsed, false
+		l.OnClockSkew()
 	}
 }
 
-// report records the result of a check-in, and logs it if it differs from the previous result.
-func (l *Loop) report(err error, now time.Time, wait time.Duration) {
+// recordResult records the result of a check-in, and logs it if it differs from the previous result.
+func (l *Loop) recordResult(err error, now time.Time, wait time.Duration) {
 	l.mu.Lock()
 	defer l.mu.Unlock()
 
@@ -166,26 +166,26 @@ func (l *Loop) report(err error, now time.Time, wait time.Duration) {
 		message = err.Error()
 	}
 
-	first := l.last.At.IsZero()
-	changed := message != l.last.Error
+	first := l.lastResult.At.IsZero()
+	changed := message != l.lastResult.Error
 	l.lastElapsed = l.Clock.Elapsed()
-	l.last = wire.LastCheck{At: wire.Time{Time: now}, OK: err == nil, Error: message, NextInS: wait.Seconds(), IntervalS: l.pace.interval.Seconds(), URL: l.url}
+	l.lastResult = wire.LastCheck{At: wire.Time{Time: now}, OK: err == nil, Error: message, NextInS: wait.Seconds(), IntervalS: l.pacer.interval.Seconds(), URL: l.lastURL}
 
 	switch {
 	case err != nil && changed:
 		l.Log.Warn("check failed", "error", message)
 	case err == nil && (changed || first):
-		l.Log.Info("check succeeded", "interval", l.pace.interval)
-		if l.pace.testFloor > 0 {
-			l.Log.Warn("the plane has lowered the minimum time between checks; this setting is meant for test labs only", "floor", l.pace.floor)
+		l.Log.Info("check succeeded", "interval", l.pacer.interval)
+		if l.pacer.testFloor > 0 {
+			l.Log.Warn("the plane has lowered the minimum time between checks; this setting is meant for test labs only", "floor", l.pacer.floor)
 		}
 	}
 }
 
-// revoked reports whether err, or any of its joined errors, says that this machine was deleted.
-func revoked(err error, machine string) bool {
+// isRevokedError reports whether err, or any of its joined errors, says that this machine was deleted.
+func isRevokedError(err error, machine string) bool {
 	if many, ok := err.(interface{ Unwrap() []error }); ok {
-		return slices.ContainsFunc(many.Unwrap(), func(err error) bool { return revoked(err, machine) })
+		return slices.ContainsFunc(many.Unwrap(), func(err error) bool { return isRevokedError(err, machine) })
 	}
 	var r *plane.Refusal
 	return errors.As(err, &r) && r.Code == wire.CodeRevoked && machine != "" && r.Machine == machine

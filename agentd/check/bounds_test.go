@@ -54,7 +54,7 @@ func TestPlaneCannotSilenceMachine(t *testing.T) { // R9
 
 	withLoop(t, paced(30, month, 0), func(l *Loop, p *fake) {
 		time.Sleep(time.Minute)
-		l.Kick()
+		l.CheckInSoon()
 		time.Sleep(15 * time.Minute)
 		if n := len(p.times()); n < 2 {
 			t.Errorf("%d checks in 15 minutes although the readiness changed", n)
@@ -163,17 +163,17 @@ func TestPlaneDecidesOnlyPortOfMTLSListener(t *testing.T) { // R27
 		"https://\x00":               "https://new.example",
 		"https://new.example:999999": "https://new.example",
 	} {
-		if got := listener(named, own, former); got != want {
+		if got := listenerURL(named, own, former); got != want {
 			t.Errorf("%q becomes %q, want %q", named, got, want)
 		}
 	}
 
 	withMTLS(t, func(r *row, l *Loop, _ func() *Loop) {
-		r.look(func() { r.url = "https://evil.example:9443" })
+		r.withLock(func() { r.url = "https://evil.example:9443" })
 		r.ask(wire.KindMTLS)
 		time.Sleep(24 * time.Hour)
 
-		r.look(func() {
+		r.withLock(func() {
 			if !r.mtls || r.refused+r.missed > 0 || len(r.dialed) == 0 {
 				t.Errorf("the machine does not use mutual TLS: %d refused, %d missed", r.refused, r.missed)
 			}
@@ -194,11 +194,11 @@ func TestMachineReturnsAfterFalsePlaneTime(t *testing.T) { // R27
 		withMTLS(t, func(r *row, l *Loop, _ func() *Loop) {
 			r.ask(wire.KindMTLS)
 			time.Sleep(2 * time.Minute)
-			r.look(func() { r.lie = lie })
+			r.withLock(func() { r.lie = lie })
 			time.Sleep(time.Hour)
-			r.look(func() { r.lie, r.checkIns = 0, 0 })
+			r.withLock(func() { r.lie, r.checkIns = 0, 0 })
 			time.Sleep(5 * time.Minute)
-			r.look(func() {
+			r.withLock(func() {
 				if !r.mtls || r.checkIns < 5 {
 					t.Errorf("%v: %d checks in the five minutes after the plane was honest again", lie, r.checkIns)
 				}

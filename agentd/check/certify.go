@@ -18,11 +18,11 @@ import (
 	"fleet.example/fleet/core/protocol/wire"
 )
 
-// listener returns the URL to use for mutual TLS. Normally this is `named`, the URL that came with the
-// certificate. But if its host matches no entry in `planes`, listener substitutes the host of planes[0] and
+// listenerURL returns the URL to use for mutual TLS. Normally this is `named`, the URL that came with the
+// certificate. But if its host matches no entry in `planes`, listenerURL substitutes the host of planes[0] and
 // keeps the port. This stops a compromised plane from redirecting the machine to another host (R27). `planes`
 // holds the addresses that a person confirmed in an install or a signed statement; nil entries are ignored.
-func listener(named string, planes ...*credential.Plane) string {
+func listenerURL(named string, planes ...*credential.Plane) string {
 	host, port := wire.HostOf(planes[0].URL), "443"
 	if to, err := url.Parse(named); err == nil {
 		if _, err := strconv.ParseUint(to.Port(), 10, 16); err == nil {
@@ -43,9 +43,9 @@ func listener(named string, planes ...*credential.Plane) string {
 	return at
 }
 
-// newKey creates a key (or reuses the staged one), gets a certificate for it, and tests the connection before
+// stageNewKey creates a key (or reuses the staged one), gets a certificate for it, and tests the connection before
 // any check-in relies on the key.
-func (l *Loop) newKey(ctx context.Context, through Plane, request time.Time) (moved bool, err error) {
+func (l *Loop) stageNewKey(ctx context.Context, through Plane, request time.Time) (moved bool, err error) {
 	r := l.MutualTLS
 	h, err := r.Certs.Stage(request)
 	if err != nil {
@@ -66,7 +66,7 @@ func (l *Loop) newKey(ctx context.Context, through Plane, request time.Time) (mo
 		return false, nil
 	}
 
-	at := listener(h.URL, p, l.Store.Previous())
+	at := listenerURL(h.ListenerURL, p, l.Store.PreviousPlane())
 	c, err := r.Dial(*p, gate, at, func() *tls.Certificate { return h.TLS })
 	if err != nil {
 		return false, err
@@ -77,19 +77,19 @@ func (l *Loop) newKey(ctx context.Context, through Plane, request time.Time) (mo
 		// Use %s, not %w: a wrapped plane.ClockError would raise the clock_skew blocker. That would be wrong, because
 		// check-ins do not use this certificate yet and still work.
 		err = fmt.Errorf("cannot use the client certificate at %s: %s", at, err)
-		l.setProblem(err.Error())
+		l.setCertificateProblem(err.Error())
 		return false, err
 	}
 
-	l.setProblem("")
-	r.Certs.Tried(h)
+	l.setCertificateProblem("")
+	r.Certs.MarkTested(h)
 	return true, nil
 }
 
 // needsRenewal reports whether h needs another certificate.
 func (l *Loop) needsRenewal(h *certificate.KeyPair) bool {
 	p, _ := l.Store.Plane()
-	return p != nil && l.MutualTLS.Certs.Due(h, l.planeNow(), p.URL)
+	return p != nil && l.MutualTLS.Certs.NeedsRenewal(h, l.planeNow(), p.URL)
 }
 
 // renewNow requests a certificate for the key in use, even if the existing certificate is still valid. It tries
@@ -98,13 +98,13 @@ func (l *Loop) needsRenewal(h *certificate.KeyPair) bool {
 func (l *Loop) renewNow(ctx context.Context, client Plane) (moved bool, err error) {
 	r := l.MutualTLS
 	l.mu.Lock()
-	earlier := r.renewEarlier
-	r.renewEarlier = false
+	earlier := r.renewEarlierKey
+	r.renewEarlierKey = false
 	l.mu.Unlock()
 
-	keys := []*certificate.KeyPair{r.Certs.Present()}
+	keys := []*certificate.KeyPair{r.Certs.KeyToPresent()}
 	if keys[0] == nil || earlier {
-		keys = r.Certs.Earlier()
+		keys = r.Certs.EarlierKeys()
 	}
 
 	for _, h := range keys {
@@ -118,22 +118,22 @@ func (l *Loop) renewNow(ctx context.Context, client Plane) (moved bool, err erro
 
 func (l *Loop) renewKey(ctx context.Context, client Plane, h *certificate.KeyPair) (moved bool, err error) {
 	r := l.MutualTLS
-	usable, url := r.Certs.Usable(h, l.planeNow()), h.URL
+	usable, url := r.Certs.IsUsable(h, l.planeNow()), h.ListenerURL
 	if err := l.certify(ctx, client, h); err != nil {
 		return false, err
 	}
 
-	if n := r.Certs.Next(); n.Same(h) {
-		r.Certs.Tried(n)
+	if n := r.Certs.Next(); n.HasSameKey(h) {
+		r.Certs.MarkTested(n)
 	}
 
 	l.mu.Lock()
-	r.renew, r.certificateRefused = false, false
+	r.mustRenew, r.certificateRefused = false, false
 	l.mu.Unlock()
 
 	l.Log.Info("certificate renewed")
-	n := r.Certs.Present()
-	return n != nil && (!usable || n.URL != url), nil
+	n := r.Certs.KeyToPresent()
+	return n != nil && (!usable || n.ListenerURL != url), nil
 }
 
 var errNoCertifier = errors.New("this client does not support certificate requests")
@@ -141,7 +141,7 @@ var errNoCertifier = errors.New("this client does not support certificate reques
 // certify requests a certificate for h and stores it.
 func (l *Loop) certify(ctx context.Context, through Plane, h *certificate.KeyPair) error {
 	p, _ := l.Store.Plane()
-	cred, ok := l.Store.Present()
+	cred, ok := l.Store.CredentialToPresent()
 	if p == nil || !ok {
 		return nil
 	}
@@ -157,13 +157,13 @@ func (l *Loop) certifyAt(ctx context.Context, through Plane, cred credential.Cre
 		return errNoCertifier
 	}
 
-	csr, err := h.Request()
+	csr, err := h.CertificateRequest()
 	if err != nil {
 		return err
 	}
 
 	l.mu.Lock()
-	unreachable := r.unreachable
+	unreachable := r.listenerUnreachable
 	l.mu.Unlock()
 
 	began := time.Now()
@@ -173,30 +173,30 @@ func (l *Loop) certifyAt(ctx context.Context, through Plane, cred credential.Cre
 		// A conflict means that the key was replaced, or that a restored plane has no listener for mutual TLS.
 		conflict := no.Status == http.StatusConflict
 		switch {
-		case refusesCredential(err), conflict && h.Same(r.Certs.Current()):
+		case isCredentialRefusal(err), conflict && h.HasSameKey(r.Certs.Current()):
 			// The plane refused either the key or the bearer token. The next check-in uses the same token, and so shows
 			// which of the two was refused. If the plane refuses that check-in too, the machine tries its other
 			// credentials.
 			l.mu.Lock()
 			r.certificateRefused = true
 			l.mu.Unlock()
-			l.Kick()
-		case no.Status == 409 && h.Same(r.Certs.Next()):
-			return errors.Join(err, r.Certs.Abandon()) // the plane has already replaced this key
+			l.CheckInSoon()
+		case no.Status == 409 && h.HasSameKey(r.Certs.Next()):
+			return errors.Join(err, r.Certs.AbandonNext()) // the plane has already replaced this key
 		}
 	}
 	if err != nil {
 		return err
 	}
 
-	if _, err = r.Certs.Certified(h, *a, at); err != nil {
+	if _, err = r.Certs.SaveCertificate(h, *a, at); err != nil {
 		return err
 	}
 
 	// Refresh the clock offset. With a stale offset, the machine could consider the new certificate expired and
 	// stop sending check-ins.
 	l.mu.Lock()
-	l.noteOffset(a.IssuedAt, l.Now(), time.Since(began))
+	l.recordOffset(a.IssuedAt, l.Now(), time.Since(began))
 	r.switchOffer = nil
 	if unreachable && !a.SwitchRequestedAt.IsZero() {
 		r.switchOffer = &switchOffer{h, a.Generation, a.SwitchRequestedAt}
@@ -204,7 +204,7 @@ func (l *Loop) certifyAt(ctx context.Context, through Plane, cred credential.Cre
 	l.mu.Unlock()
 
 	p, _ := l.Store.Plane()
-	if used := listener(a.URL, &credential.Plane{URL: at}, p, l.Store.Previous()); !strings.EqualFold(wire.HostOf(used), wire.HostOf(a.URL)) {
+	if used := listenerURL(a.URL, &credential.Plane{URL: at}, p, l.Store.PreviousPlane()); !strings.EqualFold(wire.HostOf(used), wire.HostOf(a.URL)) {
 		l.Log.Warn("the host in the mutual TLS URL is not a known host of the plane; using the host of the plane's main URL instead", "used", used)
 	}
 

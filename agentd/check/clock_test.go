@@ -125,7 +125,7 @@ func TestLastCheckInDoesNotWaitForClock(t *testing.T) { // R11, R27
 		h.change(func() { h.asleep = time.Hour; h.synced = false })
 		time.Sleep(wakeInterval + time.Second)
 		before := time.Now()
-		if err := l.Last(wire.ReasonPerson); err != nil || time.Since(before) > time.Second || len(p.times()) != 2 {
+		if err := l.SendFinalCheckIn(wire.ReasonPerson); err != nil || time.Since(before) > time.Second || len(p.times()) != 2 {
 			t.Errorf("%v after %v", err, time.Since(before))
 		}
 	})
@@ -133,7 +133,7 @@ func TestLastCheckInDoesNotWaitForClock(t *testing.T) { // R11, R27
 
 // Only an answer from the plane clears the clock problem. A failed connection does not.
 func TestClockProblemLastsUntilPlaneAnswers(t *testing.T) { // R22, R27, R30
-	off := &plane.ClockError{Off: -time.Hour}
+	off := &plane.ClockError{MinOffset: -time.Hour}
 	p := &fake{answer: func(int, credential.Credential) (*wire.CheckAnswer, error) { return nil, off }}
 	onHost(t, p, func(h *host, l *Loop) {
 		if l.ClockProblem() == "" {
@@ -159,13 +159,13 @@ func TestClockProblemLastsUntilPlaneAnswers(t *testing.T) { // R22, R27, R30
 func TestClockStepDoesNotMakeConfirmationFresh(t *testing.T) {
 	p := &fake{answer: ok(60)}
 	onHost(t, p, func(h *host, l *Loop) {
-		if !l.Fresh() {
+		if !l.HasRecentCheckIn() {
 			t.Fatal("a confirmation from just now is not fresh")
 		}
 		p.set(refuse(plane.Refusal{Message: "out"}))
 		h.change(func() { h.ahead = -87600 * time.Hour })
 		time.Sleep(10 * time.Minute)
-		if l.Fresh() {
+		if l.HasRecentCheckIn() {
 			t.Error("an old confirmation counts as fresh")
 		}
 	})
@@ -176,23 +176,23 @@ func TestClockStepDoesNotChangeAgeOfLastCheckIn(t *testing.T) {
 		onHost(t, &fake{answer: ok(60)}, func(h *host, l *Loop) {
 			time.Sleep(5 * time.Second)
 			h.change(func() { h.ahead = step })
-			if age, ok := l.Answered(); l.Status().AgeS != 5 || age != 5*time.Second || !ok {
+			if age, ok := l.LastAcceptedAge(); l.Status().AgeS != 5 || age != 5*time.Second || !ok {
 				t.Errorf("after a step of %v, the last check was %vs ago and the last answer %v", step, l.Status().AgeS, age)
 			}
 		})
 	}
 }
 
-// The loop must limit its calls of Skewed, because each call makes agentd run the probes, which takes much more work
+// The loop must limit its calls of OnClockSkew, because each call makes agentd run the probes, which takes much more work
 // than a check-in.
 func TestFalsePlaneTimeRunsProbesAtMostOnceAMinute(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		n := 0
-		l := &Loop{Skewed: func() { n++ }, Clock: clock.New((&host{began: time.Now()}).source())}
+		l := &Loop{OnClockSkew: func() { n++ }, Clock: clock.New((&host{began: time.Now()}).source())}
 		initSteady(l)
 
 		for i := range 60 { // for ten minutes
-			l.noteOffset(time.Now().Add(time.Duration(i%2+1)*time.Hour), time.Now(), 0)
+			l.recordOffset(time.Now().Add(time.Duration(i%2+1)*time.Hour), time.Now(), 0)
 			if i == 0 && n != 1 {
 				t.Error("the first wrong time was not reported at once")
 			}
@@ -203,10 +203,10 @@ func TestFalsePlaneTimeRunsProbesAtMostOnceAMinute(t *testing.T) {
 			t.Errorf("the probes ran %d times in ten minutes", n)
 		}
 
-		l.noteOffset(time.Now().Add(5*time.Hour), time.Now(), 0)
+		l.recordOffset(time.Now().Add(5*time.Hour), time.Now(), 0)
 		for _, set := range []bool{false, true} {
-			n, l.clockSet = 0, set
-			l.noteOffset(time.Now(), time.Now(), 0)
+			n, l.clockWasSet = 0, set
+			l.recordOffset(time.Now(), time.Now(), 0)
 			if set != (n == 1) {
 				t.Errorf("own clock set: %v, the probes ran %d times at once", set, n)
 			}
@@ -216,7 +216,7 @@ func TestFalsePlaneTimeRunsProbesAtMostOnceAMinute(t *testing.T) {
 
 func TestPlaneTimeOutlastsSettingOfClock(t *testing.T) { // R37
 	onHost(t, &fake{answer: ok(3600)}, func(h *host, l *Loop) {
-		l.note(&wire.CheckAnswer{PlaneTime: time.Now().Add(time.Hour)}, l.Now(), 0)
+		l.recordResponse(&wire.CheckAnswer{PlaneTime: time.Now().Add(time.Hour)}, l.Now(), 0)
 		h.change(func() { h.ahead, h.asleep = 1000*time.Hour, time.Minute })
 		if now, known := l.PlaneNow(); !known || time.Until(now) != time.Hour+time.Minute {
 			t.Errorf("the plane's time is %v, known %t", now, known)

@@ -14,11 +14,11 @@ import (
 
 var errNotAccepted = errors.New("the plane has not accepted a check-in yet")
 
-// Connect returns a new plane client and the credential that the last accepted check-in presented. The client has
+// NewClient returns a new plane client and the credential that the last accepted check-in presented. The client has
 // connections of its own, so its requests do not delay a check-in (R17). The caller must close the client.
-func (l *Loop) Connect() (Plane, credential.Credential, error) {
+func (l *Loop) NewClient() (Plane, credential.Credential, error) {
 	l.mu.Lock()
-	cred, stopped := l.answered, l.stopped
+	cred, stopped := l.acceptedCredential, l.checkInsStopped
 	l.mu.Unlock()
 	p, gate := l.Store.Plane()
 	if cred.Machine == "" || stopped || p == nil {
@@ -28,29 +28,29 @@ func (l *Loop) Connect() (Plane, credential.Credential, error) {
 	return c, cred, err
 }
 
-// Share is like Connect, but returns the client that sends the check-ins, so that a short request pays for no handshake
+// SharedClient is like NewClient, but returns the client that sends the check-ins, so that a short request pays for no handshake
 // (R45). That client opens a further connection for a check-in that would have to wait. The caller must not close it.
-func (l *Loop) Share() (Plane, credential.Credential, error) {
+func (l *Loop) SharedClient() (Plane, credential.Credential, error) {
 	l.mu.Lock()
 	defer l.mu.Unlock()
-	if l.answered.Machine == "" || l.stopped || l.workerPlane == nil {
-		return nil, l.answered, errNotAccepted
+	if l.acceptedCredential.Machine == "" || l.checkInsStopped || l.workerPlane == nil {
+		return nil, l.acceptedCredential, errNotAccepted
 	}
-	return l.preferMutual(l.workerPlane), l.answered, nil
+	return l.preferMutual(l.workerPlane), l.acceptedCredential, nil
 }
 
 // preferMutual returns the client with the machine's certificate if there is one, and otherwise bearer. With mutual TLS,
 // the plane accepts the bearer token only for the request of a certificate. The caller holds l.mu.
 func (l *Loop) preferMutual(bearer Plane) Plane {
-	if r := l.MutualTLS; r != nil && r.mutual != nil && r.Certs.Present() != nil {
-		return r.mutual
+	if r := l.MutualTLS; r != nil && r.sharedClient != nil && r.Certs.KeyToPresent() != nil {
+		return r.sharedClient
 	}
 	return bearer
 }
 
 func (l *Loop) connect(p *credential.Plane, gate *wire.CredentialGate) (Plane, error) {
-	if cert := l.known(); cert != nil {
-		return l.MutualTLS.Dial(*p, gate, listener(cert.URL, p, l.Store.Previous()), func() *tls.Certificate { return cert.TLS })
+	if cert := l.acceptedKeyPair(); cert != nil {
+		return l.MutualTLS.Dial(*p, gate, listenerURL(cert.ListenerURL, p, l.Store.PreviousPlane()), func() *tls.Certificate { return cert.TLS })
 	}
 	return l.Dial(*p, gate)
 }
@@ -59,13 +59,13 @@ func (l *Loop) connect(p *credential.Plane, gate *wire.CredentialGate) (Plane, e
 // refusal: the server has then shown the plane's certificate, so the way is open.
 func Reach(ctx context.Context, store *credential.Store, certs *certificate.Store, via proxy.Setting) (err error) {
 	p, gate := store.Plane()
-	if _, has := store.Present(); !has || p == nil {
+	if _, has := store.CredentialToPresent(); !has || p == nil {
 		return errors.New("this machine has no usable credential")
 	}
 
 	var client *plane.Client
 	if cert := certs.Current(); cert != nil && cert.TLS != nil {
-		client, err = plane.NewMutual(*p, gate, via, listener(cert.URL, p, store.Previous()), func() *tls.Certificate { return cert.TLS })
+		client, err = plane.NewMutual(*p, gate, via, listenerURL(cert.ListenerURL, p, store.PreviousPlane()), func() *tls.Certificate { return cert.TLS })
 	} else {
 		client, err = plane.New(*p, gate, via)
 	}

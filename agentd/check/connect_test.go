@@ -12,7 +12,7 @@ func TestFurtherConnectionPresentsAcceptedCredential(t *testing.T) { // R27
 		for _, kind := range []string{wire.KindBearer, wire.KindMTLS, wire.KindBearer} {
 			r.ask(kind)
 			time.Sleep(2 * time.Minute)
-			c, cred, err := l.Connect()
+			c, cred, err := l.NewClient()
 			if err != nil {
 				t.Fatal(err)
 			}
@@ -22,7 +22,7 @@ func TestFurtherConnectionPresentsAcceptedCredential(t *testing.T) { // R27
 			}
 
 			c.Close()
-			if c, cred, err = l.Share(); err != nil {
+			if c, cred, err = l.SharedClient(); err != nil {
 				t.Fatal(err)
 			}
 

@@ -11,33 +11,33 @@ import (
 	"fleet.example/fleet/core/protocol/wire"
 )
 
-// fallback fetches material when the machine does not know which of its credentials the plane accepts. Like the
+// fallbackFetcher fetches material when the machine does not know which of its credentials the plane accepts. Like the
 // check-ins, it tries each key, and then the bearer token. A restored plane may know only one of them, and rejects
 // every check-in until the machine has fetched its gate token.
-type fallback struct {
-	keys   []Plane // one client for each key that the plane has not rejected yet
-	bearer Plane   // nil if the bearer token must not be sent
-	// onlyIfRejected keeps an unreachable listener from being a reason to send the bearer token.
-	onlyIfRejected bool
+type fallbackFetcher struct {
+	keyClients   []Plane // one client for each key that the plane has not rejected yet
+	bearerClient Plane   // nil if the bearer token must not be sent
+	// bearerOnlyIfRejected keeps an unreachable listener from being a reason to send the bearer token.
+	bearerOnlyIfRejected bool
 }
 
 // fallbackAt returns a fallback for the plane p. The caller must close it, and keeps ownership of bearer.
-func (l *Loop) fallbackAt(p *credential.Plane, bearer Plane) *fallback {
-	f := &fallback{bearer: bearer}
+func (l *Loop) fallbackAt(p *credential.Plane, bearer Plane) *fallbackFetcher {
+	f := &fallbackFetcher{bearerClient: bearer}
 	r := l.MutualTLS
 	if r == nil || p == nil {
 		return f
 	}
 
 	var seen []*certificate.KeyPair
-	for _, key := range []*certificate.KeyPair{r.Certs.Present(), r.Certs.Next(), r.Certs.Current()} {
-		if key == nil || key.TLS == nil || slices.ContainsFunc(seen, key.Same) {
+	for _, key := range []*certificate.KeyPair{r.Certs.KeyToPresent(), r.Certs.Next(), r.Certs.Current()} {
+		if key == nil || key.TLS == nil || slices.ContainsFunc(seen, key.HasSameKey) {
 			continue
 		}
 		seen = append(seen, key)
-		client, err := r.Dial(*p, nil, listener(key.URL, p, l.Store.Previous()), func() *tls.Certificate { return key.TLS })
+		client, err := r.Dial(*p, nil, listenerURL(key.ListenerURL, p, l.Store.PreviousPlane()), func() *tls.Certificate { return key.TLS })
 		if err == nil {
-			f.keys = append(f.keys, client)
+			f.keyClients = append(f.keyClients, client)
 		}
 	}
 
@@ -47,7 +47,7 @@ func (l *Loop) fallbackAt(p *credential.Plane, bearer Plane) *fallback {
 var errNoFetcher = errors.New("cannot fetch the shared settings from the plane: no usable credential remains")
 
 // Material implements credential.Fetcher.
-func (f *fallback) Material(ctx context.Context, c credential.Credential, kind string, version int64) (*wire.Material, int64, error) {
+func (f *fallbackFetcher) Material(ctx context.Context, c credential.Credential, kind string, version int64) (*wire.Material, int64, error) {
 	fetch := func(client Plane) (*wire.Material, int64, error) {
 		if fetcher, ok := client.(credential.Fetcher); ok {
 			return fetcher.Material(ctx, c, kind, version)
@@ -55,22 +55,22 @@ func (f *fallback) Material(ctx context.Context, c credential.Credential, kind s
 		return nil, 0, errNoFetcher
 	}
 
-	for len(f.keys) > 0 {
-		m, want, err := fetch(f.keys[0])
-		rejected := refusesCredential(err) || handshakeRefused(err)
-		tryNext := rejected || !f.onlyIfRejected
-		if err == nil || !tryNext || revoked(err, c.Machine) {
+	for len(f.keyClients) > 0 {
+		m, want, err := fetch(f.keyClients[0])
+		rejected := isCredentialRefusal(err) || isHandshakeRefusal(err)
+		tryNext := rejected || !f.bearerOnlyIfRejected
+		if err == nil || !tryNext || isRevokedError(err, c.Machine) {
 			return m, want, err
 		}
-		f.keys[0].Close()
-		f.keys = f.keys[1:]
+		f.keyClients[0].Close()
+		f.keyClients = f.keyClients[1:]
 	}
 
-	return fetch(f.bearer)
+	return fetch(f.bearerClient)
 }
 
-func (f *fallback) close() {
-	for _, client := range f.keys {
+func (f *fallbackFetcher) close() {
+	for _, client := range f.keyClients {
 		client.Close()
 	}
 }

@@ -133,7 +133,7 @@ func TestGateRotationCausesNoRefusedCheckIn(t *testing.T) { // R9, R26
 		time.Sleep(2 * time.Minute)
 
 		checkIns, refused := p.seen()
-		if refused != 0 || checkIns[len(checkIns)-1] != 2 || len(checkIns) < 6 || len(checkIns) > 8 || l.Store.Status().Gate != 2 {
+		if refused != 0 || checkIns[len(checkIns)-1] != 2 || len(checkIns) < 6 || len(checkIns) > 8 || l.Store.Status().GateVersion != 2 {
 			t.Errorf("%v, %d refused", checkIns, refused)
 		}
 

@@ -146,10 +146,10 @@ func TestMachineReturnsAfterAnyHostileAnswers(t *testing.T) { // R9, R22, R27
 				r.waitDay()
 			}
 
-			r.look(func() { r.hostile = &hostile{Rand: mathrand.New(mathrand.NewPCG(seed, 0)), once: once} })
+			r.withLock(func() { r.hostile = &hostile{Rand: mathrand.New(mathrand.NewPCG(seed, 0)), once: once} })
 			time.Sleep(3 * time.Hour)
 			deleted := l.Store.Status().Revoked
-			r.look(func() { r.hostile, r.checkIns = nil, 0 })
+			r.withLock(func() { r.hostile, r.checkIns = nil, 0 })
 
 			within := 12 * time.Hour
 			if deleted {
@@ -157,7 +157,7 @@ func TestMachineReturnsAfterAnyHostileAnswers(t *testing.T) { // R9, R22, R27
 			}
 
 			time.Sleep(within)
-			r.look(func() {
+			r.withLock(func() {
 				if r.checkIns < 10 || time.Since(r.last) > time.Minute {
 					t.Errorf("seed %d: %d checks in %v after the plane was honest again, the last one %v ago; deleted: %t, mutual TLS: %t; %+v",
 						seed, r.checkIns, within, time.Since(r.last), deleted, r.mtls, l.Status())

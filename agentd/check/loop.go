@@ -26,12 +26,12 @@ const (
 	// These constants control how a deleted machine asks the plane whether it is still deleted. It first asks
 	// an hour after agentd starts, because some machines run only a few hours a day. It then asks once a day,
 	// and gives up 30 days after the deletion. Each attempt times out after deletionRecheckTimeout.
-	askAgainFirst           = time.Hour
+	firstDeletionRecheck    = time.Hour
 	deletionRecheckInterval = 24 * time.Hour
 	deletionRecheckTimeout  = 15 * time.Minute
-	askAgainFor             = 30 * 24 * time.Hour
-	lastBudget              = 5 * time.Second // time limit for the last check-in before agentd stops
-	workBudget              = time.Minute
+	deletionRecheckWindow   = 30 * 24 * time.Hour
+	finalCheckInTimeout     = 5 * time.Second // time limit for the last check-in before agentd stops
+	workTimeout             = time.Minute
 	// firstCheckInWindow is how long the first check-in counts as under way. A loop without a credential never makes one.
 	firstCheckInWindow = time.Minute
 )
@@ -51,21 +51,21 @@ type Loop struct {
 	Dial func(credential.Plane, *wire.CredentialGate) (Plane, error)
 	// Body returns the content of a check-in. It must not access the disk.
 	Body func() wire.CheckBody
-	// Changed is called whenever a blocker may need to be raised or cleared: when the credential's state, the
+	// OnBlockerChange is called whenever a blocker may need to be raised or cleared: when the credential's state, the
 	// result of the last credential write, ClockProblem or CertificateProblem changes.
-	Changed func()
-	// Skewed is called when the clock offset to the plane has changed by more than `offsetMatters` since the
+	OnBlockerChange func()
+	// OnClockSkew is called when the clock offset to the plane has changed by more than `skewThreshold` since the
 	// previous call (or from zero, at first). Calls are at least `minSkewInterval` apart, unless the machine's clock
-	// was set in between. Skewed must not block.
-	Skewed func()
-	// Accepted, if it is not nil, is called with the plane's answer to each accepted check-in. It must
+	// was set in between. It must not block.
+	OnClockSkew func()
+	// OnAccepted, if it is not nil, is called with the plane's answer to each accepted check-in. It must
 	// not block.
-	Accepted func(*wire.CheckAnswer)
-	// Failed, if it is not nil, is called after each check-in that fails. It must not block.
-	Failed func()
-	// Worked, if it is not nil, is called after the work that follows a check-in, which reads and may change the
+	OnAccepted func(*wire.CheckAnswer)
+	// OnFailed, if it is not nil, is called after each check-in that fails. It must not block.
+	OnFailed func()
+	// OnWorkDone, if it is not nil, is called after the work that follows a check-in, which reads and may change the
 	// credential files. It may use the disk.
-	Worked func()
+	OnWorkDone func()
 	// DiskForgets, if it is not nil, reports whether the next boot will undo changes to the credential files. The loop
 	// then follows no request to rotate or to move, which would lock the machine out. It must not block.
 	DiskForgets func() bool
@@ -76,63 +76,63 @@ type Loop struct {
 	Log       hclog.Logger
 	// Clock detects system sleep and changes to the wall clock. If Clock is nil, the loop trusts the time that
 	// the Now function returns.
-	Clock *clock.Watch
+	Clock *clock.Watcher
 	Now   func() time.Time // reads the wall clock; defaults to the time from Clock, or to time.Now
 
-	instance string
-	kick     chan struct{}
-	work     chan struct{}
-	reload   chan struct{}
-	redial   chan struct{} // signals that the gate token or the plane's URL changed
+	instanceID string
+	kick       chan struct{}
+	wakeWorker chan struct{}
+	reload     chan struct{}
+	redial     chan struct{} // signals that the gate token or the plane's URL changed
 
 	// Only Run's goroutine uses these fields.
-	seq       uint64
-	mark      string
-	client    Plane
-	gate      int64  // gate token version that l.client presents
-	home      string // plane URL that l.client uses
-	url       string // the URL to which the last check-in was sent
-	pace      pace
-	due       time.Time
-	started   time.Time // when the last check-in began
-	revokedAt time.Time // when the plane first answered `revoked`
-	askAgain  time.Time // when a deleted machine next asks the plane to confirm the deletion
+	seq               uint64
+	mark              string
+	client            Plane
+	gateVersion       int64  // gate token version that l.client presents
+	planeURL          string // plane URL that l.client uses
+	lastURL           string // the URL to which the last check-in was sent
+	pacer             pacer
+	dueAt             time.Time
+	lastStartedAt     time.Time // when the last check-in began
+	revokedAt         time.Time // when the plane first answered `revoked`
+	recheckDeletionAt time.Time // when a deleted machine next asks the plane to confirm the deletion
 
-	mu                  sync.Mutex
-	last                wire.LastCheck
-	lastElapsed         time.Duration // Clock.Elapsed at the last check-in; setting the clock does not change it
-	initElapsed         time.Duration // Clock.Elapsed at Init
-	lastOK              time.Time
-	okElapsed           time.Duration // Clock.Elapsed at the last accepted check-in
-	clockProblem        string        // the result of ClockProblem
-	offset              *time.Duration
-	planeTime           time.Time     // the plane's clock at its last answer
-	planeElapsed        time.Duration // Clock.Elapsed at that answer
-	reportedOffset      time.Duration // the offset when Skewed was last called
-	skewedElapsed       time.Duration // Clock.Elapsed when Skewed was last called
-	clockSet            bool          // the machine's clock has been set since Skewed was last called
-	requests            wire.Requests
-	wantGate            int64                 // version of the gate token that the plane wants machines to use
-	want                map[string]int64      // for each kind of material, the version that the plane wants machines to use
-	unanswered          int                   // check-ins in a row without an answer
-	askPrevious         bool                  // the worker must ask the previous plane for newer signed statements
-	seekStatement       bool                  // a check-in was refused, so the worker must look for a newer signed statement
-	answered            credential.Credential // credential that the last accepted check-in presented
-	unauthorizedCheckIn bool                  // a check-in was refused, possibly because of the gate token
-	deleted             bool                  // a request for the gate token revealed that this machine was deleted
-	readmission         readmission
-	workerPlane         Plane
-	stopped             bool // the machine was deleted: no check-ins until askAgain
-	returned            bool // the plane accepted a check-in although this machine is marked as deleted
+	mu                    sync.Mutex
+	lastResult            wire.LastCheck
+	lastElapsed           time.Duration // Clock.Elapsed at the last check-in; setting the clock does not change it
+	initElapsed           time.Duration // Clock.Elapsed at Init
+	lastAcceptedAt        time.Time
+	acceptedElapsed       time.Duration // Clock.Elapsed at the last accepted check-in
+	clockProblem          string        // the result of ClockProblem
+	clockOffset           *time.Duration
+	planeTime             time.Time     // the plane's clock at its last answer
+	planeElapsed          time.Duration // Clock.Elapsed at that answer
+	reportedOffset        time.Duration // the offset when OnClockSkew was last called
+	skewedElapsed         time.Duration // Clock.Elapsed when OnClockSkew was last called
+	clockWasSet           bool          // the machine's clock has been set since OnClockSkew was last called
+	requests              wire.Requests
+	wantGateVersion       int64                 // version of the gate token that the plane wants machines to use
+	wantVersions          map[string]int64      // for each kind of material, the version that the plane wants machines to use
+	unansweredCount       int                   // check-ins in a row without an answer
+	mustAskPrevious       bool                  // the worker must ask the previous plane for newer signed statements
+	mustSeekStatement     bool                  // a check-in was refused, so the worker must look for a newer signed statement
+	acceptedCredential    credential.Credential // credential that the last accepted check-in presented
+	unauthorizedCheckIn   bool                  // a check-in was refused, possibly because of the gate token
+	deletionRevealed      bool                  // a request for the gate token revealed that this machine was deleted
+	readmission           readmissionBackoff
+	workerPlane           Plane
+	checkInsStopped       bool // the machine was deleted: no check-ins until recheckDeletionAt
+	acceptedAfterDeletion bool // the plane accepted a check-in although this machine is marked as deleted
 }
 
 // Init prepares the loop. It must be called before any other method.
 func (l *Loop) Init() {
 	var b [10]byte
 	rand.Read(b[:])
-	l.instance = strings.ToLower(base32.StdEncoding.EncodeToString(b[:]))
-	l.kick, l.work, l.reload, l.redial = make(chan struct{}, 1), make(chan struct{}, 1), make(chan struct{}, 1), make(chan struct{}, 1)
-	l.pace = newPace()
+	l.instanceID = strings.ToLower(base32.StdEncoding.EncodeToString(b[:]))
+	l.kick, l.wakeWorker, l.reload, l.redial = make(chan struct{}, 1), make(chan struct{}, 1), make(chan struct{}, 1), make(chan struct{}, 1)
+	l.pacer = newPacer()
 
 	switch {
 	case l.Now != nil:
@@ -144,10 +144,10 @@ func (l *Loop) Init() {
 
 	l.Now = stripMonotonic(l.Now)
 	if l.Clock == nil {
-		l.Clock = clock.New(clock.Fixed(l.Now))
+		l.Clock = clock.New(clock.WallOnlySource(l.Now))
 	}
 
-	l.last.IntervalS = l.pace.interval.Seconds()
+	l.lastResult.IntervalS = l.pacer.interval.Seconds()
 	l.initElapsed = l.Clock.Elapsed()
 }
 
@@ -157,13 +157,13 @@ func stripMonotonic(now func() time.Time) func() time.Time {
 	return func() time.Time { return now().Round(0) }
 }
 
-// Kick requests a check-in as soon as the minimum time between check-ins has passed (R10).
-func (l *Loop) Kick() { poke(l.kick) }
+// CheckInSoon requests a check-in as soon as the minimum time between check-ins has passed (R10).
+func (l *Loop) CheckInSoon() { trySignal(l.kick) }
 
 // Reload tells the loop that Store and MutualTLS.Certs have reread their files.
-func (l *Loop) Reload() { poke(l.reload) }
+func (l *Loop) Reload() { trySignal(l.reload) }
 
-func poke(ch chan struct{}) {
+func trySignal(ch chan struct{}) {
 	select {
 	case ch <- struct{}{}:
 	default:
@@ -174,36 +174,36 @@ func poke(ch chan struct{}) {
 func (l *Loop) Status() *wire.LastCheck {
 	l.mu.Lock()
 	defer l.mu.Unlock()
-	if l.last.At.IsZero() {
+	if l.lastResult.At.IsZero() {
 		return nil
 	}
-	last := l.last
-	last.OKAt = wire.TimeOf(l.lastOK)
+	last := l.lastResult
+	last.OKAt = wire.TimeOf(l.lastAcceptedAt)
 	last.AgeS = max(0, l.Clock.Elapsed()-l.lastElapsed).Seconds()
 	return &last
 }
 
-// Answered returns how long ago the plane last accepted a check-in. ok is false if it has accepted none since agentd
+// LastAcceptedAge returns how long ago the plane last accepted a check-in. ok is false if it has accepted none since agentd
 // started. Setting the clock does not change the result.
-func (l *Loop) Answered() (age time.Duration, ok bool) {
+func (l *Loop) LastAcceptedAge() (age time.Duration, ok bool) {
 	l.mu.Lock()
 	defer l.mu.Unlock()
-	return max(0, l.Clock.Elapsed()-l.okElapsed), !l.lastOK.IsZero()
+	return max(0, l.Clock.Elapsed()-l.acceptedElapsed), !l.lastAcceptedAt.IsZero()
 }
 
-// Starting reports whether the first check-in has no result yet.
-func (l *Loop) Starting() bool {
+// IsStarting reports whether the first check-in has no result yet.
+func (l *Loop) IsStarting() bool {
 	l.mu.Lock()
 	defer l.mu.Unlock()
-	return l.last.At.IsZero() && l.Clock.Elapsed()-l.initElapsed < firstCheckInWindow
+	return l.lastResult.At.IsZero() && l.Clock.Elapsed()-l.initElapsed < firstCheckInWindow
 }
 
-// Fresh reports whether the plane has accepted a check-in within the last two intervals plus 20 seconds.
-func (l *Loop) Fresh() bool {
-	age, ok := l.Answered()
+// HasRecentCheckIn reports whether the plane has accepted a check-in within the last two intervals plus 20 seconds.
+func (l *Loop) HasRecentCheckIn() bool {
+	age, ok := l.LastAcceptedAge()
 	l.mu.Lock()
 	defer l.mu.Unlock()
-	return ok && age <= 2*seconds(l.last.IntervalS)+20*time.Second
+	return ok && age <= 2*seconds(l.lastResult.IntervalS)+20*time.Second
 }
 
 // ClockProblem describes the clock error that makes this machine reject the plane's certificate. It returns ""
@@ -214,20 +214,20 @@ func (l *Loop) ClockProblem() string {
 	return l.clockProblem
 }
 
-// Offset returns the plane's clock minus the machine's, or nil before the first
+// ClockOffset returns the plane's clock minus the machine's, or nil before the first
 // answer.
-func (l *Loop) Offset() *time.Duration {
+func (l *Loop) ClockOffset() *time.Duration {
 	l.mu.Lock()
 	defer l.mu.Unlock()
-	return l.offset
+	return l.clockOffset
 }
 
 // PlaneNow returns the present by the plane's clock. "known" is false before the first answer. Unlike the machine's time plus
-// Offset, the result stays right when somebody sets the machine's clock.
+// ClockOffset, the result stays right when somebody sets the machine's clock.
 func (l *Loop) PlaneNow() (now time.Time, known bool) {
 	l.mu.Lock()
 	defer l.mu.Unlock()
-	return l.planeTime.Add(l.Clock.Elapsed() - l.planeElapsed), l.offset != nil
+	return l.planeTime.Add(l.Clock.Elapsed() - l.planeElapsed), l.clockOffset != nil
 }
 
 // Run makes check-ins until the context ends.
@@ -238,40 +238,40 @@ func (l *Loop) Run(ctx context.Context) {
 	wctx, cancel := context.WithCancel(ctx)
 	defer cancel()
 
-	wg.Go(func() { l.worker(wctx) })
-	l.due = l.Now()
-	l.begin()
+	wg.Go(func() { l.runWorker(wctx) })
+	l.dueAt = l.Now()
+	l.initFromStore()
 
 	for {
-		if !l.await(ctx) {
+		if !l.waitUntilDue(ctx) {
 			return
 		}
 
-		l.doubtDeletion()
-		cred, ok := l.ready()
+		l.recheckDeletion()
+		cred, ok := l.credentialToPresent()
 		if !ok {
-			l.due = l.Now().Add(idleWait)
+			l.dueAt = l.Now().Add(idleWait)
 			continue
 		}
 
-		if a, ok := l.choose(cred); ok {
+		if a, ok := l.chooseAuth(cred); ok {
 			l.checkIn(ctx, a)
 		} else {
-			l.awaitCertificate()
+			l.requestCertificateFirst()
 		}
 	}
 }
 
-// await returns true when a check-in is due, and false when the context ended.
-func (l *Loop) await(ctx context.Context) bool {
+// waitUntilDue returns true when a check-in is due, and false when the context ended.
+func (l *Loop) waitUntilDue(ctx context.Context) bool {
 	for {
 		// Read the time before calling Poll. Otherwise, if the machine slept right after Look, the next check-in would
 		// start without waiting for the clock to be synchronized.
 		now := l.Now()
 		// Compare the clocks before every wait, in case the wall clock was set during the last check-in. A check-in takes
 		// up to 30 seconds, and a machine often sets its clock soon after booting. If the clock was set back,
-		// l.started is in the future, and the next check-in would wait until then.
-		if c := l.Clock.Poll(); c.Matters() {
+		// l.lastStartedAt is in the future, and the next check-in would wait until then.
+		if c := l.Clock.Poll(); c.IsSignificant() {
 			l.Log.Info("the machine slept or its clock was set", "slept", c.Slept.Round(time.Second), "stepped", c.Stepped.Round(time.Second))
 			if l.client != nil {
 				l.client.Close()
@@ -282,20 +282,20 @@ func (l *Loop) await(ctx context.Context) bool {
 
 			// The agent accepts a deletion only after two `revoked` answers a minute apart. A clock step could make
 			// that minute seem to have passed, so forget the first answer.
-			l.due, l.started, l.revokedAt = l.Now(), time.Time{}, time.Time{}
+			l.dueAt, l.lastStartedAt, l.revokedAt = l.Now(), time.Time{}, time.Time{}
 			l.mu.Lock()
-			l.clockSet = true
+			l.clockWasSet = true
 			l.mu.Unlock()
 			continue
 		}
 
-		if earliest := l.started.Add(l.pace.floor); !l.started.IsZero() && l.due.Before(earliest) {
-			l.due = earliest
+		if earliest := l.lastStartedAt.Add(l.pacer.floor); !l.lastStartedAt.IsZero() && l.dueAt.Before(earliest) {
+			l.dueAt = earliest
 		}
 
-		wait := l.due.Sub(now)
+		wait := l.dueAt.Sub(now)
 		if wait <= 0 {
-			if wait = l.Clock.Hold(l.pace.maxClockSyncWait()); wait == 0 {
+			if wait = l.Clock.SyncDelay(l.pacer.maxClockSyncWait()); wait == 0 {
 				return ctx.Err() == nil
 			}
 		}
@@ -306,13 +306,13 @@ func (l *Loop) await(ctx context.Context) bool {
 			t.Stop()
 			return false
 		case <-l.kick:
-			l.due, l.pace.kicked = now, true
+			l.dueAt, l.pacer.wasCutShort = now, true
 		case <-l.reload:
-			l.begin()
-			l.pace.failures, l.revokedAt = 0, time.Time{}
-			l.due = now
+			l.initFromStore()
+			l.pacer.failures, l.revokedAt = 0, time.Time{}
+			l.dueAt = now
 		case <-l.redial:
-			l.open()
+			l.openClient()
 		case <-t.C:
 		}
 
@@ -320,36 +320,36 @@ func (l *Loop) await(ctx context.Context) bool {
 	}
 }
 
-// begin sets up the loop's state. Call it each time Store has read the credential files.
-func (l *Loop) begin() {
-	l.open()
+// initFromStore sets up the loop's state. Call it each time Store has read the credential files.
+func (l *Loop) initFromStore() {
+	l.openClient()
 	l.mu.Lock()
-	l.stopped = l.Store.Status().Revoked
+	l.checkInsStopped = l.Store.Status().Revoked
 	l.mu.Unlock()
-	l.askAgain = l.Now().Add(askAgainFirst)
+	l.recheckDeletionAt = l.Now().Add(firstDeletionRecheck)
 }
 
-// doubtDeletion lets a deleted machine resume its check-ins at l.askAgain, because the plane may have reported the
+// recheckDeletion lets a deleted machine resume its check-ins at l.recheckDeletionAt, because the plane may have reported the
 // deletion by mistake. The check-ins stop again if the plane does not answer in time.
-func (l *Loop) doubtDeletion() {
+func (l *Loop) recheckDeletion() {
 	st, now := l.Store.Status(), l.Now()
 	l.mu.Lock()
 	defer l.mu.Unlock()
 
 	switch {
-	case !st.Revoked || now.Before(l.askAgain):
-	case !l.stopped: // the plane did not answer within deletionRecheckTimeout
-		l.stopped, l.askAgain = true, now.Add(deletionRecheckInterval)
-	case now.Sub(st.RevokedAt) < askAgainFor:
+	case !st.Revoked || now.Before(l.recheckDeletionAt):
+	case !l.checkInsStopped: // the plane did not answer within deletionRecheckTimeout
+		l.checkInsStopped, l.recheckDeletionAt = true, now.Add(deletionRecheckInterval)
+	case now.Sub(st.RevokedAt) < deletionRecheckWindow:
 		l.Log.Info("asking the plane again whether this machine was deleted")
-		l.stopped, l.askAgain = false, now.Add(deletionRecheckTimeout)
-		l.pace, l.revokedAt = newPace(), time.Time{}
+		l.checkInsStopped, l.recheckDeletionAt = false, now.Add(deletionRecheckTimeout)
+		l.pacer, l.revokedAt = newPacer(), time.Time{}
 	}
 }
 
-// open makes the client for the plane. The plane's URL and roots come from memory, because reading a file could
+// openClient makes the client for the plane. The plane's URL and roots come from memory, because reading a file could
 // block (R17).
-func (l *Loop) open() {
+func (l *Loop) openClient() {
 	if l.client != nil {
 		l.client.Close()
 		l.client = nil
@@ -357,13 +357,13 @@ func (l *Loop) open() {
 
 	if r := l.MutualTLS; r != nil {
 		r.close()
-		r.next, r.refusals, r.unanswered = newest, 0, 0
+		r.nextCandidate, r.refusalCount, r.unansweredCount = newest, 0, 0
 	}
 
 	p, gate := l.Store.Plane()
-	l.gate = 0
+	l.gateVersion = 0
 	if gate != nil {
-		l.gate = gate.Version
+		l.gateVersion = gate.Version
 	}
 
 	if p != nil {
@@ -371,32 +371,32 @@ func (l *Loop) open() {
 		if err != nil {
 			l.Log.Error("cannot use the stored plane configuration", "error", err)
 		} else {
-			l.client, l.home = c, p.URL
+			l.client, l.planeURL = c, p.URL
 		}
 	}
 
 	l.mu.Lock()
 	l.workerPlane = l.client
 	if r := l.MutualTLS; r != nil {
-		r.by, r.mutual, r.renew, r.certificateRefused, r.toBearer = nil, nil, false, false, false
+		r.acceptedAuth, r.sharedClient, r.mustRenew, r.certificateRefused, r.switchingToBearer = nil, nil, false, false, false
 	}
 	l.mu.Unlock()
 }
 
-// ready returns the credential to present. It returns false if there is no
+// credentialToPresent returns the credential to present. It returns false if there is no
 // credential or no plane, or if the machine was deleted.
-func (l *Loop) ready() (credential.Credential, bool) {
+func (l *Loop) credentialToPresent() (credential.Credential, bool) {
 	l.mu.Lock()
-	stopped := l.stopped
+	stopped := l.checkInsStopped
 	l.mu.Unlock()
 	if l.client == nil || stopped {
 		return credential.Credential{}, false
 	}
-	return l.Store.Present()
+	return l.Store.CredentialToPresent()
 }
 
 func (l *Loop) checkIn(ctx context.Context, a auth) {
-	l.started = l.Now()
+	l.lastStartedAt = l.Now()
 	began := time.Now()
 	l.seq++
 	var answer *wire.CheckAnswer
@@ -415,48 +415,48 @@ func (l *Loop) checkIn(ctx context.Context, a auth) {
 	case err == nil:
 		l.revokedAt = time.Time{}
 		l.mark = answer.Mark
-		wait = l.pace.answered(answer, l.Store.Lab(answer.TestFloorS > 0))
-		l.accepted(a, answer.Generation, now)
-		l.Store.GateAccepted(l.gate)
-		l.note(answer, now, time.Since(began))
+		wait = l.pacer.delayAfterSuccess(answer, l.Store.InTestLab(answer.TestFloorS > 0))
+		l.recordAccepted(a, answer.Generation, now)
+		l.Store.MarkGateAccepted(l.gateVersion)
+		l.recordResponse(answer, now, time.Since(began))
 
 		l.mu.Lock()
-		l.answered, l.wantGate, l.want, l.unauthorizedCheckIn, l.deleted = a.cred, answer.Want[wire.MaterialGate], answer.Want, false, false
-		l.readmission = readmission{}
-		l.returned = l.returned || l.Store.Status().Revoked
+		l.acceptedCredential, l.wantGateVersion, l.wantVersions, l.unauthorizedCheckIn, l.deletionRevealed = a.cred, answer.Want[wire.MaterialGate], answer.Want, false, false
+		l.readmission = readmissionBackoff{}
+		l.acceptedAfterDeletion = l.acceptedAfterDeletion || l.Store.Status().Revoked
 		l.mu.Unlock()
 
-		if l.Accepted != nil { // first, because the answer can change the result of DiskForgets
-			l.Accepted(answer)
+		if l.OnAccepted != nil { // first, because the answer can change the result of DiskForgets
+			l.OnAccepted(answer)
 		}
-		poke(l.work)
+		trySignal(l.wakeWorker)
 	case a.cert != nil:
-		wait = l.refusedCertificate(a, err, now)
+		wait = l.handleCertificateFailure(a, err, now)
 	default:
-		wait = l.refusal(a.cred, err, now)
+		wait = l.handleFailure(a.cred, err, now)
 	}
 
-	if err != nil && l.Failed != nil {
-		l.Failed()
+	if err != nil && l.OnFailed != nil {
+		l.OnFailed()
 	}
 
-	l.noteClock(err)
+	l.recordClockProblem(err)
 	l.countUnanswered(err)
-	l.due = l.started.Add(wait)
-	l.report(err, now, wait)
+	l.dueAt = l.lastStartedAt.Add(wait)
+	l.recordResult(err, now, wait)
 }
 
 var errExpired = errors.New("the client certificate has expired; requesting another one")
 
 func (l *Loop) header() wire.CheckHeader {
-	return wire.CheckHeader{Instance: l.instance, Seq: l.seq, Mark: l.mark, Clock: l.Now()}
+	return wire.CheckHeader{Instance: l.instanceID, Seq: l.seq, Mark: l.mark, Clock: l.Now()}
 }
 
-// offsetMatters is how far the clock offset must move before Skewed is called. Smaller changes are usually
+// skewThreshold is how far the clock offset must move before OnClockSkew is called. Smaller changes are usually
 // caused by slow answers.
-const offsetMatters = 5 * time.Second
+const skewThreshold = 5 * time.Second
 
-// minSkewInterval is the minimum time between calls to Skewed. Without it, a compromised plane could make the machine
+// minSkewInterval is the minimum time between calls to OnClockSkew. Without it, a compromised plane could make the machine
 // run its probes after every check-in.
 const minSkewInterval = time.Minute
 
@@ -465,8 +465,8 @@ const minSkewInterval = time.Minute
 // none of its requests.
 func (l *Loop) body(a auth, lifecycle wire.Lifecycle) []byte {
 	b := l.Body()
-	b.Lifecycle, b.CheckURL = lifecycle, l.url
-	if at := a.answers(); !at.IsZero() {
+	b.Lifecycle, b.CheckURL = lifecycle, l.lastURL
+	if at := a.rotationRequestedAt(); !at.IsZero() {
 		b.Echo.Rotate = &at
 	}
 
@@ -474,7 +474,7 @@ func (l *Loop) body(a auth, lifecycle wire.Lifecycle) []byte {
 		all := b.Readiness.Blockers
 		kept := slices.Clone(all[:min(len(all), wire.MaxBlockers)])
 		for i := range kept {
-			kept[i].Detail, kept[i].Remedy = clip(kept[i].Detail), clip(kept[i].Remedy)
+			kept[i].Detail, kept[i].Remedy = truncateAtWord(kept[i].Detail), truncateAtWord(kept[i].Remedy)
 		}
 		b.Readiness = &wire.CheckReadiness{Blockers: kept}
 	}
@@ -487,9 +487,9 @@ func (l *Loop) body(a auth, lifecycle wire.Lifecycle) []byte {
 	return out
 }
 
-// clip truncates a long text and appends an ellipsis. It cuts only between words, because the plane removes network
+// truncateAtWord truncates a long text and appends an ellipsis. It cuts only between words, because the plane removes network
 // addresses from the text (R18) and would not recognize half an address.
-func clip(s string) string {
+func truncateAtWord(s string) string {
 	if len(s) <= wire.MaxBlockerText {
 		return s
 	}
@@ -497,21 +497,21 @@ func clip(s string) string {
 	return s[:strings.LastIndexByte(s[:wire.MaxBlockerText-len(mark)], ' ')+1] + mark
 }
 
-// Last sends the final check-in before agentd stops, without waiting for the minimum time between check-ins (R10,
+// SendFinalCheckIn sends the final check-in before agentd stops, without waiting for the minimum time between check-ins (R10,
 // R11). It uses its own short deadline, because the agent's context is already cancelled. Call it only from Run
 // or after Run has returned.
-func (l *Loop) Last(reason string) error {
-	cred, ok := l.ready()
+func (l *Loop) SendFinalCheckIn(reason string) error {
+	cred, ok := l.credentialToPresent()
 	if !ok {
 		return nil
 	}
 
-	a, ok := l.choose(cred)
+	a, ok := l.chooseAuth(cred)
 	if !ok {
 		return errExpired
 	}
 
-	ctx, cancel := context.WithTimeout(context.Background(), lastBudget)
+	ctx, cancel := context.WithTimeout(context.Background(), finalCheckInTimeout)
 	defer cancel()
 
 	client, err := l.clientFor(a)

@@ -152,7 +152,7 @@ func TestCheckInsRespectFloor(t *testing.T) { // R9, R10
 	withLoop(t, ok(1), func(l *Loop, p *fake) { // the plane's interval of 1 s is below the floor
 		for range 1000 {
 			time.Sleep(100 * time.Millisecond)
-			l.Kick() // agentd does this whenever the readiness changes
+			l.CheckInSoon() // agentd does this whenever the readiness changes
 		}
 		for _, g := range intervals(p.times()) {
 			if g < 10*time.Second {
@@ -176,7 +176,7 @@ func TestCheckInsRespectFloor(t *testing.T) { // R9, R10
 func TestKickCausesImmediateCheckIn(t *testing.T) { // R10
 	withLoop(t, ok(300), func(l *Loop, p *fake) {
 		time.Sleep(30 * time.Second)
-		l.Kick()
+		l.CheckInSoon()
 		synctest.Wait()
 		if n := len(p.times()); n != 2 {
 			t.Fatalf("%d checks, want the second at once", n)
@@ -227,7 +227,7 @@ func TestStopIsReportedAfterDelay(t *testing.T) { // R11
 		for _, c := range []struct {
 			delay, took time.Duration
 			reported    bool
-		}{{3 * time.Second, 3 * time.Second, true}, {lastBudget, 0, false}} {
+		}{{3 * time.Second, 3 * time.Second, true}, {finalCheckInTimeout, 0, false}} {
 			began, first := time.Now(), len(p.times())+1
 			p.set(func(n int, cred credential.Credential) (*wire.CheckAnswer, error) {
 				if n == first {
@@ -235,7 +235,7 @@ func TestStopIsReportedAfterDelay(t *testing.T) { // R11
 				}
 				return ok(30)(n, cred)
 			})
-			if err := l.Last(wire.ReasonPerson); (err == nil) != c.reported || time.Since(began) != c.took {
+			if err := l.SendFinalCheckIn(wire.ReasonPerson); (err == nil) != c.reported || time.Since(began) != c.took {
 				t.Errorf("a pause of %s: %v after %s", c.delay, err, time.Since(began))
 			}
 		}
@@ -255,9 +255,9 @@ func TestRetryAfterIsRespectedAndSpread(t *testing.T) { // R19
 
 func TestCheckInsEndAfterTwoRevokedAnswersAMinuteApart(t *testing.T) { // R22
 	withLoop(t, refuse(plane.Refusal{Code: wire.CodeRevoked, Status: 410, Machine: "self"}), func(l *Loop, p *fake) {
-		l.Kick()
+		l.CheckInSoon()
 		time.Sleep(30 * time.Second)
-		l.Kick() // a second `revoked` answer within a minute has no effect
+		l.CheckInSoon() // a second `revoked` answer within a minute has no effect
 		time.Sleep(24 * time.Hour)
 		at := p.times()
 		at = at[:len(at)-1] // the last check-in only reports the stop (R11)
@@ -271,7 +271,7 @@ func TestCheckInsEndAfterTwoRevokedAnswersAMinuteApart(t *testing.T) { // R22
 		if !l.Store.Status().Revoked {
 			t.Fatal("the deletion was not recorded")
 		}
-		if _, ok := l.Store.Present(); !ok {
+		if _, ok := l.Store.CredentialToPresent(); !ok {
 			t.Fatal("the credential was discarded")
 		}
 	})
@@ -310,7 +310,7 @@ func TestRefusalKeepsCredentialAndInterval(t *testing.T) { // R20, R22
 			if n < 100 || n > 140 {
 				t.Errorf("%s: %d tries in an hour at 30 s", code, n)
 			}
-			if _, ok := l.Store.Present(); !ok {
+			if _, ok := l.Store.CredentialToPresent(); !ok {
 				t.Errorf("%s: the credential was discarded", code)
 			}
 		})
@@ -324,7 +324,7 @@ func TestLastCheckInHasOwnDeadlineAndIgnoresFloor(t *testing.T) { // R10, R11
 		p.mu.Unlock()
 
 		began := time.Now()
-		if err := l.Last(wire.ReasonSignal); err == nil {
+		if err := l.SendFinalCheckIn(wire.ReasonSignal); err == nil {
 			t.Error("a last check that hangs succeeded")
 		}
 
@@ -443,10 +443,10 @@ func TestCheckInBodySizeIsLimited(t *testing.T) {
 
 func TestLongBlockerTextIsCutBetweenWords(t *testing.T) { // R18
 	text := strings.Repeat("word ", wire.MaxBlockerText/5-1) + "192.0.2.9:22 and more"
-	if got := clip(text); len(got) > wire.MaxBlockerText || !strings.HasSuffix(got, "word …") {
+	if got := truncateAtWord(text); len(got) > wire.MaxBlockerText || !strings.HasSuffix(got, "word …") {
 		t.Errorf(`clip(text): got %q, want len(got) at most wire.MaxBlockerText and text ending in "word …"`, got)
 	}
-	if got := clip(strings.Repeat("x", 2*wire.MaxBlockerText)); got != "…" {
+	if got := truncateAtWord(strings.Repeat("x", 2*wire.MaxBlockerText)); got != "…" {
 		t.Errorf(`clip: got %q, want "…"`, got)
 	}
 }

@@ -25,14 +25,14 @@ func (l *Loop) countUnanswered(err error) {
 	l.mu.Lock()
 	defer l.mu.Unlock()
 	if err == nil || (errors.As(err, &r) && r.Code != "") {
-		l.unanswered = 0
+		l.unansweredCount = 0
 		return
 	}
 
-	l.unanswered++
-	if n := l.unanswered; n == askPreviousAfter || n == 2*askPreviousAfter || n%askPreviousInterval == 0 {
-		l.askPrevious = true
-		poke(l.work)
+	l.unansweredCount++
+	if n := l.unansweredCount; n == askPreviousAfter || n == 2*askPreviousAfter || n%askPreviousInterval == 0 {
+		l.mustAskPrevious = true
+		trySignal(l.wakeWorker)
 	}
 }
 
@@ -41,11 +41,11 @@ func (l *Loop) countUnanswered(err error) {
 func (l *Loop) advancePlane(ctx context.Context, client Plane) {
 	l.mu.Lock()
 	f, ok := l.preferMutual(client).(credential.Fetcher)
-	cred, want, seekStatement, askPrevious := l.answered, l.want, l.seekStatement, l.askPrevious
-	l.seekStatement, l.askPrevious = false, false
+	cred, want, seekStatement, askPrevious := l.acceptedCredential, l.wantVersions, l.mustSeekStatement, l.mustAskPrevious
+	l.mustSeekStatement, l.mustAskPrevious = false, false
 	l.mu.Unlock()
 
-	ctx, cancel := context.WithTimeout(ctx, workBudget)
+	ctx, cancel := context.WithTimeout(ctx, workTimeout)
 	defer cancel()
 
 	var moved bool
@@ -59,7 +59,7 @@ func (l *Loop) advancePlane(ctx context.Context, client Plane) {
 		p, _ := l.Store.Plane()
 		each := l.fallbackAt(p, client)
 		defer each.close()
-		moved, err = l.Store.SeekPlane(ctx, each, l.tryPlane)
+		moved, err = l.Store.SeekStatement(ctx, each, l.tryPlane)
 	case l.diskForgets(): // the plane must not count on the move
 		return
 	default:
@@ -71,16 +71,16 @@ func (l *Loop) advancePlane(ctx context.Context, client Plane) {
 
 	if moved {
 		st := l.Store.Status()
-		l.Log.Info("applied a signed statement", "plane", st.Plane, "have", st.Have)
-		poke(l.redial)
-		l.Kick()
+		l.Log.Info("applied a signed statement", "plane", st.PlaneURL, "have", st.AppliedVersions)
+		trySignal(l.redial)
+		l.CheckInSoon()
 	}
 }
 
 // askPreviousPlane requests newer signed statements from the previous plane, because the current
 // plane does not answer.
 func (l *Loop) askPreviousPlane(ctx context.Context) (moved bool, err error) {
-	before := l.Store.Previous()
+	before := l.Store.PreviousPlane()
 	if before == nil {
 		return false, nil
 	}
@@ -88,7 +88,7 @@ func (l *Loop) askPreviousPlane(ctx context.Context) (moved bool, err error) {
 	// Someone else may own the previous URL by now, so do not send the gate token there. Signed statements can
 	// be fetched without it.
 	var bearer Plane
-	if l.Store.TrustsPrevious() {
+	if l.Store.TrustsPreviousPlane() {
 		if bearer, err = l.Dial(*before, nil); err != nil {
 			return false, err
 		}
@@ -98,17 +98,17 @@ func (l *Loop) askPreviousPlane(ctx context.Context) (moved bool, err error) {
 	each := l.fallbackAt(before, bearer)
 	defer each.close()
 
-	each.onlyIfRejected = true
-	return l.Store.SeekAtPrevious(ctx, each, l.tryPlane)
+	each.bearerOnlyIfRejected = true
+	return l.Store.SeekStatementAtPrevious(ctx, each, l.tryPlane)
 }
 
-// likely returns the certificate that the plane has last accepted, or else the one that the machine would present. It
+// likelyKeyPair returns the certificate that the plane has last accepted, or else the one that the machine would present. It
 // returns nil if the machine uses its bearer token.
-func (l *Loop) likely() *certificate.KeyPair {
-	if h := l.known(); h != nil || l.MutualTLS == nil {
+func (l *Loop) likelyKeyPair() *certificate.KeyPair {
+	if h := l.acceptedKeyPair(); h != nil || l.MutualTLS == nil {
 		return h
 	}
-	return l.MutualTLS.Certs.Present()
+	return l.MutualTLS.Certs.KeyToPresent()
 }
 
 // tryPlane checks that the plane at p.URL recognizes this machine. With mutual TLS, it requests a certificate;
@@ -123,7 +123,7 @@ func (l *Loop) tryPlane(ctx context.Context, p credential.Plane, m *wire.Materia
 
 	err = errors.New("this machine has no credential to present")
 	for _, cred := range l.Store.Candidates() {
-		if err = l.tryCredential(ctx, client, cred, p.URL, m); !refusesCredential(err) {
+		if err = l.tryCredential(ctx, client, cred, p.URL, m); !isCredentialRefusal(err) {
 			break
 		}
 	}
@@ -131,16 +131,16 @@ func (l *Loop) tryPlane(ctx context.Context, p credential.Plane, m *wire.Materia
 	return err
 }
 
-// refusesCredential reports whether err is a plane's refusal of a credential. Other refusals, such as that of a busy
+// isCredentialRefusal reports whether err is a plane's refusal of a credential. Other refusals, such as that of a busy
 // plane or of a foreign server, are no reason to present another one.
-func refusesCredential(err error) bool {
+func isCredentialRefusal(err error) bool {
 	var r *plane.Refusal
 	return errors.As(err, &r) && (r.Code == wire.CodeUnauthorized || r.Code == wire.CodeBehind || r.Code == wire.CodeRevoked)
 }
 
 // tryCredential makes the request of tryPlane with one credential.
 func (l *Loop) tryCredential(ctx context.Context, client Plane, cred credential.Credential, url string, m *wire.Material) error {
-	if h := l.known(); h != nil {
+	if h := l.acceptedKeyPair(); h != nil {
 		return l.certifyAt(ctx, client, cred, h, url)
 	}
 
@@ -151,7 +151,7 @@ func (l *Loop) tryCredential(ctx context.Context, client Plane, cred credential.
 
 	got, want, err := f.Material(ctx, cred, m.Kind, m.Version)
 	// After a refused check-in, a machine with a certificate does not know which of its credentials the plane accepts.
-	if h := l.likely(); h != nil && errors.As(err, new(*plane.Refusal)) {
+	if h := l.likelyKeyPair(); h != nil && errors.As(err, new(*plane.Refusal)) {
 		return l.certifyAt(ctx, client, cred, h, url)
 	}
 

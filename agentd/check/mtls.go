@@ -41,25 +41,25 @@ type MutualTLS struct {
 	// certificate that source() returns.
 	Dial func(p credential.Plane, gate *wire.CredentialGate, url string, source func() *tls.Certificate) (MutualPlane, error)
 
-	presented atomic.Pointer[tls.Certificate] // the certificate that the next request presents
+	certToPresent atomic.Pointer[tls.Certificate] // the certificate that the next request presents
 
 	// Only Run's goroutine uses these fields.
-	next       candidate // the key or token to use in the next check-in
-	refusals   int       // number of refused check-ins in a row
-	unanswered int       // check-ins in a row that got no answer
-	client     MutualPlane
-	address    string
+	nextCandidate   candidate // the key or token to use in the next check-in
+	refusalCount    int       // number of refused check-ins in a row
+	unansweredCount int       // check-ins in a row that got no answer
+	client          MutualPlane
+	listenerURL     string
 
 	// Guarded by the loop's mu.
-	by                 *auth        // what the last accepted check-in presented; nil after a refusal
-	renew              bool         // request a new certificate, even if the current one is valid
-	renewEarlier       bool         // when renewing, use an earlier key instead of the current one
-	unreachable        bool         // the last two or more check-ins got no answer from the listener
-	switchOffer        *switchOffer // set by the last renewal
-	certificateRefused bool         // the plane refused the last certificate request
-	toBearer           bool         // present the next-generation bearer token
-	mutual             MutualPlane
-	problem            string // why the machine cannot use its certificate
+	acceptedAuth        *auth        // what the last accepted check-in presented; nil after a refusal
+	mustRenew           bool         // request a new certificate, even if the current one is valid
+	renewEarlierKey     bool         // when renewing, use an earlier key instead of the current one
+	listenerUnreachable bool         // the last two or more check-ins got no answer from the listener
+	switchOffer         *switchOffer // set by the last renewal
+	certificateRefused  bool         // the plane refused the last certificate request
+	switchingToBearer   bool         // present the next-generation bearer token
+	sharedClient        MutualPlane
+	certificateProblem  string // why the machine cannot use its certificate
 }
 
 // CertificateProblem returns the reason why the machine cannot use its client certificate, or "" if it can.
@@ -69,17 +69,17 @@ func (l *Loop) CertificateProblem() string {
 	if l.MutualTLS == nil {
 		return ""
 	}
-	return l.MutualTLS.problem
+	return l.MutualTLS.certificateProblem
 }
 
-// setProblem sets the result of CertificateProblem, and calls l.Changed if the value is new.
-func (l *Loop) setProblem(problem string) {
+// setCertificateProblem sets the result of CertificateProblem, and calls l.OnBlockerChange if the value is new.
+func (l *Loop) setCertificateProblem(problem string) {
 	l.mu.Lock()
-	changed := l.MutualTLS.problem != problem
-	l.MutualTLS.problem = problem
+	changed := l.MutualTLS.certificateProblem != problem
+	l.MutualTLS.certificateProblem = problem
 	l.mu.Unlock()
-	if changed && l.Changed != nil {
-		l.Changed()
+	if changed && l.OnBlockerChange != nil {
+		l.OnBlockerChange()
 	}
 }
 
@@ -98,22 +98,22 @@ func (l *Loop) candidateOf(a auth) candidate {
 	switch {
 	case a.cert == nil:
 		return bearerToken
-	case a.cert.Same(l.MutualTLS.Certs.Next()):
+	case a.cert.HasSameKey(l.MutualTLS.Certs.Next()):
 		return nextKey
 	default:
 		return currentKey
 	}
 }
 
-// cert returns the key and certificate for the next check-in, or nil if the check-in presents the bearer
+// keyPairToPresent returns the key and certificate for the next check-in, or nil if the check-in presents the bearer
 // token.
-func (r *MutualTLS) cert() *certificate.KeyPair {
+func (r *MutualTLS) keyPairToPresent() *certificate.KeyPair {
 	switch next := r.Certs.Next(); {
-	case r.next == newest:
-		return r.Certs.Present()
-	case r.next == nextKey && next != nil && next.TLS != nil:
+	case r.nextCandidate == newest:
+		return r.Certs.KeyToPresent()
+	case r.nextCandidate == nextKey && next != nil && next.TLS != nil:
 		return next
-	case r.next <= currentKey:
+	case r.nextCandidate <= currentKey:
 		return r.Certs.Current()
 	default:
 		return nil
@@ -127,13 +127,13 @@ type auth struct {
 	cert *certificate.KeyPair
 }
 
-// answers returns the timestamp of the rotation request that led to this key or token, or zero if no rotation
+// rotationRequestedAt returns the timestamp of the rotation request that led to this key or token, or zero if no rotation
 // was requested.
-func (a auth) answers() time.Time {
+func (a auth) rotationRequestedAt() time.Time {
 	if a.cert != nil {
-		return a.cert.Answers
+		return a.cert.RotationRequestedAt
 	}
-	return a.cred.Answers
+	return a.cred.RotationRequestedAt
 }
 
 // planeNow returns the time on the plane's clock. If the clock offset is not known yet, it returns this
@@ -145,38 +145,38 @@ func (l *Loop) planeNow() time.Time {
 	return l.Now()
 }
 
-// choose returns the certificate or token for the next check-in. It returns false if the machine must first get a
+// chooseAuth returns the certificate or token for the next check-in. It returns false if the machine must first get a
 // new certificate.
-func (l *Loop) choose(cred credential.Credential) (auth, bool) {
+func (l *Loop) chooseAuth(cred credential.Credential) (auth, bool) {
 	r := l.MutualTLS
 	if r == nil {
 		return auth{cred: cred}, true
 	}
 
-	h := r.cert()
+	h := r.keyPairToPresent()
 	l.mu.Lock()
 	defer l.mu.Unlock()
 
-	if r.toBearer || r.certificateRefused || h == nil {
+	if r.switchingToBearer || r.certificateRefused || h == nil {
 		return auth{cred: cred}, true
 	}
 
 	offset := time.Duration(0)
-	if l.offset != nil {
-		offset = *l.offset
+	if l.clockOffset != nil {
+		offset = *l.clockOffset
 	}
-	if r.Certs.Usable(h, l.Now().Add(offset)) {
+	if r.Certs.IsUsable(h, l.Now().Add(offset)) {
 		return auth{cred: cred, cert: h}, true
 	}
 
-	r.renew, r.by = true, nil
+	r.mustRenew, r.acceptedAuth = true, nil
 	return auth{}, false
 }
 
 // clientFor returns a client that presents the given certificate or bearer token.
 func (l *Loop) clientFor(a auth) (Plane, error) {
 	if a.cert == nil {
-		l.url = l.home
+		l.lastURL = l.planeURL
 		return l.client, nil
 	}
 
@@ -186,19 +186,19 @@ func (l *Loop) clientFor(a auth) (Plane, error) {
 		return nil, errors.New("the data directory no longer contains the plane's URL")
 	}
 
-	l.url = listener(a.cert.URL, p, l.Store.Previous())
-	r.presented.Store(a.cert.TLS)
-	if r.client == nil || r.address != l.url {
+	l.lastURL = listenerURL(a.cert.ListenerURL, p, l.Store.PreviousPlane())
+	r.certToPresent.Store(a.cert.TLS)
+	if r.client == nil || r.listenerURL != l.lastURL {
 		r.close()
-		c, err := r.Dial(*p, gate, l.url, r.presented.Load)
+		c, err := r.Dial(*p, gate, l.lastURL, r.certToPresent.Load)
 		if err != nil {
 			return nil, err
 		}
-		r.client, r.address = c, l.url
+		r.client, r.listenerURL = c, l.lastURL
 	}
 
 	l.mu.Lock()
-	r.mutual = r.client
+	r.sharedClient = r.client
 	l.mu.Unlock()
 	return r.client, nil
 }
@@ -210,26 +210,26 @@ func (r *MutualTLS) close() {
 	}
 }
 
-// known returns the certificate that the last accepted check-in presented, or nil.
-func (l *Loop) known() *certificate.KeyPair {
+// acceptedKeyPair returns the certificate that the last accepted check-in presented, or nil.
+func (l *Loop) acceptedKeyPair() *certificate.KeyPair {
 	if l.MutualTLS == nil {
 		return nil
 	}
 	l.mu.Lock()
 	defer l.mu.Unlock()
-	if by := l.MutualTLS.by; by != nil && by.cert != nil && by.cert.TLS != nil {
+	if by := l.MutualTLS.acceptedAuth; by != nil && by.cert != nil && by.cert.TLS != nil {
 		return by.cert
 	}
 	return nil
 }
 
-// accepted records that the plane accepted a check-in with the given certificate or bearer token. `generation` is
+// recordAccepted records that the plane accepted a check-in with the given certificate or bearer token. `generation` is
 // the bearer token's current generation, according to the plane.
-func (l *Loop) accepted(a auth, generation int64, now time.Time) {
+func (l *Loop) recordAccepted(a auth, generation int64, now time.Time) {
 	if a.cert == nil {
-		l.Store.Accepted(a.cred, now)
+		l.Store.MarkAccepted(a.cred, now)
 	} else {
-		l.Store.Confirmed(a.cred.Machine, generation, a.cert.KeyID(), now)
+		l.Store.MarkCertificateAccepted(a.cred.Machine, generation, a.cert.KeyID(), now)
 	}
 
 	r := l.MutualTLS
@@ -237,108 +237,108 @@ func (l *Loop) accepted(a auth, generation int64, now time.Time) {
 		return
 	}
 
-	r.next, r.refusals, r.unanswered = newest, 0, 0
+	r.nextCandidate, r.refusalCount, r.unansweredCount = newest, 0, 0
 	l.mu.Lock()
 	defer l.mu.Unlock()
 
-	r.by = &a
-	r.unreachable = false
-	r.toBearer, r.certificateRefused = false, false
+	r.acceptedAuth = &a
+	r.listenerUnreachable = false
+	r.switchingToBearer, r.certificateRefused = false, false
 	if a.cert == nil {
-		r.renew = false
+		r.mustRenew = false
 	}
 }
 
-// tryOther records that the plane refused the given certificate or bearer token, and selects the
+// selectNextCandidate records that the plane refused the given certificate or bearer token, and selects the
 // next candidate. It returns true if the next check-in should follow at once instead of after an
 // interval. The usual cause of a refusal is a lost answer, and then the next candidate works.
-func (l *Loop) tryOther(a auth) (soon bool) {
+func (l *Loop) selectNextCandidate(a auth) (soon bool) {
 	r := l.MutualTLS
-	if r == nil || (r.Certs.Present() == nil && len(r.Certs.Earlier()) == 0) {
+	if r == nil || (r.Certs.KeyToPresent() == nil && len(r.Certs.EarlierKeys()) == 0) {
 		return false
 	}
 
-	if r.next = l.candidateOf(a) + 1; r.next > bearerToken {
-		r.next = nextKey
+	if r.nextCandidate = l.candidateOf(a) + 1; r.nextCandidate > bearerToken {
+		r.nextCandidate = nextKey
 	}
 
-	r.refusals++
+	r.refusalCount++
 	l.mu.Lock()
 	defer l.mu.Unlock()
 
-	r.by, r.toBearer, r.certificateRefused = nil, false, false
+	r.acceptedAuth, r.switchingToBearer, r.certificateRefused = nil, false, false
 	// A plane restored from an older backup may know only one of this machine's earlier keys. If the plane has
 	// refused all current credentials, request a certificate for an earlier key.
-	if a.cert == nil && (r.Certs.Present() == nil || (r.refusals > 2 && len(r.Certs.Earlier()) > 0)) {
-		r.renew, r.renewEarlier = true, true
+	if a.cert == nil && (r.Certs.KeyToPresent() == nil || (r.refusalCount > 2 && len(r.Certs.EarlierKeys()) > 0)) {
+		r.mustRenew, r.renewEarlierKey = true, true
 	}
 
-	return r.refusals <= 2
+	return r.refusalCount <= 2
 }
 
-// bearerUnanswered records that a check-in with the bearer token got no answer. The plane may still have received that
+// recordBearerUnanswered records that a check-in with the bearer token got no answer. The plane may still have received that
 // check-in, in which case it no longer accepts the client certificate. To find out, the machine presents the certificate
 // in the next check-in.
-func (l *Loop) bearerUnanswered() {
+func (l *Loop) recordBearerUnanswered() {
 	if l.MutualTLS == nil {
 		return
 	}
 	l.mu.Lock()
 	defer l.mu.Unlock()
-	l.MutualTLS.toBearer, l.MutualTLS.certificateRefused = false, false
+	l.MutualTLS.switchingToBearer, l.MutualTLS.certificateRefused = false, false
 }
 
 // maxUnansweredPerRenewal is the most unanswered check-ins between two renewals.
 const maxUnansweredPerRenewal = 16
 
-// refusedCertificate is called after a failed check-in that presented a certificate. It returns the
+// handleCertificateFailure is called after a failed check-in that presented a certificate. It returns the
 // time until the next check-in.
-func (l *Loop) refusedCertificate(a auth, err error, now time.Time) time.Duration {
+func (l *Loop) handleCertificateFailure(a auth, err error, now time.Time) time.Duration {
 	r := l.MutualTLS
 	var no *plane.Refusal
 	switch {
 	case errors.As(err, &no) && (no.Code == wire.CodeUnauthorized || no.Code == wire.CodeBehind):
-		if no.Code == wire.CodeUnauthorized && l.unauthorized() {
-			return l.refusal(a.cred, err, now)
+		if no.Code == wire.CodeUnauthorized && l.recordUnauthorized() {
+			return l.handleFailure(a.cred, err, now)
 		}
 		l.revokedAt = time.Time{}
-		r.Certs.Refused(a.cert, false)
-		if l.tryOther(a) {
-			return l.pace.floor
+		r.Certs.MarkRefused(a.cert, false)
+		if l.selectNextCandidate(a) {
+			return l.pacer.floor
 		}
-		return l.pace.refused()
+		return l.pacer.delayAfterRefusal()
 	case errors.As(err, &no):
-		return l.refusal(a.cred, err, now)
-	case handshakeRefused(err): // the certificate has expired, or the plane does not know it
-		r.Certs.Refused(a.cert, true)
+		return l.handleFailure(a.cred, err, now)
+	case isHandshakeRefusal(err): // the certificate has expired, or the plane does not know it
+		r.Certs.MarkRefused(a.cert, true)
 		l.mu.Lock()
-		r.by = nil
+		r.acceptedAuth = nil
 		l.mu.Unlock()
 		l.renewSoon()
-		return l.pace.failed()
+		return l.pacer.delayAfterFailure()
 	}
 
-	r.Certs.Refused(a.cert, false)
-	r.next = newest
+	r.Certs.MarkRefused(a.cert, false)
+	r.nextCandidate = newest
 
 	// The listener may have moved, or a firewall may block it. Request a certificate, because that tells the plane, and the answer
 	// includes the current URL and any request to switch to a bearer token. Back off, since this does not help if it is merely down.
-	r.unanswered++
-	isPowerOfTwo := r.unanswered&(r.unanswered-1) == 0
-	if r.unanswered > 1 && (isPowerOfTwo || r.unanswered%maxUnansweredPerRenewal == 0) {
+	r.unansweredCount++
+	isPowerOfTwo := r.unansweredCount&(r.unansweredCount-1) == 0
+	if r.unansweredCount > 1 && (isPowerOfTwo || r.unansweredCount%maxUnansweredPerRenewal == 0) {
 		l.mu.Lock()
-		r.unreachable = true
+		r.listenerUnreachable = true
 		l.mu.Unlock()
 		l.renewSoon()
 	}
 
-	return l.pace.failed()
+	return l.pacer.delayAfterFailure()
 }
 
-// handshakeRefused reports whether the server ended the TLS handshake. Package crypto/tls does not
+// isHandshakeRefusal reports whether the server ended the TLS handshake. Package crypto/tls does not
 // export the type of the server's alert, but it returns the alert in a net.OpError whose Op is
 // "remote error".
-func handshakeRefused(err error) bool {
+func isHandshakeRefusal(err error) bool {
 	op := new(net.OpError)
 	return errors.As(err, &op) && op.Op == "remote error"
 }
@@ -346,31 +346,31 @@ func handshakeRefused(err error) bool {
 // renewSoon makes the worker request another certificate.
 func (l *Loop) renewSoon() {
 	l.mu.Lock()
-	l.MutualTLS.renew = true
+	l.MutualTLS.mustRenew = true
 	l.mu.Unlock()
-	poke(l.work)
+	trySignal(l.wakeWorker)
 }
 
-// advance is called by the worker. It continues a rotation after an accepted check-in,
+// advanceRotation is called by the worker. It continues a rotation after an accepted check-in,
 // and requests a certificate after a refusal.
-func (l *Loop) advance(ctx context.Context, client Plane, req wire.Requests) (moved bool, err error) {
+func (l *Loop) advanceRotation(ctx context.Context, client Plane, req wire.Requests) (moved bool, err error) {
 	r := l.MutualTLS
 	if r == nil {
-		return l.Store.Advance(ctx, client, req.Rotate)
+		return l.Store.AdvanceRotation(ctx, client, req.Rotate)
 	}
 
 	l.mu.Lock()
-	by, renew, mutual := r.by, r.renew, r.mutual
-	if r.unreachable {
+	by, renew, mutual := r.acceptedAuth, r.mustRenew, r.sharedClient
+	if r.listenerUnreachable {
 		mutual = nil // a rotation that waits for the listener must not hold back the renewal
 	}
 	l.mu.Unlock()
 
 	switch {
 	case by != nil && by.cert == nil:
-		return l.afterBearer(ctx, client, req)
+		return l.advanceAfterBearer(ctx, client, req)
 	case by != nil && mutual != nil:
-		if moved, err = l.afterCertificate(ctx, client, mutual, by.cert, req); err != nil || moved || !renew {
+		if moved, err = l.advanceAfterCertificate(ctx, client, mutual, by.cert, req); err != nil || moved || !renew {
 			return moved, err
 		}
 	case !renew:
@@ -385,58 +385,58 @@ func (l *Loop) advance(ctx context.Context, client Plane, req wire.Requests) (mo
 	return moved || switched, err
 }
 
-// afterBearer runs after the plane has accepted a check-in with the bearer token. Any mutual TLS key is invalid
-// from then on, so afterBearer retires it. If a person asked for mutual TLS, afterBearer creates a new key.
-func (l *Loop) afterBearer(ctx context.Context, client Plane, req wire.Requests) (moved bool, err error) {
+// advanceAfterBearer runs after the plane has accepted a check-in with the bearer token. Any mutual TLS key is invalid
+// from then on, so advanceAfterBearer retires it. If a person asked for mutual TLS, advanceAfterBearer creates a new key.
+func (l *Loop) advanceAfterBearer(ctx context.Context, client Plane, req wire.Requests) (moved bool, err error) {
 	certs := l.MutualTLS.Certs
 	wantsMTLS := req.Rotate != nil && req.RotateKind == wire.KindMTLS
 	if !wantsMTLS {
-		l.setProblem("")
+		l.setCertificateProblem("")
 	}
 
 	if h := certs.Next(); h != nil && !wantsMTLS {
-		if err := certs.Abandon(); err != nil {
+		if err := certs.AbandonNext(); err != nil {
 			return false, err
 		}
 	}
 
 	if certs.Current() != nil {
 		l.Log.Info("the machine now uses its bearer token instead of a certificate")
-		if err := certs.Retire(); err != nil {
+		if err := certs.RetireCurrent(); err != nil {
 			return false, err
 		}
 	}
 
 	if !wantsMTLS {
-		return l.Store.Advance(ctx, client, req.Rotate)
+		return l.Store.AdvanceRotation(ctx, client, req.Rotate)
 	}
-	if moved, err := l.Store.Advance(ctx, client, nil); err != nil || moved {
+	if moved, err := l.Store.AdvanceRotation(ctx, client, nil); err != nil || moved {
 		return moved, err
 	}
 
-	return l.newKey(ctx, client, *req.Rotate)
+	return l.stageNewKey(ctx, client, *req.Rotate)
 }
 
-// afterCertificate runs after the plane has accepted a check-in that presented a certificate. It continues any
+// advanceAfterCertificate runs after the plane has accepted a check-in that presented a certificate. It continues any
 // rotation of the key or the bearer token.
-func (l *Loop) afterCertificate(ctx context.Context, client, mutual Plane, keyPair *certificate.KeyPair, req wire.Requests) (moved bool, err error) {
+func (l *Loop) advanceAfterCertificate(ctx context.Context, client, mutual Plane, keyPair *certificate.KeyPair, req wire.Requests) (moved bool, err error) {
 	certs := l.MutualTLS.Certs
-	if keyPair.Same(certs.Next()) {
-		if err := certs.Promote(); err != nil {
+	if keyPair.HasSameKey(certs.Next()) {
+		if err := certs.PromoteNext(); err != nil {
 			return false, err
 		}
 		l.Log.Info("the machine now uses a new client certificate", "expires", keyPair.Expires)
 	}
 
-	if l.Store.Lasts() {
+	if l.Store.IsLasting() {
 		if err := certs.KeepLasting(); err != nil {
 			return false, err
 		}
 	}
 
-	if req.Rotate == nil || (req.RotateKind != wire.KindBearer && req.Rotate.Equal(keyPair.Answers)) {
+	if req.Rotate == nil || (req.RotateKind != wire.KindBearer && req.Rotate.Equal(keyPair.RotationRequestedAt)) {
 		// If a rotation of the bearer token was started earlier, complete it now.
-		if moved, err = l.Store.Advance(ctx, mutual, nil); err != nil {
+		if moved, err = l.Store.AdvanceRotation(ctx, mutual, nil); err != nil {
 			return false, err
 		}
 		if h := certs.Current(); h != nil && (moved || l.needsRenewal(h)) {
@@ -445,13 +445,13 @@ func (l *Loop) afterCertificate(ctx context.Context, client, mutual Plane, keyPa
 		return false, nil
 	}
 
-	moved, err = l.Store.Advance(ctx, mutual, req.Rotate)
+	moved, err = l.Store.AdvanceRotation(ctx, mutual, req.Rotate)
 	if err != nil {
 		return false, err
 	}
 
-	cred, ok := l.Store.Present()
-	if !ok || !cred.Answers.Equal(*req.Rotate) {
+	cred, ok := l.Store.CredentialToPresent()
+	if !ok || !cred.RotationRequestedAt.Equal(*req.Rotate) {
 		// The current bearer token was not created for this rotation request, so it cannot satisfy the request. First
 		// finish the switch to that token. The next rotation then creates a token for the request.
 		if h := certs.Current(); moved && h != nil {
@@ -463,11 +463,11 @@ func (l *Loop) afterCertificate(ctx context.Context, client, mutual Plane, keyPa
 	if req.RotateKind == wire.KindBearer {
 		if moved {
 			l.mu.Lock()
-			l.MutualTLS.toBearer = true
+			l.MutualTLS.switchingToBearer = true
 			l.mu.Unlock()
 		}
 		return moved, nil
 	}
 
-	return l.newKey(ctx, mutual, *req.Rotate)
+	return l.stageNewKey(ctx, mutual, *req.Rotate)
 }

@@ -254,14 +254,14 @@ func (r *row) ask(kind string) {
 // waitDay waits until the plane has accepted the machine's credential for a day. Meanwhile, the plane
 // asks for only one check-in per hour, to keep the test fast.
 func (r *row) waitDay() {
-	r.look(func() { r.interval = 3600 })
+	r.withLock(func() { r.interval = 3600 })
 	time.Sleep(25 * time.Hour)
-	r.look(func() { r.interval = 30 })
+	r.withLock(func() { r.interval = 30 })
 	time.Sleep(65 * time.Minute)
 }
 
-// look runs f while it holds the lock of the record.
-func (r *row) look(f func()) {
+// withLock runs f while it holds the lock of the record.
+func (r *row) withLock(f func()) {
 	r.mu.Lock()
 	defer r.mu.Unlock()
 	f()
@@ -292,7 +292,7 @@ func withMTLS(t *testing.T, f func(r *row, l *Loop, restart func() *Loop)) {
 				Dial: func(credential.Plane, *wire.CredentialGate) (Plane, error) { return side{row: r}, nil },
 				MutualTLS: &MutualTLS{Certs: certificate.Open(dir, s.Machine),
 					Dial: func(_ credential.Plane, _ *wire.CredentialGate, url string, source func() *tls.Certificate) (MutualPlane, error) {
-						r.look(func() { r.dialed = append(r.dialed, url) })
+						r.withLock(func() { r.dialed = append(r.dialed, url) })
 						return side{row: r, source: source}, nil
 					}}}
 
@@ -316,7 +316,7 @@ func TestNoCheckInIsMissedWhileCredentialKindChanges(t *testing.T) { // R9, R20,
 		time.Sleep(time.Minute)
 		r.ask(wire.KindMTLS)
 		time.Sleep(2 * time.Minute)
-		r.look(func() {
+		r.withLock(func() {
 			if !r.mtls || r.request != nil {
 				t.Fatal("the machine does not use mutual TLS")
 			}
@@ -324,7 +324,7 @@ func TestNoCheckInIsMissedWhileCredentialKindChanges(t *testing.T) { // R9, R20,
 
 		r.ask("")
 		time.Sleep(2 * time.Minute)
-		r.look(func() {
+		r.withLock(func() {
 			if r.request != nil || r.generation != 8 || !r.mtls {
 				t.Errorf("the machine did not rotate: generation %d", r.generation)
 			}
@@ -334,7 +334,7 @@ func TestNoCheckInIsMissedWhileCredentialKindChanges(t *testing.T) { // R9, R20,
 		r.ask(wire.KindBearer)
 		time.Sleep(2 * time.Minute)
 
-		r.look(func() {
+		r.withLock(func() {
 			if r.mtls || r.request != nil || r.generation != 9 {
 				t.Errorf("the machine did not return to a bearer token: generation %d", r.generation)
 			}
@@ -343,7 +343,7 @@ func TestNoCheckInIsMissedWhileCredentialKindChanges(t *testing.T) { // R9, R20,
 			}
 		})
 
-		if l.MutualTLS.Certs.Present() != nil || len(l.MutualTLS.Certs.Earlier()) == 0 {
+		if l.MutualTLS.Certs.KeyToPresent() != nil || len(l.MutualTLS.Certs.EarlierKeys()) == 0 {
 			t.Error("the certificate is still in use")
 		}
 	})
@@ -353,11 +353,11 @@ func TestNoCheckInIsMissedWhileCredentialKindChanges(t *testing.T) { // R9, R20,
 // problem. It changes to mutual TLS when the listener is reachable.
 func TestNoCheckInIsMissedWhileMTLSListenerIsUnreachable(t *testing.T) { // R17, R27
 	withMTLS(t, func(r *row, l *Loop, _ func() *Loop) {
-		r.look(func() { r.down = true })
+		r.withLock(func() { r.down = true })
 		r.ask(wire.KindMTLS)
 		time.Sleep(10 * time.Minute)
 
-		r.look(func() {
+		r.withLock(func() {
 			if r.mtls || r.refused+r.missed > 0 || r.widest > 32*time.Second {
 				t.Errorf("%d refused, %d missed, %v", r.refused, r.missed, r.widest)
 			}
@@ -369,7 +369,7 @@ func TestNoCheckInIsMissedWhileMTLSListenerIsUnreachable(t *testing.T) { // R17,
 		}
 
 		time.Sleep(2 * time.Minute)
-		r.look(func() {
+		r.withLock(func() {
 			if !r.mtls || r.missed > 0 {
 				t.Error("the machine does not use mutual TLS although it could")
 			}
@@ -388,10 +388,10 @@ func TestMachineWithExpiredCertificateRecovers(t *testing.T) { // R27
 		withMTLS(t, func(r *row, l *Loop, restart func() *Loop) {
 			r.ask(wire.KindMTLS)
 			time.Sleep(2 * time.Minute)
-			r.look(func() { r.down = true })
+			r.withLock(func() { r.down = true })
 			time.Sleep(9 * time.Hour) // the plane answers neither check-ins nor renewals during this time
 
-			r.look(func() {
+			r.withLock(func() {
 				r.down, r.checkIns, r.refused = false, 0, 0
 				if clock == "frozen" { // the certificate has expired by the plane's clock, but not by the machine's clock
 					r.lifetime = -time.Minute
@@ -400,9 +400,9 @@ func TestMachineWithExpiredCertificateRecovers(t *testing.T) { // R27
 
 			restart()
 			time.Sleep(time.Second)
-			r.look(func() { r.lifetime = 8 * time.Hour })
+			r.withLock(func() { r.lifetime = 8 * time.Hour })
 			time.Sleep(5 * time.Minute)
-			r.look(func() {
+			r.withLock(func() {
 				if r.checkIns < 5 || !r.mtls || time.Since(r.last) > time.Minute {
 					t.Errorf("%s: %d checks since, %d refused", clock, r.checkIns, r.refused)
 				}
@@ -417,10 +417,10 @@ func TestLostAnswerKeepsIdentity(t *testing.T) { // R20, R27
 	withMTLS(t, func(r *row, l *Loop, restart func() *Loop) {
 		for i, kind := range []string{wire.KindMTLS, wire.KindBearer, wire.KindMTLS, "", wire.KindBearer} {
 			time.Sleep(time.Minute)
-			r.look(func() { r.loseMove = true })
+			r.withLock(func() { r.loseMove = true })
 			r.ask(kind)
 			lost := func() (lost bool) {
-				r.look(func() { lost = !r.loseMove })
+				r.withLock(func() { lost = !r.loseMove })
 				return lost
 			}
 
@@ -434,9 +434,9 @@ func TestLostAnswerKeepsIdentity(t *testing.T) { // R20, R27
 				restart()
 			}
 
-			r.look(func() { r.widest, r.last = 0, time.Now() })
+			r.withLock(func() { r.widest, r.last = 0, time.Now() })
 			time.Sleep(5 * time.Minute)
-			r.look(func() {
+			r.withLock(func() {
 				if r.request != nil || r.widest > 80*time.Second || time.Since(r.last) > 40*time.Second {
 					t.Errorf("%q: request %v, widest gap %v", kind, r.request, r.widest)
 				}
@@ -454,12 +454,12 @@ type backup struct {
 }
 
 func (r *row) backup() (b backup) {
-	r.look(func() { b = backup{r.generation, r.secret, r.next, r.mtls, r.key, r.nextKey} })
+	r.withLock(func() { b = backup{r.generation, r.secret, r.next, r.mtls, r.key, r.nextKey} })
 	return b
 }
 
 func (r *row) restore(b backup) {
-	r.look(func() {
+	r.withLock(func() {
 		r.generation, r.secret, r.next, r.mtls, r.key, r.nextKey = b.generation, b.secret, b.next, b.mtls, b.key, b.nextKey
 		r.request, r.kind, r.last = nil, "", time.Time{}
 	})
@@ -478,18 +478,18 @@ func TestRestoredPlaneRecognizesCredentialThatLasted(t *testing.T) { // R21, R27
 			r.waitDay()
 			b := r.backup()
 			if kind != wire.KindBearer && kind != wire.KindMTLS {
-				r.look(func() { r.claims = r.generation })
+				r.withLock(func() { r.claims = r.generation })
 			}
 
 			for range 4 {
 				r.ask("")
 				time.Sleep(2 * time.Minute)
-				r.look(func() { r.claims = 0 })
+				r.withLock(func() { r.claims = 0 })
 			}
 
 			r.restore(b)
 			time.Sleep(15 * time.Minute)
-			r.look(func() {
+			r.withLock(func() {
 				if r.last.IsZero() || time.Since(r.last) > time.Minute {
 					t.Errorf("%s: the plane did not hear from the machine", kind)
 				}
@@ -501,7 +501,7 @@ func TestRestoredPlaneRecognizesCredentialThatLasted(t *testing.T) { // R21, R27
 			r.ask("")
 			time.Sleep(15 * time.Minute)
 
-			r.look(func() {
+			r.withLock(func() {
 				if r.request != nil || r.generation != b.generation+1 || r.mtls != b.mtls {
 					t.Errorf("%s: the machine did not rotate: generation %d, %v", kind, r.generation, r.request)
 				}
@@ -509,7 +509,7 @@ func TestRestoredPlaneRecognizesCredentialThatLasted(t *testing.T) { // R21, R27
 			})
 
 			time.Sleep(time.Hour)
-			r.look(func() {
+			r.withLock(func() {
 				if r.widest > 32*time.Second || r.refused > 0 {
 					t.Errorf("%s: %d checks refused, %v between two", kind, r.refused, r.widest)
 				}
@@ -527,7 +527,7 @@ func TestRestoredPlaneRecognizesMachine(t *testing.T) { // R21, R27
 		restore := func(b backup) {
 			r.restore(b)
 			time.Sleep(6 * time.Minute)
-			r.look(func() {
+			r.withLock(func() {
 				if r.last.IsZero() || time.Since(r.last) > time.Minute {
 					t.Errorf("the plane did not hear from the machine: %+v", b.mtls)
 				}
@@ -544,14 +544,14 @@ func TestRestoredPlaneRecognizesMachine(t *testing.T) { // R21, R27
 		up := r.backup()
 		r.ask(wire.KindBearer)
 		time.Sleep(2 * time.Minute)
-		r.look(func() {
+		r.withLock(func() {
 			if r.mtls {
 				t.Fatal("the machine still uses mutual TLS")
 			}
 		})
 
 		restore(up)
-		r.look(func() {
+		r.withLock(func() {
 			if !r.mtls {
 				t.Fatal("the machine does not use mutual TLS")
 			}
@@ -581,7 +581,7 @@ func TestLoopReadsNoCredentialFiles(t *testing.T) { // R17
 	l := &Loop{Store: s, Log: hclog.NewNullLogger(), MutualTLS: &MutualTLS{Certs: certificate.Open(files, s.Machine)}}
 	initSteady(l)
 	before := files.reads
-	l.open()
+	l.openClient()
 	if n := files.reads - before; n != 0 {
 		t.Errorf("the loop read %d files", n)
 	}

@@ -11,11 +11,11 @@ import (
 // Tests then know when that check-in is due.
 func initSteady(l *Loop) {
 	l.Init()
-	l.pace.lastReceivedInterval = wire.MaxCheckInInterval
+	l.pacer.lastReceivedInterval = wire.MaxCheckInInterval
 }
 
 func TestCheckInsSpreadAfterStartAndLongerInterval(t *testing.T) { // R19
-	p := newPace()
+	p := newPacer()
 	p.rand = func() float64 { return 0.5 }
 	for _, step := range []struct {
 		name           string
@@ -25,8 +25,8 @@ func TestCheckInsSpreadAfterStartAndLongerInterval(t *testing.T) { // R19
 		{"start", 100, 60, false}, {"probes have run", 100, 60, true}, {"steady", 100, 100, false}, {"later kick", 100, 100, true},
 		{"slightly longer", 110, 110, false}, {"much longer", 300, 160, false}, {"shorter", 30, 30, false},
 	} {
-		p.kicked = step.kicked
-		if wait := p.answered(&wire.CheckAnswer{IntervalS: step.interval}, false); wait.Round(time.Second) != seconds(step.wait) {
+		p.wasCutShort = step.kicked
+		if wait := p.delayAfterSuccess(&wire.CheckAnswer{IntervalS: step.interval}, false); wait.Round(time.Second) != seconds(step.wait) {
 			t.Errorf("%s: the machine waits %s, want %g s", step.name, wait, step.wait)
 		}
 	}

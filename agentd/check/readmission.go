@@ -12,32 +12,32 @@ import (
 )
 
 const (
-	// readmitAfter is the number of unauthorized check-ins after which the machine asks for readmission. After the first, it
+	// refusalsBeforeReadmit is the number of unauthorized check-ins after which the machine asks for readmission. After the first, it
 	// tries all its credentials, which is enough if it joined before the backup.
-	readmitAfter = 2
+	refusalsBeforeReadmit = 2
 	// maxReadmitDelay limits how long a restart of the plane hides the request.
 	maxReadmitDelay = 10 * time.Minute
 )
 
 // Readmitter is the part of a plane client that asks for readmission.
 type Readmitter interface {
-	AskAgain(ctx context.Context, cred credential.Credential, req wire.Readmission) (planeTime time.Time, err error)
+	RequestReadmission(ctx context.Context, cred credential.Credential, req wire.Readmission) (planeTime time.Time, err error)
 }
 
-// readmission paces the requests of a machine that the plane may have forgotten (R57). An accepted check-in resets it.
-type readmission struct {
-	refusals int
-	asked    int
-	due      time.Duration // compared with Clock.Elapsed
+// readmissionBackoff paces the requests of a machine that the plane may have forgotten (R57). An accepted check-in resets it.
+type readmissionBackoff struct {
+	refusals     int
+	requestsSent int
+	dueElapsed   time.Duration // compared with Clock.Elapsed
 }
 
 // isDue reports whether to send a request now, and if so schedules the next one.
-func (r *readmission) isDue(elapsed time.Duration) bool {
-	if r.refusals < readmitAfter || elapsed < r.due {
+func (r *readmissionBackoff) isDue(elapsed time.Duration) bool {
+	if r.refusals < refusalsBeforeReadmit || elapsed < r.dueElapsed {
 		return false
 	}
-	r.due = elapsed + backoff.Doubled(baseFloor, r.asked, maxReadmitDelay)
-	r.asked++
+	r.dueElapsed = elapsed + backoff.Doubled(baseFloor, r.requestsSent, maxReadmitDelay)
+	r.requestsSent++
 	return true
 }
 
@@ -55,8 +55,8 @@ func (l *Loop) askForReadmission(ctx context.Context, client Plane) {
 	}
 
 	l.mu.Lock()
-	isDue := !l.deleted && l.readmission.isDue(l.Clock.Elapsed())
-	isFirst := l.readmission.asked == 1
+	isDue := !l.deletionRevealed && l.readmission.isDue(l.Clock.Elapsed())
+	isFirst := l.readmission.requestsSent == 1
 	l.mu.Unlock()
 	if !isDue {
 		return
@@ -87,14 +87,14 @@ func (l *Loop) askForReadmission(ctx context.Context, client Plane) {
 // sendReadmission notes the plane's time, so that the next request is valid even if the machine's clock is wrong.
 func (l *Loop) sendReadmission(ctx context.Context, via Readmitter, cred credential.Credential, req wire.Readmission) error {
 	began := time.Now()
-	planeTime, err := via.AskAgain(ctx, cred, req)
+	planeTime, err := via.RequestReadmission(ctx, cred, req)
 	if err != nil {
 		return err
 	}
 
 	l.mu.Lock()
 	defer l.mu.Unlock()
-	l.noteOffset(planeTime, l.Now(), time.Since(began))
+	l.recordOffset(planeTime, l.Now(), time.Since(began))
 	return nil
 }
 

@@ -10,10 +10,10 @@ import (
 	"fleet.example/fleet/core/protocol/wire"
 )
 
-// fakeAhead is how far the clock of a fake plane is ahead in its responses to AskAgain.
+// fakeAhead is how far the clock of a fake plane is ahead in its responses to RequestReadmission.
 const fakeAhead = 72 * time.Hour
 
-func (f *fake) AskAgain(_ context.Context, _ credential.Credential, req wire.Readmission) (time.Time, error) {
+func (f *fake) RequestReadmission(_ context.Context, _ credential.Credential, req wire.Readmission) (time.Time, error) {
 	f.mu.Lock()
 	defer f.mu.Unlock()
 	f.readmissions = append(f.readmissions, req)

@@ -31,9 +31,9 @@ func (l *Loop) switchByRenewal(ctx context.Context, client Plane) (moved bool, e
 		return false, nil
 	}
 
-	if moved, err = l.Store.Succeed(ctx, renewalRotator{via, offer}, offer.generation, offer.requestedAt); moved {
+	if moved, err = l.Store.AdvanceAfterRenewal(ctx, renewalRotator{via, offer}, offer.generation, offer.requestedAt); moved {
 		l.mu.Lock()
-		r.toBearer = true
+		r.switchingToBearer = true
 		l.mu.Unlock()
 	}
 
@@ -47,7 +47,7 @@ type renewalRotator struct {
 }
 
 func (r renewalRotator) Rotate(ctx context.Context, cred credential.Credential, req wire.RotateRequest) error {
-	csr, err := r.offer.key.Request()
+	csr, err := r.offer.key.CertificateRequest()
 	if err != nil {
 		return err
 	}

@@ -31,11 +31,11 @@ func TestSwitchInRenewalIsSignedWithCertificateKey(t *testing.T) { // R27
 		withMTLS(t, func(r *row, l *Loop, _ func() *Loop) {
 			r.ask(wire.KindMTLS)
 			time.Sleep(2 * time.Minute)
-			r.look(func() { r.down = unreachable })
+			r.withLock(func() { r.down = unreachable })
 			time.Sleep(5 * time.Minute)
 			synctest.Wait()
 
-			via, key := &switchingSide{side: side{row: r}}, l.MutualTLS.Certs.Present()
+			via, key := &switchingSide{side: side{row: r}}, l.MutualTLS.Certs.KeyToPresent()
 			if err := l.certify(t.Context(), via, key); err != nil {
 				r.t.Fatal(err)
 			}

@@ -20,27 +20,27 @@ func (l *Loop) advanceGate(ctx context.Context, client Plane) {
 	}
 
 	l.mu.Lock()
-	cred, want, unauthorizedCheckIn := l.answered, l.wantGate, l.unauthorizedCheckIn
+	cred, want, unauthorizedCheckIn := l.acceptedCredential, l.wantGateVersion, l.unauthorizedCheckIn
 	l.unauthorizedCheckIn = false
 	l.mu.Unlock()
 
-	ctx, cancel := context.WithTimeout(ctx, workBudget)
+	ctx, cancel := context.WithTimeout(ctx, workTimeout)
 	defer cancel()
 
 	var moved bool
 	var err error
 
 	l.mu.Lock()
-	l.seekStatement = unauthorizedCheckIn
+	l.mustSeekStatement = unauthorizedCheckIn
 	l.mu.Unlock()
 
 	if unauthorizedCheckIn {
 		p, _ := l.Store.Plane()
 		each := l.fallbackAt(p, client)
 		defer each.close()
-		moved, err = l.Store.SeekGate(ctx, each)
+		moved, err = l.Store.DiagnoseGate(ctx, each)
 		l.mu.Lock()
-		l.deleted = revoked(err, l.Store.Machine())
+		l.deletionRevealed = isRevokedError(err, l.Store.Machine())
 		l.mu.Unlock()
 	} else {
 		moved, err = l.Store.AdvanceGate(ctx, f, cred, want)
@@ -50,29 +50,29 @@ func (l *Loop) advanceGate(ctx context.Context, client Plane) {
 	}
 
 	if moved {
-		l.Log.Info("the machine now uses another version of the gate token", "version", l.Store.Status().Gate)
-		poke(l.redial)
+		l.Log.Info("the machine now uses another version of the gate token", "version", l.Store.Status().GateVersion)
+		trySignal(l.redial)
 		if unauthorizedCheckIn {
-			l.Kick()
+			l.CheckInSoon()
 		}
 	}
 }
 
 func (l *Loop) diskForgets() bool { return l.DiskForgets != nil && l.DiskForgets() }
 
-// worker does the follow-up work after each check-in: anything that needs the disk or another request.
-func (l *Loop) worker(ctx context.Context) {
+// runWorker does the follow-up work after each check-in: anything that needs the disk or another request.
+func (l *Loop) runWorker(ctx context.Context) {
 	said, problem := "", ""
 	state := l.Store.Status()
 	for {
 		select {
 		case <-ctx.Done():
 			return
-		case <-l.work:
+		case <-l.wakeWorker:
 		}
 
 		l.mu.Lock()
-		client, stopped, returned, requests := l.workerPlane, l.stopped, l.returned, l.requests
+		client, stopped, returned, requests := l.workerPlane, l.checkInsStopped, l.acceptedAfterDeletion, l.requests
 		l.mu.Unlock()
 
 		if stopped {
@@ -83,11 +83,11 @@ func (l *Loop) worker(ctx context.Context) {
 		}
 
 		if returned {
-			if err := l.Store.MarkReturned(); err != nil {
+			if err := l.Store.ClearRevoked(); err != nil {
 				l.Log.Error("cannot record that the plane accepts this machine again", "error", err)
 			} else {
 				l.mu.Lock()
-				l.returned = false
+				l.acceptedAfterDeletion = false
 				l.mu.Unlock()
 				l.Log.Info("the plane accepts this machine again, although it reported earlier that the machine was deleted")
 			}
@@ -101,16 +101,16 @@ func (l *Loop) worker(ctx context.Context) {
 			l.advanceGate(ctx, client)
 			l.advancePlane(ctx, client)
 			l.askForReadmission(ctx, client)
-			wctx, cancel := context.WithTimeout(ctx, workBudget)
-			moved, err := l.advance(wctx, client, requests)
+			wctx, cancel := context.WithTimeout(ctx, workTimeout)
+			moved, err := l.advanceRotation(wctx, client, requests)
 			cancel()
-			if l.Worked != nil {
-				l.Worked()
+			if l.OnWorkDone != nil {
+				l.OnWorkDone()
 			}
 			// A machine without a valid certificate makes no check-ins, so only its certificate request can reveal
 			// a wrong clock.
 			if errors.As(err, new(*plane.ClockError)) {
-				l.noteClock(err)
+				l.recordClockProblem(err)
 			}
 			if err != nil && ctx.Err() == nil && err.Error() != said {
 				said = err.Error()
@@ -121,15 +121,15 @@ func (l *Loop) worker(ctx context.Context) {
 
 			if moved {
 				l.Log.Info("the machine now uses a new credential")
-				l.Kick()
+				l.CheckInSoon()
 			}
 		}
 
 		now, off := l.Store.Status(), l.ClockProblem()
-		statusChanged := now.State != state.State || now.Problem != state.Problem || now.Refused != state.Refused
+		statusChanged := now.State != state.State || now.WriteProblem != state.WriteProblem || now.StatementRejection != state.StatementRejection
 		clockChanged := (off == "") != (problem == "")
-		if l.Changed != nil && (statusChanged || clockChanged) {
-			l.Changed()
+		if l.OnBlockerChange != nil && (statusChanged || clockChanged) {
+			l.OnBlockerChange()
 		}
 		state, problem = now, off
 	}

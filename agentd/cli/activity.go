@@ -14,9 +14,9 @@ import (
 	"fleet.example/fleet/core/system/agentpath"
 )
 
-// recordFor returns the activity record, and a context with the person who runs this command. These commands write the
+// activityRecordFor returns the activity record, and a context with the person who runs this command. These commands write the
 // record themselves, because they also work while the agent does not run.
-func recordFor(ctx context.Context, c *command.Call, d agentpath.Dirs) (context.Context, *activitylog.Record) {
+func activityRecordFor(ctx context.Context, c *command.Call, d agentpath.Dirs) (context.Context, *activitylog.Record) {
 	var dir syscall.Stat_t
 	if syscall.Stat(d.Data, &dir) != nil || int(dir.Uid) != os.Geteuid() {
 		return ctx, nil // the agent could not write a file that root has created
@@ -30,16 +30,16 @@ func recordFor(ctx context.Context, c *command.Call, d agentpath.Dirs) (context.
 		by.Source = wire.SourceClaimed
 	}
 
-	return activitylog.WithActor(ctx, by), activitylog.In(d.Data, hclog.NewNullLogger())
+	return activitylog.WithActor(ctx, by), activitylog.InDataDir(d.Data, hclog.NewNullLogger())
 }
 
-// changingSigners returns the function that records and announces what has happened to the signers since this call.
-func changingSigners(ctx context.Context, c *command.Call, d agentpath.Dirs) (done func()) {
-	before, _ := signers.Readable(d.Data) // the change reports a damaged file
+// trackSignerChanges returns the function that records and announces what has happened to the signers since this call.
+func trackSignerChanges(ctx context.Context, c *command.Call, d agentpath.Dirs) (done func()) {
+	before, _ := signers.ListReadable(d.Data) // the change reports a damaged file
 	return func() {
-		after, _ := signers.Readable(d.Data)
-		acting, record := recordFor(ctx, c, d)
-		record.AddSigners(acting, before, after)
+		after, _ := signers.ListReadable(d.Data)
+		acting, record := activityRecordFor(ctx, c, d)
+		record.AddSignerChanges(acting, before, after)
 		announceSigners(ctx, d)
 	}
 }

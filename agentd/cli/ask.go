@@ -121,7 +121,7 @@ func revokeTokens(ctx context.Context, c *command.Call, d agentpath.Dirs, opts t
 	}
 
 	n := revokedDoc{Schema: schemaRevoked}
-	if err := newLocal(d.Runtime).call(ctx, "DELETE", wire.PathTokens, nil, &n); err != nil {
+	if err := newMintClient(d.Runtime).call(ctx, "DELETE", wire.PathTokens, nil, &n); err != nil {
 		return err
 	}
 	if c.WantsJSON() {
@@ -172,7 +172,7 @@ func statusCommand(version string) *command.Command {
 
 func status(ctx context.Context, c *command.Call, d agentpath.Dirs, version string) error {
 	var s wire.AgentStatus
-	err := newLocal(d.Runtime).call(ctx, "GET", wire.PathStatus, nil, &s)
+	err := newMintClient(d.Runtime).call(ctx, "GET", wire.PathStatus, nil, &s)
 	if errors.Is(err, errNotRunning) {
 		s, err = statusFromDisk(d, version), nil
 	}
@@ -186,7 +186,7 @@ func printStatus(w *command.Text, s wire.AgentStatus) error {
 	}
 
 	w.Printf("agent       %s\n", state)
-	w.Printf("machine     %s\nplane       %s\ncredential  %s, generation %d\n", dash(s.Machine), dash(s.Plane), s.Credential, s.Generation)
+	w.Printf("machine     %s\nplane       %s\ncredential  %s, generation %d\n", dashIfEmpty(s.Machine), dashIfEmpty(s.Plane), s.Credential, s.Generation)
 	if l := s.LastCheck; l != nil {
 		verdict := "ok"
 		if !l.OK {
@@ -227,10 +227,10 @@ func printReadiness(w *command.Text, s wire.AgentStatus) {
 // statusFromDisk returns the status of an agent that is not running.
 func statusFromDisk(d agentpath.Dirs, version string) wire.AgentStatus {
 	st := credential.Open(credential.Dir(d.Data)).Status()
-	s := wire.AgentStatus{Schema: wire.SchemaAgent, State: "absent", Latched: stopfile.Stop(d).Present(), Machine: st.Machine,
-		Version: artifactVersion(version), Plane: st.Plane, Credential: st.State, Generation: st.Generation, Blockers: []wire.Blocker{},
+	s := wire.AgentStatus{Schema: wire.SchemaAgent, State: "absent", Latched: stopfile.Stop(d).IsSet(), Machine: st.Machine,
+		Version: artifactVersion(version), Plane: st.PlaneURL, Credential: st.State, Generation: st.Generation, Blockers: []wire.Blocker{},
 		DataDir: d.Data, Socket: filepath.Join(d.Runtime, agentpath.AgentSocket)}
-	if stopfile.Drain(d).Present() {
+	if stopfile.Drain(d).IsSet() {
 		s.Draining = true
 	}
 
@@ -244,7 +244,7 @@ func statusFromDisk(d agentpath.Dirs, version string) wire.AgentStatus {
 	return s
 }
 
-func dash(s string) string {
+func dashIfEmpty(s string) string {
 	if s == "" {
 		return "-"
 	}

@@ -18,14 +18,14 @@ func carryCommand() *command.Command {
 		Summary: "transfer the files of an order, and run its phases",
 		Hidden:  true,
 		Raw: func(_ context.Context, std command.IO, args []string) int {
-			if len(args) == 1 && args[0] == orderrun.Question {
+			if len(args) == 1 && args[0] == orderrun.SupportsPhasesArg {
 				return 0
 			}
 			if len(args) != 3 {
 				return fault.Usage
 			}
 
-			agent := newLocal(args[1])
+			agent := newMintClient(args[1])
 			reach := func(ctx context.Context, to wire.OrderReach) error {
 				return agent.call(ctx, "POST", wire.PathOrderReach, to, nil)
 			}

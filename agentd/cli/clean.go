@@ -16,7 +16,7 @@ func cleanCommand() *command.Command {
 		Help: `The agent cannot remove files that an order created as another account, for example with sudo. Run
 this command as root to remove them. It skips mount points and their contents, and lists them.`,
 		Run: func(ctx context.Context, c *command.Call) error {
-			d, _, err := dirs(ctx, c)
+			d, _, err := findDirs(ctx, c)
 			if err != nil && d.Data == "" { // root may not trust another account's service record, and does not need it
 				return err
 			}

@@ -47,13 +47,13 @@ func App(version string) *command.App {
 
 // globalOptions holds the flags that every command has.
 type globalOptions struct {
-	data, runtime string
+	dataDir, runtimeDir string
 }
 
 func (o *globalOptions) flags() command.Flags {
 	return command.Flags{
-		command.String(&o.data, "data", "", "the agent's data `DIR`"),
-		command.String(&o.runtime, "runtime", "", "the `DIR` for the agent's sockets"),
+		command.String(&o.dataDir, "data", "", "the agent's data `DIR`"),
+		command.String(&o.runtimeDir, "runtime", "", "the `DIR` for the agent's sockets"),
 	}
 }
 
@@ -62,18 +62,18 @@ func globalsOf(c *command.Call) (o globalOptions) {
 	return o
 }
 
-// dirs finds the directories of the installation that the command acts on.
-func dirs(ctx context.Context, c *command.Call) (agentpath.Dirs, account.Account, error) {
+// findDirs finds the directories of the installation that the command acts on.
+func findDirs(ctx context.Context, c *command.Call) (agentpath.Dirs, account.Account, error) {
 	a := account.Current(ctx)
 	globals := globalsOf(c)
-	d, err := installation.Find(a, c.Getenv, globals.data, globals.runtime)
+	d, err := installation.Find(a, c.Getenv, globals.dataDir, globals.runtimeDir)
 	return d, a, err
 }
 
 // inDirs adapts `run` for use as a command's Run function, passing it the installation's directories.
 func inDirs(run func(ctx context.Context, c *command.Call, d agentpath.Dirs) error) func(context.Context, *command.Call) error {
 	return func(ctx context.Context, c *command.Call) error {
-		d, _, err := dirs(ctx, c)
+		d, _, err := findDirs(ctx, c)
 		if err != nil {
 			return err
 		}
@@ -81,9 +81,9 @@ func inDirs(run func(ctx context.Context, c *command.Call, d agentpath.Dirs) err
 	}
 }
 
-// makeData creates the data directory and its log subdirectory. Some service managers write to a file in the
+// makeDataDir creates the data directory and its log subdirectory. Some service managers write to a file in the
 // log directory before agentd runs.
-func makeData(data string) error {
+func makeDataDir(data string) error {
 	if err := os.MkdirAll(filepath.Join(data, agentpath.LogDir), 0o700); err != nil {
 		return fmt.Errorf("cannot create the data directory: %w", err)
 	}

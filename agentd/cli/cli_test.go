@@ -37,7 +37,7 @@ func TestLockErrorNamesOtherEnrollOnlyIfThereIsOne(t *testing.T) {
 
 func TestMakeDataCreatesLogDirectory(t *testing.T) {
 	data := filepath.Join(t.TempDir(), "data")
-	if err := makeData(data); err != nil {
+	if err := makeDataDir(data); err != nil {
 		t.Fatal(err)
 	}
 	for _, dir := range []string{data, filepath.Join(data, agentpath.LogDir)} {
@@ -78,10 +78,10 @@ func (unreadable) Read(string) ([]byte, error) { return nil, syscall.EIO }
 // admitted, and replace its signers with those of the bundle.
 func TestEnrollDoesNotTakeUnreadableCredentialForMissing(t *testing.T) { // R6
 	creds := credential.Open(unreadable{})
-	if _, err := admitted(creds, "https://plane.example", false); err == nil || fault.Of(err).Code != "credential_unreadable" {
+	if _, err := admittedMachineID(creds, "https://plane.example", false); err == nil || fault.Of(err).Code != "credential_unreadable" {
 		t.Errorf(`admitted: got %v, want an error with code "credential_unreadable"`, err)
 	}
-	if m, err := admitted(creds, "https://plane.example", true); m != "" || err != nil {
+	if m, err := admittedMachineID(creds, "https://plane.example", true); m != "" || err != nil {
 		t.Errorf("with --replace: %q, %v", m, err)
 	}
 }
@@ -98,14 +98,14 @@ func TestEnrollLeavesAnotherPlaneOnlyWithReplace(t *testing.T) { // R6
 	}
 
 	creds.Reload()
-	if m, err := admitted(creds, "https://plane.example", false); err != nil || m != doc.Machine {
+	if m, err := admittedMachineID(creds, "https://plane.example", false); err != nil || m != doc.Machine {
 		t.Errorf("at the same plane: %q, %v", m, err)
 	}
 
-	if m, err := admitted(creds, "https://other.example", false); m != "" || err == nil || !strings.Contains(fault.Of(err).Hint, "--replace") {
+	if m, err := admittedMachineID(creds, "https://other.example", false); m != "" || err == nil || !strings.Contains(fault.Of(err).Hint, "--replace") {
 		t.Errorf("at another plane: %q, %v", m, err)
 	}
-	if m, err := admitted(creds, "https://other.example", true); m != "" || err != nil {
+	if m, err := admittedMachineID(creds, "https://other.example", true); m != "" || err != nil {
 		t.Errorf("at another plane with --replace: %q, %v", m, err)
 	}
 }

@@ -31,25 +31,25 @@ func (opts *credentialInstallOptions) run(ctx context.Context, c *command.Call, 
 		return err
 	}
 
-	if err := makeData(d.Data); err != nil {
+	if err := makeDataDir(d.Data); err != nil {
 		return err
 	}
 
-	outcome, err := installAs(credential.Open(credential.Dir(d.Data)), d.Data, doc, opts.replace)
+	outcome, err := installCredential(credential.Open(credential.Dir(d.Data)), d.Data, doc, opts.replace)
 	if err != nil {
 		return err
 	}
 
 	// Tell a running agent to use the credential at once. If none is running, agentd reads the
 	// credential when it starts.
-	notified := newLocal(d.Runtime).call(ctx, "POST", wire.PathReload, nil, nil) == nil
+	notified := newMintClient(d.Runtime).call(ctx, "POST", wire.PathReload, nil, nil) == nil
 	if c.WantsJSON() {
 		return c.Print(installedDoc{schemaInstalled, doc.Machine, doc.Generation, outcome, notified})
 	}
 
 	sentence := map[string]string{
 		credential.Installed: "installed the credential of %s, generation %d",
-		credential.Same:      "the credential of %s, generation %d, is already installed",
+		credential.Unchanged: "the credential of %s, generation %d, is already installed",
 		credential.Replaced:  "replaced the old credential with that of %s, generation %d",
 	}[outcome]
 
@@ -57,10 +57,10 @@ func (opts *credentialInstallOptions) run(ctx context.Context, c *command.Call, 
 	return nil
 }
 
-// installAs installs a credential, which may give the device a new ID.
-func installAs(creds *credential.Store, data string, doc *wire.Credential, replace bool) (outcome string, _ error) {
+// installCredential installs a credential, which may give the device a new ID.
+func installCredential(creds *credential.Store, data string, doc *wire.Credential, replace bool) (outcome string, _ error) {
 	if former := creds.Machine(); former != "" && former != doc.Machine {
-		if err := release.NoteFormer(data, former); err != nil {
+		if err := release.RecordFormerMachine(data, former); err != nil {
 			return "", err
 		}
 	}

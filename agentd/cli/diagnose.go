@@ -19,7 +19,7 @@ func probeCommand() *command.Command {
 
 func probe(ctx context.Context, c *command.Call, d agentpath.Dirs) error {
 	var s wire.AgentStatus
-	err := newLocal(d.Runtime).call(ctx, "POST", wire.PathProbe, nil, &s)
+	err := newMintClient(d.Runtime).call(ctx, "POST", wire.PathProbe, nil, &s)
 	return c.Show(s, err, func() error { printReadiness(c.Stdout, s); return nil })
 }
 

@@ -112,22 +112,22 @@ type enrollDoc struct {
 	UpdatedTo string     `json:"updated_to,omitempty"` // the new version, if an installed agent was updated
 }
 
-// enrolling holds the state of one `agentd enroll` run.
-type enrolling struct {
+// enrollment holds the state of one `agentd enroll` run.
+type enrollment struct {
 	*command.Call
-	opts     enrollOptions
-	globals  globalOptions
-	version  string
-	planeURL string
-	scope    string
-	dirs     agentpath.Dirs
-	account  account.Account
-	signers  artifact.Signers
-	team     *signerfile.TeamList // nil unless the new signers are a team's
-	proxy    proxyPlan
-	lock     *enrollLock
-	deleted  string // this machine's old ID; set only if the plane no longer knows that ID
-	doc      enrollDoc
+	opts             enrollOptions
+	globals          globalOptions
+	version          string
+	planeURL         string
+	serviceScope     string
+	dirs             agentpath.Dirs
+	account          account.Account
+	artifactKeys     artifact.Signers
+	teamList         *signerfile.TeamList // nil unless the new signers are a team's
+	proxy            proxyPlan
+	lock             *enrollLock
+	deletedMachineID string // this machine's old ID; set only if the plane no longer knows that ID
+	doc              enrollDoc
 
 	admission       *join.Admission // nil without --admission
 	stopsAtLogout   *wire.Blocker   // set if lingering is still disabled
@@ -138,7 +138,7 @@ func runEnroll(ctx context.Context, c *command.Call, opts enrollOptions, version
 	ctx, stop := signal.NotifyContext(ctx, os.Interrupt, syscall.SIGTERM)
 	defer stop()
 
-	e := &enrolling{Call: c, opts: opts, globals: globalsOf(c), version: version, account: account.Current(ctx), doc: enrollDoc{Schema: schemaEnroll}}
+	e := &enrollment{Call: c, opts: opts, globals: globalsOf(c), version: version, account: account.Current(ctx), doc: enrollDoc{Schema: schemaEnroll}}
 	if err := e.readAdmission(); err != nil {
 		return err
 	}
@@ -163,12 +163,12 @@ func runEnroll(ctx context.Context, c *command.Call, opts enrollOptions, version
 		return err
 	}
 
-	bundle, err := e.bundle()
+	bundle, err := e.verifyBundle()
 	if err != nil {
 		return err
 	}
 
-	machine, err := admitted(credential.Open(credential.Dir(e.dirs.Data)), e.planeURL, opts.replace)
+	machine, err := admittedMachineID(credential.Open(credential.Dir(e.dirs.Data)), e.planeURL, opts.replace)
 	if err != nil {
 		return err
 	}
@@ -180,18 +180,18 @@ func runEnroll(ctx context.Context, c *command.Call, opts enrollOptions, version
 	}
 
 	if pin := e.opts.caPin; pin != "" {
-		if roots, err = planeclient.VerifyPinVia(ctx, e.planeURL, pin, *e.proxy.setting()); err != nil {
-			return e.proxy.advise(err)
+		if roots, err = planeclient.VerifyPinVia(ctx, e.planeURL, pin, *e.proxy.effectiveSetting()); err != nil {
+			return e.proxy.withProxyHint(err)
 		}
 	}
 
 	if machine != "" {
-		gone, err := e.goneFromPlane(ctx, machine, roots)
+		gone, err := e.isUnknownToPlane(ctx, machine, roots)
 		if err != nil {
 			return err
 		}
 		if gone {
-			e.deleted = machine
+			e.deletedMachineID = machine
 			machine = ""
 		}
 	}
@@ -218,13 +218,13 @@ func runEnroll(ctx context.Context, c *command.Call, opts enrollOptions, version
 		if err := e.proxy.apply(ctx, e.Notef); err != nil { // set the proxy first: the new version must reach the plane
 			return err
 		}
-		if err := e.updateOlder(ctx, bundle); err != nil {
+		if err := e.updateIfOlder(ctx, bundle); err != nil {
 			return err
 		}
 	}
 
 	// Finish every local step that can fail, and only then ask a person for approval.
-	if err := e.place(bundle, machine != ""); err != nil {
+	if err := e.installBundle(bundle, machine != ""); err != nil {
 		return err
 	}
 	if err := e.checkService(ctx, bundle.ID); err != nil {
@@ -238,7 +238,7 @@ func runEnroll(ctx context.Context, c *command.Call, opts enrollOptions, version
 		return err
 	}
 
-	e.keepLogin(ctx)
+	e.saveLogin(ctx)
 	if err := e.startService(ctx); err != nil {
 		return err
 	}
@@ -246,18 +246,18 @@ func runEnroll(ctx context.Context, c *command.Call, opts enrollOptions, version
 	if err := e.resolveVersion(ctx, bundle); err != nil {
 		return err
 	}
-	if err := e.switchManager(ctx); err != nil {
+	if err := e.switchServiceManager(ctx); err != nil {
 		return err
 	}
 
-	stops := e.surviveLogout(ctx)
+	stops := e.ensureLingering(ctx)
 	defer e.warnOfLogout(stops) // it must be the last thing on the screen
 	e.doc.Changed = machine == "" || e.snapshot(ctx) != before
 	return e.printResult(machine != "")
 }
 
 // setRelays stores --meetings.
-func (e *enrolling) setRelays() error {
+func (e *enrollment) setRelays() error {
 	file := filepath.Join(e.dirs.Data, agentpath.NoRelaysFile)
 	switch e.opts.relays {
 	case "off":
@@ -268,15 +268,15 @@ func (e *enrolling) setRelays() error {
 	return nil
 }
 
-// artifactSigners returns the path of the key file that verifies artifacts. It defaults to the file that an
+// artifactSignersPath returns the path of the key file that verifies artifacts. It defaults to the file that an
 // earlier install stored.
-func (e *enrolling) artifactSigners() string {
+func (e *enrollment) artifactSignersPath() string {
 	return cmp.Or(e.opts.artifactSigners, filepath.Join(e.dirs.Data, enroll.SignersFile))
 }
 
-// bundle verifies the artifact that this program is part of.
-func (e *enrolling) bundle() (*enroll.Bundle, error) {
-	file := e.artifactSigners()
+// verifyBundle verifies the artifact that this program is part of.
+func (e *enrollment) verifyBundle() (*enroll.Bundle, error) {
+	file := e.artifactSignersPath()
 	b, err := artifact.ReadFile(file, maxKeyFile)
 	if errors.Is(err, fs.ErrNotExist) && !e.opts.artifactSignersSet {
 		return nil, fault.Usagef("--artifact-signers FILE is required").
@@ -286,10 +286,10 @@ func (e *enrolling) bundle() (*enroll.Bundle, error) {
 		return nil, fmt.Errorf("cannot read the artifact signers: %w", err)
 	}
 
-	if e.signers, err = artifact.ParseSigners(b); err != nil {
+	if e.artifactKeys, err = artifact.ParseSigners(b); err != nil {
 		return nil, fmt.Errorf("cannot read %s: %w", file, err)
 	}
-	if len(e.signers) == 0 {
+	if len(e.artifactKeys) == 0 {
 		return nil, fault.New(fault.Refused, "artifact_refused", "%s contains no public key", file) // R24
 	}
 
@@ -298,18 +298,18 @@ func (e *enrolling) bundle() (*enroll.Bundle, error) {
 		return nil, err
 	}
 
-	return enroll.OpenBundle(dir, e.signers)
+	return enroll.OpenBundle(dir, e.artifactKeys)
 }
 
-// granted is the result of an approval or of an admission file.
-type granted struct {
+// grant is the result of an approval or of an admission file.
+type grant struct {
 	credential  *wire.Credential
 	name, owner string // the owner is not known with an admission file
-	signer      string // the public key of the person who admitted the machine and has its order audience and key, or ""
+	admitterKey string // the public key of the person who admitted the machine and has its order audience and key, or ""
 }
 
 // orderAudienceKey returns the machine's audience and key. It creates the key for orders if there is none.
-func (e *enrolling) orderAudienceKey() (order.AudienceKey, error) {
+func (e *enrollment) orderAudienceKey() (order.AudienceKey, error) {
 	recipient, err := agent.OrderRecipient(e.dirs.Data)
 	if err != nil {
 		return order.AudienceKey{}, fmt.Errorf("cannot read this machine's encryption key: %w", err)
@@ -319,26 +319,26 @@ func (e *enrolling) orderAudienceKey() (order.AudienceKey, error) {
 
 // ensureAdmitted keeps the installed credential, or gets a new one with a person's approval. It then writes the
 // signers. If the approval fails, the stored signers are left unchanged.
-func (e *enrolling) ensureAdmitted(ctx context.Context, roots string, signers []wire.Signer) error {
+func (e *enrollment) ensureAdmitted(ctx context.Context, roots string, signers []wire.Signer) error {
 	creds := credential.Open(credential.Dir(e.dirs.Data))
-	machine, err := admitted(creds, e.planeURL, e.opts.replace)
+	machine, err := admittedMachineID(creds, e.planeURL, e.opts.replace)
 	if err != nil {
 		return err
 	}
 
-	if machine != "" && machine != e.deleted {
+	if machine != "" && machine != e.deletedMachineID {
 		e.doc.Machine = machine
 		e.Notef("this machine is already admitted as %s", machine)
 		return e.writeSigners(ctx, signers)
 	}
 
-	installation, err := enroll.Installation(e.dirs.Data)
+	installation, err := enroll.InstallationID(e.dirs.Data)
 	if err != nil {
 		return err
 	}
 
-	request := enroll.Request{Installation: installation, Notice: e.Notef, NetworkHint: e.proxy.hint()}
-	var got granted
+	request := enroll.Request{Installation: installation, Noticef: e.Notef, NetworkHint: e.proxy.hint()}
+	var got grant
 	if e.admission != nil {
 		got, err = e.useAdmission(ctx, request)
 	} else {
@@ -348,7 +348,7 @@ func (e *enrolling) ensureAdmitted(ctx context.Context, roots string, signers []
 		return err
 	}
 
-	if signers, err = e.withAdmitter(signers, got.signer); err != nil {
+	if signers, err = e.addAdmitterKey(signers, got.admitterKey); err != nil {
 		return err
 	}
 	if err := e.writeSigners(ctx, signers); err != nil {
@@ -360,16 +360,16 @@ func (e *enrolling) ensureAdmitted(ctx context.Context, roots string, signers []
 
 	// When a deleted machine is enrolled again, its agent may still be running. Tell the agent to use the new
 	// credential at once.
-	newLocal(e.dirs.Runtime).call(ctx, "POST", wire.PathReload, nil, nil)
+	newMintClient(e.dirs.Runtime).call(ctx, "POST", wire.PathReload, nil, nil)
 	e.doc.Machine = got.credential.Machine
 	e.doc.Name = got.name
 	e.doc.Owner = got.owner
-	e.audienceKeySent = got.signer != ""
+	e.audienceKeySent = got.admitterKey != ""
 	return e.proxy.apply(ctx, e.Notef)
 }
 
-// gate reads the gate token, if a file is given.
-func (e *enrolling) gate() (*wire.CredentialGate, error) {
+// readGateToken reads the gate token, if a file is given.
+func (e *enrollment) readGateToken() (*wire.CredentialGate, error) {
 	file := e.opts.gateTokenFile
 	if file == "" {
 		return nil, nil
@@ -390,21 +390,21 @@ func (e *enrolling) gate() (*wire.CredentialGate, error) {
 
 // checkService returns an error if no service manager can run the agent. It uses the plugins that ship with
 // this program (version `id`), because the installed ones may be too old to support `register --check`.
-func (e *enrolling) checkService(ctx context.Context, id string) error {
-	out, said, err := e.register(ctx, filepath.Join(agentpath.VersionsDir, id), "--check")
+func (e *enrollment) checkService(ctx context.Context, id string) error {
+	out, said, err := e.runRegister(ctx, filepath.Join(agentpath.VersionsDir, id), "--check")
 	if err == nil || ctx.Err() != nil {
-		e.fitRuntime(out)
+		e.chooseRuntimeDir(out)
 		return ctx.Err()
 	}
 	why, hint, _ := strings.Cut(said, "\n")
 	return fault.New(fault.Refused, "service_manager", "%s", cmp.Or(why, err.Error())).WithHint("%s", hint)
 }
 
-// fitRuntime chooses a runtime directory outside /run/user if the service is new and systemd will not manage it.
+// chooseRuntimeDir chooses a runtime directory outside /run/user if the service is new and systemd will not manage it.
 // `checked` is the output of `register --check`.
-func (e *enrolling) fitRuntime(checked []byte) {
+func (e *enrollment) chooseRuntimeDir(checked []byte) {
 	_, err := os.Stat(filepath.Join(e.dirs.Data, agentpath.ServiceFile))
-	if err == nil || e.globals.runtime != "" || !strings.HasPrefix(e.dirs.Runtime, "/run/user/") {
+	if err == nil || e.globals.runtimeDir != "" || !strings.HasPrefix(e.dirs.Runtime, "/run/user/") {
 		return
 	}
 	var chosen wire.Registered
@@ -413,12 +413,12 @@ func (e *enrolling) fitRuntime(checked []byte) {
 	}
 }
 
-// register runs `fleet-plugins register` from the given version directory, and returns its standard output and
+// runRegister runs `fleet-plugins register` from the given version directory, and returns its standard output and
 // standard error.
-func (e *enrolling) register(ctx context.Context, version string, more ...string) (out []byte, said string, err error) {
+func (e *enrollment) runRegister(ctx context.Context, version string, extraArgs ...string) (out []byte, stderrText string, err error) {
 	var stdout, stderr bytes.Buffer
 	cmd := exec.CommandContext(ctx, filepath.Join(e.dirs.Data, version, artifact.Plugins), append([]string{"register",
-		"--data", e.dirs.Data, "--runtime", e.dirs.Runtime, "--scope", e.scope, "--manager", e.opts.serviceManager}, more...)...)
+		"--data", e.dirs.Data, "--runtime", e.dirs.Runtime, "--scope", e.serviceScope, "--manager", e.opts.serviceManager}, extraArgs...)...)
 	cmd.Stdout, cmd.Stderr = &stdout, &stderr
 	cmd.Cancel = func() error { return cmd.Process.Signal(syscall.SIGTERM) }
 	cmd.WaitDelay = 10 * time.Second
@@ -427,8 +427,8 @@ func (e *enrolling) register(ctx context.Context, version string, more ...string
 }
 
 // startService registers the service and waits for the first check-in.
-func (e *enrolling) startService(ctx context.Context) error {
-	out, said, err := e.register(ctx, agentpath.CurrentLink)
+func (e *enrollment) startService(ctx context.Context) error {
+	out, said, err := e.runRegister(ctx, agentpath.CurrentLink)
 	if err != nil {
 		if ctx.Err() != nil {
 			return ctx.Err()
@@ -458,7 +458,7 @@ func (e *enrolling) startService(ctx context.Context) error {
 	}
 
 	e.doc.Manager = reg.Manager
-	if reg.Stopped || stopfile.Stop(e.dirs).Present() {
+	if reg.Stopped || stopfile.Stop(e.dirs).IsSet() {
 		return fault.New(fault.Refused, "stopped", "the agent is installed but was not started, because a user stopped it").
 			WithHint("%s start", command.Quote(filepath.Join(e.dirs.Data, agentpath.CurrentLink, artifact.Agent)))
 	}
@@ -470,11 +470,11 @@ func (e *enrolling) startService(ctx context.Context) error {
 const firstCheckInTimeout = 45 * time.Second
 
 // awaitFirstCheckIn waits until the running agent reports an accepted check-in.
-func (e *enrolling) awaitFirstCheckIn(ctx context.Context) error {
+func (e *enrollment) awaitFirstCheckIn(ctx context.Context) error {
 	ctx, cancel := context.WithTimeout(ctx, firstCheckInTimeout)
 	defer cancel()
 
-	agentd := newLocal(e.dirs.Runtime)
+	agentd := newMintClient(e.dirs.Runtime)
 	var last error
 	delays := backoff.Delays{First: 50 * time.Millisecond, Limit: time.Second}
 	for {

@@ -23,7 +23,7 @@ import (
 
 // readAdmission reads the file of --admission, if one is given. The file's plane takes the place of --plane and
 // --ca-pin, so that the bundle in a disk image outlasts a new URL or root.
-func (e *enrolling) readAdmission() error {
+func (e *enrollment) readAdmission() error {
 	file := e.opts.admission
 	if file == "" {
 		return nil
@@ -49,7 +49,7 @@ func (e *enrolling) readAdmission() error {
 	}
 
 	if isExposed {
-		tighten(file)
+		makePrivate(file)
 		e.Notef("warning: other accounts had access to the secret in %s; delete the file once the machine has joined", file)
 	}
 
@@ -58,8 +58,8 @@ func (e *enrolling) readAdmission() error {
 	return nil
 }
 
-// tighten makes a file private where that is possible. A USB stick may have no modes.
-func tighten(file string) {
+// makePrivate makes a file private where that is possible. A USB stick may have no modes.
+func makePrivate(file string) {
 	if f, err := os.OpenFile(file, os.O_RDONLY|syscall.O_NOFOLLOW|syscall.O_NONBLOCK, 0); err == nil {
 		f.Chmod(0o600)
 		f.Close()
@@ -67,7 +67,7 @@ func tighten(file string) {
 }
 
 // refuseOtherAdmission returns an error if the machine is admitted, and the admission file is for another one.
-func (e *enrolling) refuseOtherAdmission(machine string) error {
+func (e *enrollment) refuseOtherAdmission(machine string) error {
 	if e.admission == nil || machine == "" || machine == e.admission.Machine {
 		return nil
 	}
@@ -77,36 +77,36 @@ func (e *enrolling) refuseOtherAdmission(machine string) error {
 }
 
 // useAdmission gets a credential with the admission file.
-func (e *enrolling) useAdmission(ctx context.Context, request enroll.Request) (granted, error) {
+func (e *enrollment) useAdmission(ctx context.Context, request enroll.Request) (grant, error) {
 	file := e.admission
 	audienceKey, err := e.orderAudienceKey()
 	if err != nil {
-		return granted{}, err
+		return grant{}, err
 	}
 
 	request.AudienceKey = audienceKey
 	if !file.OneTime.Empty() {
-		own, err := agent.AdoptOneTime(e.dirs.Data, file, audienceKey)
+		own, err := agent.AdoptOneTimeKey(e.dirs.Data, file, audienceKey)
 		if err != nil {
-			return granted{}, fmt.Errorf("cannot store the machine's keys: %w", err)
+			return grant{}, fmt.Errorf("cannot store the machine's keys: %w", err)
 		}
 		request.SigningKey = own.Signing
 	}
 
-	gate, err := e.gate()
+	gate, err := e.readGateToken()
 	if err != nil {
-		return granted{}, err
+		return grant{}, err
 	}
 	if gate != nil {
 		file.Gate = gate
 	}
 
-	client, err := plane.New(credential.Plane(file.Plane), file.Gate, *e.proxy.setting())
+	client, err := plane.New(credential.Plane(file.Plane), file.Gate, *e.proxy.effectiveSetting())
 	if err != nil {
-		return granted{}, err
+		return grant{}, err
 	}
 	defer client.Close()
 
 	doc, err := enroll.Join(ctx, client, file, request)
-	return granted{credential: doc, name: file.Name, signer: file.Signer}, err
+	return grant{credential: doc, name: file.Name, admitterKey: file.Signer}, err
 }

@@ -12,16 +12,16 @@ import (
 	"fleet.example/fleet/core/protocol/wire"
 )
 
-// admitted returns the machine's ID if the machine is admitted at planeURL, and "" otherwise. It fails if the
+// admittedMachineID returns the machine's ID if the machine is admitted at planeURL, and "" otherwise. It fails if the
 // machine belongs to another plane or its credential cannot be read, unless `replace` is set.
-func admitted(creds *credential.Store, planeURL string, replace bool) (machine string, err error) {
+func admittedMachineID(creds *credential.Store, planeURL string, replace bool) (machine string, err error) {
 	st := creds.Status()
 	switch {
 	case st.Machine == "" && !replace:
-		return "", creds.Readable()
+		return "", creds.CheckReadable()
 	case st.Machine == "" || st.Revoked:
 		return "", nil
-	case st.Plane == planeURL:
+	case st.PlaneURL == planeURL:
 		return st.Machine, nil
 	case replace:
 		return "", nil
@@ -31,23 +31,23 @@ func admitted(creds *credential.Store, planeURL string, replace bool) (machine s
 		WithHint("to leave that plane, run the same command with --replace")
 }
 
-// goneFromPlane reports whether the plane at the stored URL no longer knows this machine. Either the plane has
+// isUnknownToPlane reports whether the plane at the stored URL no longer knows this machine. Either the plane has
 // deleted the machine, or a new plane with a different root certificate has taken over the URL. The second case
 // is an error unless --replace is given. `roots` is the root certificate that the plane has just presented, or
 // planeclient.SystemRoots.
 //
-// goneFromPlane asks the plane directly, because the agent may not have noticed the deletion: it may be
+// isUnknownToPlane asks the plane directly, because the agent may not have noticed the deletion: it may be
 // stopped, or still waiting for the second answer that confirms a deletion (R22). One answer is enough here,
 // because the old credential is kept until a person approves a new one.
-func (e *enrolling) goneFromPlane(ctx context.Context, machine, roots string) (bool, error) {
+func (e *enrollment) isUnknownToPlane(ctx context.Context, machine, roots string) (bool, error) {
 	creds := credential.Open(credential.Dir(e.dirs.Data))
 	p, gate := creds.Plane()
-	cred, ok := creds.Present()
+	cred, ok := creds.CredentialToPresent()
 	if p == nil || !ok {
 		return false, nil
 	}
 
-	client, err := plane.New(*p, gate, *e.proxy.setting())
+	client, err := plane.New(*p, gate, *e.proxy.effectiveSetting())
 	if err != nil {
 		return false, nil
 	}

@@ -18,44 +18,44 @@ import (
 )
 
 // awaitApproval gets a credential with a code that a person approves.
-func (e *enrolling) awaitApproval(ctx context.Context, roots string, request enroll.Request) (granted, error) {
-	gate, err := e.gate()
+func (e *enrollment) awaitApproval(ctx context.Context, roots string, request enroll.Request) (grant, error) {
+	gate, err := e.readGateToken()
 	if err != nil {
-		return granted{}, err
+		return grant{}, err
 	}
 
-	options := planeclient.Options{URL: e.planeURL, RootsPEM: roots, Proxy: e.proxy.setting(), Joining: true}
+	options := planeclient.Options{URL: e.planeURL, RootsPEM: roots, Proxy: e.proxy.effectiveSetting(), Joining: true}
 	if gate != nil {
 		options.Gate = secret.Of(gate.Value)
 	}
 
 	client, err := planeclient.New(options)
 	if err != nil {
-		return granted{}, err
+		return grant{}, err
 	}
 	defer client.Close()
 
 	if e.opts.image != "" {
-		got, err := e.askAsCopy(ctx, client, roots, gate, request.Installation)
-		return granted{credential: got.Document(e.planeURL, roots, gate), name: got.Name, owner: got.Owner}, err
+		got, err := e.awaitImageApproval(ctx, client, roots, gate, request.Installation)
+		return grant{credential: got.CredentialDocument(e.planeURL, roots, gate), name: got.Name, owner: got.Owner}, err
 	}
 
 	host, _ := os.Hostname()
 	request.AudienceKey, _ = e.orderAudienceKey() // a machine with a damaged journal of orders can still join with a short code
-	request.Show = e.show
-	request.Report = wire.EnrollReport{Host: host, Account: e.account.Name, OS: runtime.GOOS, Arch: runtime.GOARCH, Version: e.version, Scope: e.scope}
+	request.ShowCode = e.printApprovalCode
+	request.Report = wire.EnrollReport{Host: host, Account: e.account.Name, OS: runtime.GOOS, Arch: runtime.GOARCH, Version: e.version, Scope: e.serviceScope}
 
-	got, err := enroll.Await(ctx, client, request)
+	got, err := enroll.AwaitApproval(ctx, client, request)
 	if err != nil {
-		return granted{}, err
+		return grant{}, err
 	}
 
-	return granted{credential: got.Document(e.planeURL, roots, gate), name: got.Name, owner: got.Owner, signer: got.Signer}, nil
+	return grant{credential: got.CredentialDocument(e.planeURL, roots, gate), name: got.Name, owner: got.Owner, admitterKey: got.Signer}, nil
 }
 
-// show prints the approval code and the URL. The URL omits the approval code, so a photo of the QR image does
+// printApprovalCode prints the approval code and the URL. The URL omits the approval code, so a photo of the QR image does
 // not reveal it.
-func (e *enrolling) show(a wire.EnrollAnswer, code join.Code) {
+func (e *enrollment) printApprovalCode(a wire.EnrollAnswer, code join.Code) {
 	if !strings.HasPrefix(a.URL, e.planeURL+"/") {
 		a.URL = e.planeURL + wire.PathApprovePage // ignore the URL in the response, which could point to another server
 	}

@@ -13,17 +13,17 @@ const fetchGateTimeout = 15 * time.Second
 
 // installCredential stores a new credential. A join token opens no check-in, so the machine drops it and fetches the gate
 // token. That request can be the first use of the credential, which must therefore be on the disk before.
-func (e *enrolling) installCredential(ctx context.Context, creds *credential.Store, doc *wire.Credential, replace bool) error {
+func (e *enrollment) installCredential(ctx context.Context, creds *credential.Store, doc *wire.Credential, replace bool) error {
 	hadJoinToken := doc.Gate != nil && wire.IsJoinToken(doc.Gate.Value)
 	if hadJoinToken {
 		doc.Gate = nil
 	}
 
-	if _, err := installAs(creds, e.dirs.Data, doc, replace); err != nil || !hadJoinToken {
+	if _, err := installCredential(creds, e.dirs.Data, doc, replace); err != nil || !hadJoinToken {
 		return err
 	}
 
-	client, err := plane.New(credential.Plane(doc.Plane), nil, *e.proxy.setting())
+	client, err := plane.New(credential.Plane(doc.Plane), nil, *e.proxy.effectiveSetting())
 	if err != nil {
 		return err
 	}
@@ -32,6 +32,6 @@ func (e *enrolling) installCredential(ctx context.Context, creds *credential.Sto
 	ctx, cancel := context.WithTimeout(ctx, fetchGateTimeout)
 	defer cancel()
 
-	creds.SeekGate(ctx, client) // after a failure, the agent does the same when the plane has refused its first check-in
+	creds.DiagnoseGate(ctx, client) // after a failure, the agent does the same when the plane has refused its first check-in
 	return nil
 }

@@ -18,9 +18,9 @@ import (
 	"fleet.example/fleet/core/system/volatile"
 )
 
-// askAsCopy waits for approval as a copy of a disk image. The directory of --image belongs to the first-boot service, which
+// awaitImageApproval waits for approval as a copy of a disk image. The directory of --image belongs to the first-boot service, which
 // removes it when the machine has joined.
-func (e *enrolling) askAsCopy(
+func (e *enrollment) awaitImageApproval(
 	ctx context.Context, p enroll.ImagePlane, roots string, gate *wire.CredentialGate, installation secret.Text,
 ) (enroll.Approved, error) {
 	var files [3][]byte
@@ -36,13 +36,13 @@ func (e *enrolling) askAsCopy(
 		return enroll.Approved{}, fmt.Errorf("cannot use the key in %s: %w", e.opts.image, err)
 	}
 
-	rotator, err := plane.New(credential.Plane{URL: e.planeURL, RootsPEM: roots}, gate, *e.proxy.setting())
+	rotator, err := plane.New(credential.Plane{URL: e.planeURL, RootsPEM: roots}, gate, *e.proxy.effectiveSetting())
 	if err != nil {
 		return enroll.Approved{}, err
 	}
 	defer rotator.Close()
 
-	device := enroll.Copy{Dir: e.opts.image, Data: e.dirs.Data, Key: key, Plane: p, Rotator: rotator}
+	device := enroll.ImageCopy{FirstBootDir: e.opts.image, DataDir: e.dirs.Data, Key: key, Plane: p, Rotator: rotator}
 	asking, err := device.Credential()
 	if err != nil {
 		return enroll.Approved{}, err
@@ -53,7 +53,7 @@ func (e *enrolling) askAsCopy(
 		return enroll.Approved{}, err
 	}
 
-	keys, err := agent.OwnKeys(e.dirs.Data, audienceKey)
+	keys, err := agent.PublicKeys(e.dirs.Data, audienceKey)
 	if err != nil {
 		return enroll.Approved{}, err
 	}
@@ -67,7 +67,7 @@ func (e *enrolling) askAsCopy(
 
 	e.Notef("asking for approval with the serial number %q and the code %s", r.Serial, r.Code().Reveal())
 	approved, err := device.Join(ctx, asking, r)
-	if errors.Is(err, enroll.ErrTaken) {
+	if errors.Is(err, enroll.ErrKeysTaken) {
 		return approved, fmt.Errorf("%w; this machine will try again with new keys", err)
 	}
 

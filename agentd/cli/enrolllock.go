@@ -16,9 +16,9 @@ import (
 // enrollLock keeps installs, updates, uninstalls and other enrollments away from the data directory. It holds the
 // lock that all of these share. It also holds enroll.lock, the only lock that a released `agentd enroll` takes.
 type enrollLock struct {
-	data       string
-	enrollFile *os.File
-	shared     bool // this process holds the shared lock
+	dataDir     string
+	enrollFile  *os.File
+	holdsShared bool // this process holds the shared lock
 }
 
 // lockForEnroll takes both locks. Like an install, it does not wait.
@@ -38,7 +38,7 @@ func lockForEnroll(ctx context.Context, data string) (*enrollLock, error) {
 		return nil, err
 	}
 
-	return &enrollLock{data: data, enrollFile: f, shared: true}, nil
+	return &enrollLock{dataDir: data, enrollFile: f, holdsShared: true}, nil
 }
 
 // lockError explains a flock(2) error. Only ErrHeld means that another process holds the lock. The call can
@@ -50,25 +50,25 @@ func lockError(err error, data string) error {
 	return fmt.Errorf("cannot lock the data directory %s: %w", data, err)
 }
 
-// lend frees the shared lock while child() runs a program that takes this lock itself. The program must be the
-// holder, because it keeps running if this process is killed. Afterwards lend takes the lock again. It calls
+// releaseDuring frees the shared lock while child() runs a program that takes this lock itself. The program must be the
+// holder, because it keeps running if this process is killed. Afterwards releaseDuring takes the lock again. It calls
 // waiting() if an install has got the lock in between.
-func (l *enrollLock) lend(ctx context.Context, child func() error, waiting func()) error {
-	if err := lock.Release(l.data); err != nil {
+func (l *enrollLock) releaseDuring(ctx context.Context, child func() error, waiting func()) error {
+	if err := lock.Release(l.dataDir); err != nil {
 		return fmt.Errorf("cannot unlock the data directory: %w", err)
 	}
-	l.shared = false
+	l.holdsShared = false
 	if err := child(); err != nil {
 		return err
 	}
-	err := lock.Wait(ctx, func() error { return lock.Try(ctx, l.data) }, waiting)
-	l.shared = err == nil
+	err := lock.Wait(ctx, func() error { return lock.Try(ctx, l.dataDir) }, waiting)
+	l.holdsShared = err == nil
 	return err
 }
 
 func (l *enrollLock) release() {
-	if l.shared {
-		lock.Release(l.data) // if this fails, the lock ends with this process
+	if l.holdsShared {
+		lock.Release(l.dataDir) // if this fails, the lock ends with this process
 	}
 	l.enrollFile.Close()
 }

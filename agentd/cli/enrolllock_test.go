@@ -40,7 +40,7 @@ func TestEnrollLendsLockOnlyWhileChildRuns(t *testing.T) {
 		return nil
 	}
 
-	if err := l.lend(t.Context(), child, func() { t.Error("waiting for a child that has ended") }); err != nil {
+	if err := l.releaseDuring(t.Context(), child, func() { t.Error("waiting for a child that has ended") }); err != nil {
 		t.Fatal(err)
 	}
 	if installCanLock(t, data) {

@@ -23,7 +23,7 @@ const (
 )
 
 // lingerWithSudo enables lingering as root, which is the only way without polkit. It reports whether that worked.
-func (e *enrolling) lingerWithSudo(ctx context.Context, mayPrompt bool) bool {
+func (e *enrollment) lingerWithSudo(ctx context.Context, mayPrompt bool) bool {
 	ctx, cancel := context.WithTimeout(ctx, sudoTimeout)
 	defer cancel()
 
@@ -45,9 +45,9 @@ func (e *enrolling) lingerWithSudo(ctx context.Context, mayPrompt bool) bool {
 	return cmd.Run() == nil
 }
 
-// surviveLogout asks for the sudo password if lingering needs it. It returns the reason why the agent will still stop at
+// ensureLingering asks for the sudo password if lingering needs it. It returns the reason why the agent will still stop at
 // the account's last logout, or nil.
-func (e *enrolling) surviveLogout(ctx context.Context) *wire.Blocker {
+func (e *enrollment) ensureLingering(ctx context.Context) *wire.Blocker {
 	if e.stopsAtLogout != nil {
 		mayPrompt := e.Interactive() && !e.WantsJSON()
 		if !mayPrompt || !e.lingerWithSudo(ctx, true) {
@@ -55,7 +55,7 @@ func (e *enrolling) surviveLogout(ctx context.Context) *wire.Blocker {
 		}
 	}
 
-	if e.scope == agentpath.System {
+	if e.serviceScope == agentpath.System {
 		return nil
 	}
 
@@ -64,12 +64,12 @@ func (e *enrolling) surviveLogout(ctx context.Context) *wire.Blocker {
 	defer cancel()
 
 	var st wire.AgentStatus
-	newLocal(e.dirs.Runtime).call(ctx, "POST", wire.PathProbe, nil, &st) // after a failure, fleet still shows the blocker
+	newMintClient(e.dirs.Runtime).call(ctx, "POST", wire.PathProbe, nil, &st) // after a failure, fleet still shows the blocker
 	return cmp.Or(wire.FindBlocker(st.Blockers, wire.CodeLingerDisabled), wire.FindBlocker(st.Blockers, wire.CodeLoginBound))
 }
 
-// warnOfLogout prints a result of surviveLogout, which can be nil.
-func (e *enrolling) warnOfLogout(b *wire.Blocker) {
+// warnOfLogout prints a result of ensureLingering, which can be nil.
+func (e *enrollment) warnOfLogout(b *wire.Blocker) {
 	if b == nil {
 		return
 	}

@@ -12,32 +12,32 @@ import (
 )
 
 // findDirs finds the directories of the installation.
-func (e *enrolling) findDirs() error {
-	e.scope = agentpath.User
+func (e *enrollment) findDirs() error {
+	e.serviceScope = agentpath.User
 	if e.account.UID == 0 {
-		e.scope = agentpath.System // a user-scope service of root might stop when root logs out
+		e.serviceScope = agentpath.System // a user-scope service of root might stop when root logs out
 	}
 
 	var err error
-	if d := e.globals.data; d != "" {
+	if d := e.globals.dataDir; d != "" {
 		if e.dirs.Data, err = filepath.Abs(d); err != nil {
 			return err
 		}
 		e.dirs.Runtime = filepath.Join(e.dirs.Data, "run")
 	} else {
-		f := installation.Local(e.account, e.Getenv)
-		f.Scope = e.scope
+		f := installation.LocalFacts(e.account, e.Getenv)
+		f.Scope = e.serviceScope
 		if e.dirs, err = installation.Resolve(f); err != nil {
 			return err
 		}
 
-		if err := e.refuseSecond(f); err != nil {
+		if err := e.refuseOtherScope(f); err != nil {
 			return err
 		}
 
 		// In system scope, all accounts share the parent directory. A failure to create it is ignored here,
-		// because makeData reports it below.
-		if parent := filepath.Dir(e.dirs.Data); e.scope == agentpath.System && os.MkdirAll(parent, 0o755) == nil {
+		// because makeDataDir reports it below.
+		if parent := filepath.Dir(e.dirs.Data); e.serviceScope == agentpath.System && os.MkdirAll(parent, 0o755) == nil {
 			os.Chmod(parent, 0o755)
 		}
 	}
@@ -46,24 +46,24 @@ func (e *enrolling) findDirs() error {
 		e.dirs.Runtime = rec.RuntimeDir // keep the recorded directory: the agent and its sessions have their sockets in it
 	}
 
-	if r := e.globals.runtime; r != "" {
+	if r := e.globals.runtimeDir; r != "" {
 		if e.dirs.Runtime, err = filepath.Abs(r); err != nil {
 			return err
 		}
 	}
 
-	return makeData(e.dirs.Data)
+	return makeDataDir(e.dirs.Data)
 }
 
-// refuseSecond returns an error if the account has no agent in the chosen scope (user or system) but has one in the
+// refuseOtherScope returns an error if the account has no agent in the chosen scope (user or system) but has one in the
 // other scope. Enrolling would register the same account as a second machine.
-func (e *enrolling) refuseSecond(f agentpath.Facts) error {
+func (e *enrollment) refuseOtherScope(f agentpath.Facts) error {
 	registered := func(d agentpath.Dirs) bool {
 		_, err := installation.ReadService(d.Data)
 		return err == nil
 	}
 
-	if f.Scope = agentpath.System; e.scope == agentpath.System {
+	if f.Scope = agentpath.System; e.serviceScope == agentpath.System {
 		f.Scope = agentpath.User
 	}
 

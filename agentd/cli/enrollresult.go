@@ -15,13 +15,13 @@ import (
 
 // enrollState is what a repeated enrollment can change.
 type enrollState struct {
-	running  string // the artifact of the running agent, or ""
-	settings string // a digest of the settings files
+	runningArtifact string // the artifact of the running agent, or ""
+	settingsDigest  string // a digest of the settings files
 }
 
-func (e *enrolling) snapshot(ctx context.Context) enrollState {
+func (e *enrollment) snapshot(ctx context.Context) enrollState {
 	var status wire.AgentStatus
-	newLocal(e.dirs.Runtime).call(ctx, "GET", wire.PathStatus, nil, &status) // it stays empty if no agent runs
+	newMintClient(e.dirs.Runtime).call(ctx, "GET", wire.PathStatus, nil, &status) // it stays empty if no agent runs
 
 	digest := sha256.New()
 	for _, name := range []string{
@@ -32,11 +32,11 @@ func (e *enrolling) snapshot(ctx context.Context) enrollState {
 		fmt.Fprintf(digest, "%q", content)
 	}
 
-	return enrollState{running: status.Artifact, settings: string(digest.Sum(nil))}
+	return enrollState{runningArtifact: status.Artifact, settingsDigest: string(digest.Sum(nil))}
 }
 
 // printResult prints the result and the user's next steps.
-func (e *enrolling) printResult(wasAdmitted bool) error {
+func (e *enrollment) printResult(wasAdmitted bool) error {
 	e.doc.Status, e.doc.Checked = "enrolled", true
 	if e.WantsJSON() {
 		return e.Print(e.doc)

@@ -16,7 +16,7 @@ import (
 // readSigners returns the keys from the --signers file, or nil if no file is
 // given. A machine that is not admitted yet falls back to --initial-signers. An admitted machine ignores
 // --initial-signers, so that rerunning a bundle cannot undo later changes to the signers.
-func (e *enrolling) readSigners(admitted bool) ([]wire.Signer, error) {
+func (e *enrollment) readSigners(admitted bool) ([]wire.Signer, error) {
 	flag := "signers"
 	file := e.opts.signers
 	if file == "" && !admitted {
@@ -44,7 +44,7 @@ func (e *enrolling) readSigners(admitted bool) ([]wire.Signer, error) {
 
 	if list, err := signerfile.ParseTeam(b); err == nil {
 		list.TakeOver = true // an enrollment replaces all signers
-		e.team = &list
+		e.teamList = &list
 	}
 
 	for _, warning := range warnings {
@@ -56,7 +56,7 @@ func (e *enrolling) readSigners(admitted bool) ([]wire.Signer, error) {
 
 // writeSigners stores the keys whose signed statements this machine accepts. If `keys` is nil, the stored keys
 // are left unchanged.
-func (e *enrolling) writeSigners(ctx context.Context, keys []wire.Signer) error {
+func (e *enrollment) writeSigners(ctx context.Context, keys []wire.Signer) error {
 	if keys == nil {
 		if have, err := signers.List(e.dirs.Data); err == nil && len(have) > 0 {
 			e.Notef("this machine keeps its signers (%s); to replace them, use --signers FILE", signerfile.Names(have))
@@ -66,17 +66,17 @@ func (e *enrolling) writeSigners(ctx context.Context, keys []wire.Signer) error 
 		return nil
 	}
 
-	if e.team == nil {
+	if e.teamList == nil {
 		return e.replaceSigners(ctx, keys)
 	}
 
-	return signers.UnderList(ctx, e.dirs.Data, *e.team, signers.Now, func(change signers.Change) error {
-		if _, err := syncLogins(e.dirs.Data, authorizedkeys.Path(e.account.Home), change.Logins()); err != nil {
+	return signers.WithTeamList(ctx, e.dirs.Data, *e.teamList, signers.Now, func(change signers.Change) error {
+		if _, err := syncAuthorizedKeys(e.dirs.Data, authorizedkeys.Path(e.account.Home), change.Logins()); err != nil {
 			e.Notef("warning: %s", err) // the machine can join without it
 		}
 		// What is left of `keys` is the person who has admitted the machine.
 		others := slices.DeleteFunc(slices.Clone(keys), func(key wire.Signer) bool {
-			_, sent := signerfile.Find(e.team.Keys, key.Fingerprint)
+			_, sent := signerfile.Find(e.teamList.Keys, key.Fingerprint)
 			_, counts := signerfile.Find(change.Keys, key.Fingerprint)
 			return sent || counts
 		})
@@ -84,7 +84,7 @@ func (e *enrolling) writeSigners(ctx context.Context, keys []wire.Signer) error 
 	})
 }
 
-func (e *enrolling) replaceSigners(ctx context.Context, keys []wire.Signer) error {
+func (e *enrollment) replaceSigners(ctx context.Context, keys []wire.Signer) error {
 	// The narrowed keys go too, because the signers that are being replaced added them.
 	dropped, err := signers.Replace(e.dirs.Data, keys)
 	announceSigners(ctx, e.dirs)
@@ -94,9 +94,9 @@ func (e *enrolling) replaceSigners(ctx context.Context, keys []wire.Signer) erro
 	return err
 }
 
-// withAdmitter adds the key of the person who admitted the machine to its first signers. "key" is "" if it is not
+// addAdmitterKey adds the key of the person who admitted the machine to its first signers. "key" is "" if it is not
 // known. A list from --signers stays as it is, and so do the rights of a key that the list has already.
-func (e *enrolling) withAdmitter(keys []wire.Signer, key string) ([]wire.Signer, error) {
+func (e *enrollment) addAdmitterKey(keys []wire.Signer, key string) ([]wire.Signer, error) {
 	if key == "" || e.opts.signers != "" {
 		return keys, nil
 	}
@@ -107,7 +107,7 @@ func (e *enrolling) withAdmitter(keys []wire.Signer, key string) ([]wire.Signer,
 	}
 
 	for _, admitter := range admitters {
-		hasLeft := e.team != nil && slices.Contains(e.team.Former, admitter.Fingerprint)
+		hasLeft := e.teamList != nil && slices.Contains(e.teamList.Former, admitter.Fingerprint)
 		if _, listed := signerfile.Find(keys, admitter.Fingerprint); !listed && !hasLeft {
 			keys = append(keys, admitter)
 		}

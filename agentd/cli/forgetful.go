@@ -13,24 +13,24 @@ import (
 // diskQueryTimeout limits the wait for an agent that hangs.
 const diskQueryTimeout = 5 * time.Second
 
-// refuseLostChange returns an error if the next boot would undo a change to the data directory.
-func refuseLostChange(ctx context.Context, d agentpath.Dirs) error {
-	return errIfForgets(ctx, d, "this change would be lost at the next reboot")
+// refuseIfDiskForgets returns an error if the next boot would undo a change to the data directory.
+func refuseIfDiskForgets(ctx context.Context, d agentpath.Dirs) error {
+	return errIfDiskForgets(ctx, d, "this change would be lost at the next reboot")
 }
 
-// reportLostRemoval is for a change that removes keys. Such a change is made in any case, so that the keys are out at
+// reportTemporaryRemoval is for a change that removes keys. Such a change is made in any case, so that the keys are out at
 // least until the boot, and so that the plane's word about the disk cannot keep a key in.
-func reportLostRemoval(ctx context.Context, d agentpath.Dirs) error {
-	return errIfForgets(ctx, d, "this change to the signers lasts only until the next reboot, which restores any removed keys")
+func reportTemporaryRemoval(ctx context.Context, d agentpath.Dirs) error {
+	return errIfDiskForgets(ctx, d, "this change to the signers lasts only until the next reboot, which restores any removed keys")
 }
 
-func errIfForgets(ctx context.Context, d agentpath.Dirs, consequence string) error {
+func errIfDiskForgets(ctx context.Context, d agentpath.Dirs, consequence string) error {
 	why := volatile.Reason(d.Data)
 	if why == "" {
 		ctx, cancel := context.WithTimeout(ctx, diskQueryTimeout)
 		defer cancel()
 		var s wire.AgentStatus
-		newLocal(d.Runtime).call(ctx, "GET", wire.PathStatus, nil, &s) // without an agent, only the mounts count
+		newMintClient(d.Runtime).call(ctx, "GET", wire.PathStatus, nil, &s) // without an agent, only the mounts count
 		b := wire.FindBlocker(s.Blockers, wire.CodeDiskForgets)
 		if b == nil {
 			return nil

@@ -22,32 +22,34 @@ import (
 	"fleet.example/fleet/core/system/socket"
 )
 
-// local is a client for a socket of the running agent.
-type local struct {
+// agentClient is a client for a socket of the running agent.
+type agentClient struct {
 	socket string
 	token  secret.Text // only for agent.sock
 	http   *http.Client
 }
 
-// newLocal returns a client for mint.sock, which needs no token.
-func newLocal(run string) *local { return localAt(filepath.Join(run, agentpath.MintSocket)) }
+// newMintClient returns a client for mint.sock, which needs no token.
+func newMintClient(run string) *agentClient {
+	return newAgentClient(filepath.Join(run, agentpath.MintSocket))
+}
 
-// control sends a POST request to agent.sock. Use it for routes that mint.sock does not serve.
-func control(ctx context.Context, run, path string) error {
-	l, err := withToken(ctx, run)
+// postToAgent sends a POST request to agent.sock. Use it for routes that mint.sock does not serve.
+func postToAgent(ctx context.Context, run, path string) error {
+	l, err := newAuthorizedClient(ctx, run)
 	if err != nil {
 		return err
 	}
 	return l.call(ctx, "POST", path, nil, nil)
 }
 
-// withToken returns a client for agent.sock that works for a minute.
-func withToken(ctx context.Context, run string) (*local, error) {
+// newAuthorizedClient returns a client for agent.sock that works for a minute.
+func newAuthorizedClient(ctx context.Context, run string) (*agentClient, error) {
 	minted, err := newToken(ctx, run, wire.TokenMint{LifetimeS: 60})
 	if err != nil {
 		return nil, err
 	}
-	l := localAt(filepath.Join(run, agentpath.AgentSocket))
+	l := newAgentClient(filepath.Join(run, agentpath.AgentSocket))
 	l.token = secret.Of(minted.Token)
 	return l, nil
 }
@@ -61,14 +63,14 @@ func newToken(ctx context.Context, run string, want wire.TokenMint) (wire.TokenM
 	defer cancel()
 	path := filepath.Join(run, agentpath.MintSocket)
 	minted, err := mint.Token(ctx, func(ctx context.Context) (net.Conn, error) { return dialAgent(ctx, path) }, want)
-	if nobodyListens(err) {
-		return minted, notRunningAt(path)
+	if isNotListening(err) {
+		return minted, notRunningError(path)
 	}
 	return minted, err
 }
 
-func localAt(path string) *local {
-	return &local{socket: path, http: &http.Client{Timeout: callTimeout, Transport: &http.Transport{
+func newAgentClient(path string) *agentClient {
+	return &agentClient{socket: path, http: &http.Client{Timeout: callTimeout, Transport: &http.Transport{
 		DisableKeepAlives: true,
 		DialContext: func(ctx context.Context, _, _ string) (net.Conn, error) {
 			return dialAgent(ctx, path)
@@ -87,16 +89,16 @@ func dialAgent(ctx context.Context, path string) (*net.UnixConn, error) {
 // errNotRunning means that no agent answers.
 var errNotRunning = errors.New("agentd is not running")
 
-func nobodyListens(err error) bool {
+func isNotListening(err error) bool {
 	return errors.Is(err, fs.ErrNotExist) || errors.Is(err, syscall.ECONNREFUSED)
 }
 
-func notRunningAt(socket string) error {
+func notRunningError(socket string) error {
 	return fault.New(fault.Unreachable, "not_running", "%w", errNotRunning).WithHint("start it with agentd start; its socket is %s", socket)
 }
 
 // call sends one request and decodes the answer into out, unless out is nil.
-func (l *local) call(ctx context.Context, method, path string, in, out any) error {
+func (l *agentClient) call(ctx context.Context, method, path string, in, out any) error {
 	var body io.Reader = http.NoBody
 	if in != nil {
 		b, err := json.Marshal(in)
@@ -116,8 +118,8 @@ func (l *local) call(ctx context.Context, method, path string, in, out any) erro
 
 	resp, err := l.http.Do(req)
 	if err != nil {
-		if nobodyListens(err) {
-			return notRunningAt(l.socket)
+		if isNotListening(err) {
+			return notRunningError(l.socket)
 		}
 		return fault.New(fault.Unreachable, "agent_unreachable", "cannot reach agentd: %w", err)
 	}

@@ -18,8 +18,8 @@ import (
 const restartTimeout = 15 * time.Second
 
 type loginOptions struct {
-	keep    bool
-	process int
+	keep     bool
+	shellPID int
 }
 
 func loginCommand() *command.Command {
@@ -28,19 +28,19 @@ func loginCommand() *command.Command {
 		Help: `Sessions started with the token inherit the environment variables, umask and resource limits of
 the shell in which you run this command. fleet runs it once per SSH connection.`,
 		Flags: command.Flags{command.Bool(&opts.keep, "keep", "save the environment for orders instead of printing a token, as fleet install does"),
-			command.Int(&opts.process, "process", 0, "use the initial environment of process `PID` (Linux only)")},
+			command.Int(&opts.shellPID, "process", 0, "use the initial environment of process `PID` (Linux only)")},
 		Run: func(ctx context.Context, c *command.Call) error {
-			d, acct, err := dirs(ctx, c)
+			d, acct, err := findDirs(ctx, c)
 			if err != nil {
 				return err
 			}
 
-			l := login.ReadFrom(ctx, acct.Home, opts.process)
+			l := login.ReadFromParent(ctx, acct.Home, opts.shellPID)
 			l.Env = append(l.Env, wire.Bytes("SHELL="+acct.Shell)) // the account's shell may have changed since the agent started
 			if opts.keep {
 				// Orders come from other people too.
 				l.Env = slices.DeleteFunc(l.Env, func(kv wire.Bytes) bool { return strings.HasPrefix(string(kv), "SUDO_") })
-				return login.Keep(d.Data, l)
+				return login.Save(d.Data, l)
 			}
 
 			for {
@@ -72,15 +72,15 @@ func actorOf(c *command.Call) wire.Actor {
 	return wire.Actor{Name: c.Getenv(wire.ClaimedPersonVariable), Source: wire.SourceClaimed}
 }
 
-// keepLogin saves the umask, the limits and the general variables of this shell for orders, as fleet install does for
+// saveLogin saves the umask, the limits and the general variables of this shell for orders, as fleet install does for
 // its SSH login. It keeps a login that is saved already. The agent works without one, so a failure is only a note.
-func (e *enrolling) keepLogin(ctx context.Context) {
-	if kept, _ := login.Kept(e.dirs.Data); kept != nil {
+func (e *enrollment) saveLogin(ctx context.Context) {
+	if kept, _ := login.Load(e.dirs.Data); kept != nil {
 		return
 	}
-	l := login.ReadShell(ctx, e.account.Home, os.Environ())
+	l := login.ReadInteractive(ctx, e.account.Home, os.Environ())
 	l.Env = append(l.Env, wire.Bytes("SHELL="+e.account.Shell))
-	if err := login.Keep(e.dirs.Data, l); err != nil {
+	if err := login.Save(e.dirs.Data, l); err != nil {
 		e.Notef("cannot save this shell's umask and environment, so orders will not inherit them: %v", err)
 	}
 }

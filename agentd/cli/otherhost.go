@@ -21,7 +21,7 @@ func leaveToOtherHost(ctx context.Context, c *command.Call, data string, rec *wi
 	if c.Getenv(socketsEnv) != "" { // a restart in place: the agent was already running on this host
 		return false, nil
 	}
-	if foreign, err := installation.Foreign(data); !foreign {
+	if foreign, err := installation.BelongsToOtherHost(data); !foreign {
 		return false, err
 	}
 
@@ -36,7 +36,7 @@ func leaveToOtherHost(ctx context.Context, c *command.Call, data string, rec *wi
 		// Wait for systemd's SIGTERM. If agentd exited before the signal, systemd would mark the unit as failed.
 		ctx, stop := signal.NotifyContext(ctx, syscall.SIGTERM)
 		defer stop()
-		ctx, cancel := context.WithTimeout(ctx, startWait)
+		ctx, cancel := context.WithTimeout(ctx, startTimeout)
 		defer cancel()
 		if err := exec.CommandContext(ctx, rec.Stop[0], rec.Stop[1:]...).Run(); err != nil && ctx.Err() == nil {
 			c.Notef("agentd: cannot stop %s on this host: %v", rec.Unit, err)
@@ -52,7 +52,7 @@ func requireThisHost(data string, adopt bool) error {
 	if adopt {
 		return installation.Adopt(data)
 	}
-	if foreign, err := installation.Foreign(data); !foreign {
+	if foreign, err := installation.BelongsToOtherHost(data); !foreign {
 		return err
 	}
 	return errOtherHost(data)

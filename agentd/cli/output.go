@@ -28,7 +28,7 @@ func outputCommand() *command.Command {
 }
 
 func runOutput(_ context.Context, c *command.Call, d agentpath.Dirs) error {
-	sessions := &session.Manager{Dir: filepath.Join(d.Data, agentpath.SessionsDir), Run: d.Runtime, Log: hclog.NewNullLogger()}
+	sessions := &session.Manager{Dir: filepath.Join(d.Data, agentpath.SessionsDir), RuntimeDir: d.Runtime, Log: hclog.NewNullLogger()}
 	stored, err := sessions.OrderOutput(c.Arg(0))
 	if errors.Is(err, session.ErrNotFound) {
 		return fault.New(fault.NotFound, wire.CodeNotFound, "this machine has no output for the order %s", c.Arg(0))

@@ -63,16 +63,16 @@ func (opts *proxySetOptions) run(ctx context.Context, c *command.Call, d agentpa
 	if err != nil {
 		return err
 	}
-	if err := refuseLostChange(ctx, d); err != nil {
+	if err := refuseIfDiskForgets(ctx, d); err != nil {
 		return err
 	}
 
 	plan := planProxy(ctx, c, d, choice)
 	plan.clearsNext = c.Getenv(proxy.InstallingVariable) == ""
 	if opts.next {
-		err = plan.prepare(ctx)
+		err = plan.storeAsNext(ctx)
 	} else {
-		err = plan.store(ctx, opts.force)
+		err = plan.testAndStore(ctx, opts.force)
 	}
 	if err != nil {
 		return err
@@ -89,10 +89,10 @@ func detectProxy(ctx context.Context, c *command.Call, d agentpath.Dirs) error {
 // request has reached the plane with it. On a machine without SSH access, a wrong setting could not be fixed
 // remotely.
 type proxyPlan struct {
-	dirs   agentpath.Dirs
-	stored *proxy.Setting // the setting on disk, or nil
-	next   *proxy.Setting // the new setting, or nil if nothing changes
-	asked  bool           // the new setting was given explicitly, not detected
+	dirs       agentpath.Dirs
+	stored     *proxy.Setting // the setting on disk, or nil
+	next       *proxy.Setting // the new setting, or nil if nothing changes
+	isExplicit bool           // the new setting was given explicitly, not detected
 	// clearsNext drops the setting of --next. An install must not do that, because scripts repeat it.
 	clearsNext bool
 }
@@ -105,19 +105,21 @@ func planProxy(ctx context.Context, c *command.Call, d agentpath.Dirs, choice pr
 	}
 	stored, _ := proxy.Load(d.Data) // treat a damaged file as missing; the running agent reports the damage
 	next := choice.Resolve(proxy.FromEnv(func(k string) string { return env[k] }), stored)
-	return proxyPlan{dirs: d, stored: stored, next: next, asked: !choice.Value.Empty()}
+	return proxyPlan{dirs: d, stored: stored, next: next, isExplicit: !choice.Value.Empty()}
 }
 
-// setting returns the proxy setting that will apply once the plan is carried out.
-func (p proxyPlan) setting() *proxy.Setting { return cmp.Or(p.next, p.stored, &proxy.Setting{}) }
+// effectiveSetting returns the proxy setting that will apply once the plan is carried out.
+func (p proxyPlan) effectiveSetting() *proxy.Setting {
+	return cmp.Or(p.next, p.stored, &proxy.Setting{})
+}
 
-// advise adds a hint about proxies if err reports that the plane is unreachable.
-func (p proxyPlan) advise(err error) error {
+// withProxyHint adds a hint about proxies if err reports that the plane is unreachable.
+func (p proxyPlan) withProxyHint(err error) error {
 	f := fault.Of(err)
-	if f == nil || f.Exit != fault.Unreachable || p.asked {
+	if f == nil || f.Exit != fault.Unreachable || p.isExplicit {
 		return err
 	}
-	if f.Hint != "" && p.setting().Address() == "" {
+	if f.Hint != "" && p.effectiveSetting().Address() == "" {
 		return err
 	}
 	return f.WithHint("%s", p.hint())
@@ -125,8 +127,8 @@ func (p proxyPlan) advise(err error) error {
 
 // hint suggests another route to an unreachable plane. It returns "" if the user chose the route.
 func (p proxyPlan) hint() string {
-	switch address := p.setting().Address(); {
-	case p.asked:
+	switch address := p.effectiveSetting().Address(); {
+	case p.isExplicit:
 		return ""
 	case address != "":
 		return "this machine uses the proxy " + address + "; to connect directly, add --proxy off"
@@ -142,25 +144,25 @@ func (p proxyPlan) apply(ctx context.Context, notef func(string, ...any)) error 
 		return nil
 	}
 
-	switch err := p.store(ctx, false); {
+	switch err := p.testAndStore(ctx, false); {
 	case err == nil:
 		notef("the machine %s", proxyDoc(p.next, p.dirs).Describe())
-	case p.asked || ctx.Err() != nil:
+	case p.isExplicit || ctx.Err() != nil:
 		return err
 	default:
 		notef("ignoring HTTPS_PROXY from the login environment: %s", err)
 		if p.stored == nil {
 			// The service may inherit the same unusable HTTPS_PROXY, so store an explicit "no proxy" setting.
 			// If a direct connection fails too, the first check-in reports the error.
-			proxyPlan{dirs: p.dirs, next: &proxy.Setting{}}.store(ctx, false)
+			proxyPlan{dirs: p.dirs, next: &proxy.Setting{}}.testAndStore(ctx, false)
 		}
 	}
 
 	return nil
 }
 
-// store tests the new setting (unless `force` is set), writes it, and notifies the agent if it is running.
-func (p proxyPlan) store(ctx context.Context, force bool) error {
+// testAndStore tests the new setting (unless `force` is set), writes it, and notifies the agent if it is running.
+func (p proxyPlan) testAndStore(ctx context.Context, force bool) error {
 	if err := p.next.Check(); err != nil {
 		return err
 	}
@@ -190,12 +192,12 @@ func (p proxyPlan) store(ctx context.Context, force bool) error {
 		return err
 	}
 
-	newLocal(p.dirs.Runtime).call(ctx, "POST", wire.PathReload, nil, nil) // if the agent is down, it reads the file when it starts
+	newMintClient(p.dirs.Runtime).call(ctx, "POST", wire.PathReload, nil, nil) // if the agent is down, it reads the file when it starts
 	return nil
 }
 
-// prepare stores the new setting for package proxywatch. It cannot be tested, because it may not work yet.
-func (p proxyPlan) prepare(ctx context.Context) error {
+// storeAsNext stores the new setting for package proxywatch. It cannot be tested, because it may not work yet.
+func (p proxyPlan) storeAsNext(ctx context.Context) error {
 	if err := p.next.Check(); err != nil {
 		return err
 	}
@@ -203,6 +205,6 @@ func (p proxyPlan) prepare(ctx context.Context) error {
 		return err
 	}
 
-	newLocal(p.dirs.Runtime).call(ctx, "POST", wire.PathRefresh, nil, nil) // the current setting may be broken already
+	newMintClient(p.dirs.Runtime).call(ctx, "POST", wire.PathRefresh, nil, nil) // the current setting may be broken already
 	return nil
 }

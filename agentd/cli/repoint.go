@@ -47,7 +47,7 @@ func runRepoint(ctx context.Context, c *command.Call, d agentpath.Dirs) error {
 	source := proxy.Source{Data: d.Data, Service: proxy.FromEnv(c.Getenv)}
 	via := source.Current()
 	// The stored values come last, so that a plane that is just starting does not make them look wrong.
-	if !reaches(ctx, given, via) || (stored != nil && reaches(ctx, *stored, via)) {
+	if !canReachPlane(ctx, given, via) || (stored != nil && canReachPlane(ctx, *stored, via)) {
 		return nil
 	}
 
@@ -55,13 +55,13 @@ func runRepoint(ctx context.Context, c *command.Call, d agentpath.Dirs) error {
 		return fmt.Errorf("cannot write the plane's URL and roots: %w", err)
 	}
 
-	newLocal(d.Runtime).call(ctx, "POST", wire.PathReload, nil, nil) // an agent that is not running reads the file when it starts
+	newMintClient(d.Runtime).call(ctx, "POST", wire.PathReload, nil, nil) // an agent that is not running reads the file when it starts
 	_, err := c.Stdout.Printf("replaced the URL and root with which the machine could not reach the plane\n")
 	return err
 }
 
-// reaches reports whether the plane answers a request without a credential.
-func reaches(ctx context.Context, p credential.Plane, via proxy.Setting) bool {
+// canReachPlane reports whether the plane answers a request without a credential.
+func canReachPlane(ctx context.Context, p credential.Plane, via proxy.Setting) bool {
 	client, err := plane.New(p, nil, via)
 	if err != nil {
 		return false

@@ -10,8 +10,8 @@ import (
 	"fleet.example/fleet/core/system/agentpath"
 )
 
-// restartWait is how long `agentd restart` waits for the new process.
-const restartWait = 30 * time.Second
+// restartWaitTimeout is how long `agentd restart` waits for the new process.
+const restartWaitTimeout = 30 * time.Second
 
 func restartCommand() *command.Command {
 	return &command.Command{Name: "restart", Summary: "restart the running agent", Flags: command.JSONFlags(false),
@@ -20,13 +20,13 @@ func restartCommand() *command.Command {
 }
 
 func runRestart(ctx context.Context, c *command.Call, d agentpath.Dirs) error {
-	agent := newLocal(d.Runtime)
+	agent := newMintClient(d.Runtime)
 	var before wire.AgentStatus
 	if err := agent.call(ctx, "POST", wire.PathRestart, nil, &before); err != nil {
 		return err
 	}
 
-	ctx, cancel := context.WithTimeout(ctx, restartWait)
+	ctx, cancel := context.WithTimeout(ctx, restartWaitTimeout)
 	defer cancel()
 
 	for {

@@ -57,7 +57,7 @@ func run(ctx context.Context, c *command.Call, opts runOptions, version string) 
 	}
 
 	umask := syscall.Umask(0o077)
-	d, acct, err := dirs(ctx, c)
+	d, acct, err := findDirs(ctx, c)
 	if d.Data == "" {
 		return err
 	}
@@ -68,7 +68,7 @@ func run(ctx context.Context, c *command.Call, opts runOptions, version string) 
 
 	repair, _ := agent.Repair(d.Data) // the agent tries again, and logs an error
 	if len(repair.Repaired) > 0 {
-		d, _, err = dirs(ctx, c) // the service record names the runtime directory
+		d, _, err = findDirs(ctx, c) // the service record names the runtime directory
 	}
 	if d.Data == "" {
 		return err
@@ -83,7 +83,7 @@ func run(ctx context.Context, c *command.Call, opts runOptions, version string) 
 		c.Notef("agentd: cannot record which host the installation belongs to: %v", err)
 	}
 
-	if l := stopfile.Stop(d); l.Present() && !l.Temporary() && (rec == nil || !rec.StayWhenStopped) {
+	if l := stopfile.Stop(d); l.IsSet() && !l.Temporary() && (rec == nil || !rec.StayWhenStopped) {
 		c.Notef("agentd: a user stopped this agent; run `agentd start` to start it again")
 		return nil
 	}
@@ -105,42 +105,42 @@ func run(ctx context.Context, c *command.Call, opts runOptions, version string) 
 
 	log := hclog.New(&hclog.LoggerOptions{Name: "agentd", Level: hclog.Info, Output: printable.Lines(lines)})
 	a := &agent.Agent{Dirs: d, Version: artifactVersion(version), Log: log, LogFile: file, Account: acct, Getenv: c.Getenv, Umask: umask,
-		Children: inheritedChildren(c.Getenv(childrenEnv)), Sockets: agent.Inherited(c.Getenv(socketsEnv)), Listen: opts.listen, Repaired: repair.Repaired}
-	json.Unmarshal([]byte(c.Getenv(groupsEnv)), &a.Groups) // fails harmlessly on the first start, when the variable is unset
+		ChildPIDs: inheritedChildren(c.Getenv(childrenEnv)), Sockets: agent.InheritedSockets(c.Getenv(socketsEnv)), LoopbackAddr: opts.listen, RepairedFiles: repair.Repaired}
+	json.Unmarshal([]byte(c.Getenv(groupsEnv)), &a.GroupsAtStart) // fails harmlessly on the first start, when the variable is unset
 	os.Unsetenv(groupsEnv)
 	os.Unsetenv(childrenEnv)
 	os.Unsetenv(socketsEnv)
 	shim.ReserveThreads(spareThreads)
-	oom.Spare()
+	oom.Protect()
 
 	err = a.Run(ctx)
-	oom.Unspare(os.Getpid())
+	oom.Unprotect(os.Getpid())
 	switch {
 	case err == nil:
 		crashguard.NoteExit(d.Data)
-		if rec != nil && rec.Manager == "launchd" && !stopfile.Stop(d).Present() {
+		if rec != nil && rec.Manager == "launchd" && !stopfile.Stop(d).IsSet() {
 			return &command.Exit{Status: exitSignalled} // launchd restarts the agent only after a nonzero exit (R29)
 		}
 	case errors.Is(err, agent.ErrHandoff):
 		crashguard.ForgetCrashes(d.Data)
 		// The restarted agentd must start with the same umask.
 		syscall.Umask(umask)
-		os.Setenv(childrenEnv, bequeathed(append(a.Children, startUpdateMonitor(d, a.Trial, log)...)))
-		groups, _ := json.Marshal(a.Groups)
+		os.Setenv(childrenEnv, formatPIDs(append(a.ChildPIDs, startUpdateMonitor(d, a.Trial, log)...)))
+		groups, _ := json.Marshal(a.GroupsAtStart)
 		os.Setenv(groupsEnv, string(groups))
 		os.Setenv(socketsEnv, a.Sockets.String())
-		a.Sockets.Bequeath()
-		err := handOff(d, a.Trial.Artifact, log, flush)
+		a.Sockets.ClearCloseOnExec()
+		err := reexec(d, a.Trial.Artifact, log, flush)
 		runtime.KeepAlive(a)
 		return err
-	case errors.Is(err, agent.ErrRunning):
+	case errors.Is(err, agent.ErrAlreadyRunning):
 		return fault.New(fault.Refused, "already_running", "%w: %s", err, d.Data)
 	}
 
 	return err
 }
 
-// groupsEnv is the environment variable that passes agent.Agent.Groups to a restarted agentd, as JSON.
+// groupsEnv is the environment variable that passes agent.Agent.GroupsAtStart to a restarted agentd, as JSON.
 const groupsEnv = "FLEET_AGENTD_GROUPS"
 
 // socketsEnv is the environment variable that tells a restarted agentd which sockets it inherits.
@@ -159,7 +159,7 @@ func inheritedChildren(list string) (pids []int) {
 	return pids
 }
 
-func bequeathed(pids []int) string {
+func formatPIDs(pids []int) string {
 	var b strings.Builder
 	for i, pid := range pids {
 		if i > 0 {
@@ -170,10 +170,10 @@ func bequeathed(pids []int) string {
 	return b.String()
 }
 
-// handOff re-executes agentd. It tries the trial version, then the version that the `current` symlink points
+// reexec re-executes agentd. It tries the trial version, then the version that the `current` symlink points
 // to, and finally the running executable. It calls flush() before each attempt, because exec discards queued
 // log lines.
-func handOff(d agentpath.Dirs, trial string, log hclog.Logger, flush func()) error {
+func reexec(d agentpath.Dirs, trial string, log hclog.Logger, flush func()) error {
 	self, err := os.Executable()
 	if err != nil {
 		self = os.Args[0]

@@ -100,12 +100,12 @@ func (opts *signersAddOptions) run(ctx context.Context, c *command.Call, d agent
 	if keys, err = opts.narrowing.Apply(keys, time.Now()); err != nil {
 		return err
 	}
-	if err := cmp.Or(refuseHiddenWidening(d.Data, keys), refuseLostChange(ctx, d)); err != nil {
+	if err := cmp.Or(refuseHiddenWidening(d.Data, keys), refuseIfDiskForgets(ctx, d)); err != nil {
 		return err
 	}
-	defer changingSigners(ctx, c, d)()
+	defer trackSignerChanges(ctx, c, d)()
 
-	changed, err := signers.Set(d.Data, keys, cmp.Or(signers.Number(opts.number), signers.Now))
+	changed, err := signers.Set(d.Data, keys, cmp.Or(signers.ChangeNumber(opts.number), signers.Now))
 	if errors.Is(err, signers.ErrRemovedSince) {
 		return fault.New(fault.Refused, "signer_removed", "%w", err)
 	}
@@ -137,20 +137,20 @@ func refuseHiddenWidening(data string, keys []wire.Signer) error {
 }
 
 func (opts *signersRemoveOptions) run(ctx context.Context, c *command.Call, d agentpath.Dirs) error {
-	defer changingSigners(ctx, c, d)()
-	missing, err := signers.Remove(d.Data, c.Args, signers.Number(cmp.Or(opts.number, time.Now().UnixMilli())))
+	defer trackSignerChanges(ctx, c, d)()
+	missing, err := signers.Remove(d.Data, c.Args, signers.ChangeNumber(cmp.Or(opts.number, time.Now().UnixMilli())))
 	if err == nil && len(missing) > 0 {
 		err = fault.New(fault.NotFound, "no_signer", "not a signer of this machine: %s", strings.Join(missing, ", "))
 	}
-	return cmp.Or(err, reportLostRemoval(ctx, d))
+	return cmp.Or(err, reportTemporaryRemoval(ctx, d))
 }
 
 // reportSigners is for fleet install, which writes the files itself.
 func reportSigners(ctx context.Context, c *command.Call, d agentpath.Dirs) error {
-	keys, _ := signers.Readable(d.Data)
-	acting, record := recordFor(ctx, c, d)
+	keys, _ := signers.ListReadable(d.Data)
+	acting, record := activityRecordFor(ctx, c, d)
 	for _, key := range keys {
-		record.AddSigner(acting, "install", key)
+		record.AddSignerAction(acting, "install", key)
 	}
 	announceSigners(ctx, d)
 	return nil
@@ -159,5 +159,5 @@ func reportSigners(ctx context.Context, c *command.Call, d agentpath.Dirs) error
 // announceSigners makes the agent report its signers to the plane at once. An agent that does not run reports them
 // when it starts.
 func announceSigners(ctx context.Context, d agentpath.Dirs) {
-	newLocal(d.Runtime).call(ctx, "POST", wire.PathRefresh, nil, nil)
+	newMintClient(d.Runtime).call(ctx, "POST", wire.PathRefresh, nil, nil)
 }

@@ -10,7 +10,7 @@ func TestKeyForOtherMachinesIsNotCalledAdded(t *testing.T) {
 	on := func(address string) *wire.SignerLimits {
 		return &wire.SignerLimits{On: []string{wire.MachineTag(address)}}
 	}
-	got := countingOn("here", []wire.Signer{{Comment: "dana"}, {Comment: "stu", Limits: on("there")}, {Comment: "ira", Limits: on("here")}})
+	got := signersValidFor("here", []wire.Signer{{Comment: "dana"}, {Comment: "stu", Limits: on("there")}, {Comment: "ira", Limits: on("here")}})
 	if len(got) != 2 || got[1].Comment != "ira" {
 		t.Errorf(`countingOn: got %v, want 2 entries and got[1].Comment = "ira"`, got)
 	}

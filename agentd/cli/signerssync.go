@@ -41,7 +41,7 @@ func signersSyncCommand() *command.Command {
 }
 
 func (opts *signersSyncOptions) run(ctx context.Context, c *command.Call) error {
-	d, account, err := dirs(ctx, c)
+	d, account, err := findDirs(ctx, c)
 	if err != nil {
 		return err
 	}
@@ -55,14 +55,14 @@ func (opts *signersSyncOptions) run(ctx context.Context, c *command.Call) error 
 	if err != nil {
 		return fmt.Errorf("cannot read the member list: %w", err)
 	}
-	defer changingSigners(ctx, c, d)()
+	defer trackSignerChanges(ctx, c, d)()
 
-	number := cmp.Or(signers.Number(opts.number), signers.Now)
-	err = signers.UnderList(ctx, d.Data, list, number, func(change signers.Change) error {
+	number := cmp.Or(signers.ChangeNumber(opts.number), signers.Now)
+	err = signers.WithTeamList(ctx, d.Data, list, number, func(change signers.Change) error {
 		added, removed, err := signers.Sync(d.Data, change.TeamList, opts.exact, number)
-		printSignerChanges(c, "added", countingOn(agent.OrderAudience(d.Data), added))
-		printSignerChanges(c, "removed", countingOn(agent.OrderAudience(d.Data), removed))
-		changed, loginsErr := syncLogins(d.Data, authorizedkeys.Path(account.Home), change.Logins())
+		printSignerChanges(c, "added", signersValidFor(agent.OrderAudience(d.Data), added))
+		printSignerChanges(c, "removed", signersValidFor(agent.OrderAudience(d.Data), removed))
+		changed, loginsErr := syncAuthorizedKeys(d.Data, authorizedkeys.Path(account.Home), change.Logins())
 		if changed {
 			c.Stdout.Printf("updated authorized_keys\n")
 		}
@@ -77,11 +77,11 @@ func (opts *signersSyncOptions) run(ctx context.Context, c *command.Call) error 
 			WithHint("update your copy of the team directory, and resolve any fork with fleet team merge; to replace the machine's team, run: fleet team sync --take-over")
 	}
 
-	return cmp.Or(err, reportLostRemoval(ctx, d))
+	return cmp.Or(err, reportTemporaryRemoval(ctx, d))
 }
 
-// countingOn leaves out the keys that are limited to other machines than the one with this audience and key, which can be unknown.
-func countingOn(address string, keys []wire.Signer) []wire.Signer {
+// signersValidFor leaves out the keys that are limited to other machines than the one with this audience and key, which can be unknown.
+func signersValidFor(address string, keys []wire.Signer) []wire.Signer {
 	return slices.DeleteFunc(keys, func(key wire.Signer) bool { return address != "" && !key.CountsOn(address) })
 }
 
@@ -95,27 +95,27 @@ func printSignerChanges(c *command.Call, verb string, keys []wire.Signer) {
 	}
 }
 
-// syncLogins fails if a former key can still log in.
-func syncLogins(data, path string, list signerfile.TeamList) (changed bool, err error) {
+// syncAuthorizedKeys fails if a former key can still log in.
+func syncAuthorizedKeys(data, path string, list signerfile.TeamList) (changed bool, err error) {
 	var result authorizedkeys.Result
-	err = reserve.Retry(data, func() (err error) {
-		result, err = authorizedkeys.Sync(path, authorizedkeys.Wanted(data, list))
+	err = reserve.RetryFreeingSlots(data, func() (err error) {
+		result, err = authorizedkeys.Sync(path, authorizedkeys.ListToSync(data, list))
 		return err
 	})
-	if err == nil && len(result.Former) > 0 {
+	if err == nil && len(result.RemainingFormerKeys) > 0 {
 		hint := "remove the key from that file, or let fleet do it: fleet team sync --authorized-keys"
 		if authorizedkeys.UsesSudo(data) {
 			hint = "remove the key from that file yourself; fleet does not edit it on a machine installed with --sudo"
 		}
 		err = fault.New(fault.Refused, "former_key_logs_in",
-			"the signers now match the team, but %s still allows a removed key to log in: %s", path, strings.Join(result.Former, ", ")).
+			"the signers now match the team, but %s still allows a removed key to log in: %s", path, strings.Join(result.RemainingFormerKeys, ", ")).
 			WithHint("%s", hint)
 	}
 	return result.Changed, err
 }
 
 func showChain(_ context.Context, c *command.Call, d agentpath.Dirs) error {
-	inForce := signers.Chain(d.Data)
+	inForce := signers.ReadChain(d.Data)
 	if inForce == nil {
 		return fault.New(fault.NotFound, wire.CodeNotFound, "this machine has no member list history")
 	}
@@ -129,7 +129,7 @@ func showChain(_ context.Context, c *command.Call, d agentpath.Dirs) error {
 
 // printPin prints nothing if the machine has no chain.
 func printPin(_ context.Context, c *command.Call, d agentpath.Dirs) (err error) {
-	if inForce := signers.Chain(d.Data); inForce != nil {
+	if inForce := signers.ReadChain(d.Data); inForce != nil {
 		_, err = c.Stdout.Println(string(inForce.Head.Digest))
 	}
 	return err

@@ -25,11 +25,11 @@ import (
 )
 
 const (
-	endWait   = 15 * time.Second
-	startWait = 15 * time.Second
-	// startAgainAfter is how long `agentd start` waits before it repeats the service's start command. It repeats the
+	exitTimeout  = 15 * time.Second
+	startTimeout = 15 * time.Second
+	// startRetryDelay is how long `agentd start` waits before it repeats the service's start command. It repeats the
 	// command only once, and only if no agent is running yet.
-	startAgainAfter = time.Second
+	startRetryDelay = time.Second
 )
 
 func stopCommand(version string) *command.Command {
@@ -48,10 +48,10 @@ func stop(ctx context.Context, c *command.Call, d agentpath.Dirs, version string
 		return err
 	}
 
-	acting, record := recordFor(ctx, c, d)
-	record.AddAgent(acting, "stop")
+	acting, record := activityRecordFor(ctx, c, d)
+	record.AddAgentAction(acting, "stop")
 	var s wire.AgentStatus
-	err := newLocal(d.Runtime).call(ctx, "POST", wire.PathStop, wire.StopRequest{Reason: wire.ReasonPerson}, &s)
+	err := newMintClient(d.Runtime).call(ctx, "POST", wire.PathStop, wire.StopRequest{Reason: wire.ReasonPerson}, &s)
 	if err != nil && !errors.Is(err, errNotRunning) {
 		return err
 	}
@@ -59,17 +59,17 @@ func stop(ctx context.Context, c *command.Call, d agentpath.Dirs, version string
 	// An agent that has just started may not answer requests yet. It will still find the latch and exit, so
 	// wait even if the request failed.
 	rec, _ := installation.ReadService(d.Data)
-	if (rec == nil || !rec.StayWhenStopped) && !stopfile.Stop(d).Temporary() && !awaitEnd(ctx, d.Data, endWait) {
+	if (rec == nil || !rec.StayWhenStopped) && !stopfile.Stop(d).Temporary() && !awaitExit(ctx, d.Data, exitTimeout) {
 		return fault.New(fault.NotYet, "not_stopped", "the agent has not exited yet; once it exits, it will stay stopped")
 	}
 
 	return status(ctx, c, d, version)
 }
 
-// awaitEnd waits until no agentd uses the data directory.
-func awaitEnd(ctx context.Context, data string, limit time.Duration) bool {
+// awaitExit waits until no agentd uses the data directory.
+func awaitExit(ctx context.Context, data string, limit time.Duration) bool {
 	for deadline := time.Now().Add(limit); ; {
-		if !locked(data) {
+		if !isDataDirLocked(data) {
 			return true
 		}
 		select {
@@ -83,8 +83,8 @@ func awaitEnd(ctx context.Context, data string, limit time.Duration) bool {
 	}
 }
 
-// locked reports whether an agentd uses the data directory.
-func locked(data string) bool {
+// isDataDirLocked reports whether an agentd uses the data directory.
+func isDataDirLocked(data string) bool {
 	f, err := os.Open(filepath.Join(data, agentpath.LockFile))
 	if err != nil {
 		return false
@@ -126,8 +126,8 @@ func start(ctx context.Context, c *command.Call, d agentpath.Dirs, opts startOpt
 		return err
 	}
 
-	mint := newLocal(d.Runtime)
-	wasStopped := stopfile.Stop(d).Present()
+	mint := newMintClient(d.Runtime)
+	wasStopped := stopfile.Stop(d).IsSet()
 	if opts.unlessStopped {
 		if wasStopped {
 			return errStopped()
@@ -141,14 +141,14 @@ func start(ctx context.Context, c *command.Call, d agentpath.Dirs, opts startOpt
 	}
 	if errors.Is(err, errNotRunning) {
 		err := startService(ctx, d, wasStopped)
-		if err != nil && wasStopped && !locked(d.Data) {
+		if err != nil && wasStopped && !isDataDirLocked(d.Data) {
 			// Without the latch, the agent would start at the next boot, although this command has failed.
 			return cmp.Or(stopfile.Stop(d).Set(), err)
 		}
 		if err != nil {
 			return err
 		}
-		if err := awaitAnswer(ctx, d, mint); err != nil {
+		if err := awaitAgentResponse(ctx, d, mint); err != nil {
 			return err
 		}
 	} else if err != nil {
@@ -156,8 +156,8 @@ func start(ctx context.Context, c *command.Call, d agentpath.Dirs, opts startOpt
 	}
 
 	if wasStopped {
-		acting, record := recordFor(ctx, c, d)
-		record.AddAgent(acting, "start")
+		acting, record := activityRecordFor(ctx, c, d)
+		record.AddAgentAction(acting, "start")
 	}
 
 	return status(ctx, c, d, version)
@@ -189,7 +189,7 @@ func serviceStartCommand(ctx context.Context, d agentpath.Dirs) []string {
 		return nil
 	}
 
-	ctx, cancel := context.WithTimeout(ctx, startWait)
+	ctx, cancel := context.WithTimeout(ctx, startTimeout)
 	defer cancel()
 
 	cmd := exec.CommandContext(ctx, filepath.Join(dir, artifact.Plugins), "maintain", "--data", d.Data, "--runtime", d.Runtime, "start-command")
@@ -215,7 +215,7 @@ func startService(ctx context.Context, d agentpath.Dirs, wasStopped bool) error 
 			WithHint("run %s on the machine; then start the agent with its service manager, or install the machine again", removeLatch)
 	}
 
-	ctx, cancel := context.WithTimeout(ctx, startWait)
+	ctx, cancel := context.WithTimeout(ctx, startTimeout)
 	defer cancel()
 
 	cmd := exec.CommandContext(ctx, argv[0], argv[1:]...)
@@ -244,13 +244,13 @@ func startService(ctx context.Context, d agentpath.Dirs, wasStopped bool) error 
 	return nil
 }
 
-// awaitAnswer waits until the started agent answers a request, because the exit code of the start
+// awaitAgentResponse waits until the started agent answers a request, because the exit code of the start
 // command does not show whether the agent runs. It returns an error at once if a person stops the
 // agent.
-func awaitAnswer(ctx context.Context, d agentpath.Dirs, mint *local) error {
-	again := time.After(startAgainAfter)
-	for deadline := time.Now().Add(startWait); ; {
-		if stopfile.Stop(d).Present() {
+func awaitAgentResponse(ctx context.Context, d agentpath.Dirs, mint *agentClient) error {
+	again := time.After(startRetryDelay)
+	for deadline := time.Now().Add(startTimeout); ; {
+		if stopfile.Stop(d).IsSet() {
 			return errStopped()
 		}
 
@@ -266,7 +266,7 @@ func awaitAnswer(ctx context.Context, d agentpath.Dirs, mint *local) error {
 		case <-ctx.Done():
 		case <-again:
 			// Right after a stop, the service manager can still consider the service running, and ignore the start.
-			if !locked(d.Data) {
+			if !isDataDirLocked(d.Data) {
 				if err := startService(ctx, d, false); err != nil {
 					return err
 				}

@@ -45,7 +45,7 @@ const (
 type overseeOptions struct {
 	artifact string
 	timeout  time.Duration
-	process  int
+	agentPID int
 }
 
 func overseeCommand() *command.Command {
@@ -53,11 +53,11 @@ func overseeCommand() *command.Command {
 	return &command.Command{Name: "oversee", Args: "ARTIFACT", Min: 1, Max: 1, Positional: []*string{&opts.artifact}, Hidden: true,
 		Summary: "wait for a new version to check in, and roll back if it does not",
 		Flags: command.Flags{command.Duration(&opts.timeout, "within", trialTimeout, "how `LONG` to wait"),
-			command.Int(&opts.process, "process", 0, "process `ID` of the agent, which is the parent of this process")},
+			command.Int(&opts.agentPID, "process", 0, "process `ID` of the agent, which is the parent of this process")},
 		Run: inDirs(func(ctx context.Context, c *command.Call, d agentpath.Dirs) error {
 			log := hclog.New(&hclog.LoggerOptions{Name: "agentd", Output: printable.Lines(logfile.Open(filepath.Join(d.Data, agentpath.LogFile)))})
-			o := &updateMonitor{dirs: d, artifact: opts.artifact, log: log, mint: newLocal(d.Runtime), agent: opts.process}
-			o.mint.http.Timeout = trialExitTimeout
+			o := &updateMonitor{dirs: d, artifact: opts.artifact, log: log, mintClient: newMintClient(d.Runtime), agentPID: opts.agentPID}
+			o.mintClient.http.Timeout = trialExitTimeout
 			return o.run(ctx, opts.timeout)
 		})}
 }
@@ -92,11 +92,11 @@ func startUpdateMonitor(d agentpath.Dirs, t agent.Trial, log hclog.Logger) []int
 // updateMonitor monitors the new version after an update and rolls back if it fails. It runs as a separate
 // process, from the old version's executable.
 type updateMonitor struct {
-	dirs     agentpath.Dirs
-	artifact string
-	log      hclog.Logger
-	mint     *local
-	agent    int
+	dirs       agentpath.Dirs
+	artifact   string
+	log        hclog.Logger
+	mintClient *agentClient
+	agentPID   int
 }
 
 func (o *updateMonitor) run(ctx context.Context, timeout time.Duration) error {
@@ -108,7 +108,7 @@ func (o *updateMonitor) run(ctx context.Context, timeout time.Duration) error {
 
 	for {
 		var st wire.AgentStatus
-		switch err := o.mint.call(trial, "GET", wire.PathStatus, nil, &st); {
+		switch err := o.mintClient.call(trial, "GET", wire.PathStatus, nil, &st); {
 		case err != nil && o.agentExited():
 			o.log.Warn("the new version exited during its trial", "left", o.artifact[:12])
 			return nil // the next start runs the version that `current` names
@@ -138,10 +138,10 @@ func (o *updateMonitor) rollBack(ctx context.Context) error {
 	ctx, cancel := context.WithTimeout(ctx, trialExitTimeout)
 	defer cancel()
 
-	o.mint.call(ctx, "POST", wire.PathRestart, nil, nil) // ignore the error: the loop below checks whether the agent restarted
+	o.mintClient.call(ctx, "POST", wire.PathRestart, nil, nil) // ignore the error: the loop below checks whether the agent restarted
 	for ctx.Err() == nil {
 		var st wire.AgentStatus
-		if o.mint.call(ctx, "GET", wire.PathStatus, nil, &st) == nil && st.Artifact != o.artifact {
+		if o.mintClient.call(ctx, "GET", wire.PathStatus, nil, &st) == nil && st.Artifact != o.artifact {
 			return nil
 		}
 		select {
@@ -150,16 +150,16 @@ func (o *updateMonitor) rollBack(ctx context.Context) error {
 		}
 	}
 
-	if o.agent <= 1 || o.agentExited() {
+	if o.agentPID <= 1 || o.agentExited() {
 		return nil // the service manager starts the old version next
 	}
 
-	return syscall.Kill(o.agent, syscall.SIGKILL)
+	return syscall.Kill(o.agentPID, syscall.SIGKILL)
 }
 
 // agentExited reports whether this process has a new parent. The agent's process ID may then have been reused.
 func (o *updateMonitor) agentExited() bool {
-	return o.agent > 1 && os.Getppid() != o.agent
+	return o.agentPID > 1 && os.Getppid() != o.agentPID
 }
 
 // commitVersion points `current` at a version that has passed its trial. If agentpath.SkippedVersionFile excludes this version from
@@ -173,11 +173,11 @@ func commitVersion(data, artifact string) error {
 
 	if was != next {
 		if was != "" {
-			if err := relink(was, filepath.Join(data, agentpath.PreviousLink)); err != nil {
+			if err := replaceSymlink(was, filepath.Join(data, agentpath.PreviousLink)); err != nil {
 				return err
 			}
 		}
-		if err := relink(next, current); err != nil {
+		if err := replaceSymlink(next, current); err != nil {
 			return err
 		}
 	}
@@ -190,8 +190,8 @@ func commitVersion(data, artifact string) error {
 	return nil
 }
 
-// relink changes the target of a symbolic link with one rename.
-func relink(to, link string) error {
+// replaceSymlink changes the target of a symbolic link with one rename.
+func replaceSymlink(to, link string) error {
 	tmp := fmt.Sprintf("%s.%d", link, os.Getpid())
 	if err := os.Symlink(to, tmp); err != nil {
 		return err

@@ -82,7 +82,7 @@ func finishUninstallCommand() *command.Command {
 func (opts *uninstallOptions) uninstall(ctx context.Context, c *command.Call, d agentpath.Dirs) error {
 	machine := credential.Open(credential.Dir(d.Data)).Machine()
 	action, words := "uninstall", "uninstalled"
-	asOrder := orderUnreported(d, c.Getenv(sessionEnv))
+	asOrder := isOrderUnreported(d, c.Getenv(sessionEnv))
 	if asOrder {
 		action, words = "check-uninstall", "the agent will be uninstalled when this order finishes"
 		if err := removeLeftovers(d); err != nil { // later, nobody would hear that the removal has failed
@@ -90,14 +90,14 @@ func (opts *uninstallOptions) uninstall(ctx context.Context, c *command.Call, d 
 		}
 	}
 
-	doc, err := maintain(ctx, c, d, opts.lostWorkArg(), action)
+	doc, err := runMaintenance(ctx, c, d, opts.lostWorkArg(), action)
 	if err == nil && asOrder {
 		err = opts.uninstallLater(ctx, d)
 	}
 
 	return c.Show(doc, err, func() error {
 		c.Stdout.Println(words)
-		noteTeamLogins(c, authorizedkeys.Path(account.Current(ctx).Home))
+		printRemainingTeamKeys(c, authorizedkeys.Path(account.Current(ctx).Home))
 		if machine != "" && !asOrder { // the sender of an order deletes the machine
 			c.Notef("unless this disk is a copy of a machine that is still running, delete the machine at the plane from your workstation: fleet delete %s",
 				machine)
@@ -114,9 +114,9 @@ func (opts *uninstallOptions) uninstallLater(ctx context.Context, d agentpath.Di
 	}
 
 	drain := stopfile.Drain(d)
-	ownDrain := !drain.Present() // do not touch a drain that a person started
+	ownDrain := !drain.IsSet() // do not touch a drain that a person started
 	if ownDrain {
-		if err := control(ctx, d.Runtime, wire.PathDrain); err != nil {
+		if err := postToAgent(ctx, d.Runtime, wire.PathDrain); err != nil {
 			return err
 		}
 		drain.Clear()
@@ -125,7 +125,7 @@ func (opts *uninstallOptions) uninstallLater(ctx context.Context, d agentpath.Di
 	cmd := exec.Command(self, "finish-uninstall", opts.lostWorkArg(), "--undrain="+strconv.FormatBool(ownDrain), "--data", d.Data, "--runtime", d.Runtime)
 	cmd.Dir, cmd.SysProcAttr = "/", &syscall.SysProcAttr{Setsid: true}
 	if err = cmd.Start(); err != nil && ownDrain {
-		err = errors.Join(err, control(ctx, d.Runtime, wire.PathUndrain))
+		err = errors.Join(err, postToAgent(ctx, d.Runtime, wire.PathUndrain))
 	}
 
 	return err
@@ -135,14 +135,14 @@ func (opts *uninstallOptions) finishUninstall(ctx context.Context, c *command.Ca
 	wait, cancel := context.WithTimeout(ctx, reportTimeout)
 	defer cancel()
 
-	for wait.Err() == nil && orderUnreported(d, c.Getenv(sessionEnv)) {
+	for wait.Err() == nil && isOrderUnreported(d, c.Getenv(sessionEnv)) {
 		select {
 		case <-wait.Done():
 		case <-time.After(250 * time.Millisecond):
 		}
 	}
 
-	_, err := maintain(ctx, c, d, opts.lostWorkArg(), "uninstall")
+	_, err := runMaintenance(ctx, c, d, opts.lostWorkArg(), "uninstall")
 	if _, gone := os.Lstat(d.Data); err == nil || gone != nil {
 		return err
 	}
@@ -150,20 +150,20 @@ func (opts *uninstallOptions) finishUninstall(ctx context.Context, c *command.Ca
 	log := hclog.New(&hclog.LoggerOptions{Name: "agentd", Output: printable.Lines(logfile.Open(filepath.Join(d.Data, agentpath.LogFile)))})
 	log.Error("cannot uninstall the agent as an order requested", "code", fault.Of(err).Code) // log only the code, because the message can contain paths (R39)
 	if opts.undrain {
-		err = errors.Join(err, control(context.WithoutCancel(ctx), d.Runtime, wire.PathUndrain))
+		err = errors.Join(err, postToAgent(context.WithoutCancel(ctx), d.Runtime, wire.PathUndrain))
 	}
 
 	return err
 }
 
-// orderUnreported reports whether the session belongs to an order whose result has not reached the
+// isOrderUnreported reports whether the session belongs to an order whose result has not reached the
 // plane yet.
-func orderUnreported(d agentpath.Dirs, session string) bool {
-	j, _, err := order.Open(readOnlyJournal{order.Disk(filepath.Join(d.Data, agentpath.OrdersFile))})
+func isOrderUnreported(d agentpath.Dirs, session string) bool {
+	j, _, err := order.Open(readOnlyJournal{order.DiskFile(filepath.Join(d.Data, agentpath.OrdersFile))})
 	if err != nil {
 		return false
 	}
-	for _, e := range j.Orders() {
+	for _, e := range j.OpenOrders() {
 		if e.Session == session {
 			return true
 		}
@@ -172,13 +172,13 @@ func orderUnreported(d agentpath.Dirs, session string) bool {
 }
 
 // readOnlyJournal keeps order.Open from replacing a missing or damaged journal.
-type readOnlyJournal struct{ order.Disk }
+type readOnlyJournal struct{ order.DiskFile }
 
 func (readOnlyJournal) Create([]byte) error  { return errors.ErrUnsupported }
 func (readOnlyJournal) Replace([]byte) error { return errors.ErrUnsupported }
 
-// noteTeamLogins names the keys that fleet has written into an authorized_keys file. They outlast the agent.
-func noteTeamLogins(c *command.Call, file string) {
+// printRemainingTeamKeys names the keys that fleet has written into an authorized_keys file. They outlast the agent.
+func printRemainingTeamKeys(c *command.Call, file string) {
 	content, _ := artifact.ReadFile(file, maxKeyFile) // most machines have no such keys
 	if _, names := signerfile.WithoutTeamLogins(string(content), nil); len(names) > 0 {
 		c.Notef("warning: %s still contains the keys of %s; to remove them, delete the fleet team block from that file", file, strings.Join(names, ", "))

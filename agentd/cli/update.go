@@ -63,7 +63,7 @@ func (opts *updateOptions) run(ctx context.Context, c *command.Call, d agentpath
 		args = slices.Insert(args, 0, "--now")
 	}
 
-	doc, err := maintain(ctx, c, d, args...)
+	doc, err := runMaintenance(ctx, c, d, args...)
 	return c.Show(doc, err, func() error {
 		words := "updated to"
 		if !slices.ContainsFunc(doc.Steps, func(s wire.Step) bool { return s.Name == "restart" }) {
@@ -74,60 +74,60 @@ func (opts *updateOptions) run(ctx context.Context, c *command.Call, d agentpath
 	})
 }
 
-func (e *enrolling) current() artifact.Contents {
+func (e *enrollment) currentContents() artifact.Contents {
 	return artifact.ContentsIn(filepath.Join(e.dirs.Data, agentpath.CurrentLink))
 }
 
 // isNewer reports whether the bundle has a newer agent, or the same agent with more or newer plugins.
-func (e *enrolling) isNewer(b *enroll.Bundle) bool {
-	has, offered := e.current(), artifact.ContentsIn(b.Dir)
+func (e *enrollment) isNewer(b *enroll.Bundle) bool {
+	has, offered := e.currentContents(), artifact.ContentsIn(b.Dir)
 	if has.Version != offered.Version {
 		return artifact.Newer(offered.Version, has.Version)
 	}
 	return len(has.Changes(offered)) > 0 && has.CheckKept(offered, "", artifact.Losses{}) == nil
 }
 
-// updateOlder updates the installed agent if its service is registered and bundle b is newer.
-func (e *enrolling) updateOlder(ctx context.Context, b *enroll.Bundle) error {
+// updateIfOlder updates the installed agent if its service is registered and bundle b is newer.
+func (e *enrollment) updateIfOlder(ctx context.Context, b *enroll.Bundle) error {
 	if rec, _ := installation.ReadService(e.dirs.Data); rec == nil || !e.isNewer(b) {
 		return nil
 	}
 	err := e.update(ctx, b)
-	if fault.CodeOf(err) == "stopped" && !stopfile.Stop(e.dirs).Present() {
+	if fault.CodeOf(err) == "stopped" && !stopfile.Stop(e.dirs).IsSet() {
 		return nil // the service is disabled: startService enables it, and resolveVersion then updates it
 	}
 	return err
 }
 
-// place installs the bundle's files by calling Bundle.Place. However, an admitted machine that already has a
+// installBundle installs the bundle's files by calling Bundle.Install. However, an admitted machine that already has a
 // newer, intact version keeps that version and its artifact signers, because an old bundle may contain outdated
 // keys.
 //
-// A person has signed a version with plugins, and a colleague's bundle lacks that key. Bundle.Place would replace such a
+// A person has signed a version with plugins, and a colleague's bundle lacks that key. Bundle.Install would replace such a
 // version as untrusted, so here it only needs to be unaltered (R4).
-func (e *enrolling) place(b *enroll.Bundle, admitted bool) error {
-	has := e.current()
+func (e *enrollment) installBundle(b *enroll.Bundle, admitted bool) error {
+	has := e.currentContents()
 	loss := has.CheckKept(artifact.ContentsIn(b.Dir), "", artifact.Losses{})
 	better := loss != nil || (len(has.Plugins) > 0 && artifact.Newer(has.Version, b.Version()))
-	if better && enroll.CurrentUnaltered(e.dirs.Data) {
+	if better && enroll.IsCurrentUnaltered(e.dirs.Data) {
 		return b.Store(e.dirs.Data)
 	}
 	if loss != nil {
 		return loss
 	}
 
-	if admitted && artifact.Newer(enroll.CurrentVersion(e.dirs.Data), b.Version()) && enroll.CurrentIntact(e.dirs.Data) {
+	if admitted && artifact.Newer(enroll.CurrentVersion(e.dirs.Data), b.Version()) && enroll.IsCurrentIntact(e.dirs.Data) {
 		return b.Store(e.dirs.Data)
 	}
 
-	return b.Place(e.dirs.Data, e.signers)
+	return b.Install(e.dirs.Data, e.artifactKeys)
 }
 
 // resolveVersion handles a running agent whose version differs from b's. It either updates the agent or explains
 // why the agent keeps its version.
-func (e *enrolling) resolveVersion(ctx context.Context, b *enroll.Bundle) error {
+func (e *enrollment) resolveVersion(ctx context.Context, b *enroll.Bundle) error {
 	var st wire.AgentStatus
-	if err := newLocal(e.dirs.Runtime).call(ctx, "GET", wire.PathStatus, nil, &st); err != nil {
+	if err := newMintClient(e.dirs.Runtime).call(ctx, "GET", wire.PathStatus, nil, &st); err != nil {
 		return err
 	}
 
@@ -140,30 +140,30 @@ func (e *enrolling) resolveVersion(ctx context.Context, b *enroll.Bundle) error 
 
 	current := filepath.Join(e.dirs.Data, agentpath.CurrentLink)
 	// Also update if the `current` symlink already points to this bundle's version while the agent runs another one.
-	// Bundle.Place switches the symlink when it finds that the running version was altered or is no longer trusted.
+	// Bundle.Install switches the symlink when it finds that the running version was altered or is no longer trusted.
 	if e.isNewer(b) || sameFile(current, artifact.VersionDir(e.dirs.Data, b.ID)) {
 		return e.update(ctx, b)
 	}
 
 	e.Notef("the agent keeps version %s, because the bundle's version %s is not newer; to install the bundle anyway, run agentd update BUNDLE",
-		e.current(), artifact.ContentsIn(b.Dir))
+		e.currentContents(), artifact.ContentsIn(b.Dir))
 	return nil
 }
 
 // update switches the agent to the version in b, in the same way as `agentd update`.
-func (e *enrolling) update(ctx context.Context, b *enroll.Bundle) error {
+func (e *enrollment) update(ctx context.Context, b *enroll.Bundle) error {
 	if err := b.Store(e.dirs.Data); err != nil {
 		return err
 	}
 
 	dir := artifact.VersionDir(e.dirs.Data, b.ID)
 	switchVersion := func() error {
-		_, err := maintainFrom(ctx, e.Call, e.dirs, dir, "--artifact-signers", e.artifactSigners(), "switch", filepath.Join(dir, artifact.ManifestFile))
+		_, err := runMaintenanceFrom(ctx, e.Call, e.dirs, dir, "--artifact-signers", e.artifactSignersPath(), "switch", filepath.Join(dir, artifact.ManifestFile))
 		return err
 	}
 
 	waiting := func() { e.Notef("waiting for another install for this account to finish") }
-	if err := e.lock.lend(ctx, switchVersion, waiting); err != nil {
+	if err := e.lock.releaseDuring(ctx, switchVersion, waiting); err != nil {
 		return err
 	}
 
@@ -171,19 +171,19 @@ func (e *enrolling) update(ctx context.Context, b *enroll.Bundle) error {
 	return nil
 }
 
-// switchManager moves an installed agent to the service manager that --service-manager names.
-func (e *enrolling) switchManager(ctx context.Context) error {
+// switchServiceManager moves an installed agent to the service manager that --service-manager names.
+func (e *enrollment) switchServiceManager(ctx context.Context) error {
 	want := e.opts.serviceManager
 	if want == "" || want == "auto" || want == e.doc.Manager {
 		return nil
 	}
 
 	change := func() error {
-		_, err := maintainFrom(ctx, e.Call, e.dirs, filepath.Join(e.dirs.Data, agentpath.CurrentLink), "switch-manager", want)
+		_, err := runMaintenanceFrom(ctx, e.Call, e.dirs, filepath.Join(e.dirs.Data, agentpath.CurrentLink), "switch-manager", want)
 		return err
 	}
 
-	if err := e.lock.lend(ctx, change, func() {}); err != nil {
+	if err := e.lock.releaseDuring(ctx, change, func() {}); err != nil {
 		return err
 	}
 

@@ -9,7 +9,7 @@ import (
 
 func TestChronyWithoutRtcsyncCountsAsSynchronized(t *testing.T) {
 	for tx, want := range map[*syscall.Timex]bool{{Status: staUnsync, Maxerror: 17_000}: true, {Status: staUnsync, Maxerror: 16_000_000}: false} {
-		if disciplined(tx) != want {
+		if isDisciplined(tx) != want {
 			t.Errorf("maximum error %d: want %v", tx.Maxerror, want)
 		}
 	}

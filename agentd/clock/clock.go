@@ -46,14 +46,14 @@ const (
 	// MaxSyncWait is the longest wait for a synchronized clock. Time daemons set the
 	// clock within seconds after a wake-up.
 	MaxSyncWait = 20 * time.Second
-	// recheck is how often the kernel's synchronization status is polled during a wait.
-	recheck = time.Second
-	// `matters` is the smallest divergence between clocks that is treated as sleep or a clock step. It is large
+	// syncPollInterval is how often the kernel's synchronization status is polled during a wait.
+	syncPollInterval = time.Second
+	// minDivergence is the smallest divergence between clocks that is treated as sleep or a clock step. It is large
 	// enough that the delay between reading two clocks cannot cause a false alarm.
-	matters = 10 * time.Second
-	// If agentd starts less than `fresh` after boot, the clock may still be wrong, so agentd waits for it to be
+	minDivergence = 10 * time.Second
+	// If agentd starts less than recentBootWindow after boot, the clock may still be wrong, so agentd waits for it to be
 	// synchronized.
-	fresh = 2 * time.Minute
+	recentBootWindow = 2 * time.Minute
 )
 
 // Reading holds the times of all clocks at one moment.
@@ -71,9 +71,9 @@ type Source struct {
 	Synced func() bool
 }
 
-// Fixed returns a source that has only a wall clock and reports it as synchronized. It is for tests
+// WallOnlySource returns a source that has only a wall clock and reports it as synchronized. It is for tests
 // and for simulated machines.
-func Fixed(now func() time.Time) Source {
+func WallOnlySource(now func() time.Time) Source {
 	began := time.Now()
 	return Source{
 		Read:   func() Reading { return Reading{Wall: now().Round(0), Mono: time.Since(began)} },
@@ -81,31 +81,31 @@ func Fixed(now func() time.Time) Source {
 	}
 }
 
-// Watch compares successive readings of the clocks. It is safe for concurrent use.
-type Watch struct {
+// Watcher compares successive readings of the clocks. It is safe for concurrent use.
+type Watcher struct {
 	src Source
 
-	mu         sync.Mutex
-	last       Reading
-	awaitsSync bool
-	since      time.Duration // monotonic time at which the wait for clock sync began; valid only if `awaitsSync`
+	mu            sync.Mutex
+	last          Reading
+	awaitsSync    bool
+	syncWaitStart time.Duration // monotonic time at which the wait for clock sync began; valid only if `awaitsSync`
 }
 
-// New returns a Watch and takes the initial reading, which the first call to Poll compares against.
-func New(src Source) *Watch {
-	w := &Watch{src: src, last: src.Read()}
-	if b := w.last.Boot; b > 0 && b < fresh {
-		w.awaitsSync, w.since = true, w.last.Mono
+// New returns a Watcher and takes the initial reading, which the first call to Poll compares against.
+func New(src Source) *Watcher {
+	w := &Watcher{src: src, last: src.Read()}
+	if b := w.last.Boot; b > 0 && b < recentBootWindow {
+		w.awaitsSync, w.syncWaitStart = true, w.last.Mono
 	}
 	return w
 }
 
 // Now returns the wall-clock time.
-func (w *Watch) Now() time.Time { return w.src.Read().Wall }
+func (w *Watcher) Now() time.Time { return w.src.Read().Wall }
 
 // Elapsed returns the time since an arbitrary point. If the machine has a clock that counts the
 // time since boot, the result includes sleep and does not change when the wall clock is set.
-func (w *Watch) Elapsed() time.Duration {
+func (w *Watcher) Elapsed() time.Duration {
 	r := w.src.Read()
 	if r.Boot > 0 {
 		return r.Boot
@@ -119,13 +119,13 @@ type Change struct {
 	Stepped time.Duration // how far the wall clock jumped; includes sleep on systems without a boot clock
 }
 
-// Matters reports whether the machine slept or its clock was set.
-func (c Change) Matters() bool {
-	return c.Slept > matters || c.Stepped > matters || c.Stepped < -matters
+// IsSignificant reports whether the machine slept or its clock was set.
+func (c Change) IsSignificant() bool {
+	return c.Slept > minDivergence || c.Stepped > minDivergence || c.Stepped < -minDivergence
 }
 
 // Poll reads the clocks and reports any sleep or clock step since the previous reading.
-func (w *Watch) Poll() Change {
+func (w *Watcher) Poll() Change {
 	w.mu.Lock()
 	defer w.mu.Unlock()
 
@@ -138,32 +138,32 @@ func (w *Watch) Poll() Change {
 		c.Stepped -= c.Slept
 	}
 
-	if c.Matters() && !w.awaitsSync {
-		w.awaitsSync, w.since = true, is.Mono
+	if c.IsSignificant() && !w.awaitsSync {
+		w.awaitsSync, w.syncWaitStart = true, is.Mono
 	}
 
 	return c
 }
 
-// Slept reports whether the machine has slept since the previous reading. Without a boot clock, a step forward counts too.
-func (w *Watch) Slept() bool {
+// HasSlept reports whether the machine has slept since the previous reading. Without a boot clock, a step forward counts too.
+func (w *Watcher) HasSlept() bool {
 	c := w.Poll()
-	return c.Slept > matters || (c.Stepped > matters && w.src.Read().Boot == 0)
+	return c.Slept > minDivergence || (c.Stepped > minDivergence && w.src.Read().Boot == 0)
 }
 
-// Hold returns 0 if the caller is allowed to open connections. Otherwise, the caller must wait for the returned
-// time and call Hold again. The total wait never exceeds `most`. Callers pass MaxSyncWait, or a shorter time in a
+// SyncDelay returns 0 if the caller is allowed to open connections. Otherwise, the caller must wait for the returned
+// time and call SyncDelay again. The total wait never exceeds `most`. Callers pass MaxSyncWait, or a shorter time in a
 // test lab.
-func (w *Watch) Hold(most time.Duration) time.Duration {
+func (w *Watcher) SyncDelay(most time.Duration) time.Duration {
 	w.mu.Lock()
 	defer w.mu.Unlock()
 	if !w.awaitsSync {
 		return 0
 	}
-	left := most - (w.src.Read().Mono - w.since)
+	left := most - (w.src.Read().Mono - w.syncWaitStart)
 	if left <= 0 || w.src.Synced() {
 		w.awaitsSync = false
 		return 0
 	}
-	return min(left, recheck)
+	return min(left, syncPollInterval)
 }

@@ -8,15 +8,15 @@ import (
 	"unsafe"
 )
 
-// Machine returns the clocks of this machine.
-func Machine() Source {
+// SystemSource returns the clocks of this machine.
+func SystemSource() Source {
 	began := time.Now()
 	return Source{
 		Read: func() Reading {
 			now := time.Now()
 			return Reading{Wall: now.Round(0), Mono: now.Sub(began), Boot: sinceBoot()}
 		},
-		Synced: synced,
+		Synced: isSynced,
 	}
 }
 
@@ -34,22 +34,22 @@ func sinceBoot() time.Duration {
 // staUnsync is STA_UNSYNC of adjtimex(2).
 const staUnsync = 0x40
 
-// synced reports whether the kernel considers the wall clock synchronized. The call needs no
+// isSynced reports whether the kernel considers the wall clock synchronized. The call needs no
 // privileges.
-func synced() bool {
+func isSynced() bool {
 	var tx syscall.Timex
 	if _, err := syscall.Adjtimex(&tx); err != nil {
 		return true // the status is unavailable, so do not make the caller wait
 	}
-	return disciplined(&tx)
+	return isDisciplined(&tx)
 }
 
 // unknownError is the Maxerror that the kernel reports for an unsynchronized clock, in microseconds.
 const unknownError = 16_000_000
 
-// disciplined reports whether a time service has synchronized the clock. Testing STA_UNSYNC is not enough:
+// isDisciplined reports whether a time service has synchronized the clock. Testing STA_UNSYNC is not enough:
 // unless its rtcsync option is on, chrony leaves that flag set and only lowers the maximum error (see
 // set_sync_status in chrony's sys_timex.c).
-func disciplined(tx *syscall.Timex) bool {
+func isDisciplined(tx *syscall.Timex) bool {
 	return tx.Status&staUnsync == 0 || tx.Maxerror < unknownError
 }

@@ -53,8 +53,8 @@ func TestSleepAndClockStepAreDistinguished(t *testing.T) { // R27
 		v.move()
 		if got := w.Poll(); got != v.want {
 			t.Errorf("%s: Look: got %+v, want %+v", v.name, got, v.want)
-		} else if got.Matters() != (v.want != Change{}) {
-			t.Errorf("%s matters: %t", v.name, got.Matters())
+		} else if got.IsSignificant() != (v.want != Change{}) {
+			t.Errorf("%s matters: %t", v.name, got.IsSignificant())
 		}
 	}
 }
@@ -63,7 +63,7 @@ func TestSmallClockStepDelaysNothing(t *testing.T) {
 	h := syncedClocks()
 	w := New(h.source())
 	h.set(9 * time.Second)
-	if c := w.Poll(); c.Matters() || w.Hold(MaxSyncWait) != 0 {
+	if c := w.Poll(); c.IsSignificant() || w.SyncDelay(MaxSyncWait) != 0 {
 		t.Errorf("small clock step: got %+v, want it to be ignored", c)
 	}
 }
@@ -71,18 +71,18 @@ func TestSmallClockStepDelaysNothing(t *testing.T) {
 func TestBootWaitsForClockAndRestartDoesNot(t *testing.T) { // R27
 	h := syncedClocks()
 	h.synced = false
-	if d := New(h.source()).Hold(MaxSyncWait); d != 0 {
+	if d := New(h.source()).SyncDelay(MaxSyncWait); d != 0 {
 		t.Errorf("a restart waits %v", d)
 	}
 
 	h.r.Boot = 15 * time.Second
 	w := New(h.source())
-	if d := w.Hold(MaxSyncWait); d <= 0 || d > recheck {
+	if d := w.SyncDelay(MaxSyncWait); d <= 0 || d > syncPollInterval {
 		t.Errorf("a boot waits %v", d)
 	}
 
 	h.synced = true
-	if d := w.Hold(MaxSyncWait); d != 0 {
+	if d := w.SyncDelay(MaxSyncWait); d != 0 {
 		t.Errorf("a clock that is right is waited for, %v", d)
 	}
 }
@@ -107,11 +107,11 @@ func TestWaitNeverExceedsMaxSyncWait(t *testing.T) { // R27
 			}
 
 			c := w.Poll()
-			d := w.Hold(MaxSyncWait)
-			if d < 0 || d > recheck {
+			d := w.SyncDelay(MaxSyncWait)
+			if d < 0 || d > syncPollInterval {
 				t.Fatalf("asked to wait %v", d)
 			}
-			if c.Matters() && d == 0 && blockedFor == 0 {
+			if c.IsSignificant() && d == 0 && blockedFor == 0 {
 				t.Fatal("a clock that was set is believed at once")
 			}
 
@@ -142,7 +142,7 @@ func TestClockStepDoesNotChangeElapsed(t *testing.T) {
 }
 
 func TestMachineClocksAdvance(t *testing.T) {
-	src := Machine()
+	src := SystemSource()
 	a := src.Read()
 	b := src.Read()
 	if b.Mono < a.Mono || b.Boot < a.Boot || b.Wall.Before(a.Wall.Add(-time.Hour)) {

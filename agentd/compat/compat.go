@@ -29,22 +29,22 @@ func FinishStop(job Job, deadline time.Time) {
 	}
 }
 
-// DeafPlane remembers that the plane ignores wire.OrderClaim.Holds. A machine that cannot start orders must not ask
+// HoldsIgnoredCache remembers that the plane ignores wire.OrderClaim.Holds. A machine that cannot start orders must not ask
 // such a plane, which would hand it one. The zero value assumes a plane that listens.
 //
 // It serves the planed of 1edeeb83.
-type DeafPlane struct{ until time.Time }
+type HoldsIgnoredCache struct{ expiresAt time.Time }
 
-// deafFor is how long a plane is taken not to have been updated.
-const deafFor = time.Hour
+// holdsIgnoredLifetime is how long a plane is taken not to have been updated.
+const holdsIgnoredLifetime = time.Hour
 
 // RecordOffer notes wire.OrderOffer.Batches of the plane's latest answer.
-func (p *DeafPlane) RecordOffer(batches bool) {
-	p.until = time.Time{}
+func (p *HoldsIgnoredCache) RecordOffer(batches bool) {
+	p.expiresAt = time.Time{}
 	if !batches {
-		p.until = time.Now().Add(deafFor)
+		p.expiresAt = time.Now().Add(holdsIgnoredLifetime)
 	}
 }
 
-// Likely reports whether the plane probably still ignores the field.
-func (p *DeafPlane) Likely() bool { return time.Now().Before(p.until) }
+// IsLikelyIgnored reports whether the plane probably still ignores the field.
+func (p *HoldsIgnoredCache) IsLikelyIgnored() bool { return time.Now().Before(p.expiresAt) }

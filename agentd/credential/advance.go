@@ -10,29 +10,29 @@ import (
 	"fleet.example/fleet/core/secret"
 )
 
-// Advance continues a rotation after an accepted check-in. It promotes credential.next if the plane accepted it,
+// AdvanceRotation continues a rotation after an accepted check-in. It promotes credential.next if the plane accepted it,
 // and starts or repeats a rotation if one is needed. `request` is the timestamp of the plane's rotation
 // request, or nil. The first generation is always replaced, because its secret was sent over the network (R1).
 // `moved` reports whether the machine must now present a different credential.
-func (s *Store) Advance(ctx context.Context, r Rotator, request *time.Time) (moved bool, err error) {
+func (s *Store) AdvanceRotation(ctx context.Context, r Rotator, request *time.Time) (moved bool, err error) {
 	s.mu.Lock()
 	acc := s.accepted
 	s.mu.Unlock()
 	if acc == nil {
 		return false, nil
 	}
-	if request != nil && request.Equal(acc.Answers) {
+	if request != nil && request.Equal(acc.RotationRequestedAt) {
 		request = nil
 	}
-	return s.advance(ctx, r, acc, request)
+	return s.rotateFrom(ctx, r, acc, request)
 }
 
-// Succeed is like Advance, but follows a certificate renewal in which the plane accepted this generation. It stages a successor
+// AdvanceAfterRenewal is like AdvanceRotation, but follows a certificate renewal in which the plane accepted this generation. It stages a successor
 // even if that generation was created for the same request, because only an unused token can end mutual TLS.
-func (s *Store) Succeed(ctx context.Context, r Rotator, generation int64, request time.Time) (moved bool, err error) {
+func (s *Store) AdvanceAfterRenewal(ctx context.Context, r Rotator, generation int64, request time.Time) (moved bool, err error) {
 	s.mu.Lock()
 	var acc *Credential
-	if presented := s.loaded[s.cursor]; presented != nil && presented.Generation == generation {
+	if presented := s.loaded[s.slotToPresent]; presented != nil && presented.Generation == generation {
 		acc = presented
 		s.accepted = acc
 	}
@@ -40,12 +40,12 @@ func (s *Store) Succeed(ctx context.Context, r Rotator, generation int64, reques
 	if acc == nil {
 		return false, nil
 	}
-	return s.advance(ctx, r, acc, &request)
+	return s.rotateFrom(ctx, r, acc, &request)
 }
 
-// advance rotates from acc. request is nil unless it needs a new credential.
-func (s *Store) advance(ctx context.Context, r Rotator, acc *Credential, request *time.Time) (moved bool, err error) {
-	target, err := s.prepare(acc, request)
+// rotateFrom rotates from acc. request is nil unless it needs a new credential.
+func (s *Store) rotateFrom(ctx context.Context, r Rotator, acc *Credential, request *time.Time) (moved bool, err error) {
+	target, err := s.prepareRotation(acc, request)
 	if err != nil || target == nil {
 		return false, err
 	}
@@ -61,9 +61,9 @@ func (s *Store) advance(ctx context.Context, r Rotator, acc *Credential, request
 	s.mu.Lock()
 	defer s.mu.Unlock()
 
-	for i := range slots {
-		if s.loaded[i].is(target) {
-			s.cursor = i
+	for i := range numSlots {
+		if s.loaded[i].equal(target) {
+			s.slotToPresent = i
 			s.accepted = nil // nothing more to do until the plane accepts the next check-in
 			return true, nil
 		}
@@ -72,17 +72,17 @@ func (s *Store) advance(ctx context.Context, r Rotator, acc *Credential, request
 	return false, nil
 }
 
-// TakeRestored reports whether the accepted credential was written back from memory since the last call.
-func (s *Store) TakeRestored() bool { return s.restored.Swap(false) }
+// TakeRestoredFlag reports whether the accepted credential was written back from memory since the last call.
+func (s *Store) TakeRestoredFlag() bool { return s.restoredFromMemory.Swap(false) }
 
-// prepare does the disk work of Advance. It returns the credential to rotate to.
-func (s *Store) prepare(acc *Credential, request *time.Time) (target *Credential, err error) {
-	s.io.Lock()
-	defer s.io.Unlock()
+// prepareRotation does the disk work of AdvanceRotation. It returns the credential to rotate to.
+func (s *Store) prepareRotation(acc *Credential, request *time.Time) (target *Credential, err error) {
+	s.ioMu.Lock()
+	defer s.ioMu.Unlock()
 
 	unlock, err := s.fs.Lock()
 	if err != nil {
-		return nil, s.wrote(err)
+		return nil, s.recordWriteResult(err)
 	}
 	defer unlock()
 
@@ -91,7 +91,7 @@ func (s *Store) prepare(acc *Credential, request *time.Time) (target *Credential
 	// generation; never replace it.
 	lost := s.reload()
 	s.mu.Lock()
-	loaded, damaged, record, blocked := s.loaded, s.damaged, s.record, s.blocked
+	loaded, damaged, record, blocked := s.loaded, s.damageBySlot, s.record, s.diskErr
 	stale := s.accepted == nil
 	s.mu.Unlock()
 
@@ -99,32 +99,32 @@ func (s *Store) prepare(acc *Credential, request *time.Time) (target *Credential
 	case stale:
 		return nil, nil
 	case blocked != nil: // rename nothing while a file is unreadable
-		return nil, s.wrote(blocked)
+		return nil, s.recordWriteResult(blocked)
 	}
 
 	if lost != nil {
 		if err := s.stage(lost, damaged); err != nil {
-			return nil, s.wrote(fmt.Errorf("cannot restore the missing credential file: %w", err))
+			return nil, s.recordWriteResult(fmt.Errorf("cannot restore the missing credential file: %w", err))
 		}
-		loaded, damaged[next] = s.moveToNext(lost), ""
-		if lost.is(acc) {
-			s.restored.Store(true)
+		loaded, damaged[next] = s.recordAsNext(lost), ""
+		if lost.equal(acc) {
+			s.restoredFromMemory.Store(true)
 		}
 	}
 
-	if acc.is(loaded[next]) {
+	if acc.equal(loaded[next]) {
 		if err := s.promote(loaded, damaged); err != nil {
-			return nil, s.wrote(fmt.Errorf("cannot switch to the new credential: %w", err))
+			return nil, s.recordWriteResult(fmt.Errorf("cannot switch to the new credential: %w", err))
 		}
 		s.mu.Lock()
-		loaded, damaged = s.loaded, s.damaged
+		loaded, damaged = s.loaded, s.damageBySlot
 		s.mu.Unlock()
 	}
 
-	lasts := record.lasts() && record.Generation == acc.Generation
-	if lasts && acc.is(loaded[current]) && !acc.is(loaded[lasting]) {
+	lasts := record.isLasting() && record.Generation == acc.Generation
+	if lasts && acc.equal(loaded[current]) && !acc.equal(loaded[lasting]) {
 		if err := s.keepLasting(acc, damaged); err != nil {
-			return nil, s.wrote(fmt.Errorf("cannot keep a copy of the credential: %w", err))
+			return nil, s.recordWriteResult(fmt.Errorf("cannot keep a copy of the credential: %w", err))
 		}
 		loaded[lasting] = acc
 	}
@@ -141,84 +141,84 @@ func (s *Store) prepare(acc *Credential, request *time.Time) (target *Credential
 		newest = newest && (c == nil || c.Generation <= acc.Generation)
 	}
 
-	if !newest && lasts && acc.is(loaded[lasting]) {
-		if err := s.returnTo(acc, loaded, damaged); err != nil {
-			return nil, s.wrote(fmt.Errorf("cannot switch back to an earlier credential: %w", err))
+	if !newest && lasts && acc.equal(loaded[lasting]) {
+		if err := s.revertToLasting(acc, loaded, damaged); err != nil {
+			return nil, s.recordWriteResult(fmt.Errorf("cannot switch back to an earlier credential: %w", err))
 		}
 	}
 
 	if !newest || (request == nil && acc.Generation > 1) {
-		return nil, s.wrote(nil)
+		return nil, s.recordWriteResult(nil)
 	}
 
 	c := &Credential{Machine: acc.Machine, Generation: acc.Generation + 1, Secret: secret.New("fm_")}
 	if request != nil {
-		c.Answers = *request
+		c.RotationRequestedAt = *request
 	}
 
 	if err := s.stage(c, damaged); err != nil {
-		return nil, s.wrote(fmt.Errorf("cannot write the new credential: %w", err))
+		return nil, s.recordWriteResult(fmt.Errorf("cannot write the new credential: %w", err))
 	}
 
-	s.wrote(nil)
+	s.recordWriteResult(nil)
 	return c, nil
 }
 
-// wrote saves the result of a write so that Status can report it. It returns err unchanged.
-func (s *Store) wrote(err error) error {
+// recordWriteResult saves the result of a write so that Status can report it. It returns err unchanged.
+func (s *Store) recordWriteResult(err error) error {
 	s.mu.Lock()
 	defer s.mu.Unlock()
-	s.problem = ""
+	s.writeProblem = ""
 	if err != nil {
-		s.problem = err.Error()
+		s.writeProblem = err.Error()
 	}
 	return err
 }
 
-// setAside renames the file in slot i if it is damaged, to make room for a new one.
-func (s *Store) setAside(i slot, damaged [slots]string) error {
+// setAsideIfDamaged renames the file in slot i if it is damaged, to make room for a new one.
+func (s *Store) setAsideIfDamaged(i slot, damaged [numSlots]string) error {
 	if damaged[i] == "" {
 		return nil
 	}
-	return s.fs.Rename(names[i], names[i]+".damaged")
+	return s.fs.Rename(fileNames[i], fileNames[i]+".damaged")
 }
 
 // stage writes c to credential.next (step 1 in doc.go).
-func (s *Store) stage(c *Credential, damaged [slots]string) error {
-	if err := s.setAside(next, damaged); err != nil {
+func (s *Store) stage(c *Credential, damaged [numSlots]string) error {
+	if err := s.setAsideIfDamaged(next, damaged); err != nil {
 		return err
 	}
-	if err := Replace(s.fs, NextFile, encode(c)); err != nil {
+	if err := ReplaceFile(s.fs, NextFile, encode(c)); err != nil {
 		return err
 	}
 
 	s.mu.Lock()
 	defer s.mu.Unlock()
 
-	s.loaded[next], s.damaged[next] = c, ""
-	if s.cursor == next {
-		s.cursor = current // present the accepted credential until the plane has the digest of c
+	s.loaded[next], s.damageBySlot[next] = c, ""
+	if s.slotToPresent == next {
+		s.slotToPresent = current // present the accepted credential until the plane has the digest of c
 	}
 
 	return nil
 }
 
-// moveToNext records in memory that c is now stored as credential.next. It is used when c's file has
+// recordAsNext records in memory that c is now stored as credential.next. It is used when c's file has
 // disappeared and agentd has written it back under that name.
-func (s *Store) moveToNext(c *Credential) [slots]*Credential {
+func (s *Store) recordAsNext(c *Credential) [numSlots]*Credential {
 	s.mu.Lock()
 	defer s.mu.Unlock()
-	if s.loaded[current].is(c) {
+	if s.loaded[current].equal(c) {
 		s.loaded[current] = nil
-		s.cursor = next
+		s.slotToPresent = next
 	}
 	return s.loaded
 }
 
 // promote makes credential.next the current credential, and keeps the old one as
 // credential.previous (step 4 in doc.go).
-func (s *Store) promote(loaded [slots]*Credential, damaged [slots]string) error {
-	if err := s.setAside(current, damaged); err != nil {
+func (s *Store) promote(loaded [numSlots]*Credential, damaged [numSlots]string) error {
+	if err := s.setAsideIfDamaged(current, damaged); err != nil {
 		return err
 	}
 
@@ -240,7 +240,7 @@ func (s *Store) promote(loaded [slots]*Credential, damaged [slots]string) error 
 		return err
 	}
 
-	if c, err := decode(b); err != nil || !c.is(loaded[next]) {
+	if c, err := decode(b); err != nil || !c.equal(loaded[next]) {
 		return errors.New("the credential file has unexpected content after being replaced")
 	}
 
@@ -249,13 +249,13 @@ func (s *Store) promote(loaded [slots]*Credential, damaged [slots]string) error 
 
 	if loaded[current] != nil {
 		s.loaded[previous] = loaded[current]
-		s.damaged[previous] = ""
+		s.damageBySlot[previous] = ""
 	}
 
 	s.loaded[current], s.loaded[next] = loaded[next], nil
-	s.damaged[current] = ""
-	if s.cursor == next {
-		s.cursor = current
+	s.damageBySlot[current] = ""
+	if s.slotToPresent == next {
+		s.slotToPresent = current
 	}
 
 	return nil
@@ -263,20 +263,20 @@ func (s *Store) promote(loaded [slots]*Credential, damaged [slots]string) error 
 
 // copyCurrent copies the current credential c to the file of slot i. The copy is a hard link, which
 // needs no disk space. On a file system without hard links, it is a separate file.
-func (s *Store) copyCurrent(i slot, c *Credential, damaged [slots]string) error {
-	if err := s.setAside(i, damaged); err != nil {
+func (s *Store) copyCurrent(i slot, c *Credential, damaged [numSlots]string) error {
+	if err := s.setAsideIfDamaged(i, damaged); err != nil {
 		return err
 	}
 
-	tmp := names[i] + ".tmp"
+	tmp := fileNames[i] + ".tmp"
 	if err := s.fs.Remove(tmp); err != nil {
 		return err
 	}
 
 	if err := s.fs.Link(CurrentFile, tmp); err != nil {
-		return Replace(s.fs, names[i], encode(c))
+		return ReplaceFile(s.fs, fileNames[i], encode(c))
 	}
-	if err := s.fs.Rename(tmp, names[i]); err != nil {
+	if err := s.fs.Rename(tmp, fileNames[i]); err != nil {
 		return err
 	}
 
@@ -291,32 +291,32 @@ func (s *Store) copyCurrent(i slot, c *Credential, damaged [slots]string) error 
 
 // keepLasting copies the current credential c to credential.lasting. Call it once the plane has been accepting
 // c for a day.
-func (s *Store) keepLasting(c *Credential, damaged [slots]string) error {
+func (s *Store) keepLasting(c *Credential, damaged [numSlots]string) error {
 	if err := s.copyCurrent(lasting, c, damaged); err != nil {
 		return err
 	}
 	s.mu.Lock()
 	defer s.mu.Unlock()
-	s.loaded[lasting], s.damaged[lasting] = c, ""
+	s.loaded[lasting], s.damageBySlot[lasting] = c, ""
 	return nil
 }
 
-// returnTo makes c, the credential in credential.lasting, the current credential again. It deletes all later
-// generations, because the plane was restored from a backup and no longer knows them. The next call of prepare
+// revertToLasting makes c, the credential in credential.lasting, the current credential again. It deletes all later
+// generations, because the plane was restored from a backup and no longer knows them. The next call of prepareRotation
 // creates the generation after c.
-func (s *Store) returnTo(c *Credential, loaded [slots]*Credential, damaged [slots]string) error {
+func (s *Store) revertToLasting(c *Credential, loaded [numSlots]*Credential, damaged [numSlots]string) error {
 	for _, i := range []slot{next, previous} {
 		if loaded[i] != nil {
-			if err := s.fs.Remove(names[i]); err != nil {
+			if err := s.fs.Remove(fileNames[i]); err != nil {
 				return err
 			}
 		}
 	}
 
-	if err := s.setAside(current, damaged); err != nil {
+	if err := s.setAsideIfDamaged(current, damaged); err != nil {
 		return err
 	}
-	if err := Replace(s.fs, CurrentFile, encode(c)); err != nil {
+	if err := ReplaceFile(s.fs, CurrentFile, encode(c)); err != nil {
 		return err
 	}
 

@@ -73,12 +73,12 @@
 //
 // # Errors
 //
-// A failed write changes nothing that is in use, and Status.Problem reports it. The package never
+// A failed write changes nothing that is in use, and Status.WriteProblem reports it. The package never
 // drops a credential because the plane refused it.
 //
 // The package also keeps the plane's URL and trust roots, which a user's signed statement can
 // change (see move.go), and the gate token (see gate.go).
 //
-// The check-in loop calls only in-memory methods, such as Present, Accepted and Refused, so a slow disk never
-// delays a check-in (R17). Other methods, such as Advance, Install and Reload, use the disk or the network.
+// The check-in loop calls only in-memory methods, such as CredentialToPresent, MarkAccepted and MarkRefused, so a slow disk never
+// delays a check-in (R17). Other methods, such as AdvanceRotation, Install and Reload, use the disk or the network.
 package credential

@@ -71,7 +71,7 @@ func (d Dir) Remove(name string) error {
 	return err
 }
 
-const lockWait = 5 * time.Second
+const lockTimeout = 5 * time.Second
 
 func (d Dir) Lock() (func(), error) {
 	f, err := os.OpenFile(d.path("credential.lock"), os.O_RDWR|os.O_CREATE, 0o600)
@@ -79,7 +79,7 @@ func (d Dir) Lock() (func(), error) {
 		return nil, err
 	}
 
-	err = filelock.Wait(context.Background(), f, lockWait, 10*time.Millisecond)
+	err = filelock.Wait(context.Background(), f, lockTimeout, 10*time.Millisecond)
 	if err == nil {
 		return func() { f.Close() }, nil
 	}
@@ -97,34 +97,34 @@ type Credential struct {
 	Machine    string
 	Generation int64
 	Secret     secret.Text
-	// Answers is the timestamp of the rotation request for which this secret was created, or zero if there was
+	// RotationRequestedAt is the timestamp of the rotation request for which this secret was created, or zero if there was
 	// no request. It is stored in the same file as the secret, so the two cannot get out of step (R16).
-	Answers time.Time
+	RotationRequestedAt time.Time
 }
 
-func (c *Credential) is(o *Credential) bool {
+func (c *Credential) equal(o *Credential) bool {
 	if c == nil || o == nil {
 		return false
 	}
 	return c.Machine == o.Machine && c.Generation == o.Generation && c.Secret.Digest() == o.Secret.Digest()
 }
 
-// file is the JSON form of a Credential. The digest detects a file that is valid JSON but was
+// credentialFile is the JSON form of a Credential. The digest detects a file that is valid JSON but was
 // altered.
-type file struct {
+type credentialFile struct {
 	Schema     string `json:"schema"`
 	Machine    string `json:"machine"`
 	Generation int64  `json:"generation"`
 	Secret     string `json:"secret"`
 	Digest     string `json:"digest"`
-	// see Credential.Answers
+	// see Credential.RotationRequestedAt
 	Answers time.Time `json:"answers,omitzero"`
 }
 
 const fileSchema = "fleet.machine-secret/v1"
 
 func encode(c *Credential) []byte {
-	b, err := json.Marshal(file{fileSchema, c.Machine, c.Generation, c.Secret.Reveal(), c.Secret.Digest().Hex(), c.Answers})
+	b, err := json.Marshal(credentialFile{fileSchema, c.Machine, c.Generation, c.Secret.Reveal(), c.Secret.Digest().Hex(), c.RotationRequestedAt})
 	if err != nil {
 		panic(err) // json.Marshal cannot fail for strings, numbers and times
 	}
@@ -135,7 +135,7 @@ var errDamaged = errors.New("the file is damaged")
 
 // decode reads a credential file. Its errors never quote the content, which includes the secret.
 func decode(b []byte) (*Credential, error) {
-	var f file
+	var f credentialFile
 	if len(bytes.TrimSpace(b)) == 0 {
 		return nil, errors.New("the file is empty")
 	}
@@ -143,7 +143,7 @@ func decode(b []byte) (*Credential, error) {
 		return nil, errDamaged
 	}
 
-	c := &Credential{Machine: f.Machine, Generation: f.Generation, Secret: secret.Of(f.Secret), Answers: f.Answers}
+	c := &Credential{Machine: f.Machine, Generation: f.Generation, Secret: secret.Of(f.Secret), RotationRequestedAt: f.Answers}
 	validHeader := f.Schema == fileSchema && wire.IsMachineID(f.Machine) && f.Generation >= 1
 	if !validHeader || c.Secret.Empty() || c.Secret.Digest().Hex() != f.Digest {
 		return nil, errDamaged
@@ -152,15 +152,15 @@ func decode(b []byte) (*Credential, error) {
 	return c, nil
 }
 
-// IsCredential reports whether a file with this content holds a credential.
-func IsCredential(content []byte) bool {
+// IsCredentialFile reports whether a file with this content holds a credential.
+func IsCredentialFile(content []byte) bool {
 	_, err := decode(content)
 	return err == nil
 }
 
-// Replace atomically replaces a file. It writes and syncs a temporary file, renames it, syncs the directory and
+// ReplaceFile atomically replaces a file. It writes and syncs a temporary file, renames it, syncs the directory and
 // reads the result back.
-func Replace(d FS, name string, data []byte) error {
+func ReplaceFile(d FS, name string, data []byte) error {
 	tmp := name + ".tmp"
 	if err := d.Write(tmp, data); err != nil {
 		d.Remove(tmp)

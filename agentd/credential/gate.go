@@ -27,25 +27,25 @@ type Fetcher interface {
 	Material(ctx context.Context, c Credential, kind string, version int64) (m *wire.Material, want int64, err error)
 }
 
-// gates is the state of the gate token. It is guarded by Store.mu.
-type gates struct {
+// gateState is the state of the gate token. It is guarded by Store.mu.
+type gateState struct {
 	loaded         *wire.CredentialGate // the most recently accepted or installed token
 	next           *wire.CredentialGate // a fetched token that the plane has not accepted yet
 	nextRefused    bool                 // the plane refused `next`, so the machine presents `loaded`
 	nextAccepted   bool                 // the plane accepted `next`
 	loadedAccepted bool                 // the plane accepted `loaded` after refusing `next`
-	problem        string               // why the last write failed
+	writeProblem   string               // why the last write failed
 }
 
-func (g *gates) present() *wire.CredentialGate {
+func (g *gateState) tokenToPresent() *wire.CredentialGate {
 	if g.next != nil && (!g.nextRefused || g.loaded == nil) {
 		return g.next
 	}
 	return g.loaded
 }
 
-// version returns the token with this version, or nil.
-func (g *gates) version(version int64) *wire.CredentialGate {
+// tokenWithVersion returns the token with this version, or nil.
+func (g *gateState) tokenWithVersion(version int64) *wire.CredentialGate {
 	for _, v := range []*wire.CredentialGate{g.next, g.loaded} {
 		if v != nil && v.Version == version {
 			return v
@@ -54,12 +54,14 @@ func (g *gates) version(version int64) *wire.CredentialGate {
 	return nil
 }
 
-// use selects v as the token to present. v must be g.held or g.next.
-func (g *gates) use(v *wire.CredentialGate) { g.nextRefused, g.loadedAccepted = v != g.next, false }
+// selectToken selects v as the token to present. v must be g.loaded or g.next.
+func (g *gateState) selectToken(v *wire.CredentialGate) {
+	g.nextRefused, g.loadedAccepted = v != g.next, false
+}
 
 // readGate reads the files `gate` and `gate.next`. A damaged gate.next is treated as missing. This is safe: the
 // machine writes a new token and reads it back before it presents it, so a partly written token was never used.
-func (s *Store) readGate() (g gates, err error) {
+func (s *Store) readGate() (g gateState, err error) {
 	b, err := s.fs.Read(gateNextFile)
 	if err == nil {
 		if v, err := wire.ParseGate(string(b)); err == nil {
@@ -89,20 +91,20 @@ func (s *Store) readGate() (g gates, err error) {
 	return g, nil
 }
 
-// adopt replaces the in-memory gate tokens with those read from disk. If gate.next is unchanged, it stays
+// updateFromDisk replaces the in-memory gate tokens with those read from disk. If gate.next is unchanged, it stays
 // marked as accepted or refused.
-func (g *gates) adopt(disk gates) {
+func (g *gateState) updateFromDisk(disk gateState) {
 	if g.next != nil && disk.next != nil && *g.next == *disk.next {
 		disk.nextRefused = g.nextRefused
 		disk.nextAccepted = g.nextAccepted
 		disk.loadedAccepted = g.loadedAccepted
 	}
-	disk.problem = g.problem
+	disk.writeProblem = g.writeProblem
 	*g = disk
 }
 
-// GateAccepted records that the plane accepted a check-in with this version of the gate token.
-func (s *Store) GateAccepted(version int64) {
+// MarkGateAccepted records that the plane accepted a check-in with this version of the gate token.
+func (s *Store) MarkGateAccepted(version int64) {
 	s.mu.Lock()
 	defer s.mu.Unlock()
 	if n := s.gates.next; n != nil && n.Version == version {
@@ -116,15 +118,15 @@ func (s *Store) GateAccepted(version int64) {
 // AdvanceGate renames `gate.next` to `gate`. If the plane wants another version, AdvanceGate fetches it.
 // `moved` reports whether the machine must now present a different version.
 func (s *Store) AdvanceGate(ctx context.Context, f Fetcher, c Credential, want int64) (moved bool, err error) {
-	if err := s.keepGate(); err != nil {
+	if err := s.promoteGate(); err != nil {
 		return false, err
 	}
 
 	s.mu.Lock()
-	p := s.gates.present()
+	p := s.gates.tokenToPresent()
 	if want == 0 && s.gates.next != nil && s.gates.nextRefused && s.gates.loadedAccepted {
 		s.mu.Unlock()
-		return false, s.dropNext()
+		return false, s.dropNextGate()
 	}
 
 	if want == 0 || (p != nil && p.Version == want) {
@@ -132,8 +134,8 @@ func (s *Store) AdvanceGate(ctx context.Context, f Fetcher, c Credential, want i
 		return false, nil
 	}
 
-	if v := s.gates.version(want); v != nil {
-		s.gates.use(v)
+	if v := s.gates.tokenWithVersion(want); v != nil {
+		s.gates.selectToken(v)
 		s.mu.Unlock()
 		return true, nil
 	}
@@ -147,13 +149,13 @@ func (s *Store) AdvanceGate(ctx context.Context, f Fetcher, c Credential, want i
 	return s.stageGate(m)
 }
 
-// SeekGate finds out whether a check-in was refused because of the gate token. It requests the gate token with
+// DiagnoseGate finds out whether a check-in was refused because of the gate token. It requests the gate token with
 // each credential in turn, starting with the one in use, until a request succeeds. From then on, the machine
 // presents that credential. `moved` reports whether the machine must present another gate token.
-func (s *Store) SeekGate(ctx context.Context, f Fetcher) (moved bool, err error) {
+func (s *Store) DiagnoseGate(ctx context.Context, f Fetcher) (moved bool, err error) {
 	s.mu.Lock()
 	var has int64
-	p := s.gates.present()
+	p := s.gates.tokenToPresent()
 	if p != nil {
 		has = p.Version
 	}
@@ -171,9 +173,9 @@ func (s *Store) SeekGate(ctx context.Context, f Fetcher) (moved bool, err error)
 		}
 
 		s.mu.Lock()
-		for i := range slots {
-			if s.loaded[i].is(&c) {
-				s.cursor = i
+		for i := range numSlots {
+			if s.loaded[i].equal(&c) {
+				s.slotToPresent = i
 			}
 		}
 		s.mu.Unlock()
@@ -206,26 +208,26 @@ func (s *Store) stageGate(m *wire.Material) (moved bool, err error) {
 		return false, fmt.Errorf("cannot use the gate token: %w", err)
 	}
 
-	s.io.Lock()
-	defer s.io.Unlock()
+	s.ioMu.Lock()
+	defer s.ioMu.Unlock()
 
 	unlock, err := s.fs.Lock()
 	if err != nil {
-		return false, s.wroteGate(err)
+		return false, s.recordGateWriteResult(err)
 	}
 	defer unlock()
 
 	s.mu.Lock()
-	before := s.gates.present()
-	if o := s.gates.version(v.Version); o != nil && *o == v {
-		s.gates.use(o)
+	before := s.gates.tokenToPresent()
+	if o := s.gates.tokenWithVersion(v.Version); o != nil && *o == v {
+		s.gates.selectToken(o)
 		s.mu.Unlock()
 		return before != o, nil
 	}
 	s.mu.Unlock()
 
-	if err := Replace(s.fs, gateNextFile, []byte(v.Line())); err != nil {
-		return false, s.wroteGate(fmt.Errorf("cannot write the new gate token: %w", err))
+	if err := ReplaceFile(s.fs, gateNextFile, []byte(v.Line())); err != nil {
+		return false, s.recordGateWriteResult(fmt.Errorf("cannot write the new gate token: %w", err))
 	}
 
 	s.mu.Lock()
@@ -234,11 +236,11 @@ func (s *Store) stageGate(m *wire.Material) (moved bool, err error) {
 	s.gates.nextAccepted = false
 	s.gates.loadedAccepted = false
 	s.mu.Unlock()
-	return true, s.wroteGate(nil)
+	return true, s.recordGateWriteResult(nil)
 }
 
-// keepGate renames `gate.next` to `gate` once the plane has accepted the new token.
-func (s *Store) keepGate() error {
+// promoteGate renames `gate.next` to `gate` once the plane has accepted the new token.
+func (s *Store) promoteGate() error {
 	s.mu.Lock()
 	n, accepted := s.gates.next, s.gates.nextAccepted
 	s.mu.Unlock()
@@ -247,12 +249,12 @@ func (s *Store) keepGate() error {
 		return nil
 	}
 
-	s.io.Lock()
-	defer s.io.Unlock()
+	s.ioMu.Lock()
+	defer s.ioMu.Unlock()
 
 	unlock, err := s.fs.Lock()
 	if err != nil {
-		return s.wroteGate(err)
+		return s.recordGateWriteResult(err)
 	}
 	defer unlock()
 
@@ -266,16 +268,16 @@ func (s *Store) keepGate() error {
 	}
 	if err != nil {
 		// The accepted token is only in memory now, so write it to the disk again.
-		if err := Replace(s.fs, gateNextFile, []byte(n.Line())); err != nil {
-			return s.wroteGate(fmt.Errorf("cannot store the accepted gate token: %w", err))
+		if err := ReplaceFile(s.fs, gateNextFile, []byte(n.Line())); err != nil {
+			return s.recordGateWriteResult(fmt.Errorf("cannot store the accepted gate token: %w", err))
 		}
 	}
 
 	if err := s.fs.Rename(gateNextFile, GateFile); err != nil {
-		return s.wroteGate(fmt.Errorf("cannot store the accepted gate token: %w", err))
+		return s.recordGateWriteResult(fmt.Errorf("cannot store the accepted gate token: %w", err))
 	}
 	if err := s.fs.SyncDir(); err != nil {
-		return s.wroteGate(fmt.Errorf("cannot store the accepted gate token: %w", err))
+		return s.recordGateWriteResult(fmt.Errorf("cannot store the accepted gate token: %w", err))
 	}
 
 	s.mu.Lock()
@@ -284,23 +286,23 @@ func (s *Store) keepGate() error {
 	s.gates.nextAccepted = false
 	s.gates.nextRefused = false
 	s.mu.Unlock()
-	return s.wroteGate(nil)
+	return s.recordGateWriteResult(nil)
 }
 
-// dropNext removes gate.next after the plane has withdrawn that version. The caller must first wait
+// dropNextGate removes gate.next after the plane has withdrawn that version. The caller must first wait
 // until the plane has accepted a check-in with the old version again.
-func (s *Store) dropNext() error {
-	s.io.Lock()
-	defer s.io.Unlock()
+func (s *Store) dropNextGate() error {
+	s.ioMu.Lock()
+	defer s.ioMu.Unlock()
 
 	unlock, err := s.fs.Lock()
 	if err != nil {
-		return s.wroteGate(err)
+		return s.recordGateWriteResult(err)
 	}
 	defer unlock()
 
 	if err := errors.Join(s.fs.Remove(gateNextFile), s.fs.SyncDir()); err != nil {
-		return s.wroteGate(fmt.Errorf("cannot remove the withdrawn gate token: %w", err))
+		return s.recordGateWriteResult(fmt.Errorf("cannot remove the withdrawn gate token: %w", err))
 	}
 
 	s.mu.Lock()
@@ -308,15 +310,15 @@ func (s *Store) dropNext() error {
 	s.gates.nextRefused = false
 	s.gates.loadedAccepted = false
 	s.mu.Unlock()
-	return s.wroteGate(nil)
+	return s.recordGateWriteResult(nil)
 }
 
-func (s *Store) wroteGate(err error) error {
+func (s *Store) recordGateWriteResult(err error) error {
 	s.mu.Lock()
 	defer s.mu.Unlock()
-	s.gates.problem = ""
+	s.gates.writeProblem = ""
 	if err != nil {
-		s.gates.problem = err.Error()
+		s.gates.writeProblem = err.Error()
 	}
 	return err
 }

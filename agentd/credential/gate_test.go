@@ -67,7 +67,7 @@ func gatedStore(t *testing.T, loaded *wire.CredentialGate) (s *Store, fs *fullDi
 	if _, err := s.Install(doc, false); err != nil {
 		t.Fatal(err)
 	}
-	c, _ = s.Present()
+	c, _ = s.CredentialToPresent()
 	return s, fs, c, dir
 }
 
@@ -101,7 +101,7 @@ func presents(t *testing.T, s *Store, version int64) {
 	if g != nil {
 		got = g.Version
 	}
-	if got != version || s.Status().Gate != version {
+	if got != version || s.Status().GateVersion != version {
 		t.Errorf("version %d is presented, not %d", got, version)
 	}
 }
@@ -127,12 +127,12 @@ func TestGateTokenIsReplacedAfterItsSuccessorWorks(t *testing.T) { // R26
 	// If agentd restarts before the first answer, it presents the new token again.
 	s = Open(fs)
 	presents(t, s, 2)
-	s.GateAccepted(1) // the plane accepts the earlier version, which does not show that it accepts the new one
+	s.MarkGateAccepted(1) // the plane accepts the earlier version, which does not show that it accepts the new one
 	if _, err := s.AdvanceGate(t.Context(), g, c, 0); err != nil || versionIn(t, dir, GateFile) != 1 {
 		t.Fatalf("AdvanceGate(g, c, 0): got %v, want no error and version 1 on disk", err)
 	}
 
-	s.GateAccepted(2)
+	s.MarkGateAccepted(2)
 	if moved, err := s.AdvanceGate(t.Context(), g, c, 0); moved || err != nil {
 		t.Fatalf("AdvanceGate(g, c, 0): got moved %v, error %v; want moved = false and no error", moved, err)
 	}
@@ -151,18 +151,18 @@ func TestFullDiskKeepsWorkingGateToken(t *testing.T) { // R21, R26
 	}
 
 	presents(t, s, 1)
-	if st := s.Status(); !strings.Contains(st.Problem, "gate token") {
+	if st := s.Status(); !strings.Contains(st.WriteProblem, "gate token") {
 		t.Fatalf(`Status: got %+v, want st.Problem containing "gate token"`, st)
 	}
 
 	fs.full = false
-	if moved, err := s.AdvanceGate(t.Context(), g, c, 2); !moved || err != nil || s.Status().Problem != "" {
+	if moved, err := s.AdvanceGate(t.Context(), g, c, 2); !moved || err != nil || s.Status().WriteProblem != "" {
 		t.Fatalf("AdvanceGate(g, c, 2): got moved %v, error %v, %v; want a move without an error or a problem", moved, err, s.Status())
 	}
 
 	// Promoting an accepted token needs no disk space.
 	fs.full = true
-	s.GateAccepted(2)
+	s.MarkGateAccepted(2)
 	if _, err := s.AdvanceGate(t.Context(), g, c, 0); err != nil || versionIn(t, dir, GateFile) != 2 {
 		t.Fatalf("AdvanceGate(g, c, 0): got %v, want no error and version 2 on disk", err)
 	}
@@ -186,7 +186,7 @@ func TestWithdrawnGateTokenIsRemoved(t *testing.T) { // R26
 		t.Fatal("it was removed before the other one was accepted")
 	}
 
-	s.GateAccepted(1)
+	s.MarkGateAccepted(1)
 	if _, err := s.AdvanceGate(t.Context(), g, c, 0); err != nil || versionIn(t, dir, gateNextFile) != 0 || versionIn(t, dir, GateFile) != 1 {
 		t.Fatalf("AdvanceGate(g, c, 0): got %v, want no error, version 1 on disk and no staged token", err)
 	}
@@ -200,7 +200,7 @@ func TestSeekGateFindsCurrentToken(t *testing.T) { // R26
 		t.Run(name, func(t *testing.T) {
 			s, _, c, dir := gatedStore(t, loaded)
 			g := &gatePlane{to: c.Secret.Digest(), gives: gateOf(5)}
-			if moved, err := s.SeekGate(t.Context(), g); !moved || err != nil {
+			if moved, err := s.DiagnoseGate(t.Context(), g); !moved || err != nil {
 				t.Fatalf("SeekGate: got moved %v, error %v; want moved = true and no error", moved, err)
 			}
 
@@ -211,7 +211,7 @@ func TestSeekGateFindsCurrentToken(t *testing.T) { // R26
 
 			// The machine now has the current token, so the token cannot be the reason for a
 			// refusal.
-			if moved, err := s.SeekGate(t.Context(), g); moved || err != nil {
+			if moved, err := s.DiagnoseGate(t.Context(), g); moved || err != nil {
 				t.Fatalf("SeekGate: got moved %v, error %v; want moved = false and no error", moved, err)
 			}
 		})
@@ -221,7 +221,7 @@ func TestSeekGateFindsCurrentToken(t *testing.T) { // R26
 	// token was therefore altered, and must be replaced.
 	s, _, c, _ := gatedStore(t, gateOf(5))
 	g := &gatePlane{to: c.Secret.Digest(), gives: gateOf(5)}
-	if moved, err := s.SeekGate(t.Context(), g); !moved || err != nil {
+	if moved, err := s.DiagnoseGate(t.Context(), g); !moved || err != nil {
 		t.Fatalf("SeekGate: got moved %v, error %v; want moved = true and no error", moved, err)
 	}
 
@@ -233,7 +233,7 @@ func TestSeekGateFindsCurrentToken(t *testing.T) { // R26
 func TestUnansweredSeekTriesOtherToken(t *testing.T) { // R26
 	s, _, c, _ := gatedStore(t, gateOf(1))
 	g := &gatePlane{to: c.Secret.Digest(), gives: gateOf(2)}
-	if moved, _ := s.SeekGate(t.Context(), &gatePlane{err: errors.New("no route")}); moved {
+	if moved, _ := s.DiagnoseGate(t.Context(), &gatePlane{err: errors.New("no route")}); moved {
 		t.Error("there is no other token to try")
 	}
 
@@ -242,14 +242,14 @@ func TestUnansweredSeekTriesOtherToken(t *testing.T) { // R26
 	}
 
 	for _, want := range []int64{1, 2, 1} {
-		if moved, err := s.SeekGate(t.Context(), &gatePlane{err: errors.New("no route")}); !moved || err == nil {
+		if moved, err := s.DiagnoseGate(t.Context(), &gatePlane{err: errors.New("no route")}); !moved || err == nil {
 			t.Fatalf("SeekGate: got moved %v, error %v; want moved = true and an error", moved, err)
 		}
 		presents(t, s, want)
 	}
 
 	// If the plane requires no gate token, the gate token cannot be the reason for the refusal.
-	if moved, err := s.SeekGate(t.Context(), &gatePlane{to: c.Secret.Digest()}); moved || err != nil {
+	if moved, err := s.DiagnoseGate(t.Context(), &gatePlane{to: c.Secret.Digest()}); moved || err != nil {
 		t.Fatalf("SeekGate: got moved %v, error %v; want moved = false and no error", moved, err)
 	}
 	presents(t, s, 1)
@@ -322,7 +322,7 @@ func TestReloadReadsGateToken(t *testing.T) { // R26
 
 	s.Reload()
 	presents(t, s, 3) // the staged version is still presented
-	s.GateAccepted(3)
+	s.MarkGateAccepted(3)
 	if _, err := s.AdvanceGate(t.Context(), g, c, 0); err != nil {
 		t.Fatal(err)
 	}
@@ -340,11 +340,11 @@ func TestReloadReadsGateToken(t *testing.T) { // R26
 
 	s.Reload()
 	presents(t, s, 0)
-	if st := s.Status(); len(st.Damaged) != 1 {
+	if st := s.Status(); len(st.DamagedFiles) != 1 {
 		t.Errorf("Status: got %+v, want 1 entry in st.Damaged", st)
 	}
 
-	if moved, err := s.SeekGate(t.Context(), g); !moved || err != nil {
+	if moved, err := s.DiagnoseGate(t.Context(), g); !moved || err != nil {
 		t.Fatalf("SeekGate: got moved %v, error %v; want moved = true and no error", moved, err)
 	}
 	presents(t, s, 3)

@@ -8,6 +8,6 @@ import (
 
 func TestDocuments(t *testing.T) {
 	golden.Documents(t, map[string]any{
-		"machine-secret": file{Schema: fileSchema},
+		"machine-secret": credentialFile{Schema: fileSchema},
 	})
 }

@@ -49,7 +49,7 @@ func checkDocument(doc *wire.Credential) error {
 		return errors.New("it contains no valid machine ID")
 	case doc.Generation < 1:
 		return errors.New("its generation is not positive")
-	case len(s) < 32 || len(s) > 256 || !plain(s):
+	case len(s) < 32 || len(s) > 256 || !isHeaderSafe(s):
 		return errors.New("its secret is malformed")
 	case doc.Gate != nil && doc.Gate.Check() != nil:
 		return errors.New("its gate token is malformed")
@@ -58,8 +58,8 @@ func checkDocument(doc *wire.Credential) error {
 	return checkPlane(doc.Plane)
 }
 
-// plain reports whether s is safe to send as a single word in an HTTP header.
-func plain(s string) bool {
+// isHeaderSafe reports whether s is safe to send as a single word in an HTTP header.
+func isHeaderSafe(s string) bool {
 	for i := 0; i < len(s); i++ {
 		if s[i] <= ' ' || s[i] > '~' {
 			return false
@@ -87,7 +87,7 @@ func checkPlane(p wire.CredentialPlane) error {
 // Results of Install.
 const (
 	Installed = "installed"
-	Same      = "same"     // this credential was already installed; the machine may have rotated it since
+	Unchanged = "same"     // this credential was already installed; the machine may have rotated it since
 	Replaced  = "replaced" // this credential replaced an old one, such as that of a deleted machine
 )
 
@@ -102,8 +102,8 @@ func (s *Store) Install(doc *wire.Credential, force bool) (outcome string, err e
 	if err := checkDocument(doc); err != nil {
 		return "", err
 	}
-	s.io.Lock()
-	defer s.io.Unlock()
+	s.ioMu.Lock()
+	defer s.ioMu.Unlock()
 	unlock, err := s.fs.Lock()
 	if err != nil {
 		return "", err
@@ -111,22 +111,22 @@ func (s *Store) Install(doc *wire.Credential, force bool) (outcome string, err e
 	defer unlock()
 	s.reload()
 	s.mu.Lock()
-	loaded, damaged, plane, record, revoked := s.loaded, s.damaged, s.plane, s.record, s.revoked != nil
+	loaded, damaged, plane, record, revoked := s.loaded, s.damageBySlot, s.plane, s.record, s.revokedRecord != nil
 	s.mu.Unlock()
-	if err := s.Readable(); err != nil && !force {
+	if err := s.CheckReadable(); err != nil && !force {
 		return "", err
 	}
 
 	c := &Credential{Machine: doc.Machine, Generation: doc.Generation, Secret: secret.Of(doc.Secret)}
-	old := newest(loaded)
+	old := newestCredential(loaded)
 	proven := record != nil && !revoked
 
 	outcome = Installed
 	if old != nil {
 		outcome = Replaced
 		switch {
-		case old.Machine == c.Machine && holds(loaded, c):
-			outcome = Same
+		case old.Machine == c.Machine && containsCredential(loaded, c):
+			outcome = Unchanged
 		case force:
 		case old.Machine == c.Machine && proven && old.Generation >= c.Generation:
 			return "", fault.New(fault.Refused, "credential_lives",
@@ -141,48 +141,48 @@ func (s *Store) Install(doc *wire.Credential, force bool) (outcome string, err e
 	defer s.reload()
 
 	if outcome == Replaced {
-		if err := s.moveAside(loaded, damaged); err != nil {
-			return "", s.wrote(fmt.Errorf("cannot rename the old credential: %w", err))
+		if err := s.archiveReplaced(loaded, damaged); err != nil {
+			return "", s.recordWriteResult(fmt.Errorf("cannot rename the old credential: %w", err))
 		}
 	}
 
 	if err := s.writePlane(doc); err != nil {
-		return "", s.wrote(fmt.Errorf("cannot write the plane's URL and the gate token: %w", err))
+		return "", s.recordWriteResult(fmt.Errorf("cannot write the plane's URL and the gate token: %w", err))
 	}
 
-	if outcome != Same {
+	if outcome != Unchanged {
 		if damaged[current] != "" {
 			if err := s.fs.Rename(CurrentFile, CurrentFile+".damaged"); err != nil && !errors.Is(err, fs.ErrNotExist) {
-				return "", s.wrote(err)
+				return "", s.recordWriteResult(err)
 			}
 		}
-		if err := Replace(s.fs, CurrentFile, encode(c)); err != nil {
-			return "", s.wrote(fmt.Errorf("cannot write the credential: %w", err))
+		if err := ReplaceFile(s.fs, CurrentFile, encode(c)); err != nil {
+			return "", s.recordWriteResult(fmt.Errorf("cannot write the credential: %w", err))
 		}
 	}
 
 	if revoked {
 		if err := errors.Join(s.fs.Remove(revokedFile), s.fs.SyncDir()); err != nil {
-			return "", s.wrote(err)
+			return "", s.recordWriteResult(err)
 		}
 	}
 
-	s.wrote(nil)
+	s.recordWriteResult(nil)
 	return outcome, nil
 }
 
-// Readable returns an error if the disk may hold a credential that could not be read.
-func (s *Store) Readable() error {
+// CheckReadable returns an error if the disk may hold a credential that could not be read.
+func (s *Store) CheckReadable() error {
 	s.mu.Lock()
 	defer s.mu.Unlock()
-	if s.blocked == nil {
+	if s.diskErr == nil {
 		return nil
 	}
-	return fault.New(fault.Refused, "credential_unreadable", "cannot read this machine's credential: %s", s.blocked).
+	return fault.New(fault.Refused, "credential_unreadable", "cannot read this machine's credential: %s", s.diskErr).
 		WithHint("make the file readable, or use --replace to install the new credential anyway")
 }
 
-func newest(loaded [slots]*Credential) *Credential {
+func newestCredential(loaded [numSlots]*Credential) *Credential {
 	var best *Credential
 	for _, c := range loaded {
 		if c != nil && (best == nil || c.Generation > best.Generation) {
@@ -192,18 +192,18 @@ func newest(loaded [slots]*Credential) *Credential {
 	return best
 }
 
-func holds(loaded [slots]*Credential, c *Credential) bool {
+func containsCredential(loaded [numSlots]*Credential, c *Credential) bool {
 	for _, o := range loaded {
-		if o.is(c) {
+		if o.equal(c) {
 			return true
 		}
 	}
 	return false
 }
 
-// moveAside renames the old credential to credential.replaced, and removes its other generations and the saved
+// archiveReplaced renames the old credential to credential.replaced, and removes its other generations and the saved
 // machine record.
-func (s *Store) moveAside(loaded [slots]*Credential, damaged [slots]string) error {
+func (s *Store) archiveReplaced(loaded [numSlots]*Credential, damaged [numSlots]string) error {
 	if loaded[current] != nil {
 		if err := s.fs.Rename(CurrentFile, ReplacedFile); err != nil {
 			return err
@@ -214,12 +214,12 @@ func (s *Store) moveAside(loaded [slots]*Credential, damaged [slots]string) erro
 		var err error
 		switch {
 		case damaged[i] != "":
-			err = s.setAside(i, damaged)
+			err = s.setAsideIfDamaged(i, damaged)
 		case loaded[i] == nil:
 		case loaded[current] == nil && i == next: // there is no current credential, so save credential.next instead
-			err = s.fs.Rename(names[i], ReplacedFile)
+			err = s.fs.Rename(fileNames[i], ReplacedFile)
 		default:
-			err = s.fs.Remove(names[i])
+			err = s.fs.Remove(fileNames[i])
 		}
 		if err != nil {
 			return err
@@ -244,7 +244,7 @@ func (s *Store) writePlane(doc *wire.Credential) error {
 		return err
 	}
 
-	if err := Replace(s.fs, PlaneFile, b); err != nil {
+	if err := ReplaceFile(s.fs, PlaneFile, b); err != nil {
 		return err
 	}
 	if err := s.fs.Remove(PreviousPlaneFile); err != nil {
@@ -254,7 +254,7 @@ func (s *Store) writePlane(doc *wire.Credential) error {
 		return errors.Join(s.fs.Remove(gateNextFile), s.fs.Remove(GateFile))
 	}
 
-	if err := Replace(s.fs, GateFile, []byte(doc.Gate.Line())); err != nil {
+	if err := ReplaceFile(s.fs, GateFile, []byte(doc.Gate.Line())); err != nil {
 		return err
 	}
 

@@ -37,16 +37,16 @@ func rotatedOnce(t *testing.T) (*disk, *Store, *server) {
 // once makes one check-in, and advances the store if the plane accepted it.
 func once(t *testing.T, s *Store, p *server, request *time.Time) {
 	t.Helper()
-	c, ok := s.Present()
+	c, ok := s.CredentialToPresent()
 	if !ok {
 		t.Fatal("nothing to present")
 	}
 	if code := p.use(c.Secret.Digest()); code != "" {
-		s.Refused(c, code)
+		s.MarkRefused(c, code)
 		return
 	}
-	s.Accepted(c, time.Now())
-	s.Advance(context.Background(), p, request)
+	s.MarkAccepted(c, time.Now())
+	s.AdvanceRotation(context.Background(), p, request)
 }
 
 func onDisk(t *testing.T, d *disk, name string) *Credential {
@@ -70,16 +70,16 @@ func TestTwoAgentsShareStagedSecret(t *testing.T) { // R21
 	b := Open(d)
 	asked := time.Unix(1, 0)
 	for _, s := range []*Store{a, b} {
-		c, _ := s.Present()
-		s.Accepted(c, time.Now())
+		c, _ := s.CredentialToPresent()
+		s.MarkAccepted(c, time.Now())
 	}
 
 	p.lose = true
-	a.Advance(context.Background(), p, &asked)
+	a.AdvanceRotation(context.Background(), p, &asked)
 	p.lose = false
 	first := onDisk(t, d, NextFile)
-	b.Advance(context.Background(), p, &asked)
-	if got := onDisk(t, d, NextFile); first == nil || !got.is(first) || p.next != first.Secret.Digest() {
+	b.AdvanceRotation(context.Background(), p, &asked)
+	if got := onDisk(t, d, NextFile); first == nil || !got.equal(first) || p.next != first.Secret.Digest() {
 		t.Fatal("the second agent replaced what the first one staged")
 	}
 
@@ -88,7 +88,7 @@ func TestTwoAgentsShareStagedSecret(t *testing.T) { // R21
 		once(t, b, p, &asked)
 	}
 
-	if p.gen != 3 || !onDisk(t, d, CurrentFile).is(first) {
+	if p.gen != 3 || !onDisk(t, d, CurrentFile).equal(first) {
 		t.Fatalf("generation %d", p.gen)
 	}
 }
@@ -102,30 +102,30 @@ func TestUnreadableFileKeepsCredentialInMemory(t *testing.T) { // R21
 
 	plane, gate := s.Plane()
 	if plane == nil || gate == nil {
-		t.Fatalf("Plane: got plane %v, gate %v, %v; want plane set and gate set", plane, gate, s.Status().Damaged)
+		t.Fatalf("Plane: got plane %v, gate %v, %v; want plane set and gate set", plane, gate, s.Status().DamagedFiles)
 	}
 
 	for _, err := range []error{syscall.EMFILE, syscall.EIO, syscall.EACCES} {
 		d.unread = err
-		c, _ := s.Present()
-		s.Accepted(c, time.Now())
-		s.Advance(context.Background(), p, nil)
+		c, _ := s.CredentialToPresent()
+		s.MarkAccepted(c, time.Now())
+		s.AdvanceRotation(context.Background(), p, nil)
 		s.Reload()
-		if got, ok := s.Present(); !ok || !got.is(&c) {
+		if got, ok := s.CredentialToPresent(); !ok || !got.equal(&c) {
 			t.Fatalf("%v: the credential in use was dropped", err)
 		}
 
 		if p, g := s.Plane(); p == nil || *p != *plane || g == nil || *g != *gate {
 			t.Fatalf("%v: the plane's URL or the gate token was dropped: %v %v", err, p, g)
 		}
-		if len(s.Status().Damaged) == 0 {
+		if len(s.Status().DamagedFiles) == 0 {
 			t.Errorf("%v: the problem is not reported", err)
 		}
 	}
 
 	d.unread = nil
 	once(t, s, p, nil)
-	if st := s.Status(); len(st.Damaged) != 0 || st.State != wire.CredentialOK {
+	if st := s.Status(); len(st.DamagedFiles) != 0 || st.State != wire.CredentialOK {
 		t.Fatalf("Status: got %+v, want empty st.Damaged and st.State = wire.CredentialOK", st)
 	}
 }
@@ -145,28 +145,28 @@ func TestDeletedCredentialIsWrittenBack(t *testing.T) { // R21
 			}
 
 			want := s.Status().Generation
-			c, _ := s.Present()
+			c, _ := s.CredentialToPresent()
 			if code := p.use(c.Secret.Digest()); code != "" {
 				t.Fatalf(`use: got %q, want ""`, code)
 			}
 
-			s.Accepted(c, time.Now())
+			s.MarkAccepted(c, time.Now())
 			harm(d, name)
 			d.full = true
-			if _, err := s.Advance(context.Background(), p, nil); err == nil || s.Status().Problem == "" {
+			if _, err := s.AdvanceRotation(context.Background(), p, nil); err == nil || s.Status().WriteProblem == "" {
 				t.Fatalf("%s %s: a write to a full disk succeeded", name, what)
 			}
 
-			if got, ok := s.Present(); !ok || !got.is(&c) {
+			if got, ok := s.CredentialToPresent(); !ok || !got.equal(&c) {
 				t.Fatalf("%s %s: the credential in use was dropped", name, what)
 			}
 
 			d.full = false
-			if _, err := s.Advance(context.Background(), p, nil); err != nil || s.Status().Problem != "" {
+			if _, err := s.AdvanceRotation(context.Background(), p, nil); err != nil || s.Status().WriteProblem != "" {
 				t.Fatalf("Advance: got name %v, what %v, error %v, %v; want no error and no problem", name, what, err, s.Status())
 			}
 
-			if got := onDisk(t, d, CurrentFile); !got.is(&c) || got.Generation != want {
+			if got := onDisk(t, d, CurrentFile); !got.equal(&c) || got.Generation != want {
 				t.Errorf("%s %s: it was not written back", name, what)
 			}
 			if prev := onDisk(t, d, PreviousFile); prev == nil || prev.Generation != c.Generation-1 {
@@ -183,19 +183,19 @@ func TestDeletedStagedSecretIsRestored(t *testing.T) { // R21
 	asked := time.Unix(1, 0)
 	p.lose = true
 	once(t, s, p, &asked)
-	c, _ := s.Present()
-	s.Accepted(c, time.Now())
-	s.Advance(context.Background(), p, &asked)
+	c, _ := s.CredentialToPresent()
+	s.MarkAccepted(c, time.Now())
+	s.AdvanceRotation(context.Background(), p, &asked)
 
 	p.lose = false
 	first := onDisk(t, d, NextFile)
 	d.now[NextFile].data = "torn"
-	s.Accepted(c, time.Now())
-	if moved, err := s.Advance(context.Background(), p, &asked); !moved || err != nil {
+	s.MarkAccepted(c, time.Now())
+	if moved, err := s.AdvanceRotation(context.Background(), p, &asked); !moved || err != nil {
 		t.Fatalf("Advance: got moved %v, error %v; want moved = true and no error", moved, err)
 	}
 
-	if got := onDisk(t, d, NextFile); first == nil || !got.is(first) || p.next != first.Secret.Digest() {
+	if got := onDisk(t, d, NextFile); first == nil || !got.equal(first) || p.next != first.Secret.Digest() {
 		t.Fatal("another secret was staged in its place")
 	}
 }
@@ -207,8 +207,8 @@ func TestInstallByAnotherProcessIsKept(t *testing.T) { // R6
 		"another machine":        func(doc *wire.Credential) { doc.Machine = wire.NewMachineID() },
 	} {
 		d, s, p := rotatedOnce(t)
-		c, _ := s.Present()
-		s.Accepted(c, time.Now())
+		c, _ := s.CredentialToPresent()
+		s.MarkAccepted(c, time.Now())
 		doc := testDoc()
 		doc.Machine = c.Machine
 		change(doc)
@@ -216,7 +216,7 @@ func TestInstallByAnotherProcessIsKept(t *testing.T) { // R6
 			t.Fatal(err)
 		}
 
-		s.Advance(context.Background(), p, nil)
+		s.AdvanceRotation(context.Background(), p, nil)
 		if got := onDisk(t, d, CurrentFile); got.Secret.Digest() != secret.Of(doc.Secret).Digest() {
 			t.Errorf("%s: the install was undone", name)
 		}
@@ -227,10 +227,10 @@ func TestInstallByAnotherProcessIsKept(t *testing.T) { // R6
 func TestEarlierSecretDoesNotAnswerRequest(t *testing.T) { // R16
 	d, s, p := rotatedOnce(t)
 	first, second := time.Unix(1, 0), time.Unix(2, 0)
-	c, _ := s.Present()
-	s.Accepted(c, time.Now())
+	c, _ := s.CredentialToPresent()
+	s.MarkAccepted(c, time.Now())
 	p.lose = true
-	s.Advance(context.Background(), p, &first)
+	s.AdvanceRotation(context.Background(), p, &first)
 
 	p.lose = false
 	staged := onDisk(t, d, NextFile)
@@ -238,9 +238,9 @@ func TestEarlierSecretDoesNotAnswerRequest(t *testing.T) { // R16
 		once(t, s, p, &second)
 	}
 
-	c, _ = s.Present()
-	if p.gen != 4 || !c.Answers.Equal(second) || staged.Generation != 3 || !staged.Answers.Equal(first) {
-		t.Fatalf("generation %d answers %v; what was staged before was %d for %v", p.gen, c.Answers, staged.Generation, staged.Answers)
+	c, _ = s.CredentialToPresent()
+	if p.gen != 4 || !c.RotationRequestedAt.Equal(second) || staged.Generation != 3 || !staged.RotationRequestedAt.Equal(first) {
+		t.Fatalf("generation %d answers %v; what was staged before was %d for %v", p.gen, c.RotationRequestedAt, staged.Generation, staged.RotationRequestedAt)
 	}
 
 	// After a restart, the machine still knows that it answered the request.
@@ -261,17 +261,17 @@ func TestMachineReturnsToCredentialThatLasted(t *testing.T) { // R21
 		d, s, p := rotatedOnce(t)
 		now := time.Now()
 		check := func(request *time.Time) {
-			c, ok := s.Present()
+			c, ok := s.CredentialToPresent()
 			if !ok {
 				t.Fatal("nothing to present")
 			}
 			now = now.Add(30 * time.Second)
 			if code := p.use(c.Secret.Digest()); code != "" {
-				s.Refused(c, code)
+				s.MarkRefused(c, code)
 				return
 			}
-			s.Accepted(c, now)
-			s.Advance(t.Context(), p, request)
+			s.MarkAccepted(c, now)
+			s.AdvanceRotation(t.Context(), p, request)
 		}
 
 		check(nil)
@@ -311,8 +311,8 @@ func TestMachineReturnsToCredentialThatLasted(t *testing.T) { // R21
 			check(&asked)
 		}
 
-		c, _ := s.Present()
-		if st := s.Status(); st.State != wire.CredentialOK || len(st.Damaged) > 0 || !c.Answers.Equal(asked) || !onDisk(t, d, CurrentFile).is(&c) {
+		c, _ := s.CredentialToPresent()
+		if st := s.Status(); st.State != wire.CredentialOK || len(st.DamagedFiles) > 0 || !c.RotationRequestedAt.Equal(asked) || !onDisk(t, d, CurrentFile).equal(&c) {
 			t.Errorf("after %d rotations, the machine does not rotate any more: %+v", rotations, st)
 		}
 	}
@@ -320,18 +320,18 @@ func TestMachineReturnsToCredentialThatLasted(t *testing.T) { // R21
 
 func TestCredentialRestoredFromMemoryIsReportedOnce(t *testing.T) {
 	d, s, p := rotatedOnce(t)
-	c, _ := s.Present()
-	s.Accepted(c, time.Now())
-	if s.TakeRestored() {
+	c, _ := s.CredentialToPresent()
+	s.MarkAccepted(c, time.Now())
+	if s.TakeRestoredFlag() {
 		t.Error("a rotation counts as a repair")
 	}
 
 	d.now[CurrentFile].data = "torn"
-	if _, err := s.Advance(context.Background(), p, nil); err != nil {
+	if _, err := s.AdvanceRotation(context.Background(), p, nil); err != nil {
 		t.Fatal(err)
 	}
 
-	if first, second := s.TakeRestored(), s.TakeRestored(); !first || second {
+	if first, second := s.TakeRestoredFlag(), s.TakeRestoredFlag(); !first || second {
 		t.Errorf("reported: %t, then %t", first, second)
 	}
 }

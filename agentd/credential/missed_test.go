@@ -11,7 +11,7 @@ import (
 func TestRootsThatWereMissedAtThePreviousURLAreAccepted(t *testing.T) { // R26
 	dana := signer(t)
 	s, _ := movable(t, dana)
-	c, _ := s.Present()
+	c, _ := s.CredentialToPresent()
 
 	plane := statements{wire.MaterialURL: signed(t, dana, wire.NamespaceMaterial, movedTo(2, urlB, urlA))}
 	if moved, err := s.AdvancePlane(t.Context(), plane, c, wants(wire.MaterialURL, 2), works); !moved {
@@ -20,7 +20,7 @@ func TestRootsThatWereMissedAtThePreviousURLAreAccepted(t *testing.T) { // R26
 
 	p, _ := s.Plane()
 	missed := signed(t, dana, wire.NamespaceMaterial, trusting(2, rootPEM(t, true), urlA))
-	if _, err := s.apply(*p, missed); err != nil {
+	if _, err := s.applyStatement(*p, missed); err != nil {
 		t.Error("the roots that were signed before the move are refused:", err)
 	}
 
@@ -29,13 +29,13 @@ func TestRootsThatWereMissedAtThePreviousURLAreAccepted(t *testing.T) { // R26
 		"system roots for another URL":     trusting(2, wire.SystemRoots, urlC),
 		"a new URL for the previous plane": movedTo(3, urlC, urlA),
 	} {
-		if _, err := s.apply(*p, signed(t, dana, wire.NamespaceMaterial, st)); !errors.Is(err, errOther) {
+		if _, err := s.applyStatement(*p, signed(t, dana, wire.NamespaceMaterial, st)); !errors.Is(err, errOtherPlane) {
 			t.Errorf("%s: apply: got %v, want errOther", name, err)
 		}
 	}
 
-	s.replacedAt = time.Unix(0, 0).Add(-2 * clockSlack)
-	if _, err := s.apply(*p, missed); !errors.Is(err, errOther) {
+	s.planeReplacedAt = time.Unix(0, 0).Add(-2 * clockSlack)
+	if _, err := s.applyStatement(*p, missed); !errors.Is(err, errOtherPlane) {
 		t.Error("roots that were signed after the move:", err)
 	}
 }

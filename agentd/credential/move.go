@@ -60,7 +60,7 @@ import (
 // Unless the machine uses mutual TLS, it presents its bearer token to the previous plane. This is risky in two
 // cases. If the machine trusts the system's roots, the old domain may change hands, and its new owner can get a
 // trusted certificate. If the roots were replaced, the key of the old root may have leaked. In both cases, the machine
-// therefore stops asking the previous plane once askPreviousFor has passed since the change.
+// therefore stops asking the previous plane once previousPlaneTrustWindow has passed since the change.
 
 // Names of files in the data directory.
 const (
@@ -69,30 +69,30 @@ const (
 	PreviousPlaneFile = "plane.previous"
 )
 
-// askPreviousFor limits how long a machine still presents its bearer token to the previous plane after the plane's
+// previousPlaneTrustWindow limits how long a machine still presents its bearer token to the previous plane after the plane's
 // URL or roots have changed. The limit applies only if the previous configuration trusted the system's roots, or if
 // its roots differ from the current ones.
-const askPreviousFor = 30 * 24 * time.Hour
+const previousPlaneTrustWindow = 30 * 24 * time.Hour
 
-// Try tests a proposed plane configuration p. It returns an error unless the plane at that URL recognizes this
+// PlaneTester tests a proposed plane configuration p. It returns an error unless the plane at that URL recognizes this
 // machine. m is the signed statement that proposes p.
-type Try func(ctx context.Context, p Plane, m *wire.Material) error
+type PlaneTester func(ctx context.Context, p Plane, m *wire.Material) error
 
 // signedKinds are the kinds of material that a person signs, in the order in which they are applied. Roots come
 // first, because a new URL may need them.
 var signedKinds = []string{wire.MaterialTrust, wire.MaterialURL}
 
-// Version returns the last applied statement version for the given kind, or 0 if none was applied.
-func (p *Plane) Version(kind string) int64 {
+// StatementVersion returns the last applied statement version for the given kind, or 0 if none was applied.
+func (p *Plane) StatementVersion(kind string) int64 {
 	if kind == wire.MaterialURL {
 		return p.URLVersion
 	}
 	return p.TrustVersion
 }
 
-// `has` reports whether p already contains the URL or root certificates of the statement st. It ignores extra
+// satisfies reports whether p already contains the URL or root certificates of the statement st. It ignores extra
 // roots in p, such as retired ones that an install stored. Applying st removes the extra roots.
-func (p *Plane) has(st *wire.Statement) bool {
+func (p *Plane) satisfies(st *wire.Statement) bool {
 	if st.Kind == wire.MaterialURL {
 		return st.URL == canonicalURL(p.URL)
 	}
@@ -102,12 +102,12 @@ func (p *Plane) has(st *wire.Statement) bool {
 	return strings.Contains(p.RootsPEM, st.RootsPEM)
 }
 
-// moves tracks the attempts to apply signed statements. It is guarded by Store.mu.
-type moves struct {
-	failures map[string]int // consecutive failed attempts, by statement kind
-	skip     map[string]int // check-ins to wait before the next attempt, by statement kind
-	problem  string         // why the last statement was not accepted
-	staged   bool           // plane.next may exist
+// moveState tracks the attempts to apply signed statements. It is guarded by Store.mu.
+type moveState struct {
+	failuresByKind map[string]int // consecutive failed attempts, by statement kind
+	skipsByKind    map[string]int // check-ins to wait before the next attempt, by statement kind
+	rejection      string         // why the last statement was not accepted
+	mayBeStaged    bool           // plane.next may exist
 }
 
 // maxFailures caps the exponential backoff, so that a failed statement is retried after at most 63 check-ins.
@@ -115,14 +115,14 @@ const maxFailures = 6
 
 // These errors reject a signed statement before its URL or roots are tested.
 var (
-	errNoSigners = errors.New("cannot accept signed statements: this machine has no signers")
-	errOther     = errors.New("the statement is for another plane")
-	errSignature = errors.New("its signature is malformed")
-	errOlder     = errors.New("the statement is not newer than this machine's configuration")
+	errNoSigners          = errors.New("cannot accept signed statements: this machine has no signers")
+	errOtherPlane         = errors.New("the statement is for another plane")
+	errMalformedSignature = errors.New("its signature is malformed")
+	errStatementNotNewer  = errors.New("the statement is not newer than this machine's configuration")
 )
 
-// apply verifies the statement m and returns p with the URL or roots from m.
-func (s *Store) apply(p Plane, m *wire.Material) (Plane, error) {
+// applyStatement verifies the statement m and returns p with the URL or roots from m.
+func (s *Store) applyStatement(p Plane, m *wire.Material) (Plane, error) {
 	keys, err := s.fs.Read(SignersFile)
 	if errors.Is(err, fs.ErrNotExist) {
 		return p, errNoSigners
@@ -151,7 +151,7 @@ func (s *Store) apply(p Plane, m *wire.Material) (Plane, error) {
 	case errors.Is(err, artifact.ErrUntrusted), errors.Is(err, artifact.ErrSignature):
 		return p, err
 	case err != nil:
-		return p, errSignature // do not return err: it can contain text that the plane chose
+		return p, errMalformedSignature // do not return err: it can contain text that the plane chose
 	}
 
 	st, err := wire.ParseStatement([]byte(m.Value))
@@ -160,10 +160,10 @@ func (s *Store) apply(p Plane, m *wire.Material) (Plane, error) {
 		return p, err
 	case st.Kind != m.Kind || st.Version != m.Version:
 		return p, errors.New("the statement does not match the requested kind or version")
-	case !slices.Contains(st.Planes, canonicalURL(p.URL)) && !p.has(st) && !s.missedAtPreviousURL(p, st):
-		return p, errOther
-	case st.Version <= p.Version(st.Kind):
-		return p, errOlder
+	case !slices.Contains(st.Planes, canonicalURL(p.URL)) && !p.satisfies(st) && !s.missedAtPreviousURL(p, st):
+		return p, errOtherPlane
+	case st.Version <= p.StatementVersion(st.Kind):
+		return p, errStatementNotNewer
 	}
 
 	if st.Kind == wire.MaterialURL {
@@ -202,7 +202,7 @@ func checkRoots(text string) error {
 
 // AdvancePlane applies a newer statement after an accepted check-in. `want` maps each kind of material to the
 // version that the plane wants this machine to use. `moved` reports whether plane.json changed.
-func (s *Store) AdvancePlane(ctx context.Context, f Fetcher, c Credential, want map[string]int64, try Try) (moved bool, err error) {
+func (s *Store) AdvancePlane(ctx context.Context, f Fetcher, c Credential, want map[string]int64, try PlaneTester) (moved bool, err error) {
 	if moved, err = s.resumeMove(ctx, try); moved || err != nil {
 		return moved, err
 	}
@@ -210,12 +210,12 @@ func (s *Store) AdvancePlane(ctx context.Context, f Fetcher, c Credential, want 
 	skipped := false
 	for _, kind := range signedKinds {
 		p, _ := s.Plane()
-		if p == nil || want[kind] == 0 || want[kind] == p.Version(kind) {
+		if p == nil || want[kind] == 0 || want[kind] == p.StatementVersion(kind) {
 			s.resetBackoff(kind)
 			continue
 		}
 
-		if s.skipped(kind) {
+		if s.skipForBackoff(kind) {
 			skipped = true
 			continue
 		}
@@ -225,35 +225,35 @@ func (s *Store) AdvancePlane(ctx context.Context, f Fetcher, c Credential, want 
 			return false, err
 		}
 
-		return s.move(ctx, m, try, currentPlane)
+		return s.tryStatement(ctx, m, try, currentPlane)
 	}
 
 	if !skipped {
-		s.refusedStatement(nil)
+		s.recordStatementResult(nil)
 	}
 
 	return false, nil
 }
 
-// SeekPlane asks a plane for a newer signed statement and applies it. It tries each credential in turn.
-func (s *Store) SeekPlane(ctx context.Context, f Fetcher, try Try) (moved bool, err error) {
-	return s.seekAt(ctx, f, try, currentPlane)
+// SeekStatement asks a plane for a newer signed statement and applies it. It tries each credential in turn.
+func (s *Store) SeekStatement(ctx context.Context, f Fetcher, try PlaneTester) (moved bool, err error) {
+	return s.seekStatementAt(ctx, f, try, currentPlane)
 }
 
-// SeekAtPrevious is like SeekPlane, for a Fetcher that asks the previous plane.
-func (s *Store) SeekAtPrevious(ctx context.Context, f Fetcher, try Try) (moved bool, err error) {
-	return s.seekAt(ctx, f, try, previousPlane)
+// SeekStatementAtPrevious is like SeekStatement, for a Fetcher that asks the previous plane.
+func (s *Store) SeekStatementAtPrevious(ctx context.Context, f Fetcher, try PlaneTester) (moved bool, err error) {
+	return s.seekStatementAt(ctx, f, try, previousPlane)
 }
 
-// source says which plane distributed a statement.
-type source int
+// statementSource says which plane distributed a statement.
+type statementSource int
 
 const (
-	currentPlane source = iota
+	currentPlane statementSource = iota
 	previousPlane
 )
 
-func (s *Store) seekAt(ctx context.Context, f Fetcher, try Try, from source) (moved bool, err error) {
+func (s *Store) seekStatementAt(ctx context.Context, f Fetcher, try PlaneTester, from statementSource) (moved bool, err error) {
 	if moved, err = s.resumeMove(ctx, try); moved || err != nil {
 		return moved, err
 	}
@@ -263,21 +263,21 @@ func (s *Store) seekAt(ctx context.Context, f Fetcher, try Try, from source) (mo
 		if p == nil {
 			return false, nil
 		}
-		m, err := s.seek(ctx, f, kind, p.Version(kind))
+		m, err := s.fetchNewerStatement(ctx, f, kind, p.StatementVersion(kind))
 		if err != nil {
 			return false, err
 		}
 		if m != nil { // earlier failures delay nothing, because the machine is cut off until a trial succeeds
-			return s.move(ctx, m, try, from)
+			return s.tryStatement(ctx, m, try, from)
 		}
 	}
 
 	return false, nil
 }
 
-// seek fetches the plane's current signed statement of the given kind. It returns nil unless that statement is
+// fetchNewerStatement fetches the plane's current signed statement of the given kind. It returns nil unless that statement is
 // newer than version `has`.
-func (s *Store) seek(ctx context.Context, f Fetcher, kind string, has int64) (*wire.Material, error) {
+func (s *Store) fetchNewerStatement(ctx context.Context, f Fetcher, kind string, has int64) (*wire.Material, error) {
 	var last error
 	for _, c := range s.credentials() {
 		_, want, err := f.Material(ctx, c, kind, has)
@@ -302,7 +302,7 @@ func (s *Store) Candidates() []Credential {
 	all := s.credentials()
 	s.mu.Lock()
 	defer s.mu.Unlock()
-	if len(all) > 0 && s.accepted.is(&all[0]) {
+	if len(all) > 0 && s.accepted.equal(&all[0]) {
 		return all[:1]
 	}
 	return all
@@ -313,29 +313,29 @@ func (s *Store) Candidates() []Credential {
 func (s *Store) credentials() (out []Credential) {
 	s.mu.Lock()
 	defer s.mu.Unlock()
-	for i := range slots {
-		if c := s.loaded[(s.cursor+i)%slots]; c != nil && !slices.ContainsFunc(out, func(o Credential) bool { return o.is(c) }) {
+	for i := range numSlots {
+		if c := s.loaded[(s.slotToPresent+i)%numSlots]; c != nil && !slices.ContainsFunc(out, func(o Credential) bool { return o.equal(c) }) {
 			out = append(out, *c)
 		}
 	}
 	return out
 }
 
-// move saves a signed statement to plane.next and tests the new configuration. It commits the change if the
+// tryStatement saves a signed statement to plane.next and tests the new configuration. It commits the change if the
 // test succeeds, and discards it otherwise.
-func (s *Store) move(ctx context.Context, m *wire.Material, try Try, from source) (moved bool, err error) {
+func (s *Store) tryStatement(ctx context.Context, m *wire.Material, try PlaneTester, from statementSource) (moved bool, err error) {
 	loaded, next, err := s.stageStatement(m)
 	if err != nil {
 		s.backOff(m.Kind)
-		return false, s.refusedStatement(fmt.Errorf("cannot accept version %d of the signed %s statement: %w", m.Version, m.Kind, err))
+		return false, s.recordStatementResult(fmt.Errorf("cannot accept version %d of the signed %s statement: %w", m.Version, m.Kind, err))
 	}
-	return s.decide(ctx, loaded, next, m, try, from)
+	return s.testAndCommit(ctx, loaded, next, m, try, from)
 }
 
 // resumeMove continues with a statement that was staged before a crash.
-func (s *Store) resumeMove(ctx context.Context, try Try) (moved bool, err error) {
+func (s *Store) resumeMove(ctx context.Context, try PlaneTester) (moved bool, err error) {
 	s.mu.Lock()
-	staged := s.moves.staged
+	staged := s.moves.mayBeStaged
 	s.mu.Unlock()
 
 	if !staged {
@@ -346,7 +346,7 @@ func (s *Store) resumeMove(ctx context.Context, try Try) (moved bool, err error)
 	if errors.Is(err, fs.ErrNotExist) {
 		s.mu.Lock()
 		defer s.mu.Unlock()
-		s.moves.staged = false
+		s.moves.mayBeStaged = false
 		return false, nil
 	}
 
@@ -355,19 +355,19 @@ func (s *Store) resumeMove(ctx context.Context, try Try) (moved bool, err error)
 	if err == nil && p != nil {
 		if err = json.Unmarshal(b, &m); err == nil {
 			var next Plane
-			if next, err = s.apply(*p, &m); err == nil {
-				return s.decide(ctx, *p, next, &m, try, currentPlane)
+			if next, err = s.applyStatement(*p, &m); err == nil {
+				return s.testAndCommit(ctx, *p, next, &m, try, currentPlane)
 			}
 		}
 	}
 
-	return false, s.drop() // the statement is damaged or already applied, or its signer was removed
+	return false, s.dropStatement() // the statement is damaged or already applied, or its signer was removed
 }
 
 // stageStatement verifies a statement and writes it to plane.next.
 func (s *Store) stageStatement(m *wire.Material) (loaded, next Plane, err error) {
-	s.io.Lock()
-	defer s.io.Unlock()
+	s.ioMu.Lock()
+	defer s.ioMu.Unlock()
 
 	unlock, err := s.fs.Lock()
 	if err != nil {
@@ -380,7 +380,7 @@ func (s *Store) stageStatement(m *wire.Material) (loaded, next Plane, err error)
 		return loaded, next, errors.New("this machine has no plane URL")
 	}
 
-	if next, err = s.apply(*p, m); err != nil {
+	if next, err = s.applyStatement(*p, m); err != nil {
 		return *p, next, err
 	}
 
@@ -390,14 +390,14 @@ func (s *Store) stageStatement(m *wire.Material) (loaded, next Plane, err error)
 	}
 
 	s.mu.Lock()
-	s.moves.staged = true
+	s.moves.mayBeStaged = true
 	s.mu.Unlock()
-	return *p, next, Replace(s.fs, nextPlaneFile, append(b, '\n'))
+	return *p, next, ReplaceFile(s.fs, nextPlaneFile, append(b, '\n'))
 }
 
-// decide tests the configuration from the staged statement. It commits the change if the test succeeds, and
+// testAndCommit tests the configuration from the staged statement. It commits the change if the test succeeds, and
 // discards it otherwise.
-func (s *Store) decide(ctx context.Context, loaded, next Plane, m *wire.Material, try Try, from source) (moved bool, err error) {
+func (s *Store) testAndCommit(ctx context.Context, loaded, next Plane, m *wire.Material, try PlaneTester, from statementSource) (moved bool, err error) {
 	if next.URL != loaded.URL || next.RootsPEM != loaded.RootsPEM {
 		if err := try(ctx, next, m); err != nil {
 			if ctx.Err() != nil {
@@ -405,22 +405,22 @@ func (s *Store) decide(ctx context.Context, loaded, next Plane, m *wire.Material
 			}
 			s.backOff(m.Kind)
 			return false, errors.Join(
-				s.refusedStatement(fmt.Errorf("version %d of the signed %s statement did not work and was rolled back: %w", m.Version, m.Kind, err)), s.drop())
+				s.recordStatementResult(fmt.Errorf("version %d of the signed %s statement did not work and was rolled back: %w", m.Version, m.Kind, err)), s.dropStatement())
 		}
 	}
 
-	if err := s.keep(loaded, m, from); err != nil {
-		return false, s.refusedStatement(fmt.Errorf("cannot store version %d of the signed %s statement: %w", m.Version, m.Kind, err))
+	if err := s.commitPlane(loaded, m, from); err != nil {
+		return false, s.recordStatementResult(fmt.Errorf("cannot store version %d of the signed %s statement: %w", m.Version, m.Kind, err))
 	}
 
 	s.resetBackoff(m.Kind)
-	return true, s.refusedStatement(nil)
+	return true, s.recordStatementResult(nil)
 }
 
-// keep writes a successfully tested configuration to plane.json.
-func (s *Store) keep(loaded Plane, m *wire.Material, from source) error {
-	s.io.Lock()
-	defer s.io.Unlock()
+// commitPlane writes a successfully tested configuration to plane.json.
+func (s *Store) commitPlane(loaded Plane, m *wire.Material, from statementSource) error {
+	s.ioMu.Lock()
+	defer s.ioMu.Unlock()
 
 	unlock, err := s.fs.Lock()
 	if err != nil {
@@ -434,21 +434,21 @@ func (s *Store) keep(loaded Plane, m *wire.Material, from source) error {
 		return errors.New("the stored configuration changed while the new one was being tested")
 	}
 
-	next, err := s.apply(loaded, m)
+	next, err := s.applyStatement(loaded, m)
 	if err != nil {
 		return err
 	}
 
 	at := time.Now()
 	differs := loaded.URL != next.URL || loaded.RootsPEM != next.RootsPEM
-	repeatsLostRotation := from == previousPlane && m.Kind == wire.MaterialTrust && s.isThirdRoot(next)
+	repeatsLostRotation := from == previousPlane && m.Kind == wire.MaterialTrust && s.isPreviousURLWithOtherRoots(next)
 	replacesPrevious := differs && !repeatsLostRotation
 	if replacesPrevious {
-		b, err := json.Marshal(formerFile{planeFile(loaded), at})
+		b, err := json.Marshal(previousPlaneDoc{planeFile(loaded), at})
 		if err != nil {
 			return err
 		}
-		if err := Replace(s.fs, PreviousPlaneFile, b); err != nil {
+		if err := ReplaceFile(s.fs, PreviousPlaneFile, b); err != nil {
 			return err
 		}
 	}
@@ -458,8 +458,8 @@ func (s *Store) keep(loaded Plane, m *wire.Material, from source) error {
 		return err
 	}
 
-	if err := Replace(s.fs, PlaneFile, b); err != nil {
-		// Replace may have failed after its rename. If the new configuration is on disk, use it despite the error.
+	if err := ReplaceFile(s.fs, PlaneFile, b); err != nil {
+		// ReplaceFile may have failed after its rename. If the new configuration is on disk, use it despite the error.
 		if now, e := s.decodePlane(PlaneFile); e != nil || *now != next {
 			return err
 		}
@@ -467,23 +467,23 @@ func (s *Store) keep(loaded Plane, m *wire.Material, from source) error {
 
 	s.mu.Lock()
 	if replacesPrevious {
-		s.former, s.replacedAt = &loaded, at
+		s.previousPlane, s.planeReplacedAt = &loaded, at
 	}
 	s.plane = &next
 	s.mu.Unlock()
 	return s.unstage()
 }
 
-// isThirdRoot reports whether a configuration has the previous plane's URL, but other roots.
-func (s *Store) isThirdRoot(next Plane) bool {
-	previous := s.Previous()
+// isPreviousURLWithOtherRoots reports whether a configuration has the previous plane's URL, but other roots.
+func (s *Store) isPreviousURLWithOtherRoots(next Plane) bool {
+	previous := s.PreviousPlane()
 	return previous != nil && previous.URL == next.URL && previous.RootsPEM != next.RootsPEM
 }
 
-// drop removes a staged statement.
-func (s *Store) drop() error {
-	s.io.Lock()
-	defer s.io.Unlock()
+// dropStatement removes a staged statement.
+func (s *Store) dropStatement() error {
+	s.ioMu.Lock()
+	defer s.ioMu.Unlock()
 	return s.unstage()
 }
 
@@ -492,38 +492,38 @@ func (s *Store) unstage() error {
 		return fmt.Errorf("cannot remove %s: %w", nextPlaneFile, err)
 	}
 	s.mu.Lock()
-	s.moves.staged = false
+	s.moves.mayBeStaged = false
 	s.mu.Unlock()
 	return nil
 }
 
-// Previous returns the plane configuration that the current one replaced, or nil.
-func (s *Store) Previous() *Plane {
+// PreviousPlane returns the plane configuration that the current one replaced, or nil.
+func (s *Store) PreviousPlane() *Plane {
 	s.mu.Lock()
 	defer s.mu.Unlock()
-	return s.former
+	return s.previousPlane
 }
 
-// TrustsPrevious reports whether the machine is allowed to present its bearer token to the previous
+// TrustsPreviousPlane reports whether the machine is allowed to present its bearer token to the previous
 // plane.
-func (s *Store) TrustsPrevious() bool {
+func (s *Store) TrustsPreviousPlane() bool {
 	s.mu.Lock()
 	defer s.mu.Unlock()
-	if s.former == nil {
+	if s.previousPlane == nil {
 		return false
 	}
-	age := time.Since(s.replacedAt)
-	samePrivateRoots := s.former.RootsPEM != wire.SystemRoots && s.plane != nil && s.plane.RootsPEM == s.former.RootsPEM
-	return samePrivateRoots || (age >= 0 && age < askPreviousFor)
+	age := time.Since(s.planeReplacedAt)
+	samePrivateRoots := s.previousPlane.RootsPEM != wire.SystemRoots && s.plane != nil && s.plane.RootsPEM == s.previousPlane.RootsPEM
+	return samePrivateRoots || (age >= 0 && age < previousPlaneTrustWindow)
 }
 
-func (s *Store) skipped(kind string) bool {
+func (s *Store) skipForBackoff(kind string) bool {
 	s.mu.Lock()
 	defer s.mu.Unlock()
-	if s.moves.skip[kind] == 0 {
+	if s.moves.skipsByKind[kind] == 0 {
 		return false
 	}
-	s.moves.skip[kind]--
+	s.moves.skipsByKind[kind]--
 	return true
 }
 
@@ -531,8 +531,8 @@ func (s *Store) skipped(kind string) bool {
 func (s *Store) resetBackoff(kind string) {
 	s.mu.Lock()
 	defer s.mu.Unlock()
-	delete(s.moves.skip, kind)
-	delete(s.moves.failures, kind)
+	delete(s.moves.skipsByKind, kind)
+	delete(s.moves.failuresByKind, kind)
 }
 
 // backOff records a failed trial. Statements of this kind are then skipped for 1 check-in after the first failure,
@@ -540,21 +540,21 @@ func (s *Store) resetBackoff(kind string) {
 func (s *Store) backOff(kind string) {
 	s.mu.Lock()
 	defer s.mu.Unlock()
-	if s.moves.skip == nil {
-		s.moves.skip, s.moves.failures = map[string]int{}, map[string]int{}
+	if s.moves.skipsByKind == nil {
+		s.moves.skipsByKind, s.moves.failuresByKind = map[string]int{}, map[string]int{}
 	}
-	n := min(s.moves.failures[kind]+1, maxFailures)
-	s.moves.failures[kind], s.moves.skip[kind] = n, 1<<n-1
+	n := min(s.moves.failuresByKind[kind]+1, maxFailures)
+	s.moves.failuresByKind[kind], s.moves.skipsByKind[kind] = n, 1<<n-1
 }
 
-// refusedStatement records why a statement was not accepted, for the blocker statement_refused, and
+// recordStatementResult records why a statement was not accepted, for the blocker statement_refused, and
 // returns err. A nil err clears the blocker.
-func (s *Store) refusedStatement(err error) error {
+func (s *Store) recordStatementResult(err error) error {
 	s.mu.Lock()
 	defer s.mu.Unlock()
-	s.moves.problem = ""
+	s.moves.rejection = ""
 	if err != nil {
-		s.moves.problem = err.Error()
+		s.moves.rejection = err.Error()
 	}
 	return err
 }

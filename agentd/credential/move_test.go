@@ -135,10 +135,10 @@ func TestNewMachineDropsRetiredRoot(t *testing.T) { // R26
 	dana, retired, current := signer(t), rootPEM(t, true), rootPEM(t, true)
 	s, _ := movable(t, dana)
 	installed := Plane{URL: urlB, RootsPEM: retired + current}
-	if p, err := s.apply(installed, signed(t, dana, wire.NamespaceMaterial, trusting(2, current, urlA))); err != nil || p.RootsPEM != current {
+	if p, err := s.applyStatement(installed, signed(t, dana, wire.NamespaceMaterial, trusting(2, current, urlA))); err != nil || p.RootsPEM != current {
 		t.Errorf("apply: got %+v, error %v; want RootsPEM = %v and no error", p, err, current)
 	}
-	if _, err := s.apply(installed, signed(t, dana, wire.NamespaceMaterial, trusting(2, current+rootPEM(t, true), urlA))); err != errOther {
+	if _, err := s.applyStatement(installed, signed(t, dana, wire.NamespaceMaterial, trusting(2, current+rootPEM(t, true), urlA))); err != errOtherPlane {
 		t.Errorf("a statement for another URL adds a root: %v", err)
 	}
 }
@@ -147,7 +147,7 @@ func TestSignedStatementsChangePlane(t *testing.T) { // R26, R37
 	dana := signer(t)
 	s, _ := movable(t, dana)
 	roots := rootPEM(t, true)
-	c, _ := s.Present()
+	c, _ := s.CredentialToPresent()
 
 	plane := statements{wire.MaterialURL: signed(t, dana, wire.NamespaceMaterial, movedTo(2, urlB, urlC, urlA)),
 		wire.MaterialTrust: signed(t, dana, wire.NamespaceMaterial, trusting(2, roots, urlA, urlB))}
@@ -159,8 +159,8 @@ func TestSignedStatementsChangePlane(t *testing.T) { // R26, R37
 	}
 
 	p, _ := s.Plane()
-	if *p != (Plane{urlB, roots, 2, 2}) || s.Status().Have[wire.MaterialTrust] != 2 || s.Previous().URL != urlB || s.Previous().TrustVersion != 0 {
-		t.Fatalf("%+v, before %+v", p, s.Previous())
+	if *p != (Plane{urlB, roots, 2, 2}) || s.Status().AppliedVersions[wire.MaterialTrust] != 2 || s.PreviousPlane().URL != urlB || s.PreviousPlane().TrustVersion != 0 {
+		t.Fatalf("%+v, before %+v", p, s.PreviousPlane())
 	}
 
 	// A version that the machine already has is not fetched again.
@@ -215,7 +215,7 @@ func TestInvalidStatementsChangeNothing(t *testing.T) { // R26, R37
 		t.Run(name, func(t *testing.T) {
 			s, d := movable(t, dana)
 			before := d.now[PlaneFile].data
-			c, _ := s.Present()
+			c, _ := s.CredentialToPresent()
 			kind := m.Kind
 			moved, err := s.AdvancePlane(t.Context(), statements{kind: m},
 				c, wants(kind, max(m.Version, 1)), func(context.Context, Plane, *wire.Material) error {
@@ -223,18 +223,18 @@ func TestInvalidStatementsChangeNothing(t *testing.T) { // R26, R37
 					return nil
 				})
 
-			if name == "older" { // the plane cannot ask for version 0, so the test calls s.move directly
-				moved, err = s.move(t.Context(), m, works, currentPlane)
+			if name == "older" { // the plane cannot ask for version 0, so the test calls s.tryStatement directly
+				moved, err = s.tryStatement(t.Context(), m, works, currentPlane)
 			}
-			if moved || err == nil || s.Status().Refused == "" || d.now[PlaneFile].data != before || d.now[nextPlaneFile] != nil {
-				t.Fatalf("moved %t, error %v, %q, plane.json %s", moved, err, s.Status().Refused, d.now[PlaneFile].data)
+			if moved || err == nil || s.Status().StatementRejection == "" || d.now[PlaneFile].data != before || d.now[nextPlaneFile] != nil {
+				t.Fatalf("moved %t, error %v, %q, plane.json %s", moved, err, s.Status().StatementRejection, d.now[PlaneFile].data)
 			}
 		})
 	}
 
 	t.Run("limited signer", func(t *testing.T) {
 		s, d := movable(t, dana)
-		c, _ := s.Present()
+		c, _ := s.CredentialToPresent()
 		d.now[SignersFile].data = `command="id" ` + d.now[SignersFile].data
 		if moved, err := s.AdvancePlane(t.Context(), statements{wire.MaterialURL: sign(good)}, c, wants(wire.MaterialURL, 2), works); moved || err == nil {
 			t.Fatalf("AdvancePlane: got moved %v, error %v; want moved = false and an error", moved, err)
@@ -243,14 +243,14 @@ func TestInvalidStatementsChangeNothing(t *testing.T) { // R26, R37
 
 	t.Run("removed signer", func(t *testing.T) {
 		s, d := movable(t, dana)
-		c, _ := s.Present()
+		c, _ := s.CredentialToPresent()
 		setSigners(d, gone)
 		if moved, err := s.AdvancePlane(t.Context(), statements{wire.MaterialURL: sign(good)},
 			c, wants(wire.MaterialURL, 2), works); moved || !errors.Is(err, artifact.ErrUntrusted) {
 			t.Fatalf("AdvancePlane: got moved %v, error %v; want moved = false and artifact.ErrUntrusted", moved, err)
 		}
 		setSigners(d)
-		if moved, err := s.move(t.Context(), sign(good), works, currentPlane); moved || !errors.Is(err, errNoSigners) {
+		if moved, err := s.tryStatement(t.Context(), sign(good), works, currentPlane); moved || !errors.Is(err, errNoSigners) {
 			t.Fatalf("move: got moved %v, error %v; want moved = false and errNoSigners", moved, err)
 		}
 	})
@@ -258,11 +258,11 @@ func TestInvalidStatementsChangeNothing(t *testing.T) { // R26, R37
 	t.Run("replayed", func(t *testing.T) {
 		s, _ := movable(t, dana)
 		for _, st := range []wire.Statement{good, movedTo(3, urlA, urlA, urlB)} {
-			if moved, err := s.move(t.Context(), sign(st), works, currentPlane); !moved || err != nil {
+			if moved, err := s.tryStatement(t.Context(), sign(st), works, currentPlane); !moved || err != nil {
 				t.Fatalf("move: got moved %v, error %v; want moved = true and no error", moved, err)
 			}
 		}
-		if moved, err := s.move(t.Context(), sign(good), works, currentPlane); moved || !errors.Is(err, errOlder) {
+		if moved, err := s.tryStatement(t.Context(), sign(good), works, currentPlane); moved || !errors.Is(err, errStatementNotNewer) {
 			t.Fatalf("move: got moved %v, error %v; want moved = false and errOlder", moved, err)
 		}
 	})
@@ -274,7 +274,7 @@ func TestInvalidStatementsChangeNothing(t *testing.T) { // R26, R37
 func TestUnreachableNewPlaneIsRolledBack(t *testing.T) { // R26
 	dana := signer(t)
 	s, d := movable(t, dana)
-	c, _ := s.Present()
+	c, _ := s.CredentialToPresent()
 	before := d.now[PlaneFile].data
 	plane := statements{wire.MaterialURL: signed(t, dana, wire.NamespaceMaterial, movedTo(2, urlB, urlA))}
 	dead := errors.New("connection refused")
@@ -293,12 +293,12 @@ func TestUnreachableNewPlaneIsRolledBack(t *testing.T) { // R26
 	if tried < 4 || tried > 8 {
 		t.Fatalf("%d trials in 100 checks", tried)
 	}
-	if words := s.Status().Refused; !strings.Contains(words, "rolled back") {
+	if words := s.Status().StatementRejection; !strings.Contains(words, "rolled back") {
 		t.Fatalf(`words = %q, want text containing "rolled back"`, words)
 	}
 
 	// When the plane no longer asks for a new version, no problem is reported.
-	if _, err := s.AdvancePlane(t.Context(), plane, c, nil, works); err != nil || s.Status().Refused != "" {
+	if _, err := s.AdvancePlane(t.Context(), plane, c, nil, works); err != nil || s.Status().StatementRejection != "" {
 		t.Fatalf("AdvancePlane: got error %v, %v; want no error and no refusal", err, s.Status())
 	}
 	if moved, err := s.AdvancePlane(t.Context(), plane, c, wants(wire.MaterialURL, 2), works); !moved || err != nil {
@@ -307,28 +307,28 @@ func TestUnreachableNewPlaneIsRolledBack(t *testing.T) { // R26
 
 	// The new plane does not answer any more, and the previous one distributes a newer statement.
 	plane[wire.MaterialURL] = signed(t, dana, wire.NamespaceMaterial, movedTo(3, urlA, urlA, urlB))
-	if s.Previous().URL != urlA {
-		t.Fatalf("previous plane: got %+v, want the first URL", s.Previous())
+	if s.PreviousPlane().URL != urlA {
+		t.Fatalf("previous plane: got %+v, want the first URL", s.PreviousPlane())
 	}
 
 	unreachable := func(context.Context, Plane, *wire.Material) error { return errors.New("unreachable") }
-	if moved, err := s.SeekPlane(t.Context(), plane, unreachable); moved || err == nil { // this must not delay the next try
+	if moved, err := s.SeekStatement(t.Context(), plane, unreachable); moved || err == nil { // this must not delay the next try
 		t.Fatalf("moved %t, %v", moved, err)
 	}
 
-	if moved, err := s.SeekPlane(t.Context(), plane, works); !moved || err != nil {
+	if moved, err := s.SeekStatement(t.Context(), plane, works); !moved || err != nil {
 		t.Fatalf("SeekPlane: got moved %v, error %v; want moved = true and no error", moved, err)
 	}
 	if p, _ := s.Plane(); *p != (Plane{urlA, "system", 3, 0}) {
 		t.Fatalf("Plane: got %+v, want the first URL with system roots at version 3", p)
 	}
-	if moved, err := s.SeekPlane(t.Context(), plane, works); moved || err != nil {
+	if moved, err := s.SeekStatement(t.Context(), plane, works); moved || err != nil {
 		t.Fatalf("SeekPlane: got moved %v, error %v; want moved = false and no error", moved, err)
 	}
 }
 
 // A machine that trusts the system's roots stops presenting its bearer token to the previous plane after
-// askPreviousFor, even if agentd restarts. There is no such limit if the machine trusts only the plane's own roots,
+// previousPlaneTrustWindow, even if agentd restarts. There is no such limit if the machine trusts only the plane's own roots,
 // and they have not changed.
 func TestTrustInPreviousPlaneEndsWithSystemRoots(t *testing.T) { // R26
 	dana := signer(t)
@@ -337,48 +337,48 @@ func TestTrustInPreviousPlaneEndsWithSystemRoots(t *testing.T) { // R26
 		for _, own := range []bool{false, true} {
 			s, d := movable(t, dana)
 			if own {
-				if _, err := s.move(t.Context(), signed(t, dana, wire.NamespaceMaterial, trusting(2, roots, urlA)), works, currentPlane); err != nil {
+				if _, err := s.tryStatement(t.Context(), signed(t, dana, wire.NamespaceMaterial, trusting(2, roots, urlA)), works, currentPlane); err != nil {
 					t.Fatal(err)
 				}
 			}
 
-			if moved, err := s.move(t.Context(), signed(t, dana, wire.NamespaceMaterial, movedTo(2, urlB, urlA)), works, currentPlane); !moved || err != nil {
+			if moved, err := s.tryStatement(t.Context(), signed(t, dana, wire.NamespaceMaterial, movedTo(2, urlB, urlA)), works, currentPlane); !moved || err != nil {
 				t.Fatalf("move: got moved %v, error %v; want moved = true and no error", moved, err)
 			}
 
 			time.Sleep(30*24*time.Hour - time.Minute)
-			if !s.TrustsPrevious() || !Open(d).TrustsPrevious() {
+			if !s.TrustsPreviousPlane() || !Open(d).TrustsPreviousPlane() {
 				t.Errorf("own roots %v: the previous plane is not asked", own)
 			}
 
 			time.Sleep(time.Hour)
-			if s.TrustsPrevious() != own || Open(d).TrustsPrevious() != own {
-				t.Errorf("own roots %v: the previous plane is asked after %v: %v", own, askPreviousFor, !own)
+			if s.TrustsPreviousPlane() != own || Open(d).TrustsPreviousPlane() != own {
+				t.Errorf("own roots %v: the previous plane is asked after %v: %v", own, previousPlaneTrustWindow, !own)
 			}
 		}
 	})
 }
 
 // A person may have replaced a root because its key leaked, and anyone with that key can pose as the previous plane.
-// The machine therefore stops presenting its bearer token there after askPreviousFor.
+// The machine therefore stops presenting its bearer token there after previousPlaneTrustWindow.
 func TestTrustInReplacedRootEnds(t *testing.T) { // R26
 	dana := signer(t)
 	roots := []string{rootPEM(t, true), rootPEM(t, true)}
 	synctest.Test(t, func(t *testing.T) {
 		s, d := movable(t, dana)
 		for i, root := range roots {
-			if moved, err := s.move(t.Context(), signed(t, dana, wire.NamespaceMaterial, trusting(int64(2+i), root, urlA)), works, currentPlane); !moved || err != nil {
+			if moved, err := s.tryStatement(t.Context(), signed(t, dana, wire.NamespaceMaterial, trusting(int64(2+i), root, urlA)), works, currentPlane); !moved || err != nil {
 				t.Fatalf("move: got moved %v, error %v; want moved = true and no error", moved, err)
 			}
 		}
 
 		time.Sleep(30*24*time.Hour - time.Minute)
-		if !s.TrustsPrevious() {
+		if !s.TrustsPreviousPlane() {
 			t.Error("the machine cannot learn that the rotation was aborted")
 		}
 
 		time.Sleep(time.Hour)
-		if s.TrustsPrevious() || Open(d).TrustsPrevious() {
+		if s.TrustsPreviousPlane() || Open(d).TrustsPreviousPlane() {
 			t.Error("a server with a certificate of the replaced root still gets the bearer token")
 		}
 	})
@@ -511,12 +511,12 @@ func TestPlaneOnDiskAlwaysWorked(t *testing.T) { // R21, R26
 				for k, m := range plane {
 					want[k] = m.Version
 				}
-				c, _ := s.Present()
+				c, _ := s.CredentialToPresent()
 				run(func() error { _, err := s.AdvancePlane(context.Background(), plane, c, want, try); return err })
 			},
 			"seek": func(r *rapid.T) {
 				d.crashIn = rapid.IntRange(0, 40).Draw(r, "crash")
-				run(func() error { _, err := s.SeekPlane(context.Background(), plane, try); return err })
+				run(func() error { _, err := s.SeekStatement(context.Background(), plane, try); return err })
 			},
 			"place": func(r *rapid.T) {
 				u := rapid.SampledFrom(urls).Draw(r, "place")
@@ -542,7 +542,7 @@ func FuzzApply(f *testing.F) {
 
 	f.Fuzz(func(t *testing.T, value, signature, kind string, version int64) {
 		m := &wire.Material{Kind: kind, Version: version, Value: value, Signature: signature}
-		next, err := s.apply(*p, m)
+		next, err := s.applyStatement(*p, m)
 		if err == nil && (value != good.Value || next != (Plane{urlB, "system", 2, 0})) {
 			t.Errorf("%q was accepted and led to %+v", value, next)
 		}
@@ -565,11 +565,11 @@ func TestTrialUsesOtherCredentialsUnlessPresentedOneWorks(t *testing.T) { // R26
 		}
 	}
 
-	c, _ := s.Present()
-	s.Accepted(c, time.Now())
+	c, _ := s.CredentialToPresent()
+	s.MarkAccepted(c, time.Now())
 	want("after an accepted check", c.Generation)
-	s.Refused(c, wire.CodeUnauthorized)
+	s.MarkRefused(c, wire.CodeUnauthorized)
 	want("after a refusal", c.Generation-1, c.Generation)
-	s.Confirmed(c.Machine, c.Generation, "key", time.Now())
+	s.MarkCertificateAccepted(c.Machine, c.Generation, "key", time.Now())
 	want("after a check with a certificate", c.Generation-1, c.Generation)
 }

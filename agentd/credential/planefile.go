@@ -47,25 +47,25 @@ func parsePlane(b []byte) (*Plane, error) {
 	return &out, nil
 }
 
-// IsPlane reports whether plane.json can have this content.
-func IsPlane(content []byte) bool {
+// IsPlaneFile reports whether plane.json can have this content.
+func IsPlaneFile(content []byte) bool {
 	_, err := parsePlane(content)
 	return err == nil
 }
 
-// formerFile is the content of plane.previous.
-type formerFile struct {
+// previousPlaneDoc is the content of plane.previous.
+type previousPlaneDoc struct {
 	planeFile
 	ReplacedAt time.Time `json:"replaced_at,omitzero"` // when a newer configuration replaced this one
 }
 
-// readFormer reads plane.previous. If the file is missing or damaged, p is nil.
-func (s *Store) readFormer() (p *Plane, replacedAt time.Time) {
+// readPreviousPlane reads plane.previous. If the file is missing or damaged, p is nil.
+func (s *Store) readPreviousPlane() (p *Plane, replacedAt time.Time) {
 	b, err := s.fs.Read(PreviousPlaneFile)
 	if err != nil {
 		return nil, time.Time{}
 	}
-	var f formerFile
+	var f previousPlaneDoc
 	if p, err = parsePlane(b); err != nil || json.Unmarshal(b, &f) != nil {
 		return nil, time.Time{}
 	}
@@ -74,15 +74,15 @@ func (s *Store) readFormer() (p *Plane, replacedAt time.Time) {
 
 // readPlane reads the plane's URL and roots, and the gate token. It returns unread=true if a system
 // error prevented reading a file, for example because no file descriptor was free.
-func (s *Store) readPlane() (p *Plane, gate gates, problem string, unread bool) {
+func (s *Store) readPlane() (p *Plane, gate gateState, problem string, unread bool) {
 	p, err := s.decodePlane(PlaneFile)
 	if errors.Is(err, fs.ErrNotExist) {
-		return nil, gates{}, "", false
+		return nil, gateState{}, "", false
 	}
 
 	var errno syscall.Errno
 	if err != nil {
-		return nil, gates{}, fmt.Sprintf("%s: %v", PlaneFile, err), errors.As(err, &errno)
+		return nil, gateState{}, fmt.Sprintf("%s: %v", PlaneFile, err), errors.As(err, &errno)
 	}
 
 	if gate, err = s.readGate(); err != nil {
@@ -101,11 +101,11 @@ const clockSlack = time.Hour
 func (s *Store) missedAtPreviousURL(p Plane, st *wire.Statement) bool {
 	s.mu.Lock()
 	defer s.mu.Unlock()
-	if st.Kind != wire.MaterialTrust || s.former == nil || s.former.RootsPEM != p.RootsPEM {
+	if st.Kind != wire.MaterialTrust || s.previousPlane == nil || s.previousPlane.RootsPEM != p.RootsPEM {
 		return false
 	}
-	signedBefore := s.replacedAt.IsZero() || st.SignedAt.Before(s.replacedAt.Add(clockSlack)) // an older agent records no time
-	return signedBefore && slices.Contains(st.Planes, canonicalURL(s.former.URL))
+	signedBefore := s.planeReplacedAt.IsZero() || st.SignedAt.Before(s.planeReplacedAt.Add(clockSlack)) // an older agent records no time
+	return signedBefore && slices.Contains(st.Planes, canonicalURL(s.previousPlane.URL))
 }
 
 // Repoint replaces the plane's URL and roots, and keeps the credential. It is for an installer, whose word counts as
@@ -116,8 +116,8 @@ func (s *Store) Repoint(url, rootsPEM string) error {
 		return err
 	}
 
-	s.io.Lock()
-	defer s.io.Unlock()
+	s.ioMu.Lock()
+	defer s.ioMu.Unlock()
 
 	unlock, err := s.fs.Lock()
 	if err != nil {
@@ -139,5 +139,5 @@ func (s *Store) Repoint(url, rootsPEM string) error {
 		return err
 	}
 
-	return Replace(s.fs, PlaneFile, b)
+	return ReplaceFile(s.fs, PlaneFile, b)
 }

@@ -12,7 +12,7 @@ import (
 func TestCredentialIsFlushed(t *testing.T) { // R20, R21, R26
 	flushtest.Run(t, func(disk *flushtest.Disk) {
 		dir := disk.Watch(t.TempDir())
-		if err := Replace(Dir(dir), "credential", []byte("secret")); err != nil {
+		if err := ReplaceFile(Dir(dir), "credential", []byte("secret")); err != nil {
 			t.Fatal(err)
 		}
 		disk.Require(dir + "/credential")
@@ -32,13 +32,13 @@ func TestEachStepFlushesTheDirectory(t *testing.T) { // R21, R26
 			return err
 		}},
 		{"promote", func(s *Store) error {
-			err := Replace(s.fs, NextFile, encode(staged))
+			err := ReplaceFile(s.fs, NextFile, encode(staged))
 			s.Reload()
-			return errors.Join(err, s.promote(s.loaded, s.damaged))
+			return errors.Join(err, s.promote(s.loaded, s.damageBySlot))
 		}},
-		{"keep a copy", func(s *Store) error { return s.copyCurrent(lasting, s.loaded[current], s.damaged) }},
-		{"move aside", func(s *Store) error { return s.moveAside(s.loaded, s.damaged) }},
-		{"return after a deletion", (*Store).MarkReturned},
+		{"keep a copy", func(s *Store) error { return s.copyCurrent(lasting, s.loaded[current], s.damageBySlot) }},
+		{"move aside", func(s *Store) error { return s.archiveReplaced(s.loaded, s.damageBySlot) }},
+		{"return after a deletion", (*Store).ClearRevoked},
 		{"install after a deletion", func(s *Store) error {
 			markErr := s.MarkRevoked(time.Now())
 			_, err := s.Install(doc, false)
@@ -47,9 +47,9 @@ func TestEachStepFlushesTheDirectory(t *testing.T) { // R21, R26
 		{"keep a gate token", func(s *Store) error {
 			s.gates.next = gateOf(2)
 			s.gates.nextAccepted = true
-			return s.keepGate()
+			return s.promoteGate()
 		}},
-		{"drop a gate token", (*Store).dropNext},
+		{"drop a gate token", (*Store).dropNextGate},
 		{"drop a URL", (*Store).unstage},
 	} {
 		t.Run(c.name, func(t *testing.T) {

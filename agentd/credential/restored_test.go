@@ -13,7 +13,7 @@ func TestRestoredPlaneStaysPreviousUntilItsOriginalLimit(t *testing.T) { // R26
 	backedUp, lost, third := rootPEM(t, true), rootPEM(t, true), rootPEM(t, true)
 	for _, c := range []struct {
 		name         string
-		from         source
+		from         statementSource
 		next         string
 		wantPrevious string
 		staysTrusted bool // 31 days after the lost rotation
@@ -25,9 +25,9 @@ func TestRestoredPlaneStaysPreviousUntilItsOriginalLimit(t *testing.T) { // R26
 		t.Run(c.name, func(t *testing.T) {
 			synctest.Test(t, func(t *testing.T) {
 				s, d := movable(t, dana)
-				rotate := func(version int64, roots string, from source) {
+				rotate := func(version int64, roots string, from statementSource) {
 					plane := statements{wire.MaterialTrust: signed(t, dana, wire.NamespaceMaterial, trusting(version, roots, urlA))}
-					if moved, err := s.seekAt(t.Context(), plane, works, from); !moved {
+					if moved, err := s.seekStatementAt(t.Context(), plane, works, from); !moved {
 						t.Fatalf("version %d was not applied: %v", version, err)
 					}
 				}
@@ -39,8 +39,8 @@ func TestRestoredPlaneStaysPreviousUntilItsOriginalLimit(t *testing.T) { // R26
 				time.Sleep(21 * 24 * time.Hour)
 
 				for _, s := range []*Store{s, Open(d)} {
-					if s.Previous().RootsPEM != c.wantPrevious || s.TrustsPrevious() != c.staysTrusted {
-						t.Errorf("got the wanted previous root: %t, and trust in it: %t", s.Previous().RootsPEM == c.wantPrevious, s.TrustsPrevious())
+					if s.PreviousPlane().RootsPEM != c.wantPrevious || s.TrustsPreviousPlane() != c.staysTrusted {
+						t.Errorf("got the wanted previous root: %t, and trust in it: %t", s.PreviousPlane().RootsPEM == c.wantPrevious, s.TrustsPreviousPlane())
 					}
 				}
 			})

@@ -36,10 +36,10 @@ const (
 	current
 	previous
 	lasting
-	slots
+	numSlots
 )
 
-var names = [slots]string{NextFile, CurrentFile, PreviousFile, LastingFile}
+var fileNames = [numSlots]string{NextFile, CurrentFile, PreviousFile, LastingFile}
 
 // Plane is the URL of the plane and the trust roots for its certificate.
 type Plane struct {
@@ -61,7 +61,7 @@ type Record struct {
 	// the client certificate's key ID, or "" for a bearer token.
 	Since time.Time `json:"since,omitzero"`
 	Key   string    `json:"key,omitempty"`
-	// NoLab is true if the machine is known not to be in a test lab (see Store.Lab).
+	// NoLab is true if the machine is known not to be in a test lab (see Store.InTestLab).
 	NoLab bool `json:"no_lab,omitempty"`
 }
 
@@ -80,30 +80,30 @@ type Behind interface{ Behind() bool }
 
 // Store holds a machine's credential. It is safe for concurrent use. Disk access is serialized.
 type Store struct {
-	fs FS
-	io sync.Mutex // serializes disk access; never held during a network request
-	// unsynced means that the directory has changes that a power cut could undo. It is guarded by s.io.
-	unsynced bool
-	restored atomic.Bool // see TakeRestored
+	fs   FS
+	ioMu sync.Mutex // serializes disk access; never held during a network request
+	// needsDirSync means that the directory has changes that a power cut could undo. It is guarded by s.ioMu.
+	needsDirSync       bool
+	restoredFromMemory atomic.Bool // see TakeRestoredFlag
 
-	mu          sync.Mutex // guards the in-memory state; never held during disk access
-	loaded      [slots]*Credential
-	damaged     [slots]string
-	blocked     error // why a file could not be read or synced
-	cursor      slot
-	accepted    *Credential // the credential that the plane accepted last
-	plane       *Plane
-	former      *Plane    // see Previous
-	replacedAt  time.Time // when `former` was replaced
-	gates       gates
-	moves       moves
-	planeErr    string
-	record      *Record
-	savedRecord Record
-	noLab       bool    // see Lab
-	revoked     *Record // set if the plane has deleted this machine; its At field says when agentd recorded that
-	state       string
-	problem     string // why the last write failed
+	mu              sync.Mutex // guards the in-memory state; never held during disk access
+	loaded          [numSlots]*Credential
+	damageBySlot    [numSlots]string
+	diskErr         error // why a file could not be read or synced
+	slotToPresent   slot
+	accepted        *Credential // the credential that the plane accepted last
+	plane           *Plane
+	previousPlane   *Plane    // see PreviousPlane
+	planeReplacedAt time.Time // when previousPlane was replaced
+	gates           gateState
+	moves           moveState
+	planeErr        string
+	record          *Record
+	savedRecord     Record
+	notInTestLab    bool    // see InTestLab
+	revokedRecord   *Record // set if the plane has deleted this machine; its At field says when agentd recorded that
+	state           string
+	writeProblem    string // why the last write failed
 }
 
 // Open reads the files. It never fails: Status reports a file that cannot be read,
@@ -116,8 +116,8 @@ func Open(d FS) *Store {
 
 // Reload reads the files again, after another process changed them.
 func (s *Store) Reload() {
-	s.io.Lock()
-	defer s.io.Unlock()
+	s.ioMu.Lock()
+	defer s.ioMu.Unlock()
 	s.reload()
 }
 
@@ -125,15 +125,15 @@ func (s *Store) Reload() {
 // If a file cannot be read, the in-memory copy stays valid. A process that has run out of file descriptors
 // therefore keeps its identity.
 func (s *Store) reload() (lost *Credential) {
-	var loaded [slots]*Credential
-	var damaged [slots]string
+	var loaded [numSlots]*Credential
+	var damaged [numSlots]string
 
 	s.mu.Lock()
 	had := s.loaded
 	s.mu.Unlock()
 
 	var blocked error
-	for i, name := range names {
+	for i, name := range fileNames {
 		b, err := s.fs.Read(name)
 		var errno syscall.Errno
 		switch {
@@ -161,7 +161,7 @@ func (s *Store) reload() (lost *Credential) {
 			}
 			isLater := o.Generation > c.Generation // only the next credential may be
 			if o.Machine != c.Machine || isLater != (i == next) {
-				damaged[i], loaded[i] = names[i]+": its machine ID or generation does not match the file "+CurrentFile, nil
+				damaged[i], loaded[i] = fileNames[i]+": its machine ID or generation does not match the file "+CurrentFile, nil
 			}
 		}
 	}
@@ -169,19 +169,19 @@ func (s *Store) reload() (lost *Credential) {
 	// Another process may have been killed between renaming a file and syncing the directory. Sync now, so that a
 	// power cut cannot undo the rename once the file is in use.
 	for i := range loaded {
-		s.unsynced = s.unsynced || (loaded[i] != nil && !loaded[i].is(had[i]))
+		s.needsDirSync = s.needsDirSync || (loaded[i] != nil && !loaded[i].equal(had[i]))
 	}
 
-	if s.unsynced {
+	if s.needsDirSync {
 		if err := s.fs.SyncDir(); err == nil {
-			s.unsynced = false
+			s.needsDirSync = false
 		} else if blocked == nil {
 			blocked = fmt.Errorf("cannot sync the data directory: %w", err)
 		}
 	}
 
 	plane, gates, planeErr, unread := s.readPlane()
-	former, replacedAt := s.readFormer()
+	former, replacedAt := s.readPreviousPlane()
 	var record *Record
 
 	var r Record
@@ -195,37 +195,37 @@ func (s *Store) reload() (lost *Credential) {
 	s.mu.Lock()
 	defer s.mu.Unlock()
 
-	lost, in := s.lostLocked(loaded)
+	lost, in := s.findLostLocked(loaded)
 	if lost != nil {
 		loaded[in] = lost
 	}
 
-	same := s.loaded[s.cursor].is(loaded[s.cursor])
+	same := s.loaded[s.slotToPresent].equal(loaded[s.slotToPresent])
 	s.loaded = loaded
-	s.damaged = damaged
-	s.blocked = blocked
+	s.damageBySlot = damaged
+	s.diskErr = blocked
 	s.planeErr = planeErr
 	if !unread { // keep the old values if a file could not be read
-		s.plane, s.former, s.replacedAt = plane, former, replacedAt
-		s.gates.adopt(gates)
+		s.plane, s.previousPlane, s.planeReplacedAt = plane, former, replacedAt
+		s.gates.updateFromDisk(gates)
 	}
 
-	s.moves.staged = true // plane.next may exist; resumeMove finds out
+	s.moves.mayBeStaged = true // plane.next may exist; resumeMove finds out
 	machine := s.machineLocked()
-	s.revoked = nil
+	s.revokedRecord = nil
 	if deleted && (machine == "" || mark.Machine == machine) {
-		s.revoked = &mark
+		s.revokedRecord = &mark
 	}
 
 	if s.record == nil || s.record.Machine != machine {
-		s.record, s.noLab = nil, false
+		s.record, s.notInTestLab = nil, false
 		if record != nil && record.Machine == machine {
-			s.record, s.savedRecord, s.noLab = record, *record, record.NoLab
+			s.record, s.savedRecord, s.notInTestLab = record, *record, record.NoLab
 		}
 	}
 
 	if !same {
-		s.cursor = next
+		s.slotToPresent = next
 		s.state = ""
 		s.accepted = nil
 	}
@@ -233,15 +233,15 @@ func (s *Store) reload() (lost *Credential) {
 	return lost
 }
 
-// lostLocked returns a credential that has disappeared from the disk without being replaced, or nil. It
+// findLostLocked returns a credential that has disappeared from the disk without being replaced, or nil. It
 // considers only the staged credential, which may already have been presented, and the last accepted one.
-func (s *Store) lostLocked(disk [slots]*Credential) (*Credential, slot) {
-	if n := s.loaded[next]; n != nil && disk[next] == nil && s.loaded[current].is(disk[current]) {
+func (s *Store) findLostLocked(disk [numSlots]*Credential) (*Credential, slot) {
+	if n := s.loaded[next]; n != nil && disk[next] == nil && s.loaded[current].equal(disk[current]) {
 		return n, next
 	}
 
 	acc := s.accepted
-	if acc == nil || !acc.is(s.loaded[s.cursor]) || disk[current] != nil {
+	if acc == nil || !acc.equal(s.loaded[s.slotToPresent]) || disk[current] != nil {
 		return nil, 0
 	}
 
@@ -251,7 +251,7 @@ func (s *Store) lostLocked(disk [slots]*Credential) (*Credential, slot) {
 		}
 	}
 
-	return acc, s.cursor
+	return acc, s.slotToPresent
 }
 
 func (s *Store) readJSON(name string, v any) error {
@@ -283,47 +283,47 @@ func (s *Store) machineLocked() string {
 func (s *Store) Plane() (*Plane, *wire.CredentialGate) {
 	s.mu.Lock()
 	defer s.mu.Unlock()
-	return s.plane, s.gates.present()
+	return s.plane, s.gates.tokenToPresent()
 }
 
-// Present returns the credential with which the machine should authenticate next.
-func (s *Store) Present() (Credential, bool) {
+// CredentialToPresent returns the credential with which the machine should authenticate next.
+func (s *Store) CredentialToPresent() (Credential, bool) {
 	s.mu.Lock()
 	defer s.mu.Unlock()
-	for range slots {
-		if c := s.loaded[s.cursor]; c != nil {
+	for range numSlots {
+		if c := s.loaded[s.slotToPresent]; c != nil {
 			return *c, true
 		}
-		s.cursor = (s.cursor + 1) % slots
+		s.slotToPresent = (s.slotToPresent + 1) % numSlots
 	}
 	return Credential{}, false
 }
 
-// Lab reports whether the machine is in a test lab, where the plane may allow more frequent check-ins (R9).
-// `testFloor` says whether the plane's latest answer allowed them. Lab returns true only if every answer since
+// InTestLab reports whether the machine is in a test lab, where the plane may allow more frequent check-ins (R9).
+// `testFloor` says whether the plane's latest answer allowed them. It returns true only if every answer since
 // the install did, so a compromised plane cannot switch an ordinary machine to lab mode.
-func (s *Store) Lab(testFloor bool) bool {
+func (s *Store) InTestLab(testFloor bool) bool {
 	s.mu.Lock()
 	defer s.mu.Unlock()
-	s.noLab = s.noLab || !testFloor
-	return !s.noLab
+	s.notInTestLab = s.notInTestLab || !testFloor
+	return !s.notInTestLab
 }
 
-// Accepted records that the plane accepted c.
-func (s *Store) Accepted(c Credential, at time.Time) {
+// MarkAccepted records that the plane accepted c.
+func (s *Store) MarkAccepted(c Credential, at time.Time) {
 	s.mu.Lock()
 	defer s.mu.Unlock()
 	s.accepted = &c
-	s.confirmLocked(Record{Machine: c.Machine, Generation: c.Generation, At: at})
+	s.setRecordLocked(Record{Machine: c.Machine, Generation: c.Generation, At: at})
 }
 
-// Confirmed records that the plane accepted the client certificate for the given key. `generation` is the bearer
-// token's current generation, according to the plane. If the machine holds the token of that generation, Confirmed
+// MarkCertificateAccepted records that the plane accepted the client certificate for the given key. `generation` is the bearer
+// token's current generation, according to the plane. If the machine holds the token of that generation, MarkCertificateAccepted
 // marks the token as accepted too.
-func (s *Store) Confirmed(machine string, generation int64, key string, at time.Time) {
+func (s *Store) MarkCertificateAccepted(machine string, generation int64, key string, at time.Time) {
 	s.mu.Lock()
 	defer s.mu.Unlock()
-	s.confirmLocked(Record{Machine: machine, Generation: generation, Key: key, At: at})
+	s.setRecordLocked(Record{Machine: machine, Generation: generation, Key: key, At: at})
 	s.accepted = nil
 	for _, c := range s.loaded {
 		if c != nil && c.Machine == machine && c.Generation == generation {
@@ -332,9 +332,9 @@ func (s *Store) Confirmed(machine string, generation int64, key string, at time.
 	}
 }
 
-// confirmLocked replaces the machine record with r, after filling in r.Since and r.NoLab.
-func (s *Store) confirmLocked(r Record) {
-	r.NoLab, r.Since = s.noLab, r.At
+// setRecordLocked replaces the machine record with r, after filling in r.Since and r.NoLab.
+func (s *Store) setRecordLocked(r Record) {
+	r.NoLab, r.Since = s.notInTestLab, r.At
 	old := s.record
 	sameCredential := old != nil && old.Machine == r.Machine && old.Generation == r.Generation && old.Key == r.Key
 	if sameCredential && !old.Since.IsZero() && old.Since.Before(r.At) {
@@ -343,26 +343,26 @@ func (s *Store) confirmLocked(r Record) {
 	s.state, s.record = wire.CredentialOK, &r
 }
 
-// lastsAfter is how long the plane must have accepted a credential before the machine copies it to
+// lastingAge is how long the plane must have accepted a credential before the machine copies it to
 // credential.lasting.
-const lastsAfter = 24 * time.Hour
+const lastingAge = 24 * time.Hour
 
-func (r *Record) lasts() bool { return r != nil && r.At.Sub(r.Since) >= lastsAfter }
+func (r *Record) isLasting() bool { return r != nil && r.At.Sub(r.Since) >= lastingAge }
 
-// Lasts reports whether the plane has been accepting the machine's current generation and key for at least a day.
-func (s *Store) Lasts() bool {
+// IsLasting reports whether the plane has been accepting the machine's current generation and key for at least a day.
+func (s *Store) IsLasting() bool {
 	s.mu.Lock()
 	defer s.mu.Unlock()
-	return s.record.lasts()
+	return s.record.isLasting()
 }
 
-// Refused records that the plane refused c. The code is wire.CodeUnauthorized,
+// MarkRefused records that the plane refused c. The code is wire.CodeUnauthorized,
 // wire.CodeBehind or wire.CodeRevoked.
-func (s *Store) Refused(c Credential, code string) {
+func (s *Store) MarkRefused(c Credential, code string) {
 	s.mu.Lock()
 	defer s.mu.Unlock()
 
-	if !c.is(s.loaded[s.cursor]) {
+	if !c.equal(s.loaded[s.slotToPresent]) {
 		return // c is no longer the presented credential, because the files have changed
 	}
 
@@ -370,11 +370,11 @@ func (s *Store) Refused(c Credential, code string) {
 	switch code {
 	case wire.CodeUnauthorized:
 		s.state = wire.CredentialUnauthorized
-		s.cursor = (s.cursor + 1) % slots
+		s.slotToPresent = (s.slotToPresent + 1) % numSlots
 	case wire.CodeBehind:
 		for _, i := range []slot{next, current} { // the newest first
 			if o := s.loaded[i]; o != nil && o.Generation > c.Generation {
-				s.cursor = i
+				s.slotToPresent = i
 				return
 			}
 		}
@@ -382,8 +382,8 @@ func (s *Store) Refused(c Credential, code string) {
 	}
 }
 
-// Newest reports whether c has the highest generation of all credentials on the disk.
-func (s *Store) Newest(c Credential) bool {
+// IsNewest reports whether c has the highest generation of all credentials on the disk.
+func (s *Store) IsNewest(c Credential) bool {
 	s.mu.Lock()
 	defer s.mu.Unlock()
 	for _, o := range s.loaded {
@@ -396,20 +396,20 @@ func (s *Store) Newest(c Credential) bool {
 
 // Status describes the credential.
 type Status struct {
-	State      string // such as wire.CredentialBehind
-	Machine    string
-	Generation int64 // the generation of the credential that is presented
-	Record     *Record
-	Plane      string
-	Gate       int64    // version of the gate token in use, or 0 if the machine has no gate token
-	Problem    string   // why the last write failed
-	Damaged    []string // files that cannot be read, and why
-	Revoked    bool
-	RevokedAt  time.Time // when Revoked became true
-	// Have maps each kind of signed statement to the last version applied. Refused says why the machine
+	State        string // such as wire.CredentialBehind
+	Machine      string
+	Generation   int64 // the generation of the credential that is presented
+	Record       *Record
+	PlaneURL     string
+	GateVersion  int64    // version of the gate token in use, or 0 if the machine has no gate token
+	WriteProblem string   // why the last write failed
+	DamagedFiles []string // files that cannot be read, and why
+	Revoked      bool
+	RevokedAt    time.Time // when Revoked became true
+	// AppliedVersions maps each kind of signed statement to the last version applied. StatementRejection says why the machine
 	// rejected the plane's last statement.
-	Have    map[string]int64
-	Refused string
+	AppliedVersions    map[string]int64
+	StatementRejection string
 }
 
 // Status returns the credential's state without accessing the disk.
@@ -417,26 +417,26 @@ func (s *Store) Status() Status {
 	s.mu.Lock()
 	defer s.mu.Unlock()
 
-	st := Status{State: s.state, Machine: s.machineLocked(), Problem: cmp.Or(s.problem, s.gates.problem)}
-	if s.revoked != nil {
-		st.Revoked, st.RevokedAt = true, s.revoked.At
+	st := Status{State: s.state, Machine: s.machineLocked(), WriteProblem: cmp.Or(s.writeProblem, s.gates.writeProblem)}
+	if s.revokedRecord != nil {
+		st.Revoked, st.RevokedAt = true, s.revokedRecord.At
 	}
 
-	for i := range slots {
-		if c := s.loaded[(s.cursor+i)%slots]; c != nil {
+	for i := range numSlots {
+		if c := s.loaded[(s.slotToPresent+i)%numSlots]; c != nil {
 			st.Generation = c.Generation
 			break
 		}
 	}
 
-	for _, d := range s.damaged {
+	for _, d := range s.damageBySlot {
 		if d != "" {
-			st.Damaged = append(st.Damaged, d)
+			st.DamagedFiles = append(st.DamagedFiles, d)
 		}
 	}
 
 	if s.planeErr != "" {
-		st.Damaged = append(st.Damaged, s.planeErr)
+		st.DamagedFiles = append(st.DamagedFiles, s.planeErr)
 	}
 
 	if s.record != nil {
@@ -445,20 +445,20 @@ func (s *Store) Status() Status {
 	}
 
 	if s.plane != nil {
-		st.Plane = s.plane.URL
+		st.PlaneURL = s.plane.URL
 		for _, kind := range signedKinds {
-			if v := s.plane.Version(kind); v > 0 {
-				if st.Have == nil {
-					st.Have = map[string]int64{}
+			if v := s.plane.StatementVersion(kind); v > 0 {
+				if st.AppliedVersions == nil {
+					st.AppliedVersions = map[string]int64{}
 				}
-				st.Have[kind] = v
+				st.AppliedVersions[kind] = v
 			}
 		}
 	}
 
-	st.Refused = s.moves.problem
-	if g := s.gates.present(); g != nil {
-		st.Gate = g.Version
+	st.StatementRejection = s.moves.rejection
+	if g := s.gates.tokenToPresent(); g != nil {
+		st.GateVersion = g.Version
 	}
 
 	switch {
@@ -475,10 +475,10 @@ func (s *Store) Status() Status {
 	return st
 }
 
-// outdates reports whether r is worth a write, if the disk has the record "saved".
-func (r *Record) outdates(saved Record) bool {
+// needsSaving reports whether r is worth a write, if the disk has the record "saved".
+func (r *Record) needsSaving(saved Record) bool {
 	sameCredential := saved.Machine == r.Machine && saved.Generation == r.Generation && saved.Key == r.Key
-	return !sameCredential || saved.NoLab != r.NoLab || saved.lasts() != r.lasts() || r.At.Sub(saved.At) >= recordInterval
+	return !sameCredential || saved.NoLab != r.NoLab || saved.isLasting() != r.isLasting() || r.At.Sub(saved.At) >= recordInterval
 }
 
 // saveRecord writes the machine record that the plane confirmed, if the one on disk is different or
@@ -488,12 +488,12 @@ func (s *Store) saveRecord(record *Record) {
 	saved := s.savedRecord
 	s.mu.Unlock()
 
-	if record == nil || !record.outdates(saved) {
+	if record == nil || !record.needsSaving(saved) {
 		return
 	}
 
 	b, err := json.Marshal(record)
-	if err != nil || Replace(s.fs, recordFile, b) != nil {
+	if err != nil || ReplaceFile(s.fs, recordFile, b) != nil {
 		return
 	}
 
@@ -506,29 +506,29 @@ func (s *Store) saveRecord(record *Record) {
 // calls keep the original time.
 func (s *Store) MarkRevoked(at time.Time) error {
 	s.mu.Lock()
-	if s.revoked == nil {
-		s.revoked = &Record{Machine: s.machineLocked(), At: at}
+	if s.revokedRecord == nil {
+		s.revokedRecord = &Record{Machine: s.machineLocked(), At: at}
 	}
-	mark := *s.revoked
+	mark := *s.revokedRecord
 	s.mu.Unlock()
 
-	s.io.Lock()
-	defer s.io.Unlock()
+	s.ioMu.Lock()
+	defer s.ioMu.Unlock()
 
 	b, err := json.Marshal(mark)
 	if err == nil {
-		err = Replace(s.fs, revokedFile, b)
+		err = ReplaceFile(s.fs, revokedFile, b)
 	}
 
 	return err
 }
 
-// MarkReturned undoes MarkRevoked when the plane accepts the machine again.
-func (s *Store) MarkReturned() error {
+// ClearRevoked undoes MarkRevoked when the plane accepts the machine again.
+func (s *Store) ClearRevoked() error {
 	s.mu.Lock()
-	s.revoked = nil
+	s.revokedRecord = nil
 	s.mu.Unlock()
-	s.io.Lock()
-	defer s.io.Unlock()
+	s.ioMu.Lock()
+	defer s.ioMu.Unlock()
 	return errors.Join(s.fs.Remove(revokedFile), s.fs.SyncDir())
 }

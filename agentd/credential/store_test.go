@@ -211,7 +211,7 @@ func (p *server) Rotate(_ context.Context, c Credential, req wire.RotateRequest)
 // accepts reports whether m, a state of the disk, contains a complete credential that the plane
 // accepts.
 func (p *server) accepts(m map[string]*inode) bool {
-	for _, name := range names {
+	for _, name := range fileNames {
 		if f := m[name]; f != nil {
 			if c, err := decode([]byte(f.data)); err == nil && p.generation(c.Secret.Digest()) > 0 {
 				return true
@@ -265,7 +265,7 @@ func TestDiskAlwaysHoldsAcceptedCredential(t *testing.T) { // R20, R21
 		}
 
 		check := func() {
-			c, ok := s.Present()
+			c, ok := s.CredentialToPresent()
 			if !ok {
 				r.Fatal("nothing to present")
 			}
@@ -277,9 +277,9 @@ func TestDiskAlwaysHoldsAcceptedCredential(t *testing.T) { // R20, R21
 			}
 
 			if code == "" {
-				s.Accepted(c, now)
+				s.MarkAccepted(c, now)
 			} else {
-				s.Refused(c, code)
+				s.MarkRefused(c, code)
 			}
 		}
 
@@ -287,13 +287,13 @@ func TestDiskAlwaysHoldsAcceptedCredential(t *testing.T) { // R20, R21
 		asked := time.Unix(0, 0)
 		advance := func(rotate bool) {
 			if !rotate {
-				s.Advance(context.Background(), p, nil)
+				s.AdvanceRotation(context.Background(), p, nil)
 				return
 			}
-			if c, ok := s.Present(); ok && c.Answers.Equal(asked) {
+			if c, ok := s.CredentialToPresent(); ok && c.RotationRequestedAt.Equal(asked) {
 				asked = asked.Add(time.Second)
 			}
-			s.Advance(context.Background(), p, &asked)
+			s.AdvanceRotation(context.Background(), p, &asked)
 		}
 
 		r.Repeat(map[string]func(*rapid.T){
@@ -328,20 +328,20 @@ func TestDiskAlwaysHoldsAcceptedCredential(t *testing.T) { // R20, R21
 						return
 					}
 					c, err := decode([]byte(f.data))
-					if err != nil || lasting != nil && !c.is(lasting) {
+					if err != nil || lasting != nil && !c.equal(lasting) {
 						return
 					}
 					lasting = c
 				}
 
-				if s.record.lasts() && s.record.Generation > lasting.Generation {
-					return // credential.lasting is out of date until the next call of Advance
+				if s.record.isLasting() && s.record.Generation > lasting.Generation {
+					return // credential.lasting is out of date until the next call of AdvanceRotation
 				}
 				p = &server{gen: lasting.Generation, current: lasting.Secret.Digest(), lose: p.lose}
 			},
 			"a day passes": func(r *rapid.T) {
 				check()
-				now = now.Add(lastsAfter)
+				now = now.Add(lastingAge)
 				check()
 				d.crashIn = rapid.IntRange(0, 20).Draw(r, "crash")
 				crashable(func() { advance(false) })
@@ -373,13 +373,13 @@ func TestDiskAlwaysHoldsAcceptedCredential(t *testing.T) { // R20, R21
 		s = Open(d)
 		for i := range 24 {
 			if i == 12 {
-				now = now.Add(lastsAfter)
+				now = now.Add(lastingAge)
 			}
 			check()
 			advance(false)
 		}
 
-		if st := s.Status(); st.State != wire.CredentialOK || st.Problem != "" {
+		if st := s.Status(); st.State != wire.CredentialOK || st.WriteProblem != "" {
 			r.Fatalf("%+v", st)
 		}
 
@@ -405,13 +405,13 @@ func TestFullDiskKeepsCredentialAndReportsProblem(t *testing.T) { // R21
 
 	p := &server{gen: 1, current: secret.Of(doc.Secret).Digest()}
 	d.full = true
-	c, _ := s.Present()
-	s.Accepted(c, time.Now())
-	if _, err := s.Advance(context.Background(), p, nil); err == nil {
+	c, _ := s.CredentialToPresent()
+	s.MarkAccepted(c, time.Now())
+	if _, err := s.AdvanceRotation(context.Background(), p, nil); err == nil {
 		t.Fatal("a rotation on a full disk succeeded")
 	}
 
-	if st := s.Status(); st.Problem == "" || st.State != wire.CredentialOK || strings.Contains(st.Problem, c.Secret.Reveal()) {
+	if st := s.Status(); st.WriteProblem == "" || st.State != wire.CredentialOK || strings.Contains(st.WriteProblem, c.Secret.Reveal()) {
 		t.Fatalf("Status: got %+v, want a working credential and a problem that does not reveal the secret", st)
 	}
 	if !p.next.IsZero() {
@@ -419,8 +419,8 @@ func TestFullDiskKeepsCredentialAndReportsProblem(t *testing.T) { // R21
 	}
 
 	d.full = false
-	s.Accepted(c, time.Now())
-	if moved, err := s.Advance(context.Background(), p, nil); err != nil || !moved || s.Status().Problem != "" {
+	s.MarkAccepted(c, time.Now())
+	if moved, err := s.AdvanceRotation(context.Background(), p, nil); err != nil || !moved || s.Status().WriteProblem != "" {
 		t.Fatalf("Advance: got moved %v, error %v, %v; want a move without an error or a problem", moved, err, s.Status())
 	}
 }
@@ -431,18 +431,18 @@ func TestPromotionNeedsNoDiskSpace(t *testing.T) { // R21
 	s := Open(d)
 	s.Install(doc, false)
 	p := &server{gen: 1, current: secret.Of(doc.Secret).Digest()}
-	c, _ := s.Present()
-	s.Accepted(c, time.Now())
-	s.Advance(context.Background(), p, nil)
+	c, _ := s.CredentialToPresent()
+	s.MarkAccepted(c, time.Now())
+	s.AdvanceRotation(context.Background(), p, nil)
 
 	d.full = true
-	c, _ = s.Present()
+	c, _ = s.CredentialToPresent()
 	if code := p.use(c.Secret.Digest()); code != "" || c.Generation != 2 {
 		t.Fatalf("use: got code %q, Generation %v; want empty code and Generation = 2", code, c.Generation)
 	}
 
-	s.Accepted(c, time.Now())
-	if _, err := s.Advance(context.Background(), p, nil); err != nil {
+	s.MarkAccepted(c, time.Now())
+	if _, err := s.AdvanceRotation(context.Background(), p, nil); err != nil {
 		t.Fatal(err)
 	}
 
@@ -460,8 +460,8 @@ func TestInstallNeverReplacesWorkingCredential(t *testing.T) { // R6
 		if _, err := s.Install(doc, false); err != nil {
 			t.Fatal(err)
 		}
-		c, _ := s.Present()
-		s.Accepted(c, time.Now())
+		c, _ := s.CredentialToPresent()
+		s.MarkAccepted(c, time.Now())
 		s.saveRecord(s.record)
 		return s, doc
 	}
@@ -484,7 +484,7 @@ func TestInstallNeverReplacesWorkingCredential(t *testing.T) { // R6
 		{"a new record, the same plane", func(c *wire.Credential) { c.Machine, c.Generation = wire.NewMachineID(), 1 }, Replaced},
 	} {
 		s, doc := proven(3)
-		if got, err := s.Install(doc, false); got != Same || err != nil {
+		if got, err := s.Install(doc, false); got != Unchanged || err != nil {
 			t.Errorf("the same again: %q, %v", got, err)
 		}
 		got, err := s.Install(other(doc, x.change), false)
@@ -526,7 +526,7 @@ func FuzzReadDocument(f *testing.F) {
 			return
 		}
 		c := &Credential{Machine: doc.Machine, Generation: doc.Generation, Secret: secret.Of(doc.Secret)}
-		if back, err := decode(encode(c)); err != nil || !back.is(c) {
+		if back, err := decode(encode(c)); err != nil || !back.equal(c) {
 			t.Fatal("an accepted document does not survive the disk", err)
 		}
 	})
@@ -536,7 +536,7 @@ func FuzzDecode(f *testing.F) {
 	f.Add(encode(&Credential{Machine: wire.NewMachineID(), Generation: 3, Secret: secret.New("fm_")}))
 	f.Fuzz(func(t *testing.T, in []byte) {
 		if c, err := decode(in); err == nil {
-			if back, err := decode(encode(c)); err != nil || !back.is(c) {
+			if back, err := decode(encode(c)); err != nil || !back.equal(c) {
 				t.Fatalf("decode: got %v, want the same credential after a round trip", err)
 			}
 		}
@@ -545,10 +545,10 @@ func FuzzDecode(f *testing.F) {
 
 func TestIdleMachineSavesItsRecordTwiceADay(t *testing.T) { // R45
 	start := time.Date(2026, 1, 1, 0, 0, 0, 0, time.UTC)
-	saved := Record{Machine: "m_1", Generation: 1, At: start, Since: start.Add(-lastsAfter)}
+	saved := Record{Machine: "m_1", Generation: 1, At: start, Since: start.Add(-lastingAge)}
 	writes := 0
 	for confirmed := saved; confirmed.At.Sub(start) <= 24*time.Hour; confirmed.At = confirmed.At.Add(30 * time.Second) {
-		if confirmed.outdates(saved) {
+		if confirmed.needsSaving(saved) {
 			saved = confirmed
 			writes++
 		}

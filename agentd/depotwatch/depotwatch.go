@@ -40,26 +40,26 @@ type Watcher struct {
 	Probe func(context.Context, depot.Location) error
 	// CheckedInSince reports whether the plane has accepted a check-in since that time.
 	CheckedInSince func(time.Time) bool
-	// Changed is called when the warning begins or ends.
-	Changed func()
+	// OnWarningChange is called when the warning begins or ends.
+	OnWarningChange func()
 
-	suspected chan struct{}
-	mu        sync.Mutex
-	latest    string  // the URL of the newest order's depot, or ""
-	outage    *outage // nil without a suspicion
-	warning   *wire.Blocker
+	outageBegan chan struct{}
+	mu          sync.Mutex
+	latestURL   string  // the URL of the newest order's depot, or ""
+	outage      *outage // nil without a suspicion
+	warning     *wire.Blocker
 }
 
 // outage is a series of failures without a response in between.
 type outage struct {
-	depot         depot.Location
-	began, probed time.Time
-	probeDelay    time.Duration // from "probed" until the next probe
-	probes        int
+	depot             depot.Location
+	beganAt, probedAt time.Time
+	probeDelay        time.Duration // from probedAt until the next probe
+	probeCount        int
 }
 
 // Init must be called before any other method.
-func (w *Watcher) Init() { w.suspected = make(chan struct{}, 1) }
+func (w *Watcher) Init() { w.outageBegan = make(chan struct{}, 1) }
 
 // Warning returns the current warning, or nil.
 func (w *Watcher) Warning() *wire.Blocker {
@@ -68,14 +68,14 @@ func (w *Watcher) Warning() *wire.Blocker {
 	return w.warning
 }
 
-// Note records the result of a request to a depot.
-func (w *Watcher) Note(at depot.Location, err error) { w.record(at, err, nil) }
+// RecordResult records the result of a request to a depot.
+func (w *Watcher) RecordResult(at depot.Location, err error) { w.record(at, err, nil) }
 
-// Retry skips the current delay. Call it when new work needs the depot, because a user may just have fixed the network.
-func (w *Watcher) Retry(at depot.Location) {
+// RetryNow skips the current delay. Call it when new work needs the depot, because a user may just have fixed the network.
+func (w *Watcher) RetryNow(at depot.Location) {
 	w.mu.Lock()
 	defer w.mu.Unlock()
-	w.latest = at.URL
+	w.latestURL = at.URL
 	if w.outage != nil {
 		w.outage.depot = at
 		w.outage.probeDelay = 0
@@ -92,15 +92,15 @@ func (w *Watcher) record(at depot.Location, err error, probed *outage) {
 		w.warning = nil
 	case probed != nil && probed != w.outage: // a transfer succeeded during the probe
 	case probed != nil:
-		probed.probes++
-		probed.probed = time.Now()
-		probed.probeDelay = min(max(time.Since(probed.began)/4, minProbeDelay), maxProbeDelay)
-		if depot.ProxyForbids(err) || (probed.probes >= warnAfterProbes && time.Since(probed.began) >= warnAfter) {
+		probed.probeCount++
+		probed.probedAt = time.Now()
+		probed.probeDelay = min(max(time.Since(probed.beganAt)/4, minProbeDelay), maxProbeDelay)
+		if depot.ProxyForbids(err) || (probed.probeCount >= warnAfterProbes && time.Since(probed.beganAt) >= warnAfter) {
 			w.warning = warningFor(at, err)
 		}
-	case w.latest != "" && at.URL != w.latest: // an old upload to a depot that the team has left
+	case w.latestURL != "" && at.URL != w.latestURL: // an old upload to a depot that the team has left
 	case errors.Is(err, depot.ErrUnreachable):
-		w.suspect(at)
+		w.beginOutage(at)
 		if depot.ProxyForbids(err) {
 			w.warning = warningFor(at, err)
 		}
@@ -110,18 +110,18 @@ func (w *Watcher) record(at depot.Location, err error, probed *outage) {
 	w.mu.Unlock()
 
 	if changed {
-		w.Changed()
+		w.OnWarningChange()
 	}
 }
 
-// suspect begins an outage, unless there is one. The caller holds w.mu.
-func (w *Watcher) suspect(at depot.Location) {
+// beginOutage begins an outage, unless there is one. The caller holds w.mu.
+func (w *Watcher) beginOutage(at depot.Location) {
 	if w.outage != nil {
 		return
 	}
-	w.outage = &outage{depot: at, began: time.Now(), probed: time.Now(), probeDelay: minProbeDelay}
+	w.outage = &outage{depot: at, beganAt: time.Now(), probedAt: time.Now(), probeDelay: minProbeDelay}
 	select {
-	case w.suspected <- struct{}{}:
+	case w.outageBegan <- struct{}{}:
 	default:
 	}
 }
@@ -132,13 +132,13 @@ func (w *Watcher) Run(ctx context.Context) {
 		select {
 		case <-ctx.Done():
 			return
-		case <-w.suspected:
-			w.followOutage(ctx)
+		case <-w.outageBegan:
+			w.probeDuringOutage(ctx)
 		}
 	}
 }
 
-func (w *Watcher) followOutage(ctx context.Context) {
+func (w *Watcher) probeDuringOutage(ctx context.Context) {
 	for backoff.Sleep(ctx, pollInterval) {
 		w.mu.Lock()
 		current := w.outage
@@ -149,7 +149,7 @@ func (w *Watcher) followOutage(ctx context.Context) {
 		o := *current
 		w.mu.Unlock()
 
-		if time.Since(o.probed) < o.probeDelay || !w.CheckedInSince(o.probed) {
+		if time.Since(o.probedAt) < o.probeDelay || !w.CheckedInSince(o.probedAt) {
 			continue
 		}
 		if err := w.Probe(ctx, o.depot); ctx.Err() == nil {
@@ -158,21 +158,21 @@ func (w *Watcher) followOutage(ctx context.Context) {
 	}
 }
 
-const consequence = ", so output, file transfers and shells cannot get through"
+const consequenceText = ", so output, file transfers and shells cannot get through"
 
-// RejectedCredentials returns the warning for a proxy that wants another user or password.
-func RejectedCredentials() *wire.Blocker {
+// ProxyAuthWarning returns the warning for a proxy that wants another user or password.
+func ProxyAuthWarning() *wire.Blocker {
 	return &wire.Blocker{
 		Code:     wire.CodeDepotBlocked,
 		Severity: wire.SeverityWarn,
-		Detail:   "the machine's proxy rejects its credentials" + consequence,
+		Detail:   "the machine's proxy rejects its credentials" + consequenceText,
 		Remedy:   "check-ins may stop soon too; put the proxy's URL with the new password in FILE, and run: fleet proxy set MACHINE --or-order --repair --proxy-file FILE",
 	}
 }
 
 func warningFor(at depot.Location, err error) *wire.Blocker {
 	if depot.ProxyRejectsCredentials(err) {
-		return RejectedCredentials()
+		return ProxyAuthWarning()
 	}
 
 	port := "443"
@@ -200,5 +200,5 @@ func warningFor(at depot.Location, err error) *wire.Blocker {
 	}
 
 	return &wire.Blocker{Code: wire.CodeDepotBlocked, Severity: wire.SeverityWarn, Remedy: remedy,
-		Detail: problem + " on port " + tried + consequence}
+		Detail: problem + " on port " + tried + consequenceText}
 }

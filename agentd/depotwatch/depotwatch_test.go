@@ -27,7 +27,7 @@ func TestProxyThatForbidsDepotIsAWarning(t *testing.T) {
 	}
 
 	var changed bool
-	w := &Watcher{Changed: func() { changed = true }}
+	w := &Watcher{OnWarningChange: func() { changed = true }}
 	w.Init()
 
 	for i, step := range []struct {
@@ -41,7 +41,7 @@ func TestProxyThatForbidsDepotIsAWarning(t *testing.T) {
 		{nil, true, false},
 	} {
 		changed = false
-		w.Note(depot.Location{URL: depotURL}, step.err)
+		w.RecordResult(depot.Location{URL: depotURL}, step.err)
 		b := w.Warning()
 		if changed != step.changed || (b != nil) != step.warns {
 			t.Fatalf("step %d: after %v, changed is %t, with %+v", i, step.err, changed, b)
@@ -61,7 +61,7 @@ type machine struct {
 func failingFor(t *testing.T, depotDown, planeDown time.Duration) *machine {
 	began := time.Now()
 	m := new(machine)
-	m.Changed = func() { m.changes.Add(1) }
+	m.OnWarningChange = func() { m.changes.Add(1) }
 	m.CheckedInSince = func(since time.Time) bool {
 		last := time.Since(began).Truncate(30 * time.Second)
 		return last >= planeDown && began.Add(last).After(since)
@@ -77,7 +77,7 @@ func failingFor(t *testing.T, depotDown, planeDown time.Duration) *machine {
 
 	m.Init()
 	go m.Run(t.Context())
-	m.Note(depot.Location{}, depot.ErrUnreachable)
+	m.RecordResult(depot.Location{}, depot.ErrUnreachable)
 	return m
 }
 
@@ -109,7 +109,7 @@ func TestNewWorkSkipsTheDelay(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		m := failingFor(t, 24*time.Hour, 0)
 		time.Sleep(24 * time.Hour)
-		m.Retry(depot.Location{})
+		m.RetryNow(depot.Location{})
 		time.Sleep(time.Minute)
 		if m.changes.Load() != 2 {
 			t.Errorf("the warning is %v after %d changes", m.Warning(), m.changes.Load())
@@ -122,9 +122,9 @@ func TestFormerDepotCausesNoWarning(t *testing.T) {
 		synctest.Test(t, func(t *testing.T) {
 			m := failingFor(t, 24*time.Hour, 0)
 			current := depot.Location{URL: "https://current.invalid"}
-			m.Retry(current)
-			m.Note(current, nil)
-			m.Note(depot.Location{URL: failing}, depot.ErrUnreachable)
+			m.RetryNow(current)
+			m.RecordResult(current, nil)
+			m.RecordResult(depot.Location{URL: failing}, depot.ErrUnreachable)
 			time.Sleep(time.Hour)
 			if got := m.Warning(); (got != nil) != wantWarning {
 				t.Errorf("after a failure at %s, the warning is %v", failing, got)

@@ -23,7 +23,7 @@ const joinTimeout = 5 * time.Minute
 
 // Join uses an admission file. It creates the machine's own secret, and stages it as generation 2 with the credential
 // from the file. That credential is never installed, and the first check-in makes it outdated. Until that check-in, Join can
-// be repeated. Request.Report and Request.Show are not used.
+// be repeated. Request.Report and Request.ShowCode are not used.
 func Join(ctx context.Context, p *plane.Client, file *join.Admission, r Request) (*wire.Credential, error) {
 	sealed, err := file.SealAudienceKey(r.AudienceKey)
 	if !file.OneTime.Empty() {
@@ -49,14 +49,14 @@ func Join(ctx context.Context, p *plane.Client, file *join.Admission, r Request)
 				Plane: file.Plane, Gate: file.Gate}, nil
 		}
 
-		if err := finalRefusal(failure, file); err != nil {
+		if err := explainPermanentFailure(failure, file); err != nil {
 			return nil, err
 		}
 		if tries == 0 {
-			r.Notice("%s; retrying for %v", failure, joinTimeout)
+			r.Noticef("%s; retrying for %v", failure, joinTimeout)
 		}
 		if tries == 1 && r.NetworkHint != "" && !errors.As(failure, new(*plane.Refusal)) {
-			r.Notice("%s", r.NetworkHint)
+			r.Noticef("%s", r.NetworkHint)
 		}
 
 		err := delays.Wait(ctx)
@@ -70,8 +70,8 @@ func Join(ctx context.Context, p *plane.Client, file *join.Admission, r Request)
 	}
 }
 
-// finalRefusal explains a failure that another try cannot change. It returns nil for other failures.
-func finalRefusal(failure error, file *join.Admission) error {
+// explainPermanentFailure explains a failure that another try cannot change. It returns nil for other failures.
+func explainPermanentFailure(failure error, file *join.Admission) error {
 	if errors.Is(failure, plane.ErrNotJoined) {
 		return fault.New(fault.Refused, tooold.CodePlane, "%w", failure).WithHint("update planed on all replicas, and admit the machine again")
 	}

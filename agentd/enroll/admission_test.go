@@ -29,7 +29,7 @@ func TestUnreachablePlaneGetsHintWhileJoinRetries(t *testing.T) {
 	ctx, interrupt := context.WithCancel(t.Context())
 	defer interrupt()
 	request := Request{Installation: secret.New(""), NetworkHint: "add --proxy URL"}
-	request.Notice = func(format string, args ...any) {
+	request.Noticef = func(format string, args ...any) {
 		if fmt.Sprintf(format, args...) == request.NetworkHint {
 			interrupt()
 		}

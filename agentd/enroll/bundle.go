@@ -23,12 +23,12 @@ import (
 // Bundle is an unpacked artifact in a directory, with its manifest and signature. The running
 // program is part of such an artifact.
 type Bundle struct {
-	Dir       string
-	ID        string
-	SignedBy  string
-	manifest  *artifact.Manifest
-	bytes     []byte
-	signature []byte
+	Dir           string
+	ID            string
+	SignedBy      string
+	manifest      *artifact.Manifest
+	manifestBytes []byte
+	signature     []byte
 }
 
 const (
@@ -37,7 +37,7 @@ const (
 )
 
 // OpenBundle verifies the signature of the manifest in dir (R3). The listed files are verified later, by
-// Bundle.Place.
+// Bundle.Install.
 func OpenBundle(dir string, signers artifact.Signers) (*Bundle, error) {
 	refuse := func(format string, args ...any) error {
 		return fault.New(fault.Refused, "artifact_refused", "the artifact in %s is refused: "+format, append([]any{dir}, args...)...)
@@ -45,7 +45,7 @@ func OpenBundle(dir string, signers artifact.Signers) (*Bundle, error) {
 	b := &Bundle{Dir: dir}
 
 	var err error
-	if b.bytes, err = artifact.ReadFile(filepath.Join(dir, artifact.ManifestFile), maxManifest); errors.Is(err, fs.ErrNotExist) {
+	if b.manifestBytes, err = artifact.ReadFile(filepath.Join(dir, artifact.ManifestFile), maxManifest); errors.Is(err, fs.ErrNotExist) {
 		return nil, refuse("it has no %s", artifact.ManifestFile).(*fault.Error).
 			WithHint("unpack fleet-agent-%s-%s.tar.gz into this directory, and copy the .json and .json.sig files that came with it into the same directory, as %s and %s",
 				runtime.GOOS, runtime.GOARCH, artifact.ManifestFile, artifact.SignatureFile)
@@ -59,17 +59,17 @@ func OpenBundle(dir string, signers artifact.Signers) (*Bundle, error) {
 		return nil, fmt.Errorf("cannot read the artifact: %w", err)
 	}
 
-	if b.SignedBy, err = signers.Verify(b.bytes, b.signature); err != nil {
+	if b.SignedBy, err = signers.Verify(b.manifestBytes, b.signature); err != nil {
 		return nil, refuse("%w", err)
 	}
-	if b.manifest, err = artifact.ParseManifest(b.bytes); err != nil {
+	if b.manifest, err = artifact.ParseManifest(b.manifestBytes); err != nil {
 		return nil, refuse("%w", err)
 	}
 	if b.manifest.OS != runtime.GOOS || b.manifest.Arch != runtime.GOARCH {
 		return nil, refuse("it is for %s/%s, but this machine is %s/%s", b.manifest.OS, b.manifest.Arch, runtime.GOOS, runtime.GOARCH)
 	}
 
-	b.ID = artifact.ID(b.bytes)
+	b.ID = artifact.ID(b.manifestBytes)
 	return b, nil
 }
 
@@ -92,19 +92,19 @@ func VersionIn(dir string) string {
 	return m.Version
 }
 
-// CurrentIntact reports whether the active version (the `current` symlink) is unmodified and signed by a
+// IsCurrentIntact reports whether the active version (the `current` symlink) is unmodified and signed by a
 // trusted key.
-func CurrentIntact(data string) bool {
+func IsCurrentIntact(data string) bool {
 	signers, err := artifact.LoadSigners(filepath.Join(data, SignersFile))
 	if err != nil {
 		return false
 	}
 	b, err := OpenBundle(filepath.Join(data, agentpath.CurrentLink), signers)
-	return err == nil && b.intact(b.Dir) == nil
+	return err == nil && b.verifyDir(b.Dir) == nil
 }
 
-// CurrentUnaltered reports whether the active version still matches the content hash under which it was installed.
-func CurrentUnaltered(data string) bool {
+// IsCurrentUnaltered reports whether the active version still matches the content hash under which it was installed.
+func IsCurrentUnaltered(data string) bool {
 	dir, err := filepath.EvalSymlinks(filepath.Join(data, agentpath.CurrentLink))
 	if err != nil {
 		return false
@@ -112,7 +112,7 @@ func CurrentUnaltered(data string) bool {
 	text, _ := artifact.ReadFile(filepath.Join(dir, artifact.ManifestFile), maxManifest)
 	b := &Bundle{ID: filepath.Base(dir)}
 	b.manifest, err = artifact.ParseManifest(text)
-	return err == nil && b.intact(dir) == nil
+	return err == nil && b.verifyDir(dir) == nil
 }
 
 // Store copies the artifact to a version directory. It hashes the files while it writes them, so
@@ -122,15 +122,15 @@ func (b *Bundle) Store(data string) error {
 	if err := os.MkdirAll(versions, 0o700); err != nil {
 		return fmt.Errorf("cannot create the versions directory: %w", err)
 	}
-	if final := filepath.Join(versions, b.ID); b.intact(final) != nil {
+	if final := filepath.Join(versions, b.ID); b.verifyDir(final) != nil {
 		return b.copy(versions, final)
 	}
 	return nil
 }
 
-// Place stores the artifact and the signers. It points the `current` symlink at the artifact, unless the
+// Install stores the artifact and the signers. It points the `current` symlink at the artifact, unless the
 // symlink already leads to an intact version signed by one of these signers.
-func (b *Bundle) Place(data string, signers artifact.Signers) error {
+func (b *Bundle) Install(data string, signers artifact.Signers) error {
 	if err := b.Store(data); err != nil {
 		return err
 	}
@@ -140,8 +140,8 @@ func (b *Bundle) Place(data string, signers artifact.Signers) error {
 	return b.setCurrent(data, signers)
 }
 
-// intact returns an error if a directory does not match the manifest.
-func (b *Bundle) intact(dir string) error {
+// verifyDir returns an error if a directory does not match the manifest.
+func (b *Bundle) verifyDir(dir string) error {
 	for _, f := range b.manifest.Files {
 		path := filepath.Join(dir, f.Path)
 		if f.Link != "" {
@@ -161,7 +161,7 @@ func (b *Bundle) intact(dir string) error {
 			return err
 		}
 
-		err = hashed(io.Discard, in, f)
+		err = copyAndVerify(io.Discard, in, f)
 		in.Close()
 		if err != nil {
 			return err
@@ -176,8 +176,8 @@ func (b *Bundle) intact(dir string) error {
 	return err
 }
 
-// hashed copies a file and compares its size and hash with the manifest.
-func hashed(w io.Writer, r io.Reader, f artifact.File) error {
+// copyAndVerify copies a file and compares its size and hash with the manifest.
+func copyAndVerify(w io.Writer, r io.Reader, f artifact.File) error {
 	h := sha256.New()
 	n, err := io.Copy(io.MultiWriter(w, h), io.LimitReader(r, f.Size+1))
 	if err != nil {
@@ -209,7 +209,7 @@ func (b *Bundle) copy(versions, final string) (err error) {
 		}
 	}
 
-	for name, content := range map[string][]byte{artifact.SignatureFile: b.signature, artifact.ManifestFile: b.bytes} {
+	for name, content := range map[string][]byte{artifact.SignatureFile: b.signature, artifact.ManifestFile: b.manifestBytes} {
 		if err := durable.WriteFile(filepath.Join(tmp, name), content, 0o644); err != nil {
 			return err
 		}
@@ -244,7 +244,7 @@ func (b *Bundle) copyFile(dir string, f artifact.File) error {
 	if err != nil {
 		return fmt.Errorf("cannot write the version: %w", err)
 	}
-	err = errors.Join(hashed(out, in, f), out.Chmod(fs.FileMode(f.Mode)), out.Sync(), out.Close())
+	err = errors.Join(copyAndVerify(out, in, f), out.Chmod(fs.FileMode(f.Mode)), out.Sync(), out.Close())
 	return err
 }
 
@@ -258,7 +258,7 @@ func (b *Bundle) setCurrent(data string, signers artifact.Signers) error {
 			return nil
 		}
 		dir := filepath.Join(data, to)
-		if other, err := OpenBundle(dir, signers); err == nil && other.intact(dir) == nil {
+		if other, err := OpenBundle(dir, signers); err == nil && other.verifyDir(dir) == nil {
 			return nil
 		}
 	}
@@ -278,9 +278,9 @@ func (b *Bundle) setCurrent(data string, signers artifact.Signers) error {
 	return durable.SyncDir(data)
 }
 
-// Installation reads the installation ID, or creates it if it is missing. The file is created atomically and is
+// InstallationID reads the installation ID, or creates it if it is missing. The file is created atomically and is
 // never overwritten.
-func Installation(data string) (secret.Text, error) {
+func InstallationID(data string) (secret.Text, error) {
 	path := filepath.Join(data, agentpath.InstallationFile)
 	b, err := durable.ReadPrivate(path, 4096)
 	if errors.Is(err, fs.ErrNotExist) {

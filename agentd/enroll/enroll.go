@@ -1,6 +1,6 @@
 // Package enroll admits a machine that fleet cannot reach over SSH. It gets a short code from the
 // plane, shows it, and waits until a logged-in user has approved it (R7). With an admission file, the user
-// has decided in advance (see Join). A copy of a disk image asks with its serial number (see Copy).
+// has decided in advance (see Join). A copy of a disk image asks with its serial number (see ImageCopy).
 //
 // # Secrets
 //
@@ -40,12 +40,12 @@ import (
 type Request struct {
 	SigningKey   machinekey.Public // only for an admission with one-time keys
 	Installation secret.Text
-	AudienceKey  order.AudienceKey // if it is zero, Await shows only a short code
+	AudienceKey  order.AudienceKey // if it is zero, AwaitApproval shows only a short code
 	Report       wire.EnrollReport
-	// Show shows the code and the URL to a person.
-	Show func(wire.EnrollAnswer, join.Code)
-	// Notice reports progress and temporary problems to the person.
-	Notice func(format string, args ...any)
+	// ShowCode shows the code and the URL to a person.
+	ShowCode func(wire.EnrollAnswer, join.Code)
+	// Noticef reports progress and temporary problems to the person.
+	Noticef func(format string, args ...any)
 	// NetworkHint, if set, is what Join suggests when it gets no response from the plane.
 	NetworkHint string
 }
@@ -57,11 +57,11 @@ type Approved struct {
 	Signer string // the approver's public key if the long code proves it, or ""
 }
 
-// Await asks for admission and waits until a person has decided or the request has
+// AwaitApproval asks for admission and waits until a person has decided or the request has
 // expired.
-func Await(ctx context.Context, p planeclient.Approver, r Request) (Approved, error) {
+func AwaitApproval(ctx context.Context, p planeclient.Approver, r Request) (Approved, error) {
 	cred := secret.New("fm_")
-	request := planeclient.ApprovalRequest{Installation: r.Installation.Digest(), Credential: cred.Digest(), Report: r.Report, Notice: r.Notice}
+	request := planeclient.ApprovalRequest{Installation: r.Installation.Digest(), Credential: cred.Digest(), Report: r.Report, Notice: r.Noticef}
 	code := join.NewCode()
 	if r.AudienceKey != (order.AudienceKey{}) {
 		sealed, err := code.SealAudienceKey(r.AudienceKey)
@@ -77,7 +77,7 @@ func Await(ctx context.Context, p planeclient.Approver, r Request) (Approved, er
 		if a.KeepsAudienceKey && request.SealedAudienceKey != nil {
 			shown.Secret = code.Secret
 		}
-		r.Show(a, shown)
+		r.ShowCode(a, shown)
 	}
 
 	got, err := planeclient.AwaitApproval(ctx, p, request)
@@ -95,7 +95,7 @@ func Await(ctx context.Context, p planeclient.Approver, r Request) (Approved, er
 
 	approved.Signer, err = code.OpenSigner(got.SealedSigner)
 	if err != nil {
-		r.Notice("not adding the approver's key, as sent by the plane, to the signers: %s", err)
+		r.Noticef("not adding the approver's key, as sent by the plane, to the signers: %s", err)
 	}
 
 	return approved, nil
@@ -104,9 +104,9 @@ func Await(ctx context.Context, p planeclient.Approver, r Request) (Approved, er
 var errGate = fault.New(fault.Refused, wire.CodeUnauthorized, "the plane refused the request: it requires the current gate token").
 	WithHint("pass the gate token with --gate-token-file FILE; planed status shows which version of the token is current")
 
-// Document returns the credential in the form that credential.Store.Install accepts. `gate` is the gate token
+// CredentialDocument returns the credential in the form that credential.Store.Install accepts. `gate` is the gate token
 // that the enrollment presented, or nil.
-func (a Approved) Document(planeURL, rootsPEM string, gate *wire.CredentialGate) *wire.Credential {
+func (a Approved) CredentialDocument(planeURL, rootsPEM string, gate *wire.CredentialGate) *wire.Credential {
 	return &wire.Credential{Schema: wire.SchemaCredential, Machine: a.Machine, Generation: a.Generation, Secret: a.Secret.Reveal(),
 		Plane: wire.CredentialPlane{URL: planeURL, RootsPEM: rootsPEM}, Gate: gate}
 }

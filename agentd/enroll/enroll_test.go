@@ -66,8 +66,8 @@ func lost() (wire.EnrollPollAnswer, error) {
 
 func await(ctx context.Context, p *fakePlane) (Approved, string, error) {
 	var said strings.Builder
-	a, err := Await(ctx, p, Request{Installation: secret.New(""), Show: func(a wire.EnrollAnswer, _ join.Code) { fmt.Fprintln(&said, a.Code) },
-		Notice: func(f string, args ...any) { fmt.Fprintf(&said, f+"\n", args...) }})
+	a, err := AwaitApproval(ctx, p, Request{Installation: secret.New(""), ShowCode: func(a wire.EnrollAnswer, _ join.Code) { fmt.Fprintln(&said, a.Code) },
+		Noticef: func(f string, args ...any) { fmt.Fprintf(&said, f+"\n", args...) }})
 	return a, said.String(), err
 }
 
@@ -91,7 +91,7 @@ func TestApprovalIsCollectedWithPollSecret(t *testing.T) { // R7
 			}
 		}
 
-		if doc := a.Document("https://plane", "system", nil); doc.Secret != a.Secret.Reveal() || doc.Machine != id || doc.Generation != 1 {
+		if doc := a.CredentialDocument("https://plane", "system", nil); doc.Secret != a.Secret.Reveal() || doc.Machine != id || doc.Generation != 1 {
 			t.Errorf("Document: got %+v, want the approved machine and secret at generation 1", doc.Machine)
 		}
 	})
@@ -206,13 +206,13 @@ func TestPlacedFilesMatchSignedManifest(t *testing.T) { // R3
 			t.Fatal(err)
 		}
 
-		if err := b.Place(data, signers); err != nil {
+		if err := b.Install(data, signers); err != nil {
 			t.Fatal(err)
 		}
 		if to, err := os.Readlink(filepath.Join(data, agentpath.CurrentLink)); err != nil || to != "versions/"+b.ID {
 			t.Fatalf("link: got %v, error %v; want the directory of the placed version", to, err)
 		}
-		if err := b.intact(filepath.Join(data, "versions", b.ID)); err != nil {
+		if err := b.verifyDir(filepath.Join(data, "versions", b.ID)); err != nil {
 			t.Fatal(err)
 		}
 
@@ -247,7 +247,7 @@ func TestEnrollReplacesOnlyUntrustedVersion(t *testing.T) { // R3, R4
 		install := func(dir string, signers artifact.Signers) string {
 			b, err := OpenBundle(dir, signers)
 			if err == nil {
-				err = b.Place(data, signers)
+				err = b.Install(data, signers)
 			}
 			if err != nil {
 				t.Fatalf("OpenBundle failed: name %v, %v", name, err)
@@ -293,7 +293,7 @@ func TestAlteredArtifactIsRefused(t *testing.T) { // R3
 		data := t.TempDir()
 		b, err := OpenBundle(dir, signers)
 		if err == nil {
-			err = b.Place(data, signers)
+			err = b.Install(data, signers)
 		}
 		if err == nil {
 			t.Errorf("%s: the artifact was placed", name)
@@ -313,12 +313,12 @@ func TestAlteredArtifactIsRefused(t *testing.T) { // R3
 
 func TestInstallationIDIsNeverReplaced(t *testing.T) { // R6
 	data := t.TempDir()
-	a, err := Installation(data)
+	a, err := InstallationID(data)
 	if err != nil {
 		t.Fatal(err)
 	}
 
-	b, err := Installation(data)
+	b, err := InstallationID(data)
 	if err != nil || a.Digest() != b.Digest() || len(a.Reveal()) != 32 {
 		t.Fatalf("Installation: got %v, want the same 32-character ID as before", err)
 	}
@@ -326,7 +326,7 @@ func TestInstallationIDIsNeverReplaced(t *testing.T) { // R6
 	if err := os.WriteFile(filepath.Join(data, agentpath.InstallationFile), []byte("torn"), 0o600); err != nil {
 		t.Fatal(err)
 	}
-	if _, err := Installation(data); fault.Of(err).Code != "installation_torn" {
+	if _, err := InstallationID(data); fault.Of(err).Code != "installation_torn" {
 		t.Fatalf(`Installation: got %v, want code "installation_torn"`, err)
 	}
 }

@@ -18,33 +18,33 @@ import (
 	"fleet.example/fleet/core/system/durable"
 )
 
-// askFor is how long a copy asks. The first-boot service then starts over, and so notices a new serial number.
-const askFor = 10 * time.Minute
+// imageRequestTimeout is how long a copy asks. The first-boot service then starts over, and so notices a new serial number.
+const imageRequestTimeout = 10 * time.Minute
 
-// ErrTaken means that the keys of a copy belong to another device, or to a machine that was deleted.
-var ErrTaken = errors.New("the keys on this disk were already used to join")
+// ErrKeysTaken means that the keys of a copy belong to another device, or to a machine that was deleted.
+var ErrKeysTaken = errors.New("the keys on this disk were already used to join")
 
-// ImagePlane is the part of planeclient.Client that a Copy uses.
+// ImagePlane is the part of planeclient.Client that a ImageCopy uses.
 type ImagePlane interface {
 	EnrollImage(ctx context.Context, credential secret.Text, r wire.ImageRequest) (wire.EnrollPollAnswer, error)
 }
 
-// Rotator is the part of plane.Client that a Copy uses.
+// Rotator is the part of plane.Client that a ImageCopy uses.
 type Rotator interface {
 	Rotate(ctx context.Context, cred credential.Credential, r wire.RotateRequest) error
 }
 
-// Copy is a copy of a disk image that has not joined yet.
+// ImageCopy is a copy of a disk image that has not joined yet.
 //
 // The invariant: one approval admits one device (R7). A disk that was copied after its first boot gives several devices
 // the same keys, and nothing in their hardware need differ. A device therefore makes another secret after the approval,
 // and joins only when the plane has rotated the approved credential to that secret. The plane does so for one secret.
 // The secret is on the disk before the plane learns of it, so Join can be repeated after a crash or a lost answer.
-type Copy struct {
-	Dir, Data string // the directories of the first-boot service and of the agent
-	Key       join.ImageKey
-	Plane     ImagePlane
-	Rotator   Rotator
+type ImageCopy struct {
+	FirstBootDir, DataDir string // the directories of the first-boot service and of the agent
+	Key                   join.ImageKey
+	Plane                 ImagePlane
+	Rotator               Rotator
 }
 
 // approval is the content of the file with that name.
@@ -53,12 +53,12 @@ type approval struct {
 	Secret string                `json:"secret"`
 }
 
-func (c Copy) approvalFile() string   { return filepath.Join(c.Dir, "approval") }
-func (c Copy) credentialFile() string { return filepath.Join(c.Dir, "credential") }
+func (c ImageCopy) approvalFile() string   { return filepath.Join(c.FirstBootDir, "approval") }
+func (c ImageCopy) credentialFile() string { return filepath.Join(c.FirstBootDir, "credential") }
 
 // Credential returns the secret with which the copy asks, and creates it at the first call. It outlasts a boot, so that a
 // machine still joins if it was off when somebody approved it.
-func (c Copy) Credential() (secret.Text, error) {
+func (c ImageCopy) Credential() (secret.Text, error) {
 	err := durable.CreateFile(c.credentialFile(), []byte(secret.New("fm_").Reveal()), 0o600)
 	if err != nil && !errors.Is(err, fs.ErrExist) {
 		return secret.Text{}, err
@@ -68,25 +68,25 @@ func (c Copy) Credential() (secret.Text, error) {
 }
 
 // Join waits for the approval, and makes it this device's own. "asking" is the result of Credential. Join returns at the
-// first failure, because the caller tries again. After ErrTaken, the next try has new keys.
-func (c Copy) Join(ctx context.Context, asking secret.Text, r join.Request) (Approved, error) {
+// first failure, because the caller tries again. After ErrKeysTaken, the next try has new keys.
+func (c ImageCopy) Join(ctx context.Context, asking secret.Text, r join.Request) (Approved, error) {
 	var got Approved
-	a, err := c.approval(ctx, asking, r)
+	a, err := c.loadOrAwaitApproval(ctx, asking, r)
 	if err == nil {
-		got, err = c.claim(ctx, asking, a)
+		got, err = c.claimApproval(ctx, asking, a)
 	}
-	if errors.Is(err, ErrTaken) {
-		err = errors.Join(err, c.forgetKeys())
+	if errors.Is(err, ErrKeysTaken) {
+		err = errors.Join(err, c.removeKeys())
 	}
 	return got, err
 }
 
-// approval returns the stored approval, or waits for one and stores it.
-func (c Copy) approval(ctx context.Context, asking secret.Text, r join.Request) (a approval, err error) {
+// loadOrAwaitApproval returns the stored approval, or waits for one and stores it.
+func (c ImageCopy) loadOrAwaitApproval(ctx context.Context, asking secret.Text, r join.Request) (a approval, err error) {
 	if err := durable.ReadJSON(c.approvalFile(), &a); err != nil || a.Secret != "" {
 		return a, err
 	}
-	if a.Answer, err = c.await(ctx, asking, r); err != nil {
+	if a.Answer, err = c.awaitApproval(ctx, asking, r); err != nil {
 		return a, err
 	}
 
@@ -99,20 +99,20 @@ func (c Copy) approval(ctx context.Context, asking secret.Text, r join.Request) 
 	return a, durable.WriteFile(c.approvalFile(), text, 0o600)
 }
 
-// await repeats a request until a person has approved it.
-func (c Copy) await(ctx context.Context, asking secret.Text, r join.Request) (got wire.EnrollPollAnswer, err error) {
+// awaitApproval repeats a request until a person has approved it.
+func (c ImageCopy) awaitApproval(ctx context.Context, asking secret.Text, r join.Request) (got wire.EnrollPollAnswer, err error) {
 	sealed, err := c.Key.SealRequest(r)
 	if err != nil {
 		return got, err
 	}
 
-	for end := time.Now().Add(askFor); time.Now().Before(end); {
+	for end := time.Now().Add(imageRequestTimeout); time.Now().Before(end); {
 		got, err = c.Plane.EnrollImage(ctx, asking, wire.ImageRequest{InstallationDigest: r.Installation.Hex(), Sealed: sealed, MakesNewKeys: true})
 		switch {
 		case err != nil:
 			return got, err
 		case got.Status == wire.EnrollTaken:
-			return got, ErrTaken
+			return got, ErrKeysTaken
 		case got.Status == wire.EnrollApproved && wire.IsMachineID(got.Machine) && got.Generation > 0:
 			return got, nil
 		}
@@ -127,8 +127,8 @@ func (c Copy) await(ctx context.Context, asking secret.Text, r join.Request) (go
 	return got, fault.New(fault.NeedPerson, "not_approved", "the machine has not been approved yet")
 }
 
-// claim stages the device's own secret, and repeats the request with that secret, whose first use ends the rotation.
-func (c Copy) claim(ctx context.Context, asking secret.Text, a approval) (Approved, error) {
+// claimApproval stages the device's own secret, and repeats the request with that secret, whose first use ends the rotation.
+func (c ImageCopy) claimApproval(ctx context.Context, asking secret.Text, a approval) (Approved, error) {
 	shared := credential.Credential{Machine: a.Answer.Machine, Generation: a.Answer.Generation, Secret: asking}
 	own := credential.Credential{Machine: shared.Machine, Generation: shared.Generation + 1, Secret: secret.Of(a.Secret)}
 	request := wire.RotateRequest{Generation: own.Generation, Digest: own.Secret.Digest().Hex()}
@@ -140,7 +140,7 @@ func (c Copy) claim(ctx context.Context, asking secret.Text, a approval) (Approv
 
 	switch code := refusalCode(err); {
 	case code == wire.CodeRevoked, code == wire.CodeUnauthorized && rotated:
-		return Approved{}, ErrTaken
+		return Approved{}, ErrKeysTaken
 	case code == wire.CodeUnauthorized: // another device has staged its secret meanwhile, or the plane was restored
 		return Approved{}, errors.Join(err, durable.Remove(c.approvalFile()))
 	case err != nil:
@@ -159,9 +159,9 @@ func refusalCode(err error) string {
 	return ""
 }
 
-// forgetKeys removes the files last by which the plane knows the copy, so an interrupted call leads to ErrTaken again.
-func (c Copy) forgetKeys() error {
-	data := func(name string) string { return filepath.Join(c.Data, name) }
+// removeKeys removes the files last by which the plane knows the copy, so an interrupted call leads to ErrKeysTaken again.
+func (c ImageCopy) removeKeys() error {
+	data := func(name string) string { return filepath.Join(c.DataDir, name) }
 	for _, file := range []string{data(agentpath.OrdersNoteFile), data(agentpath.OrdersFile), data(agentpath.SigningKeyFile),
 		c.credentialFile(), data(agentpath.InstallationFile), c.approvalFile()} {
 		if err := durable.Remove(file); err != nil {

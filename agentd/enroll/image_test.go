@@ -49,9 +49,9 @@ func (p *approvingPlane) Rotate(_ context.Context, by credential.Credential, r w
 
 var sharedSecret = secret.Of("the credential in the image")
 
-func bootedCopy(t *testing.T, p *approvingPlane) Copy {
-	c := Copy{Dir: t.TempDir(), Data: t.TempDir(), Key: join.NewImageKey(), Plane: p, Rotator: p}
-	if _, err := Installation(c.Data); err != nil {
+func bootedCopy(t *testing.T, p *approvingPlane) ImageCopy {
+	c := ImageCopy{FirstBootDir: t.TempDir(), DataDir: t.TempDir(), Key: join.NewImageKey(), Plane: p, Rotator: p}
+	if _, err := InstallationID(c.DataDir); err != nil {
 		t.Fatal(err)
 	}
 	return c
@@ -60,7 +60,7 @@ func bootedCopy(t *testing.T, p *approvingPlane) Copy {
 func TestOneApprovalAdmitsOneDevice(t *testing.T) { // R7
 	for twinAfter := 1; twinAfter <= 2; twinAfter++ {
 		p := &approvingPlane{current: sharedSecret.Digest().Hex()}
-		copies := []Copy{bootedCopy(t, p), bootedCopy(t, p)}
+		copies := []ImageCopy{bootedCopy(t, p), bootedCopy(t, p)}
 		results := make([]error, len(copies))
 		try := func(i int) { _, results[i] = copies[i].Join(t.Context(), sharedSecret, join.Request{}) }
 
@@ -78,11 +78,11 @@ func TestOneApprovalAdmitsOneDevice(t *testing.T) { // R7
 
 		joined := 0
 		for i, err := range results {
-			_, missing := os.Stat(filepath.Join(copies[i].Data, agentpath.InstallationFile))
+			_, missing := os.Stat(filepath.Join(copies[i].DataDir, agentpath.InstallationFile))
 			if err == nil {
 				joined++
 			}
-			if (err == nil) != (missing == nil) || err != nil && !errors.Is(err, ErrTaken) {
+			if (err == nil) != (missing == nil) || err != nil && !errors.Is(err, ErrKeysTaken) {
 				t.Errorf("after rotation %d, device %d: got %v, and for its keys %v", twinAfter, i, err, missing)
 			}
 		}

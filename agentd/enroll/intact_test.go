@@ -39,7 +39,7 @@ func TestInstalledVersionMustMatchManifest(t *testing.T) { // R3
 
 		files := []artifact.File{{Path: "agentd", Size: 5, SHA256: artifact.ID([]byte("agent"))}, {Path: "link", Link: "agentd"}}
 		b := &Bundle{ID: artifact.ID([]byte("signed")), manifest: &artifact.Manifest{Files: files}}
-		if err := b.intact(dir); (err == nil) != (name == "intact") {
+		if err := b.verifyDir(dir); (err == nil) != (name == "intact") {
 			t.Errorf("%s: got %v", name, err)
 		}
 	}
@@ -80,8 +80,8 @@ func TestCurrentVersionIsIntactOnlyIfUnalteredAndTrusted(t *testing.T) { // R3, 
 	}
 
 	check := func(situation string, unaltered, intact bool) {
-		if CurrentUnaltered(data) != unaltered || CurrentIntact(data) != intact {
-			t.Errorf("%s: got unaltered %t, intact %t", situation, CurrentUnaltered(data), CurrentIntact(data))
+		if IsCurrentUnaltered(data) != unaltered || IsCurrentIntact(data) != intact {
+			t.Errorf("%s: got unaltered %t, intact %t", situation, IsCurrentUnaltered(data), IsCurrentIntact(data))
 		}
 	}
 

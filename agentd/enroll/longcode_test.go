@@ -44,11 +44,11 @@ func TestOnlyReaderOfLongCodeBecomesSigner(t *testing.T) { // R7, R37
 				p.sealedSigner, _ = c.seals(code).SealSigner("key")
 			}
 
-			got, err := Await(t.Context(), p, Request{
+			got, err := AwaitApproval(t.Context(), p, Request{
 				Installation: secret.New(""),
 				AudienceKey:  order.AudienceKey{Audience: "a", EncryptionKey: "r"},
-				Show:         show,
-				Notice:       t.Logf,
+				ShowCode:     show,
+				Noticef:      t.Logf,
 			})
 			if err != nil || got.Signer != c.want {
 				t.Errorf("%s: got the signer %q, %v; want %q", name, got.Signer, err, c.want)

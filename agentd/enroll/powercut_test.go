@@ -18,7 +18,7 @@ func TestPlacedVersionIsFlushed(t *testing.T) { // R6
 
 		data := disk.Watch(t.TempDir())
 		disk.RequireBefore(filepath.Join(data, agentpath.CurrentLink), filepath.Join(data, agentpath.VersionsDir))
-		if err := b.Place(data, signers); err != nil {
+		if err := b.Install(data, signers); err != nil {
 			t.Fatal(err)
 		}
 		disk.Require(data)

@@ -28,17 +28,17 @@ const bootJitter = time.Minute
 
 // Reader keeps the facts of the machine. It is safe for concurrent use.
 type Reader struct {
-	Dir string // the directory of the custom facts
-	Log hclog.Logger
-	// Sessions is called only if the machine's owner has asked for the counts.
-	Sessions func() (counts wire.SessionCounts, notices uint64)
+	CustomDir string // the directory of the custom facts
+	Log       hclog.Logger
+	// CountSessions is called only if the machine's owner has asked for the counts.
+	CountSessions func() (counts wire.SessionCounts, notices uint64)
 
 	last       atomic.Pointer[map[string]string]
-	refreshing atomic.Bool // a Read that Fresh has started has not returned
+	refreshing atomic.Bool // a Read that ReadWithTimeout has started has not returned
 
-	mu      sync.Mutex // held during Read
-	boot    time.Time
-	ignored []string // what the last Read ignored, so that the log says it once
+	mu               sync.Mutex // held during Read
+	reportedBootTime time.Time
+	lastIgnored      []string // what the last Read ignored, so that the log says it once
 }
 
 // Last returns the facts, or nil before the first Read. It never waits. The caller must not change the map.
@@ -49,9 +49,9 @@ func (r *Reader) Last() map[string]string {
 	return nil
 }
 
-// Fresh collects and returns the facts. It returns nil if that takes longer than `limit`, or if an earlier call still
+// ReadWithTimeout collects and returns the facts. It returns nil if that takes longer than `limit`, or if an earlier call still
 // waits for the disk.
-func (r *Reader) Fresh(limit time.Duration) map[string]string {
+func (r *Reader) ReadWithTimeout(limit time.Duration) map[string]string {
 	if r.refreshing.Swap(true) {
 		return nil
 	}
@@ -76,23 +76,23 @@ func (r *Reader) Read() {
 	r.mu.Lock()
 	defer r.mu.Unlock()
 
-	facts, ignored := readCustom(r.Dir)
-	if !slices.Equal(ignored, r.ignored) {
+	facts, ignored := readCustom(r.CustomDir)
+	if !slices.Equal(ignored, r.lastIgnored) {
 		for _, why := range ignored {
 			r.Log.Warn("ignoring facts", "why", why)
 		}
-		r.ignored = ignored
+		r.lastIgnored = ignored
 	}
 
 	release := kernelRelease()
 	facts[wire.FactKernel] = release
 	facts[wire.FactDistribution], facts[wire.FactDistributionVersion] = distribution()
-	facts[wire.FactRebootDue] = rebootDue(release)
+	facts[wire.FactRebootDue] = rebootDueFact(release)
 	facts[wire.FactHostname], _ = os.Hostname()
-	facts[wire.FactBootTime] = r.steadyBoot(bootTime())
+	facts[wire.FactBootTime] = r.stableBootTime(bootTime())
 	facts[wire.FactUTCOffset] = time.Now().In(clock.Zone()).Format(wire.UTCOffsetLayout)
 	if facts[wire.FactReportSessions] == "yes" {
-		counts, notices := r.Sessions()
+		counts, notices := r.CountSessions()
 		facts[wire.FactSessionsWaiting] = strconv.Itoa(counts.Waiting)
 		facts[wire.FactSessionsUnread] = strconv.Itoa(counts.Unread)
 		facts[wire.FactSessionNotices] = strconv.FormatUint(notices, 10)
@@ -102,15 +102,15 @@ func (r *Reader) Read() {
 	r.last.Store(&facts)
 }
 
-// steadyBoot returns the boot time to report, or "" if it is unknown.
-func (r *Reader) steadyBoot(computed time.Time) string {
+// stableBootTime returns the boot time to report, or "" if it is unknown.
+func (r *Reader) stableBootTime(computed time.Time) string {
 	if computed.IsZero() {
 		return ""
 	}
-	if computed.Sub(r.boot).Abs() > bootJitter {
-		r.boot = computed.Round(0) // without its monotonic reading, so that the comparison sees a step of the clock
+	if computed.Sub(r.reportedBootTime).Abs() > bootJitter {
+		r.reportedBootTime = computed.Round(0) // without its monotonic reading, so that the comparison sees a step of the clock
 	}
-	return r.boot.UTC().Format(time.RFC3339)
+	return r.reportedBootTime.UTC().Format(time.RFC3339)
 }
 
 func kernelRelease() string {

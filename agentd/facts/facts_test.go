@@ -69,8 +69,8 @@ func TestFactsBeyondLimitAreIgnored(t *testing.T) {
 
 func TestIdleMachineRepeatsItsFactsAndItsWarningOnce(t *testing.T) { // R44
 	var log strings.Builder
-	r := &Reader{Dir: t.TempDir(), Log: hclog.New(&hclog.LoggerOptions{Output: &log})}
-	write(t, filepath.Join(r.Dir, "app"), "app=1\nbad")
+	r := &Reader{CustomDir: t.TempDir(), Log: hclog.New(&hclog.LoggerOptions{Output: &log})}
+	write(t, filepath.Join(r.CustomDir, "app"), "app=1\nbad")
 	r.Read()
 	first := r.Last()
 	r.Read()
@@ -90,7 +90,7 @@ func TestBootTimeFollowsOnlyStepsOfClock(t *testing.T) {
 		off  time.Duration
 		want string
 	}{{0, "03:04:05"}, {time.Second, "03:04:05"}, {-time.Second, "03:04:05"}, {time.Hour, "04:04:05"}} {
-		if got := r.steadyBoot(boot.Add(step.off)); got != "2030-01-02T"+step.want+"Z" {
+		if got := r.stableBootTime(boot.Add(step.off)); got != "2030-01-02T"+step.want+"Z" {
 			t.Errorf("at %s: got %s, want %s", step.off, got, step.want)
 		}
 	}

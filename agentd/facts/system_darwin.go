@@ -19,5 +19,5 @@ func bootTime() time.Time {
 	return time.Unix(at.Unix())
 }
 
-// rebootDue returns "", because macOS does not say whether a reboot is due.
-func rebootDue(string) string { return "" }
+// rebootDueFact returns "", because macOS does not say whether a reboot is due.
+func rebootDueFact(string) string { return "" }

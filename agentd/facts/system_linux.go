@@ -38,8 +38,8 @@ func bootTime() time.Time {
 	return time.Now().Add(-time.Duration(info.Uptime) * time.Second)
 }
 
-// systemStart returns when the first process started, because the boot of a container does not start a kernel.
-func systemStart() time.Time {
+// initStartTime returns when the first process started, because the boot of a container does not start a kernel.
+func initStartTime() time.Time {
 	const startField, tick = 19, 10 * time.Millisecond // see proc_pid_stat(5); the field counts from the one after the name
 	stat, _ := readSmallFile("/proc/1/stat")
 	fields := strings.Fields(stat[strings.LastIndexByte(stat, ')')+1:])
@@ -50,8 +50,8 @@ func systemStart() time.Time {
 	return bootTime().Add(time.Duration(ticks) * tick)
 }
 
-func rebootDue(release string) string {
-	if needsReboot("/", release, systemStart()) {
+func rebootDueFact(release string) string {
+	if needsReboot("/", release, initStartTime()) {
 		return "yes"
 	}
 	return "no"

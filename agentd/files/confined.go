@@ -29,7 +29,7 @@ func Confine(dirs ...string) (*Confined, error) {
 		}
 		if i == 0 || (!errors.Is(err, fs.ErrNotExist) && !errors.Is(err, syscall.ENOTDIR)) {
 			c.Close()
-			return nil, refusal(err, dir)
+			return nil, toRefusal(err, dir)
 		}
 	}
 
@@ -70,7 +70,7 @@ func (c *Confined) Close() {
 	}
 }
 
-func (c *Confined) find(op, name string) (*os.Root, string, error) {
+func (c *Confined) rootFor(op, name string) (*os.Root, string, error) {
 	for _, r := range c.roots {
 		if name == r.dir {
 			return r.root, ".", nil
@@ -87,7 +87,7 @@ func (c *Confined) find(op, name string) (*os.Root, string, error) {
 }
 
 func (c *Confined) Lstat(name string) (fs.FileInfo, error) {
-	r, rel, err := c.find("lstat", name)
+	r, rel, err := c.rootFor("lstat", name)
 	if err != nil {
 		return nil, err
 	}
@@ -95,7 +95,7 @@ func (c *Confined) Lstat(name string) (fs.FileInfo, error) {
 }
 
 func (c *Confined) Stat(name string) (fs.FileInfo, error) {
-	r, rel, err := c.find("stat", name)
+	r, rel, err := c.rootFor("stat", name)
 	if err != nil {
 		return nil, err
 	}
@@ -103,7 +103,7 @@ func (c *Confined) Stat(name string) (fs.FileInfo, error) {
 }
 
 func (c *Confined) OpenFile(name string, flag int, perm fs.FileMode) (*os.File, error) {
-	r, rel, err := c.find("open", name)
+	r, rel, err := c.rootFor("open", name)
 	if err != nil {
 		return nil, err
 	}
@@ -111,7 +111,7 @@ func (c *Confined) OpenFile(name string, flag int, perm fs.FileMode) (*os.File, 
 }
 
 func (c *Confined) Readlink(name string) (string, error) {
-	r, rel, err := c.find("readlink", name)
+	r, rel, err := c.rootFor("readlink", name)
 	if err != nil {
 		return "", err
 	}
@@ -119,7 +119,7 @@ func (c *Confined) Readlink(name string) (string, error) {
 }
 
 func (c *Confined) Remove(name string) error {
-	r, rel, err := c.find("remove", name)
+	r, rel, err := c.rootFor("remove", name)
 	if err != nil {
 		return err
 	}
@@ -127,20 +127,20 @@ func (c *Confined) Remove(name string) error {
 }
 
 func (c *Confined) Link(from, to string) error {
-	return c.both("link", from, to, (*os.Root).Link)
+	return c.inSameRoot("link", from, to, (*os.Root).Link)
 }
 
 func (c *Confined) Rename(from, to string) error {
-	return c.both("rename", from, to, (*os.Root).Rename)
+	return c.inSameRoot("rename", from, to, (*os.Root).Rename)
 }
 
-func (c *Confined) both(op, from, to string, do func(r *os.Root, from, to string) error) error {
-	a, relFrom, err := c.find(op, from)
+func (c *Confined) inSameRoot(op, from, to string, do func(r *os.Root, from, to string) error) error {
+	a, relFrom, err := c.rootFor(op, from)
 	if err != nil {
 		return err
 	}
 
-	b, relTo, err := c.find(op, to)
+	b, relTo, err := c.rootFor(op, to)
 	if err != nil {
 		return err
 	}
@@ -151,14 +151,14 @@ func (c *Confined) both(op, from, to string, do func(r *os.Root, from, to string
 	return do(a, relFrom, relTo)
 }
 
-// Within returns a Files that can access only the given tree. Relative paths start at home. The
+// ConfinedTo returns a Files that can access only the given tree. Relative paths start at home. The
 // returned Files shares its locks with f.
-func (f *Files) Within(tree Tree, home string) *Files {
+func (f *Files) ConfinedTo(tree Tree, home string) *Files {
 	return &Files{Tree: tree, Home: home, Umask: f.Umask, parent: f}
 }
 
 func (c *Confined) Mkdir(name string, perm fs.FileMode) error {
-	r, rel, err := c.find("mkdir", name)
+	r, rel, err := c.rootFor("mkdir", name)
 	if err != nil {
 		return err
 	}

@@ -29,9 +29,9 @@ func TestConfinedSocketsAndWatchesStayInside(t *testing.T) { // R33
 	}
 	defer tree.Close()
 
-	f := free.Within(tree, dir+"/site")
+	f := free.ConfinedTo(tree, dir+"/site")
 	for at, want := range map[string]bool{dir + "/site": true, "in": true, "out": false, "../site2": false, dir + "/site2": false} {
-		_, release, socketErr := f.Socket(at + "/s")
+		_, release, socketErr := f.SocketPath(at + "/s")
 		if socketErr == nil {
 			release()
 		}
@@ -44,7 +44,7 @@ func TestConfinedSocketsAndWatchesStayInside(t *testing.T) { // R33
 		}
 	}
 
-	if _, _, err := f.Socket("in"); code(err) != wire.CodeNotAFile {
+	if _, _, err := f.SocketPath("in"); code(err) != wire.CodeNotAFile {
 		t.Errorf("directory as socket: got %v", err)
 	}
 }

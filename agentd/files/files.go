@@ -11,7 +11,7 @@
 //     makes it between that check and the rename.
 //   - Opening a file never blocks. The package checks the file type first, opens only regular files and
 //     directories, and uses O_NONBLOCK.
-//   - The Unchanged method tells a reader whether the file changed while it was being read.
+//   - The CheckUnchanged method tells a reader whether the file changed while it was being read.
 //
 // If a Tree is an *os.Root, no path, symlink or race leads out of it. The package knows nothing
 // about HTTP and tokens.
@@ -41,7 +41,7 @@ import (
 )
 
 // Tree is the set of files that can be accessed. It is implemented by *os.Root, Confined and
-// Everything.
+// Unconfined.
 type Tree interface {
 	Lstat(name string) (fs.FileInfo, error)
 	Stat(name string) (fs.FileInfo, error)
@@ -53,19 +53,19 @@ type Tree interface {
 	Mkdir(name string, perm fs.FileMode) error
 }
 
-// Everything is a Tree of all files that the account can access.
-type Everything struct{}
+// Unconfined is a Tree of all files that the account can access.
+type Unconfined struct{}
 
-func (Everything) Lstat(name string) (fs.FileInfo, error) { return os.Lstat(name) }
-func (Everything) Stat(name string) (fs.FileInfo, error)  { return os.Stat(name) }
-func (Everything) OpenFile(name string, flag int, perm fs.FileMode) (*os.File, error) {
+func (Unconfined) Lstat(name string) (fs.FileInfo, error) { return os.Lstat(name) }
+func (Unconfined) Stat(name string) (fs.FileInfo, error)  { return os.Stat(name) }
+func (Unconfined) OpenFile(name string, flag int, perm fs.FileMode) (*os.File, error) {
 	return os.OpenFile(name, flag, perm)
 }
-func (Everything) Mkdir(name string, perm fs.FileMode) error { return os.Mkdir(name, perm) }
-func (Everything) Readlink(name string) (string, error)      { return os.Readlink(name) }
-func (Everything) Link(from, to string) error                { return os.Link(from, to) }
-func (Everything) Rename(from, to string) error              { return os.Rename(from, to) }
-func (Everything) Remove(name string) error                  { return os.Remove(name) }
+func (Unconfined) Mkdir(name string, perm fs.FileMode) error { return os.Mkdir(name, perm) }
+func (Unconfined) Readlink(name string) (string, error)      { return os.Readlink(name) }
+func (Unconfined) Link(from, to string) error                { return os.Link(from, to) }
+func (Unconfined) Rename(from, to string) error              { return os.Rename(from, to) }
+func (Unconfined) Remove(name string) error                  { return os.Remove(name) }
 
 // Files gives access to the files in one Tree. It is safe for concurrent use.
 type Files struct {
@@ -73,17 +73,17 @@ type Files struct {
 	Home  string // relative paths start here
 	Umask fs.FileMode
 
-	owners owners
-	parent *Files // if set, this Files uses the locks of parent (see Within)
+	owners ownerCache
+	parent *Files // if set, this Files uses the locks of parent (see ConfinedTo)
 
-	mu    sync.Mutex
-	names map[string]*nameLock // locks for the directory entries that are being written or removed
+	mu         sync.Mutex
+	locksByKey map[string]*nameLock // locks for the directory entries that are being written or removed
 }
 
 // nameLock is the lock of one directory entry.
 type nameLock struct {
 	sync.Mutex
-	users int
+	refs int
 }
 
 // lockKey identifies a directory entry by its directory and name, so that all spellings of a
@@ -98,23 +98,23 @@ func (f *Files) lockKey(at string) string {
 	return path.Clean(at)
 }
 
-// lock locks the directory entry that a path refers to.
-func (f *Files) lock(at string) (unlock func()) {
+// lockEntry locks the directory entry that a path refers to.
+func (f *Files) lockEntry(at string) (unlock func()) {
 	at = f.lockKey(at)
 	if f.parent != nil {
 		f = f.parent
 	}
 
 	f.mu.Lock()
-	if f.names == nil {
-		f.names = map[string]*nameLock{}
+	if f.locksByKey == nil {
+		f.locksByKey = map[string]*nameLock{}
 	}
-	n := f.names[at]
+	n := f.locksByKey[at]
 	if n == nil {
 		n = &nameLock{}
-		f.names[at] = n
+		f.locksByKey[at] = n
 	}
-	n.users++
+	n.refs++
 	f.mu.Unlock()
 
 	n.Lock()
@@ -122,8 +122,8 @@ func (f *Files) lock(at string) (unlock func()) {
 		n.Unlock()
 		f.mu.Lock()
 		defer f.mu.Unlock()
-		if n.users--; n.users == 0 {
-			delete(f.names, at)
+		if n.refs--; n.refs == 0 {
+			delete(f.locksByKey, at)
 		}
 	}
 }
@@ -164,7 +164,7 @@ func (f *Files) Stat(p string, follow bool) (*wire.FileInfo, error) {
 
 	st, err := stat(at)
 	if err != nil {
-		return nil, refusal(err, at)
+		return nil, toRefusal(err, at)
 	}
 
 	return f.describe(at, st), nil
@@ -175,7 +175,7 @@ func (f *Files) describe(at string, st fs.FileInfo) *wire.FileInfo {
 		Mode: fmt.Sprintf("%04o", durable.Permissions(st.Mode())), ModifiedAt: wire.Time{Time: st.ModTime()}, ETag: etag(st)}
 	if s, ok := st.Sys().(*syscall.Stat_t); ok {
 		i.UID, i.GID = int(s.Uid), int(s.Gid)
-		i.User, i.Group = f.owners.names(i.UID, i.GID)
+		i.User, i.Group = f.owners.lookup(i.UID, i.GID)
 	}
 
 	if i.Type == wire.FileSymlink {
@@ -229,33 +229,33 @@ func (f *Files) Open(p string) (*os.File, *wire.FileInfo, error) {
 
 	st, err := f.Tree.Stat(at) // check first: opening a device can have side effects
 	if err == nil {
-		err = regular(st, at)
+		err = requireRegular(st, at)
 	}
 	if err != nil {
-		return nil, nil, refusal(err, at)
+		return nil, nil, toRefusal(err, at)
 	}
 
 	file, err := f.Tree.OpenFile(at, os.O_RDONLY|unix.O_NONBLOCK|unix.O_NOCTTY, 0)
 	if err != nil {
-		return nil, nil, refusal(err, at)
+		return nil, nil, toRefusal(err, at)
 	}
 
 	if st, err = file.Stat(); err == nil {
-		err = regular(st, at)
+		err = requireRegular(st, at)
 	}
 	if err != nil {
 		file.Close()
-		return nil, nil, refusal(err, at)
+		return nil, nil, toRefusal(err, at)
 	}
 
 	return file, f.describe(at, st), nil
 }
 
-// Unchanged returns an error if the file has changed since Open.
-func (f *Files) Unchanged(file *os.File, before *wire.FileInfo) error {
+// CheckUnchanged returns an error if the file has changed since Open.
+func (f *Files) CheckUnchanged(file *os.File, before *wire.FileInfo) error {
 	st, err := file.Stat()
 	if err != nil {
-		return refusal(err, string(before.Path))
+		return toRefusal(err, string(before.Path))
 	}
 	if etag(st) != before.ETag {
 		return wire.Refuse(wire.CodeChanged, "%s changed while it was being read", before.Path)
@@ -275,15 +275,15 @@ func OnlyGrew(file *os.File, before *wire.FileInfo, part *io.SectionReader, sum 
 	return err == nil && bytes.Equal(second.Sum(nil), sum)
 }
 
-func regular(st fs.FileInfo, at string) error {
+func requireRegular(st fs.FileInfo, at string) error {
 	if !st.Mode().IsRegular() {
 		return wire.Refuse(wire.CodeNotAFile, "%s is a %s, not a file", at, fileType(st.Mode()))
 	}
 	return nil
 }
 
-// listAtOnce is how many entries are read at once. A directory can have millions of entries.
-const listAtOnce = 512
+// listBatchSize is how many entries are read at once. A directory can have millions of entries.
+const listBatchSize = 512
 
 // List calls each() for every entry of a directory, in the directory's order. It skips entries that
 // disappear in the meantime. If each() returns an error, List stops and returns that error.
@@ -295,7 +295,7 @@ func (f *Files) List(p string, each func(*wire.FileInfo) error) error {
 
 	st, err := f.Tree.Stat(at)
 	if err != nil {
-		return refusal(err, at)
+		return toRefusal(err, at)
 	}
 	if !st.IsDir() {
 		return wire.Refuse(wire.CodeNotADir, "%s is a %s, not a directory", at, fileType(st.Mode()))
@@ -303,19 +303,19 @@ func (f *Files) List(p string, each func(*wire.FileInfo) error) error {
 
 	dir, err := f.Tree.OpenFile(at, os.O_RDONLY|unix.O_DIRECTORY|unix.O_NONBLOCK, 0)
 	if err != nil {
-		return refusal(err, at)
+		return toRefusal(err, at)
 	}
 	defer dir.Close()
 
 	for {
-		entries, err := dir.ReadDir(listAtOnce)
+		entries, err := dir.ReadDir(listBatchSize)
 		for _, e := range entries {
 			st, err := e.Info()
 			if errors.Is(err, fs.ErrNotExist) {
 				continue
 			}
 			if err != nil {
-				return refusal(err, at)
+				return toRefusal(err, at)
 			}
 			if err := each(f.describe(strings.TrimRight(at, "/")+"/"+e.Name(), st)); err != nil {
 				return err
@@ -326,7 +326,7 @@ func (f *Files) List(p string, each func(*wire.FileInfo) error) error {
 		case err == io.EOF:
 			return nil
 		case err != nil:
-			return refusal(err, at)
+			return toRefusal(err, at)
 		}
 	}
 }
@@ -376,12 +376,12 @@ func (f *Files) Remove(p, tag string, all bool) error {
 		return wire.Refuse(wire.CodeBadRequest, "cannot remove %s: the path must not end in . or ..", at)
 	}
 
-	unlock := f.lock(at)
+	unlock := f.lockEntry(at)
 	defer unlock()
 
 	st, err := f.Tree.Lstat(strings.TrimRight(at, "/"))
 	if err != nil {
-		return refusal(err, at)
+		return toRefusal(err, at)
 	}
 	if tag != "" && etag(st) != tag {
 		return etagMismatch(at)
@@ -393,7 +393,7 @@ func (f *Files) Remove(p, tag string, all bool) error {
 		err = f.removeTree(name)
 	}
 
-	return refusal(err, at)
+	return toRefusal(err, at)
 }
 
 // removeTree removes a directory with its contents, except for mount points.
@@ -415,8 +415,8 @@ func etagMismatch(at string) error {
 	return wire.Refuse(wire.CodePrecondition, "%s does not match the given ETag", at)
 }
 
-// refusal converts a system error to a wire.Refusal. It returns nil if err is nil.
-func refusal(err error, at string) error {
+// toRefusal converts a system error to a wire.Refusal. It returns nil if err is nil.
+func toRefusal(err error, at string) error {
 	if err == nil {
 		return nil
 	}

@@ -21,7 +21,7 @@ import (
 
 func newFiles(t *testing.T) (*Files, string) {
 	dir := t.TempDir()
-	return &Files{Tree: Everything{}, Home: dir, Umask: 0o027}, dir
+	return &Files{Tree: Unconfined{}, Home: dir, Umask: 0o027}, dir
 }
 
 func code(err error) string {
@@ -34,7 +34,9 @@ func code(err error) string {
 	return ""
 }
 
-func content(path, body string) Content { return Content{Path: path, Body: strings.NewReader(body)} }
+func content(path, body string) WriteRequest {
+	return WriteRequest{Path: path, Body: strings.NewReader(body)}
+}
 
 func writeFile(t *testing.T, path, body string, mode uint32) {
 	t.Helper()
@@ -75,7 +77,7 @@ func TestWriteKeepsMode(t *testing.T) {
 	}
 
 	checkContent(t, dir+"/run.sh", "new")
-	if i, err = f.Write(Content{Path: "run.sh", Body: strings.NewReader("x"), Mode: "600"}); err != nil || i.Mode != "0600" {
+	if i, err = f.Write(WriteRequest{Path: "run.sh", Body: strings.NewReader("x"), Mode: "600"}); err != nil || i.Mode != "0600" {
 		t.Errorf(`Write: got %+v, error %v; want Mode = "0600" and no error`, i, err)
 	}
 
@@ -189,15 +191,15 @@ func (c brokenReader) Read(p []byte) (int, error) {
 func TestFailedWriteKeepsOldFile(t *testing.T) {
 	f, dir := newFiles(t)
 	writeFile(t, dir+"/x", "old", 0o644)
-	for name, c := range map[string]Content{
+	for name, c := range map[string]WriteRequest{
 		"cut short":             {Path: "x", Body: brokenReader{strings.NewReader("new, but not a")}},
-		"damaged":               {Path: "x", Body: strings.NewReader("new"), Sum: func() string { return strings.Repeat("0", 64) }},
+		"damaged":               {Path: "x", Body: strings.NewReader("new"), ExpectedSum: func() string { return strings.Repeat("0", 64) }},
 		"invalid mode":          {Path: "x", Body: strings.NewReader("new"), Mode: "0888"},
 		"mode too large":        {Path: "x", Body: strings.NewReader("new"), Mode: "17777"},
 		"unknown policy":        {Path: "x", Body: strings.NewReader("new"), OnConflict: "overwrite"},
 		"must not exist":        {Path: "x", Body: strings.NewReader("new"), OnConflict: wire.ConflictFail},
-		"other etag":            {Path: "x", Body: strings.NewReader("new"), Match: "abc"},
-		"must exist":            {Path: "y", Body: strings.NewReader("new"), Match: "*"},
+		"other etag":            {Path: "x", Body: strings.NewReader("new"), IfMatch: "abc"},
+		"must exist":            {Path: "y", Body: strings.NewReader("new"), IfMatch: "*"},
 		"sent invalid JSON":     {Path: "x", Body: strings.NewReader("{"), OnConflict: wire.ConflictMergeJSON},
 		"existing invalid JSON": {Path: "x", Body: strings.NewReader("{}"), OnConflict: wire.ConflictMergeJSON},
 		"an array":              {Path: "y", Body: strings.NewReader("[]"), OnConflict: wire.ConflictMergeJSON},
@@ -211,7 +213,7 @@ func TestFailedWriteKeepsOldFile(t *testing.T) {
 	}
 
 	sum := sha256.Sum256([]byte("new"))
-	if _, err := f.Write(Content{Path: "x", Body: strings.NewReader("new"), Sum: func() string { return hex.EncodeToString(sum[:]) }}); err != nil {
+	if _, err := f.Write(WriteRequest{Path: "x", Body: strings.NewReader("new"), ExpectedSum: func() string { return hex.EncodeToString(sum[:]) }}); err != nil {
 		t.Error(err)
 	}
 	checkContent(t, dir+"/x", "new")
@@ -220,7 +222,7 @@ func TestFailedWriteKeepsOldFile(t *testing.T) {
 func TestMergeReplacesAndAddsMembers(t *testing.T) {
 	f, dir := newFiles(t)
 	merge := func(body string) error {
-		_, err := f.Write(Content{Path: "settings.json", Body: strings.NewReader(body), OnConflict: wire.ConflictMergeJSON})
+		_, err := f.Write(WriteRequest{Path: "settings.json", Body: strings.NewReader(body), OnConflict: wire.ConflictMergeJSON})
 		return err
 	}
 
@@ -251,7 +253,7 @@ func TestConcurrentMergesLoseNoMember(t *testing.T) {
 	var wg sync.WaitGroup
 	for i := range 8 {
 		wg.Go(func() {
-			_, err := f.Write(Content{Path: "x", Body: strings.NewReader(fmt.Sprintf(`{"k%d":%d}`, i, i)), OnConflict: wire.ConflictMergeJSON})
+			_, err := f.Write(WriteRequest{Path: "x", Body: strings.NewReader(fmt.Sprintf(`{"k%d":%d}`, i, i)), OnConflict: wire.ConflictMergeJSON})
 			if err != nil && code(err) != wire.CodeConflict {
 				t.Errorf("Write: got %v, want success or a conflict", err)
 			}
@@ -274,8 +276,8 @@ func TestConcurrentMergesLoseNoMember(t *testing.T) {
 	}
 
 	checkEntries(t, dir, "x")
-	if len(f.names) != 0 {
-		t.Errorf("%d locks are left", len(f.names))
+	if len(f.locksByKey) != 0 {
+		t.Errorf("%d locks are left", len(f.locksByKey))
 	}
 }
 
@@ -286,7 +288,7 @@ func TestConcurrentCreatesMakeOneFile(t *testing.T) {
 	var made sync.Map
 	for i := range 16 {
 		wg.Go(func() {
-			_, err := f.Write(Content{Path: "lock", Body: strings.NewReader(fmt.Sprint(i)), OnConflict: wire.ConflictFail})
+			_, err := f.Write(WriteRequest{Path: "lock", Body: strings.NewReader(fmt.Sprint(i)), OnConflict: wire.ConflictFail})
 			if err == nil {
 				made.Store(i, true)
 			} else if code(err) != wire.CodeExists {
@@ -311,12 +313,12 @@ func TestETagChangesWithContent(t *testing.T) {
 		t.Fatal(err)
 	}
 
-	j, err := f.Write(Content{Path: "x", Body: strings.NewReader("two"), Match: i.ETag})
+	j, err := f.Write(WriteRequest{Path: "x", Body: strings.NewReader("two"), IfMatch: i.ETag})
 	if err != nil || j.ETag == i.ETag {
 		t.Fatalf("Write: got %+v, error %v; want ETag other than %v and no error", j, err, i.ETag)
 	}
 
-	if _, err := f.Write(Content{Path: "x", Body: strings.NewReader("three"), Match: i.ETag}); code(err) != wire.CodePrecondition {
+	if _, err := f.Write(WriteRequest{Path: "x", Body: strings.NewReader("three"), IfMatch: i.ETag}); code(err) != wire.CodePrecondition {
 		t.Errorf("Write: got %v, want code wire.CodePrecondition", err)
 	}
 	if err := f.Remove("x", i.ETag, false); code(err) != wire.CodePrecondition {
@@ -339,12 +341,12 @@ func TestUnchangedDetectsChange(t *testing.T) {
 	}
 	defer file.Close()
 
-	if err := f.Unchanged(file, i); err != nil {
+	if err := f.CheckUnchanged(file, i); err != nil {
 		t.Error(err)
 	}
 
 	writeFile(t, dir+"/x", "more content", 0o644)
-	if err := f.Unchanged(file, i); code(err) != wire.CodeChanged {
+	if err := f.CheckUnchanged(file, i); code(err) != wire.CodeChanged {
 		t.Errorf("Unchanged: got %v, want code wire.CodeChanged", err)
 	}
 }
@@ -403,7 +405,7 @@ func TestListReturnsEveryEntry(t *testing.T) {
 }
 
 // readOnlyTree deletes nothing, so that the test does no harm if Remove wrongly accepts the home directory.
-type readOnlyTree struct{ Everything }
+type readOnlyTree struct{ Unconfined }
 
 func (readOnlyTree) Remove(string) error { return errors.New("removed") }
 

@@ -20,7 +20,7 @@ const maxBuffered = 1 << 20
 
 // overwrite writes the body into the existing file, and then truncates the file.
 func (w *writeOp) overwrite(body io.Reader) error {
-	file, err := w.files.Tree.OpenFile(w.at, os.O_WRONLY|unix.O_NONBLOCK|unix.O_NOCTTY, 0)
+	file, err := w.files.Tree.OpenFile(w.path, os.O_WRONLY|unix.O_NONBLOCK|unix.O_NOCTTY, 0)
 	if err != nil {
 		return err
 	}
@@ -38,7 +38,7 @@ func (w *writeOp) overwrite(body io.Reader) error {
 		}
 	}
 
-	if err := w.prepareOpen(file); err != nil {
+	if err := w.prepareOpenFile(file); err != nil {
 		return err
 	}
 
@@ -47,7 +47,7 @@ func (w *writeOp) overwrite(body io.Reader) error {
 		return err
 	}
 	if w.verifySum() != nil {
-		return wire.Refuse(wire.CodeDamaged, "checksum mismatch: the content was damaged during the transfer; write %s again", w.at)
+		return wire.Refuse(wire.CodeDamaged, "checksum mismatch: the content was damaged during the transfer; write %s again", w.path)
 	}
 
 	if err := file.Truncate(size); err != nil {
@@ -60,23 +60,23 @@ func (w *writeOp) overwrite(body io.Reader) error {
 	return file.Close()
 }
 
-// prepareOpen checks the conditions of the write against the open file, and sets the requested mode.
-func (w *writeOp) prepareOpen(file *os.File) error {
+// prepareOpenFile checks the conditions of the write against the open file, and sets the requested mode.
+func (w *writeOp) prepareOpenFile(file *os.File) error {
 	st, err := file.Stat()
 	if err != nil {
 		return err
 	}
-	if err := w.content.check(w.at, st); err != nil || w.perm == nil {
+	if err := w.request.checkPreconditions(w.path, st); err != nil || w.perm == nil {
 		return err
 	}
 	return file.Chmod(*w.perm)
 }
 
-// explain returns the error for a failed write. It names --in-place if that would work. st describes the existing
+// explainError returns the error for a failed write. It names --in-place if that would work. st describes the existing
 // file, or is nil.
-func (w *writeOp) explain(err error, st fs.FileInfo) error {
-	if st == nil || w.content.OnConflict == wire.ConflictInPlace || !filecopy.RenameRefused(err) || unix.Access(w.at, unix.W_OK) != nil {
-		return refusal(err, w.at)
+func (w *writeOp) explainError(err error, st fs.FileInfo) error {
+	if st == nil || w.request.OnConflict == wire.ConflictInPlace || !filecopy.RenameRefused(err) || unix.Access(w.path, unix.W_OK) != nil {
+		return toRefusal(err, w.path)
 	}
-	return wire.Refuse(wire.CodeForbidden, "%s", wire.RefuseFile(err, "cannot replace "+w.at).Msg).WithHint(filecopy.InPlaceHint)
+	return wire.Refuse(wire.CodeForbidden, "%s", wire.RefuseFile(err, "cannot replace "+w.path).Msg).WithHint(filecopy.InPlaceHint)
 }

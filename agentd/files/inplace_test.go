@@ -18,7 +18,7 @@ func TestWriteInPlaceKeepsTheFile(t *testing.T) {
 
 	damaged := content("x", "damaged")
 	damaged.OnConflict = wire.ConflictInPlace
-	damaged.Sum = func() string { return "00" }
+	damaged.ExpectedSum = func() string { return "00" }
 	if _, err := f.Write(damaged); code(err) != wire.CodeDamaged {
 		t.Errorf("Write: got %v, want code wire.CodeDamaged", err)
 	}

@@ -15,18 +15,18 @@ import (
 const (
 	// maxJSON is the size limit, in bytes, for both the received JSON document and the file that it is merged into.
 	maxJSON = 4 << 20
-	// mergeTries limits the attempts to merge into a file that other writers keep changing.
-	mergeTries = 10
+	// maxMergeAttempts limits the attempts to merge into a file that other writers keep changing.
+	maxMergeAttempts = 10
 )
 
-// errOvertaken means that another writer has changed the file first.
-var errOvertaken = errors.New("another writer changed the file")
+// errConcurrentWrite means that another writer has changed the file first.
+var errConcurrentWrite = errors.New("another writer changed the file")
 
 // merge adds the members of the received JSON object to the object in the existing file. If a key
 // exists already, merge replaces its value.
 func (w *writeOp) merge(st fs.FileInfo) error {
 	var source bytes.Buffer
-	if err := w.receive(&source, io.LimitReader(w.content.Body, maxJSON+1)); err != nil {
+	if err := w.receive(&source, io.LimitReader(w.request.Body, maxJSON+1)); err != nil {
 		return err
 	}
 	if source.Len() > maxJSON {
@@ -39,32 +39,32 @@ func (w *writeOp) merge(st fs.FileInfo) error {
 	}
 
 	sent := source.Bytes()
-	w.content.Sum = nil // w.receive has verified the checksum, which would not match the merged content
-	for range mergeTries {
+	w.request.ExpectedSum = nil // w.receive has verified the checksum, which would not match the merged content
+	for range maxMergeAttempts {
 		content := sent
 		if st != nil {
-			if content, err = w.merged(members); err != nil {
+			if content, err = w.readMerged(members); err != nil {
 				return err
 			}
 		}
 
-		if err = w.replace(st, bytes.NewReader(content)); !errors.Is(err, errOvertaken) {
+		if err = w.replace(st, bytes.NewReader(content)); !errors.Is(err, errConcurrentWrite) {
 			return err
 		}
-		if _, st, err = w.files.followLinks(w.at); err != nil {
+		if _, st, err = w.files.followLinks(w.path); err != nil {
 			return err
 		}
-		if err := w.content.check(w.at, st); err != nil {
+		if err := w.request.checkPreconditions(w.path, st); err != nil {
 			return err
 		}
 	}
 
-	return wire.Refuse(wire.CodeConflict, "cannot merge into %s: other writers changed it during all %d attempts", w.at, mergeTries)
+	return wire.Refuse(wire.CodeConflict, "cannot merge into %s: other writers changed it during all %d attempts", w.path, maxMergeAttempts)
 }
 
-// merged reads the existing file and returns its JSON object with the given members merged in.
-func (w *writeOp) merged(members []member) ([]byte, error) {
-	file, _, err := w.files.Open(w.at)
+// readMerged reads the existing file and returns its JSON object with the given members merged in.
+func (w *writeOp) readMerged(members []member) ([]byte, error) {
+	file, _, err := w.files.Open(w.path)
 	if err != nil {
 		return nil, err
 	}
@@ -75,12 +75,12 @@ func (w *writeOp) merged(members []member) ([]byte, error) {
 		return nil, err
 	}
 	if len(b) > maxJSON {
-		return nil, wire.Refuse(wire.CodeTooLarge, "%s is too large to merge (limit %d bytes); it was not changed", w.at, maxJSON)
+		return nil, wire.Refuse(wire.CodeTooLarge, "%s is too large to merge (limit %d bytes); it was not changed", w.path, maxJSON)
 	}
 
 	there, err := parseObject(b)
 	if err != nil {
-		return nil, wire.Refuse(wire.CodeNotJSON, "%s is not a JSON object: %v; it was not changed", w.at, err)
+		return nil, wire.Refuse(wire.CodeNotJSON, "%s is not a JSON object: %v; it was not changed", w.path, err)
 	}
 
 	return mergeMembers(there, members), nil
@@ -141,14 +141,14 @@ func parseObject(b []byte) ([]member, error) {
 
 // mergeMembers returns a JSON object in which the members of `over` override those of `there`. Existing keys
 // keep their order, and new keys are appended.
-func mergeMembers(there, over []member) []byte {
+func mergeMembers(existing, overrides []member) []byte {
 	indexByKey := map[string]int{}
-	all := append([]member(nil), there...)
+	all := append([]member(nil), existing...)
 	for i, m := range all {
 		indexByKey[m.key] = i
 	}
 
-	for _, m := range over {
+	for _, m := range overrides {
 		if i, ok := indexByKey[m.key]; ok {
 			all[i].value = m.value
 			continue

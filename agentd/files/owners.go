@@ -9,29 +9,29 @@ import (
 
 // The owners cache is emptied when it reaches this size or this age.
 const (
-	maxOwners = 1024
-	ownersFor = 5 * time.Second
+	maxOwners          = 1024
+	ownerCacheLifetime = 5 * time.Second
 )
 
-// owners caches the names of users and groups, so that a listing does not read /etc/passwd for each
+// ownerCache caches the names of users and groups, so that a listing does not read /etc/passwd for each
 // file. The zero value is ready to use.
-type owners struct {
-	mu    sync.Mutex
-	since time.Time
-	known map[[2]int][2]string
+type ownerCache struct {
+	mu         sync.Mutex
+	createdAt  time.Time
+	namesByIDs map[[2]int][2]string
 }
 
-// `names` looks up the user name for uid and the group name for gid. An unknown ID yields "".
-func (o *owners) names(uid, gid int) (userName, groupName string) {
+// lookup looks up the user name for uid and the group name for gid. An unknown ID yields "".
+func (o *ownerCache) lookup(uid, gid int) (userName, groupName string) {
 	o.mu.Lock()
 	defer o.mu.Unlock()
 
-	if time.Since(o.since) > ownersFor || len(o.known) >= maxOwners {
-		o.since, o.known = time.Now(), map[[2]int][2]string{}
+	if time.Since(o.createdAt) > ownerCacheLifetime || len(o.namesByIDs) >= maxOwners {
+		o.createdAt, o.namesByIDs = time.Now(), map[[2]int][2]string{}
 	}
 
 	ids := [2]int{uid, gid}
-	if names, ok := o.known[ids]; ok {
+	if names, ok := o.namesByIDs[ids]; ok {
 		return names[0], names[1]
 	}
 
@@ -42,6 +42,6 @@ func (o *owners) names(uid, gid int) (userName, groupName string) {
 		groupName = g.Name
 	}
 
-	o.known[ids] = [2]string{userName, groupName}
+	o.namesByIDs[ids] = [2]string{userName, groupName}
 	return userName, groupName
 }

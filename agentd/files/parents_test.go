@@ -34,7 +34,7 @@ func TestNewParentsArePrivateIfFileIs(t *testing.T) {
 		t.Run(name, func(t *testing.T) {
 			f, dir := newFiles(t)
 			write := func(parents bool) error {
-				_, err := f.Write(Content{Path: "a/b/file", Body: strings.NewReader("{}"), Mode: c.mode, OnConflict: c.onConflict, Parents: parents})
+				_, err := f.Write(WriteRequest{Path: "a/b/file", Body: strings.NewReader("{}"), Mode: c.mode, OnConflict: c.onConflict, MakeParents: parents})
 				return err
 			}
 			if write(false) == nil {
@@ -59,7 +59,7 @@ func TestNewParentsInheritSetgid(t *testing.T) {
 	if err := os.Chmod(dir, fs.ModeSetgid|0o770); err != nil {
 		t.Fatal(err)
 	}
-	if _, err := f.Write(Content{Path: "a/b/file", Body: strings.NewReader("x"), Parents: true}); err != nil {
+	if _, err := f.Write(WriteRequest{Path: "a/b/file", Body: strings.NewReader("x"), MakeParents: true}); err != nil {
 		t.Fatal(err)
 	}
 	checkMode(t, dir, fs.ModeDir|fs.ModeSetgid|0o770)

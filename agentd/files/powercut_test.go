@@ -12,7 +12,7 @@ func TestWritesAreFlushed(t *testing.T) {
 	flushtest.Run(t, func(disk *flushtest.Disk) {
 		f, dir := newFiles(t)
 		disk.Watch(dir)
-		if _, err := f.Write(Content{Path: "a/b/file", Body: strings.NewReader("first"), Parents: true}); err != nil {
+		if _, err := f.Write(WriteRequest{Path: "a/b/file", Body: strings.NewReader("first"), MakeParents: true}); err != nil {
 			t.Fatal(err)
 		}
 		disk.Require(dir + "/a/b/file")

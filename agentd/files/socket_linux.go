@@ -11,20 +11,20 @@ import (
 	"fleet.example/fleet/core/protocol/wire"
 )
 
-// Socket returns a path for connecting to the UNIX socket p. The path is valid until release() is called. In a
-// confined tree, Socket opens the socket file and returns its /proc/self/fd path. Connecting to p directly
+// SocketPath returns a path for connecting to the UNIX socket p. The path is valid until release() is called. In a
+// confined tree, SocketPath opens the socket file and returns its /proc/self/fd path. Connecting to p directly
 // would be unsafe, because a symlink could replace the socket in the meantime.
-func (f *Files) Socket(p string) (at string, release func(), err error) {
+func (f *Files) SocketPath(p string) (at string, release func(), err error) {
 	if at, err = f.resolve(p); err != nil {
 		return "", nil, err
 	}
-	if !f.Confined() {
+	if !f.IsConfined() {
 		return at, func() {}, nil
 	}
 
 	found, err := f.Tree.OpenFile(at, unix.O_PATH, 0)
 	if err != nil {
-		return "", nil, refusal(err, at)
+		return "", nil, toRefusal(err, at)
 	}
 
 	if st, err := found.Stat(); err != nil || st.Mode().Type() != os.ModeSocket {

@@ -6,14 +6,14 @@ import (
 	"fleet.example/fleet/core/protocol/wire"
 )
 
-// Socket returns a path for connecting to the UNIX socket p. The path is valid until release() is called. In a
-// confined tree, Socket returns an error, because a symlink could replace the socket before the caller
+// SocketPath returns a path for connecting to the UNIX socket p. The path is valid until release() is called. In a
+// confined tree, SocketPath returns an error, because a symlink could replace the socket before the caller
 // connects. Linux avoids this race by connecting through a file descriptor, but this system cannot.
-func (f *Files) Socket(p string) (at string, release func(), err error) {
+func (f *Files) SocketPath(p string) (at string, release func(), err error) {
 	if at, err = f.resolve(p); err != nil {
 		return "", nil, err
 	}
-	if f.Confined() {
+	if f.IsConfined() {
 		return "", nil, wire.Refuse(wire.CodeForbidden, "on this system, a workspace token cannot be used to forward to sockets")
 	}
 	return at, func() {}, nil

@@ -27,12 +27,12 @@ func (f *Files) OpenForWatch(p string) (*WatchTarget, error) {
 
 	st, err := f.Tree.Lstat(at)
 	if err != nil {
-		return nil, refusal(err, at)
+		return nil, toRefusal(err, at)
 	}
 
 	if st.Mode()&os.ModeSymlink != 0 {
 		if st, err = f.Tree.Stat(at); err != nil {
-			return nil, refusal(err, at)
+			return nil, toRefusal(err, at)
 		}
 		if !st.IsDir() {
 			e := wire.Refuse(wire.CodeNotAFile, "%s is a symlink to a file", at)
@@ -47,15 +47,15 @@ func (f *Files) OpenForWatch(p string) (*WatchTarget, error) {
 	}
 
 	if target.Dir, err = f.Tree.OpenFile(target.Path, os.O_RDONLY|unix.O_DIRECTORY|unix.O_NONBLOCK, 0); err != nil {
-		return nil, refusal(err, target.Path)
+		return nil, toRefusal(err, target.Path)
 	}
 
 	return target, nil
 }
 
-// Confined reports whether f is restricted to certain directories. If so, the caller must not open files
+// IsConfined reports whether f is restricted to certain directories. If so, the caller must not open files
 // directly by path, which would bypass the restriction.
-func (f *Files) Confined() bool {
-	_, free := f.Tree.(Everything)
+func (f *Files) IsConfined() bool {
+	_, free := f.Tree.(Unconfined)
 	return !free
 }

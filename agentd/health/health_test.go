@@ -29,7 +29,7 @@ type machine struct {
 }
 
 func newMachine(t *testing.T, checks ...string) *machine {
-	m := &machine{t: t, unstick: make(chan struct{}), Keeper: &Keeper{Dir: t.TempDir(), Note: t.TempDir() + "/note"}}
+	m := &machine{t: t, unstick: make(chan struct{}), Keeper: &Keeper{Dir: t.TempDir(), FailingFile: t.TempDir() + "/note"}}
 	t.Cleanup(func() { close(m.unstick) })
 	for _, check := range checks {
 		name, content, _ := strings.Cut(check, "=")
@@ -40,7 +40,7 @@ func newMachine(t *testing.T, checks ...string) *machine {
 }
 
 func (m *machine) start() {
-	m.Keeper = &Keeper{Dir: m.Dir, Note: m.Note, Run: m.run, Paused: m.paused.Load, Changed: func() { m.changes.Add(1) }, Log: hclog.NewNullLogger()}
+	m.Keeper = &Keeper{Dir: m.Dir, FailingFile: m.FailingFile, RunCheck: m.run, IsPaused: m.paused.Load, OnBlockerChange: func() { m.changes.Add(1) }, Log: hclog.NewNullLogger()}
 	m.Init()
 	ctx, cancel := context.WithCancel(m.t.Context())
 	var serving sync.WaitGroup
@@ -115,7 +115,7 @@ func TestRestartReportsNoRecovery(t *testing.T) {
 		os.Remove(m.Dir + "/b")
 		m.after(2*time.Minute, "a")
 		m.stop()
-		os.WriteFile(m.Note, []byte(`["a`), 0o600)
+		os.WriteFile(m.FailingFile, []byte(`["a`), 0o600)
 		m.start()
 		m.after(0)
 	})
@@ -124,8 +124,8 @@ func TestRestartReportsNoRecovery(t *testing.T) {
 func TestHangingChecksDelayNoOtherAndDoNotPileUp(t *testing.T) { // R17
 	synctest.Test(t, func(t *testing.T) {
 		m := newMachine(t, "a=stuck", "b=slow", "c=critical")
-		m.after(2*time.Minute+2*stagger, "a", "c")
-		m.after(timeLimit, "a", "b", "c")
+		m.after(2*time.Minute+2*staggerDelay, "a", "c")
+		m.after(checkTimeout, "a", "b", "c")
 		if runs := m.runs.Load(); runs != 1+3+3 {
 			t.Errorf("%d runs", runs)
 		}
@@ -137,7 +137,7 @@ func TestMachineWithoutChecksWaitsForPoll(t *testing.T) {
 		m := newMachine(t)
 		m.write("till", "critical")
 		m.after(time.Hour)
-		if _, err := os.Stat(m.Note); m.runs.Load() > 0 || err == nil {
+		if _, err := os.Stat(m.FailingFile); m.runs.Load() > 0 || err == nil {
 			t.Error("the keeper has worked by itself")
 		}
 
@@ -145,7 +145,7 @@ func TestMachineWithoutChecksWaitsForPoll(t *testing.T) {
 		m.after(0)
 		m.PollDir() // this must not shorten the minute
 		m.after(time.Minute)
-		m.Now(t.Context())
+		m.RunNow(t.Context())
 		m.after(0, "till")
 		m.paused.Store(true)
 		m.after(time.Hour, "till")

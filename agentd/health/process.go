@@ -19,7 +19,7 @@ import (
 )
 
 const (
-	timeLimit = 30 * time.Second
+	checkTimeout = 30 * time.Second
 	// maxOutput is how many bytes of output are kept. Nagios plugins say the important thing first.
 	maxOutput = 4 << 10
 )
@@ -34,7 +34,7 @@ type Outcome struct {
 // because a shell takes the carriage return for a part of the last word, and the check could then pass by mistake.
 func ExecuteFile(ctx context.Context, in shim.HealthCheckJob, path string, env []string) Outcome {
 	if hasWindowsLineEndings(path) {
-		return CannotStart(errors.New("its lines end with CRLF: save the script with Unix line endings"))
+		return CannotStartOutcome(errors.New("its lines end with CRLF: save the script with Unix line endings"))
 	}
 	return Execute(ctx, in, path, "/", env)
 }
@@ -53,18 +53,18 @@ func hasWindowsLineEndings(path string) bool {
 // Execute runs the check at `path` in the directory `dir`, without input. It ends all processes of the check when the
 // check has exited, or when the context ends.
 func Execute(ctx context.Context, in shim.HealthCheckJob, path, dir string, env []string, args ...string) Outcome {
-	var output head
+	var output headBuffer
 	began := time.Now()
 	exit, err := in.Run(ctx, &exec.Cmd{Args: append([]string{path}, args...), Dir: dir, Env: env, Stdout: &output, Stderr: &output})
 	if err != nil {
-		return CannotStart(err)
+		return CannotStartOutcome(err)
 	}
 
 	o := Outcome{State: wire.HealthUnknown, Output: strings.ToValidUTF8(string(output.kept), "?")}
 	states := []string{wire.HealthOK, wire.HealthWarning, wire.HealthCritical, wire.HealthUnknown}
 	switch {
 	case ctx.Err() != nil:
-		o.Reason = fmt.Sprintf("it timed out after %v", max(timeLimit, time.Since(began).Round(timeLimit)))
+		o.Reason = fmt.Sprintf("it timed out after %v", max(checkTimeout, time.Since(began).Round(checkTimeout)))
 	case exit.Signal != "":
 		o.Reason = "it was terminated by signal: " + unix.SignalNum("SIG"+exit.Signal).String()
 	case exit.Code >= 0 && exit.Code < len(states):
@@ -76,15 +76,15 @@ func Execute(ctx context.Context, in shim.HealthCheckJob, path, dir string, env 
 	return o
 }
 
-// CannotStart returns the outcome of a check that has not started.
-func CannotStart(err error) Outcome {
+// CannotStartOutcome returns the outcome of a check that has not started.
+func CannotStartOutcome(err error) Outcome {
 	return Outcome{State: wire.HealthUnknown, Reason: "it cannot start: " + err.Error()}
 }
 
-// head keeps the first maxOutput bytes that it is given.
-type head struct{ kept []byte }
+// headBuffer keeps the first maxOutput bytes that it is given.
+type headBuffer struct{ kept []byte }
 
-func (h *head) Write(p []byte) (int, error) {
+func (h *headBuffer) Write(p []byte) (int, error) {
 	h.kept = append(h.kept, p[:min(len(p), maxOutput-len(h.kept))]...)
 	return len(p), nil
 }

@@ -28,7 +28,7 @@ func TestRebootIsToldFromPowerOff(t *testing.T) {
 		{"run/initctl", "", "runlevel", "2 6", true},
 		{"run/initctl", "", "runlevel", "2 0", false},
 	} {
-		if got := machineWith(t, map[string]string{c.file: c.text}, map[string]string{c.program: c.answer}).rebooting(); got != c.want {
+		if got := machineWith(t, map[string]string{c.file: c.text}, map[string]string{c.program: c.answer}).isRebooting(); got != c.want {
 			t.Errorf("%+v: got %v", c, got)
 		}
 	}
@@ -37,7 +37,7 @@ func TestRebootIsToldFromPowerOff(t *testing.T) {
 func TestOpenRCRebootIsToldByItsCommandLine(t *testing.T) {
 	for argv, want := range map[string]bool{"/sbin/openrc\x00reboot\x00": true, "openrc\x00shutdown\x00": false, "man\x00reboot\x00": false} {
 		m := machineWith(t, map[string]string{"run/openrc/softlevel": "shutdown", "proc/2/cmdline": "", "proc/77/cmdline": argv}, nil)
-		if got := m.rebooting(); got != want {
+		if got := m.isRebooting(); got != want {
 			t.Errorf("%q: got %v", argv, got)
 		}
 	}
@@ -51,7 +51,7 @@ func TestBootIDChangesOnlyWithSoftReboot(t *testing.T) {
 		"FinishTimestampMonotonic=0\nActiveEnterTimestampMonotonic=3":                     "k", // the first boot has not finished
 		"FinishTimestampMonotonic=5\nActiveEnterTimestampMonotonic=3":                     "k",
 		"FinishTimestampMonotonic=5\nActiveEnterTimestampMonotonic=9":                     "k.s9",
-		tooSlow: "k",
+		timedOutOutput: "k",
 	} {
 		if got := machineWith(t, files, map[string]string{"systemctl": answer}).bootID(); got != want {
 			t.Errorf("%q: got %q, want %q", answer, got, want)
@@ -65,14 +65,14 @@ func TestBooting(t *testing.T) {
 		want              bool
 	}{
 		{"run/systemd/system/x", "", "starting", true},
-		{"run/systemd/system/x", "", tooSlow, true},
+		{"run/systemd/system/x", "", timedOutOutput, true},
 		{"run/systemd/system/x", "", "degraded", false},
 		{"run/systemd/system/x", "", "", false}, // no D-Bus
 		{"run/openrc/rc.starting/x", "", "", true},
 		{"run/openrc/softlevel", "boot", "", true},
 		{"run/openrc/softlevel", "default", "", false},
 	} {
-		if got := machineWith(t, map[string]string{c.file: c.text}, map[string]string{"systemctl": c.state}).booting(); got != c.want {
+		if got := machineWith(t, map[string]string{c.file: c.text}, map[string]string{"systemctl": c.state}).isBooting(); got != c.want {
 			t.Errorf("%+v: got %v", c, got)
 		}
 	}
@@ -85,8 +85,8 @@ func TestSlowAnswerDoesNotHideSoftReboot(t *testing.T) {
 		"usr/lib/systemd/system/soft-reboot.target": "",
 	}, nil)
 
-	answers := []string{tooSlow, tooSlow, "SoftRebootsCount=2"}
-	m.ask = func(...string) string {
+	answers := []string{timedOutOutput, timedOutOutput, "SoftRebootsCount=2"}
+	m.commandOutput = func(...string) string {
 		answer := answers[0]
 		answers = answers[1:]
 		return answer

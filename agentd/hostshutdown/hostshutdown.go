@@ -33,54 +33,54 @@ import (
 const PendingWindow = 15 * time.Minute
 
 const (
-	askTimeout = 2 * time.Second
-	maxFile    = 4 << 10
+	commandTimeout = 2 * time.Second
+	maxFile        = 4 << 10
 )
 
-// Pending reports whether the machine is shutting down, or has a shutdown scheduled within PendingWindow. Under systemd it runs
+// IsPending reports whether the machine is shutting down, or has a shutdown scheduled within PendingWindow. Under systemd it runs
 // two short programs. If they give no answer, no shutdown is assumed, so that a broken D-Bus does not hold all orders.
-func Pending(now time.Time) bool { return thisMachine().pending(now) }
+func IsPending(now time.Time) bool { return thisMachine().isPending(now) }
 
-// Underway reports whether the machine is shutting down.
-func Underway(now time.Time) bool { return thisMachine().underway(now) }
+// IsUnderway reports whether the machine is shutting down.
+func IsUnderway(now time.Time) bool { return thisMachine().isUnderway(now) }
 
 // machine is the source of the facts.
 type machine struct {
-	root string                      // the root of the file system
-	ask  func(argv ...string) string // runs a program and returns its output
+	root          string                      // the root of the file system
+	commandOutput func(argv ...string) string // runs a program and returns its output
 }
 
-func thisMachine() machine { return machine{root: "/", ask: output} }
+func thisMachine() machine { return machine{root: "/", commandOutput: commandOutput} }
 
-func (m machine) pending(now time.Time) bool {
-	at, scheduled := parseSchedule(m.read("run/systemd/shutdown/scheduled"))
+func (m machine) isPending(now time.Time) bool {
+	at, scheduled := parseSchedule(m.readFile("run/systemd/shutdown/scheduled"))
 	if scheduled && at.Sub(now).Abs() <= PendingWindow { // a time long past is left from a shutdown that failed
 		return true
 	}
-	return m.underway(now)
+	return m.isUnderway(now)
 }
 
-func (m machine) underway(now time.Time) bool {
+func (m machine) isUnderway(now time.Time) bool {
 	if !m.hasSystemd() {
-		return m.underwayWithoutSystemd(now)
+		return m.isUnderwayWithoutSystemd(now)
 	}
 
-	preparing := m.ask("busctl", "--auto-start=no", "call", "org.freedesktop.login1", "/org/freedesktop/login1",
+	preparing := m.commandOutput("busctl", "--auto-start=no", "call", "org.freedesktop.login1", "/org/freedesktop/login1",
 		"org.freedesktop.DBus.Properties", "Get", "ss", "org.freedesktop.login1.Manager", "PreparingForShutdown")
 	if preparing == "v b true" {
 		return true
 	}
 
-	state := m.ask("systemctl", "is-system-running")
-	if state == tooSlow { // systemd is busiest while it stops its units
-		state = m.ask("systemctl", "is-system-running")
+	state := m.commandOutput("systemctl", "is-system-running")
+	if state == timedOutOutput { // systemd is busiest while it stops its units
+		state = m.commandOutput("systemctl", "is-system-running")
 	}
 
 	return state == "stopping"
 }
 
-func (m machine) underwayWithoutSystemd(now time.Time) bool {
-	if level := m.read("run/openrc/softlevel"); level == "shutdown" || level == "reboot" {
+func (m machine) isUnderwayWithoutSystemd(now time.Time) bool {
+	if level := m.readFile("run/openrc/softlevel"); level == "shutdown" || level == "reboot" {
 		return true
 	}
 	// shutdown(8) forbids logins for the last five minutes. An older file is an administrator's and means no shutdown.
@@ -93,36 +93,36 @@ func (m machine) underwayWithoutSystemd(now time.Time) bool {
 	return level == "0" || level == "6"
 }
 
-// Rebooting reports whether the machine is shutting down in order to boot again. It is false if the system does not say.
-func Rebooting() bool { return thisMachine().rebooting() }
+// IsRebooting reports whether the machine is shutting down in order to boot again. It is false if the system does not say.
+func IsRebooting() bool { return thisMachine().isRebooting() }
 
-func (m machine) rebooting() bool {
+func (m machine) isRebooting() bool {
 	if m.hasSystemd() {
-		jobs := m.ask("systemctl", "list-jobs", "--no-legend", "reboot.target", "kexec.target", "soft-reboot.target")
+		jobs := m.commandOutput("systemctl", "list-jobs", "--no-legend", "reboot.target", "kexec.target", "soft-reboot.target")
 		return strings.Contains(jobs, ".target")
 	}
-	return m.openRCReboots() || m.runLevel() == "6"
+	return m.isOpenRCRebooting() || m.runLevel() == "6"
 }
 
-// openRCReboots reports whether OpenRC is stopping the services for a reboot. It records the level "shutdown" for a reboot
+// isOpenRCRebooting reports whether OpenRC is stopping the services for a reboot. It records the level "shutdown" for a reboot
 // too, so only its command line tells the two apart.
-func (m machine) openRCReboots() bool {
-	if level := m.read("run/openrc/softlevel"); level != "shutdown" {
+func (m machine) isOpenRCRebooting() bool {
+	if level := m.readFile("run/openrc/softlevel"); level != "shutdown" {
 		return level == "reboot"
 	}
 	processes, _ := fs.Glob(os.DirFS(m.root), "proc/[0-9]*") // the pattern is valid
 	return slices.ContainsFunc(processes, func(dir string) bool {
-		argv := strings.Split(m.read(dir+"/cmdline"), "\x00")
+		argv := strings.Split(m.readFile(dir+"/cmdline"), "\x00")
 		return filepath.Base(argv[0]) == "openrc" && slices.Contains(argv[1:], "reboot")
 	})
 }
 
 // runLevel returns the current run level, or "" without sysvinit.
 func (m machine) runLevel() string {
-	if !m.has("run/initctl") {
+	if !m.fileExists("run/initctl") {
 		return ""
 	}
-	_, current, _ := strings.Cut(m.ask(filepath.Join(m.root, "sbin/runlevel")), " ")
+	_, current, _ := strings.Cut(m.commandOutput(filepath.Join(m.root, "sbin/runlevel")), " ")
 	return current
 }
 
@@ -141,15 +141,15 @@ func parseSchedule(text string) (at time.Time, scheduled bool) {
 }
 
 // hasSystemd is sd_booted(3).
-func (m machine) hasSystemd() bool { return m.has("run/systemd/system") }
+func (m machine) hasSystemd() bool { return m.fileExists("run/systemd/system") }
 
-func (m machine) has(name string) bool {
+func (m machine) fileExists(name string) bool {
 	_, err := os.Stat(filepath.Join(m.root, name))
 	return err == nil
 }
 
-// read returns the beginning of a file, or "" if it cannot be read.
-func (m machine) read(name string) string {
+// readFile returns the beginning of a file, or "" if it cannot be read.
+func (m machine) readFile(name string) string {
 	f, err := os.Open(filepath.Join(m.root, name))
 	if err != nil {
 		return ""
@@ -159,19 +159,19 @@ func (m machine) read(name string) string {
 	return strings.TrimSpace(string(b))
 }
 
-// tooSlow takes the place of the output of a program that has not ended within askTimeout.
-const tooSlow = "(timed out)"
+// timedOutOutput takes the place of the output of a program that has not ended within commandTimeout.
+const timedOutOutput = "(timed out)"
 
-// output returns what a program prints, or tooSlow. It ignores the exit code, because systemctl fails in every state but one.
-func output(argv ...string) string {
-	ctx, cancel := context.WithTimeout(context.Background(), askTimeout)
+// commandOutput returns what a program prints, or timedOutOutput. It ignores the exit code, because systemctl fails in every state but one.
+func commandOutput(argv ...string) string {
+	ctx, cancel := context.WithTimeout(context.Background(), commandTimeout)
 	defer cancel()
 	cmd := exec.CommandContext(ctx, argv[0], argv[1:]...)
 	cmd.Env = []string{} // with agentd's NOTIFY_SOCKET, these programs would report their exit to the service manager
 	cmd.WaitDelay = time.Second
 	out, err := cmd.Output()
 	if err != nil && ctx.Err() != nil {
-		return tooSlow
+		return timedOutOutput
 	}
 	return strings.TrimSpace(string(out))
 }

@@ -10,7 +10,7 @@ import (
 
 // machineWith returns a machine with these files, whose programs print these answers.
 func machineWith(t *testing.T, files, answers map[string]string) machine {
-	m := machine{root: t.TempDir(), ask: func(argv ...string) string { return answers[filepath.Base(argv[0])] }}
+	m := machine{root: t.TempDir(), commandOutput: func(argv ...string) string { return answers[filepath.Base(argv[0])] }}
 	for file, text := range files {
 		file = filepath.Join(m.root, file)
 		if err := os.MkdirAll(filepath.Dir(file), 0o700); err != nil {
@@ -54,7 +54,7 @@ func TestPending(t *testing.T) {
 	} {
 		t.Run(name, func(t *testing.T) {
 			m := machineWith(t, c.files, c.answers)
-			if got := m.pending(now.Add(c.later)); got != c.want {
+			if got := m.isPending(now.Add(c.later)); got != c.want {
 				t.Errorf("got %v", got)
 			}
 		})
@@ -72,15 +72,15 @@ func FuzzDryRunIsNoSchedule(f *testing.F) {
 }
 
 func TestSlowSystemdIsAskedAgain(t *testing.T) {
-	answers := []string{"v b false", tooSlow, "stopping"}
-	m := machine{root: t.TempDir(), ask: func(...string) (answer string) {
+	answers := []string{"v b false", timedOutOutput, "stopping"}
+	m := machine{root: t.TempDir(), commandOutput: func(...string) (answer string) {
 		answer, answers = answers[0], answers[1:]
 		return answer
 	}}
 	if err := os.MkdirAll(filepath.Join(m.root, "run/systemd/system"), 0o755); err != nil {
 		t.Fatal(err)
 	}
-	if !m.underway(time.Now()) {
+	if !m.isUnderway(time.Now()) {
 		t.Error("the shutdown went unnoticed")
 	}
 }

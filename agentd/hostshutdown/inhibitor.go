@@ -8,22 +8,22 @@ import (
 	"strings"
 )
 
-// maxNamed is how many holders Inhibitors names.
-const maxNamed = 5
+// maxNamedInhibitors is how many holders Inhibitors names.
+const maxNamedInhibitors = 5
 
 // Inhibitors names the programs that block a shutdown with an inhibitor lock of logind or with the lock of a package
 // database, or returns "" if there are none. The text has no control characters. A lock that only delays does not count, because logind itself waits for it.
 func Inhibitors() string { return thisMachine().inhibitors() }
 
-// inhibitorLock matches one lock as busctl prints it: what, who, why, mode, UID and PID. See org.freedesktop.login1(5).
+// inhibitorLockPattern matches one lock as busctl prints it: what, who, why, mode, UID and PID. See org.freedesktop.login1(5).
 // Older versions of busctl cannot print JSON.
-const inhibitorLock = `"([a-z:-]*)" "((?:[^"\\]|\\.)*)" "((?:[^"\\]|\\.)*)" "([a-z-]*)" \d+ (\d{1,10})`
+const inhibitorLockPattern = `"([a-z:-]*)" "((?:[^"\\]|\\.)*)" "((?:[^"\\]|\\.)*)" "([a-z-]*)" \d+ (\d{1,10})`
 
 func (m machine) inhibitors() string {
-	list := m.ask("busctl", "--auto-start=no", "call", "org.freedesktop.login1", "/org/freedesktop/login1",
+	list := m.commandOutput("busctl", "--auto-start=no", "call", "org.freedesktop.login1", "/org/freedesktop/login1",
 		"org.freedesktop.login1.Manager", "ListInhibitors")
-	holders := m.packageManagers()
-	for _, lock := range regexp.MustCompile(inhibitorLock).FindAllStringSubmatch(list, -1) {
+	holders := m.packageLockHolders()
+	for _, lock := range regexp.MustCompile(inhibitorLockPattern).FindAllStringSubmatch(list, -1) {
 		what, who, why, mode, pid := lock[1], lock[2], lock[3], lock[4], lock[5]
 		if slices.Contains(strings.Split(what, ":"), "shutdown") && (mode == "block" || mode == "block-weak") {
 			holders = append(holders, fmt.Sprintf("%.100q (process %s, %.200q)", unescape(who), pid, unescape(why)))
@@ -31,8 +31,8 @@ func (m machine) inhibitors() string {
 	}
 
 	slices.Sort(holders)
-	if more := len(holders) - maxNamed; more > 0 {
-		holders = append(holders[:maxNamed], fmt.Sprintf("and %d more", more))
+	if more := len(holders) - maxNamedInhibitors; more > 0 {
+		holders = append(holders[:maxNamedInhibitors], fmt.Sprintf("and %d more", more))
 	}
 
 	return strings.Join(holders, ", ")

@@ -7,7 +7,7 @@ import (
 )
 
 func holdersIn(list string) string {
-	return machine{ask: func(...string) string { return list }}.inhibitors()
+	return machine{commandOutput: func(...string) string { return list }}.inhibitors()
 }
 
 func TestOnlyLocksThatBlockShutdownInhibit(t *testing.T) {

@@ -19,9 +19,9 @@ var packageLocks = []struct{ manager, file string }{
 	{"rpm", "usr/lib/sysimage/rpm/.rpm.lock"},
 }
 
-// packageManagers names the processes that have locked a package database. It reads proc_locks(5), because only root can
+// packageLockHolders names the processes that have locked a package database. It reads proc_locks(5), because only root can
 // open the files.
-func (m machine) packageManagers() (holders []string) {
+func (m machine) packageLockHolders() (holders []string) {
 	locks, _ := os.ReadFile(filepath.Join(m.root, "proc/locks")) // other systems have no such file
 	for _, lock := range packageLocks {
 		var st unix.Stat_t

@@ -12,7 +12,7 @@ import (
 
 func TestLockedPackageDatabaseInhibits(t *testing.T) {
 	for _, lock := range packageLocks {
-		m := machine{root: t.TempDir(), ask: func(...string) string { return "" }}
+		m := machine{root: t.TempDir(), commandOutput: func(...string) string { return "" }}
 		path := filepath.Join(m.root, lock.file)
 		if err := errors.Join(os.Symlink("/proc", m.root+"/proc"), os.MkdirAll(filepath.Dir(path), 0o700)); err != nil {
 			t.Fatal(err)

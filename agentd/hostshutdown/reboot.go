@@ -27,8 +27,8 @@ func rebootProgram() (string, error) {
 	return "", errors.New("the reboot command was not found on this machine")
 }
 
-// CanReboot returns an error unless this account is root, or may run reboot(8) with sudo and without a password.
-func CanReboot(ctx context.Context) error {
+// CheckCanReboot returns an error unless this account is root, or may run reboot(8) with sudo and without a password.
+func CheckCanReboot(ctx context.Context) error {
 	program, err := rebootProgram()
 	if err != nil || os.Geteuid() == 0 {
 		return err

@@ -27,7 +27,7 @@ func thisHost() agentpath.Host {
 func survey(data string) (agentpath.Survey, error) {
 	parent := filepath.Dir(data)
 	computed := filepath.Join(parent, thisHost().Digest)
-	if claimed(computed) {
+	if belongsToThisHost(computed) {
 		return agentpath.Survey{{Data: computed}}, nil
 	}
 	if !exists(parent) {
@@ -36,9 +36,9 @@ func survey(data string) (agentpath.Survey, error) {
 	return runSurvey(agentpath.SurveyScript, computed)
 }
 
-// claimed reports whether `data` holds an installation that last ran on this host, or that has no recorded
+// belongsToThisHost reports whether `data` holds an installation that last ran on this host, or that has no recorded
 // host.
-func claimed(data string) bool {
+func belongsToThisHost(data string) bool {
 	last, err := os.ReadFile(filepath.Join(data, agentpath.HostFile))
 	return (err != nil || bytes.Equal(last, thisHost().Line())) && exists(filepath.Join(data, agentpath.InstallationFile))
 }
@@ -75,8 +75,8 @@ func Resolve(f agentpath.Facts) (agentpath.Dirs, error) {
 	return agentpath.Resolve(f)
 }
 
-// Foreign reports whether the installation in `data` belongs to another host that shares this home directory.
-func Foreign(data string) (bool, error) {
+// BelongsToOtherHost reports whether the installation in `data` belongs to another host that shares this home directory.
+func BelongsToOtherHost(data string) (bool, error) {
 	if !agentpath.PerHost(data) || !exists(filepath.Join(data, agentpath.InstallationFile)) {
 		return false, nil
 	}
@@ -131,8 +131,8 @@ func MarkShared(data string) error {
 	return os.WriteFile(filepath.Join(data, agentpath.SharedFile), nil, 0o600)
 }
 
-// OfProgram returns the data directory that contains the running executable, or "" if there is none.
-func OfProgram() string {
+// ProgramDataDir returns the data directory that contains the running executable, or "" if there is none.
+func ProgramDataDir() string {
 	self, err := os.Executable()
 	if err == nil {
 		self, err = filepath.EvalSymlinks(self)

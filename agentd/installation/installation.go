@@ -21,8 +21,8 @@ import (
 	"fleet.example/fleet/core/system/durable"
 )
 
-// Local returns the facts about this machine that agentpath.Resolve needs to find a user-scope installation.
-func Local(a account.Account, getenv func(string) string) agentpath.Facts {
+// LocalFacts returns the facts about this machine that agentpath.Resolve needs to find a user-scope installation.
+func LocalFacts(a account.Account, getenv func(string) string) agentpath.Facts {
 	f := agentpath.Facts{
 		Scope:     agentpath.User,
 		OS:        runtime.GOOS,
@@ -73,7 +73,7 @@ var machineID = sync.OnceValue(func() string {
 // cannot be read, Find returns the likely directories along with its error.
 func Find(a account.Account, getenv func(string) string, data, run string) (agentpath.Dirs, error) {
 	if data == "" {
-		d, err := Resolve(Local(a, getenv))
+		d, err := Resolve(LocalFacts(a, getenv))
 		if err != nil {
 			return d, err
 		}
@@ -86,8 +86,8 @@ func Find(a account.Account, getenv func(string) string, data, run string) (agen
 		}
 
 		data = d.Data
-		if own := OfProgram(); own != "" && !exists(data) {
-			if foreign, err := Foreign(own); err == nil && !foreign {
+		if own := ProgramDataDir(); own != "" && !exists(data) {
+			if foreign, err := BelongsToOtherHost(own); err == nil && !foreign {
 				data = own
 			}
 		}
@@ -104,17 +104,17 @@ func Find(a account.Account, getenv func(string) string, data, run string) (agen
 		case err == nil && rec.RuntimeDir != "":
 			run = rec.RuntimeDir
 		case err == nil || errors.Is(err, fs.ErrNotExist):
-			run = guessRuntime(Local(a, getenv), data)
+			run = guessRuntimeDir(LocalFacts(a, getenv), data)
 		default:
-			return agentpath.Dirs{Data: data, Runtime: guessRuntime(Local(a, getenv), data)}, err
+			return agentpath.Dirs{Data: data, Runtime: guessRuntimeDir(LocalFacts(a, getenv), data)}, err
 		}
 	}
 
 	return agentpath.Dirs{Data: data, Runtime: run}, nil
 }
 
-// guessRuntime returns the runtime directory for a data directory that has no service record.
-func guessRuntime(f agentpath.Facts, data string) string {
+// guessRuntimeDir returns the runtime directory for a data directory that has no service record.
+func guessRuntimeDir(f agentpath.Facts, data string) string {
 	for _, scope := range []string{agentpath.User, agentpath.System} {
 		f.Scope = scope
 		if d, err := agentpath.Resolve(f); err == nil && d.Data == data {
@@ -142,9 +142,9 @@ func ReadService(data string) (*wire.ServiceRecord, error) {
 	return &r, nil
 }
 
-// Prepare creates the runtime directory if it does not exist. It fails if the directory is not private (see
+// PrepareRuntimeDir creates the runtime directory if it does not exist. It fails if the directory is not private (see
 // CheckPrivate), or if socket paths inside it would be too long.
-func Prepare(run string) error {
+func PrepareRuntimeDir(run string) error {
 	if len(run) > agentpath.MaxRuntimeDir {
 		return fmt.Errorf("runtime directory path %s is too long: %d bytes (limit %d)", run, len(run), agentpath.MaxRuntimeDir)
 	}

@@ -14,21 +14,21 @@ import (
 	"fleet.example/fleet/core/protocol/wire/logtext"
 )
 
-// Limit is the size in bytes at which the log file is rotated. Together with the rotated file, the log takes up
+// MaxSize is the size in bytes at which the log file is rotated. Together with the rotated file, the log takes up
 // to twice this size.
-const Limit = 1 << 20
+const MaxSize = 1 << 20
 
 // File is an io.Writer for whole lines. It is safe for concurrent use.
 type File struct {
 	path string
 
-	mu   sync.Mutex
-	subs map[chan []byte]struct{}
+	mu          sync.Mutex
+	subscribers map[chan []byte]struct{}
 }
 
 // Open opens the log file or creates it. It never fails; see Write.
 func Open(path string) *File {
-	l := &File{path: path, subs: map[chan []byte]struct{}{}}
+	l := &File{path: path, subscribers: map[chan []byte]struct{}{}}
 	os.MkdirAll(filepath.Dir(path), 0o700)
 	l.append(nil)
 	os.Chmod(path, 0o600)
@@ -37,7 +37,7 @@ func Open(path string) *File {
 
 // append keeps the file open for one write only, because an open file would prevent a read-only remount.
 func (l *File) append(p []byte) {
-	if st, err := os.Stat(l.path); err == nil && st.Size()+int64(len(p)) > Limit {
+	if st, err := os.Stat(l.path); err == nil && st.Size()+int64(len(p)) > MaxSize {
 		os.Rename(l.path, l.path+".1")
 	}
 	f, err := os.OpenFile(l.path, os.O_CREATE|os.O_APPEND|os.O_WRONLY, 0o600)
@@ -54,7 +54,7 @@ func (l *File) Write(p []byte) (int, error) {
 	l.mu.Lock()
 	defer l.mu.Unlock()
 	l.append(p)
-	for ch := range l.subs {
+	for ch := range l.subscribers {
 		select {
 		case ch <- bytes.Clone(p):
 		default: // a slow reader misses lines
@@ -67,13 +67,13 @@ func (l *File) Write(p []byte) (int, error) {
 func (l *File) Tail(n int) []byte {
 	l.mu.Lock()
 	defer l.mu.Unlock()
-	return logtext.Tail(l.kept(), n)
+	return logtext.Tail(l.readAll(), n)
 }
 
-func (l *File) kept() (all []byte) {
+func (l *File) readAll() (all []byte) {
 	for _, p := range []string{l.path + ".1", l.path} {
 		if f, err := os.Open(p); err == nil {
-			b, _ := io.ReadAll(io.LimitReader(f, 2*Limit))
+			b, _ := io.ReadAll(io.LimitReader(f, 2*MaxSize))
 			f.Close()
 			all = append(all, b...)
 		}
@@ -87,17 +87,17 @@ func (l *File) kept() (all []byte) {
 func (l *File) Follow(ctx context.Context, n int, after string, w io.Writer, flush func()) error {
 	ch := make(chan []byte, 256)
 	l.mu.Lock()
-	first := l.kept()
+	first := l.readAll()
 	if at := bytes.LastIndex(first, []byte(after)); after == "" {
 		first = logtext.Tail(first, n)
 	} else if at >= 0 {
 		first = first[at+len(after):]
 	}
-	l.subs[ch] = struct{}{}
+	l.subscribers[ch] = struct{}{}
 	l.mu.Unlock()
 	defer func() {
 		l.mu.Lock()
-		delete(l.subs, ch)
+		delete(l.subscribers, ch)
 		l.mu.Unlock()
 	}()
 

@@ -14,9 +14,9 @@ func TestOnlyServiceLogIsLimited(t *testing.T) {
 		flag int
 		want int64
 	}{
-		{serviceLog, os.O_APPEND, Limit / 2},
-		{serviceLog, 0, Limit / 2},
-		{filepath.Join(dir, "mine.log"), os.O_APPEND, 5 * Limit / 2},
+		{serviceLog, os.O_APPEND, MaxSize / 2},
+		{serviceLog, 0, MaxSize / 2},
+		{filepath.Join(dir, "mine.log"), os.O_APPEND, 5 * MaxSize / 2},
 	} {
 		f, err := os.OpenFile(c.path, os.O_CREATE|os.O_WRONLY|os.O_TRUNC|c.flag, 0o600)
 		if err != nil {
@@ -26,7 +26,7 @@ func TestOnlyServiceLogIsLimited(t *testing.T) {
 
 		w := LimitOutput(f, serviceLog)
 		for range 5 {
-			if _, err := w.Write(make([]byte, Limit/2)); err != nil {
+			if _, err := w.Write(make([]byte, MaxSize/2)); err != nil {
 				t.Fatal(err)
 			}
 		}

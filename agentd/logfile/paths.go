@@ -5,10 +5,10 @@ import (
 	"regexp"
 )
 
-// WithoutPaths replaces every absolute path in the log lines with "[path]" (R39). OS errors include paths, and
+// RedactPaths replaces every absolute path in the log lines with "[path]" (R39). OS errors include paths, and
 // even a path to one of agentd's own files reveals the account's home directory. Since a path may contain
 // spaces, it is taken to extend to the next ": ", double quote or end of line.
-func WithoutPaths(lines []byte) []byte {
+func RedactPaths(lines []byte) []byte {
 	// Compile the regexp here, not at package level, so that it uses no memory while the agent is idle.
 	path := regexp.MustCompile(`([ ="'(])/(?:\\.|:[^ "\n]|[^:"\n])+`)
 	out := make([]byte, 0, len(lines))

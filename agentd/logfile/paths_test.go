@@ -10,7 +10,7 @@ func TestWithoutPathsKeepsEverythingElse(t *testing.T) { // R39
 		"dir=/srv/x\nnext line\n":                                "dir=[path]\nnext line\n",
 		"url=https://plane.example/v1 os=linux/amd64":            "url=https://plane.example/v1 os=linux/amd64",
 	} {
-		if got := string(WithoutPaths([]byte(in))); got != want {
+		if got := string(RedactPaths([]byte(in))); got != want {
 			t.Errorf("got %q, want %q", got, want)
 		}
 	}

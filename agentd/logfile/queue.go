@@ -15,21 +15,21 @@ const maxQueued = 1024
 // writes to the log (R17). One goroutine writes the lines to the underlying writer. If the queue is full, new
 // lines are dropped, and the number of dropped lines is logged. Queue is safe for concurrent use.
 type Queue struct {
-	to      io.Writer
-	items   chan queued
+	out     io.Writer
+	items   chan queueItem
 	dropped atomic.Int64
 }
 
-// queued is an entry of the queue: a line, or a channel that is closed when all earlier lines are
+// queueItem is an entry of the queue: a line, or a channel that is closed when all earlier lines are
 // written (see Flush).
-type queued struct {
+type queueItem struct {
 	line    []byte
 	flushed chan struct{}
 }
 
 // NewQueue returns a Queue that writes to the given writer until the process ends.
 func NewQueue(to io.Writer) *Queue {
-	q := &Queue{to: to, items: make(chan queued, maxQueued)}
+	q := &Queue{out: to, items: make(chan queueItem, maxQueued)}
 	go q.run()
 	return q
 }
@@ -37,7 +37,7 @@ func NewQueue(to io.Writer) *Queue {
 // Write queues a copy of p. It never fails.
 func (q *Queue) Write(p []byte) (int, error) {
 	select {
-	case q.items <- queued{line: bytes.Clone(p)}:
+	case q.items <- queueItem{line: bytes.Clone(p)}:
 	default:
 		q.dropped.Add(1)
 	}
@@ -47,12 +47,12 @@ func (q *Queue) Write(p []byte) (int, error) {
 func (q *Queue) run() {
 	for i := range q.items {
 		if i.flushed == nil {
-			q.to.Write(i.line)
+			q.out.Write(i.line)
 		}
 
 		if len(q.items) == 0 {
 			if n := q.dropped.Swap(0); n > 0 {
-				fmt.Fprintf(q.to, "%s [WARN]  agentd: the disk was too slow, so log lines were dropped: lines=%d\n",
+				fmt.Fprintf(q.out, "%s [WARN]  agentd: the disk was too slow, so log lines were dropped: lines=%d\n",
 					time.Now().UTC().Format("2006-01-02T15:04:05.000Z0700"), n)
 			}
 		}
@@ -69,7 +69,7 @@ func (q *Queue) Flush(limit time.Duration) {
 	late := time.After(limit)
 	flushed := make(chan struct{})
 	select {
-	case q.items <- queued{flushed: flushed}:
+	case q.items <- queueItem{flushed: flushed}:
 	case <-late:
 		return
 	}

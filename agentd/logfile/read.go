@@ -19,12 +19,12 @@ const pollInterval = 200 * time.Millisecond
 // process, and also while agentd is down. If follow is set, Print then writes new lines until the
 // context ends. A missing log is treated as empty.
 func Print(ctx context.Context, path string, n int, follow bool, w io.Writer) error {
-	var at position
+	var at follower
 	defer func() { at.f.Close() }()
 
 	var first bytes.Buffer
 	for _, p := range []string{path + ".1", path} {
-		if err := at.advance(p, &first); err != nil {
+		if err := at.copyNewOutput(p, &first); err != nil {
 			return err
 		}
 	}
@@ -35,20 +35,20 @@ func Print(ctx context.Context, path string, n int, follow bool, w io.Writer) er
 		case <-ctx.Done():
 			return ctx.Err()
 		case <-time.After(pollInterval):
-			err = at.advance(path, w)
+			err = at.copyNewOutput(path, w)
 		}
 	}
 
 	return err
 }
 
-// position holds the file that Print is reading. The file stays open, because agentd may rotate the log before
+// follower holds the file that Print is reading. The file stays open, because agentd may rotate the log before
 // Print reaches the end.
-type position struct{ f *os.File }
+type follower struct{ f *os.File }
 
-// advance copies the rest of the open file to w. If the log has been rotated, advance continues with the new
+// copyNewOutput copies the rest of the open file to w. If the log has been rotated, it continues with the new
 // file at path.
-func (p *position) advance(path string, w io.Writer) error {
+func (p *follower) copyNewOutput(path string, w io.Writer) error {
 	next, err := os.Open(path)
 	if err != nil {
 		if errors.Is(err, fs.ErrNotExist) {
@@ -58,7 +58,7 @@ func (p *position) advance(path string, w io.Writer) error {
 	}
 
 	if p.f != nil {
-		_, err := io.Copy(w, io.LimitReader(p.f, 2*Limit))
+		_, err := io.Copy(w, io.LimitReader(p.f, 2*MaxSize))
 		was, _ := p.f.Stat()
 		now, _ := next.Stat()
 		if err != nil || os.SameFile(was, now) {
@@ -69,6 +69,6 @@ func (p *position) advance(path string, w io.Writer) error {
 	}
 
 	p.f = next
-	_, err = io.Copy(w, io.LimitReader(next, 2*Limit))
+	_, err = io.Copy(w, io.LimitReader(next, 2*MaxSize))
 	return err
 }

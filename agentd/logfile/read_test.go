@@ -22,7 +22,7 @@ func TestPrintFollowsLogIntoNewFile(t *testing.T) {
 		done := make(chan error)
 		go func() { done <- Print(ctx, path, 1, true, &out) }()
 		synctest.Wait()
-		long := strings.Repeat("x", Limit-10) + "\n"
+		long := strings.Repeat("x", MaxSize-10) + "\n"
 		io.WriteString(l, long)
 		io.WriteString(l, "in the new file\n")
 		if err := <-done; out.String() != "two\n"+long+"in the new file\n" {

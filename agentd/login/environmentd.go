@@ -106,7 +106,7 @@ func expand(s string, env []string, budget *int, depth int) string {
 		}
 
 		name, operation, _ := strings.Cut(name, ":")
-		v := lookup(env, name)
+		v := lookupEnv(env, name)
 		if (strings.HasPrefix(operation, "-") && v == "") || (strings.HasPrefix(operation, "+") && v != "") {
 			return expand(operation[1:], env, budget, depth+1)
 		}

@@ -8,8 +8,8 @@ import (
 	"fleet.example/fleet/core/protocol/wire"
 )
 
-// loginDefs has the umask of a login, as login.defs(5) describes.
-const loginDefs = "/etc/login.defs"
+// loginDefsFile has the umask of a login, as login.defs(5) describes.
+const loginDefsFile = "/etc/login.defs"
 
 // isFromFirstBoot reports whether a stored login has the umask of the first-boot service of release 4181a42f, which no
 // person has chosen. That service runs as root, and its agentd stores no SHELL. Every other way stores one, except for
@@ -19,7 +19,7 @@ func isFromFirstBoot(l *wire.SSHLogin, uid int) bool {
 	return uid == 0 && l.Umask == 0o077 && !hasShell
 }
 
-// defaultUmask returns the value of UMASK in the text of loginDefs, or 022.
+// defaultUmask returns the value of UMASK in the text of loginDefsFile, or 022.
 func defaultUmask(defs string) int {
 	umask := 0o022
 	for line := range strings.Lines(defs) {

@@ -18,10 +18,10 @@ import (
 // groups even after the account has left them. Groups is safe for concurrent use.
 type Groups struct {
 	Account string
-	// Inherited is true if this process got its groups from a long-running service manager, whose own groups
+	// FromServiceManager is true if this process got its groups from a long-running service manager, whose own groups
 	// may be outdated. If it is false, any difference between the process's and the account's groups at startup
 	// is assumed to be intentional (SupplementaryGroups=, or a container).
-	Inherited bool
+	FromServiceManager bool
 	// AtStart holds the groups that the account had when this process started. If the field is nil, the first
 	// Compare call fills it in. The value must be carried over when agentd restarts with exec.
 	AtStart []int
@@ -30,9 +30,9 @@ type Groups struct {
 	// record lets the process report the group as lost instead of assuming that the difference is intentional.
 	File string
 
-	mu      sync.Mutex   // held during a comparison
-	written atomic.Int64 // groupFileTime at the last comparison
-	last    atomic.Pointer[GroupChange]
+	mu               sync.Mutex   // held during a comparison
+	comparedFileTime atomic.Int64 // groupFileTime at the last comparison
+	lastChange       atomic.Pointer[GroupChange]
 }
 
 // GroupChange lists the IDs of the groups that the account has lost and gained.
@@ -48,25 +48,25 @@ func groupFileTime() (sum int64) {
 	return sum
 }
 
-// Outdated reports whether /etc/group or /etc/passwd has changed since the last comparison. It is fast, but does not
+// FilesChanged reports whether /etc/group or /etc/passwd has changed since the last comparison. It is fast, but does not
 // see changes in a directory service.
-func (g *Groups) Outdated() bool { return g.written.Load() != groupFileTime() }
+func (g *Groups) FilesChanged() bool { return g.comparedFileTime.Load() != groupFileTime() }
 
-// Change returns the result of the last comparison, or nil if the groups were the same.
-func (g *Groups) Change() *GroupChange { return g.last.Load() }
+// LastChange returns the result of the last comparison, or nil if the groups were the same.
+func (g *Groups) LastChange() *GroupChange { return g.lastChange.Load() }
 
 // Compare looks up the account's groups and compares them with those of this process. If the lookup fails, the
 // previous result is kept.
 func (g *Groups) Compare(ctx context.Context) {
 	g.mu.Lock()
 	defer g.mu.Unlock()
-	defer g.written.Store(groupFileTime())
+	defer g.comparedFileTime.Store(groupFileTime())
 	own, err := os.Getgroups()
 	if err != nil || runtime.GOOS == "darwin" { // macOS looks up memberships at each access
 		return
 	}
-	if now := parseIDs(output(context.WithoutCancel(ctx), "id", "-G", "--", g.Account)); now != nil {
-		g.last.Store(g.difference(append(own, os.Getegid()), now))
+	if now := parseIDs(commandOutput(context.WithoutCancel(ctx), "id", "-G", "--", g.Account)); now != nil {
+		g.lastChange.Store(g.difference(append(own, os.Getegid()), now))
 	}
 }
 
@@ -82,10 +82,10 @@ func parseIDs(text string) (ids []int) {
 	return ids
 }
 
-// former returns the account's earlier groups, as recorded in g.File. It then updates the file to list the account's
+// updateRecordedGroups returns the account's earlier groups, as recorded in g.File. It then updates the file to list the account's
 // current groups, and the recorded groups that this process still has. Errors are ignored, because the comparison
 // also works without the file, only less accurately.
-func (g *Groups) former(own, now []int) []int {
+func (g *Groups) updateRecordedGroups(own, now []int) []int {
 	if g.File == "" {
 		return nil
 	}
@@ -105,8 +105,8 @@ func (g *Groups) difference(own, now []int) *GroupChange {
 	}
 
 	c := GroupChange{Lost: without(own, now), Gained: without(now, own)}
-	if !g.Inherited {
-		intended := without(own, slices.Concat(g.AtStart, g.former(own, now)))
+	if !g.FromServiceManager {
+		intended := without(own, slices.Concat(g.AtStart, g.updateRecordedGroups(own, now)))
 		c.Lost, c.Gained = without(c.Lost, intended), without(c.Gained, g.AtStart)
 	}
 

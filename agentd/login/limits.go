@@ -15,24 +15,24 @@ import (
 )
 
 const (
-	// resources is the number of resource limits on Linux. Other systems have fewer.
-	resources = 16
-	// askTimeout is the timeout for each program that this package runs.
-	askTimeout = 3 * time.Second
+	// numResources is the number of resource limits on Linux. Other systems have fewer.
+	numResources = 16
+	// commandTimeout is the timeout for each program that this package runs.
+	commandTimeout = 3 * time.Second
 )
 
-// Inherited returns the resource limits that a child of this process inherits.
-func Inherited(ctx context.Context) []wire.Limit { return inheritedFrom(ctx, 0) }
+// InheritedLimits returns the resource limits that a child of this process inherits.
+func InheritedLimits(ctx context.Context) []wire.Limit { return inheritedLimitsFrom(ctx, 0) }
 
-// inheritedFrom is like Inherited. "shell" is the ID of the process from which this one has its limits, or 0.
-func inheritedFrom(ctx context.Context, shell int) (all []wire.Limit) {
-	for resource := range resources {
+// inheritedLimitsFrom is like InheritedLimits. "shell" is the ID of the process from which this one has its limits, or 0.
+func inheritedLimitsFrom(ctx context.Context, shell int) (all []wire.Limit) {
+	for resource := range numResources {
 		var l syscall.Rlimit
 		if syscall.Getrlimit(resource, &l) != nil {
 			continue
 		}
 		if resource == syscall.RLIMIT_NOFILE {
-			if n, err := strconv.ParseUint(openFiles(ctx, shell), 10, 64); err == nil {
+			if n, err := strconv.ParseUint(openFilesLimit(ctx, shell), 10, 64); err == nil {
 				l.Cur = n
 			}
 		}
@@ -42,20 +42,20 @@ func inheritedFrom(ctx context.Context, shell int) (all []wire.Limit) {
 	return all
 }
 
-// openFiles returns the original soft limit on open files. The Go runtime raises that limit for itself, and restores it in
-// child processes. Starting one costs time on each new connection, so openFiles first looks at the shell (proc(5)).
-func openFiles(ctx context.Context, shell int) string {
+// openFilesLimit returns the original soft limit on open files. The Go runtime raises that limit for itself, and restores it in
+// child processes. Starting one costs time on each new connection, so openFilesLimit first looks at the shell (proc(5)).
+func openFilesLimit(ctx context.Context, shell int) string {
 	limits, _ := os.ReadFile(fmt.Sprintf("/proc/%d/limits", shell))
 	_, rest, _ := strings.Cut(string(limits), "\nMax open files")
 	if values := strings.Fields(rest); len(values) > 0 {
 		return values[0]
 	}
-	return output(ctx, "/bin/sh", "-c", "ulimit -Sn")
+	return commandOutput(ctx, "/bin/sh", "-c", "ulimit -Sn")
 }
 
-// output returns what a program prints, or "" if it fails.
-func output(ctx context.Context, program string, args ...string) string {
-	ctx, cancel := context.WithTimeout(ctx, askTimeout)
+// commandOutput returns what a program prints, or "" if it fails.
+func commandOutput(ctx context.Context, program string, args ...string) string {
+	ctx, cancel := context.WithTimeout(ctx, commandTimeout)
 	defer cancel()
 	cmd := exec.CommandContext(ctx, program, args...)
 	cmd.WaitDelay = time.Second
@@ -68,21 +68,21 @@ func output(ctx context.Context, program string, args ...string) string {
 
 // Limits compares a login's resource limits with those of this process. The zero value is ready to use.
 type Limits struct {
-	once sync.Once
-	own  []wire.Limit
+	once          sync.Once
+	processLimits []wire.Limit
 }
 
 // Changes returns the resource limits that a child process must set to match the login stored in ctx. They are
 // capped at this process's hard limits, which the child cannot raise.
 func (c *Limits) Changes(ctx context.Context) (changes []wire.Limit) {
-	l := of(ctx)
+	l := fromContext(ctx)
 	if l == nil {
 		return nil
 	}
 
-	c.once.Do(func() { c.own = Inherited(context.WithoutCancel(ctx)) })
+	c.once.Do(func() { c.processLimits = InheritedLimits(context.WithoutCancel(ctx)) })
 	for _, want := range l.Limits {
-		for _, own := range c.own {
+		for _, own := range c.processLimits {
 			if own.Resource != want.Resource {
 				continue
 			}

@@ -5,7 +5,7 @@
 // and limits (see Read) and exchanges them for a token. Every session requested with the token inherits them.
 // Two users who share an account therefore never get each other's variables. Through sudo, the gateway does the same.
 //
-// Orders have no SSH connection. They use the login state that `fleet install` or `agentd enroll` stored (see Keep).
+// Orders have no SSH connection. They use the login state that `fleet install` or `agentd enroll` stored (see Save).
 //
 // # What a session gets
 //
@@ -43,26 +43,26 @@ import (
 // maxEnv is the maximum total size of a login's environment variables, in bytes.
 const maxEnv = 128 << 10
 
-// ownVariables lists the environment variables that sessions do not inherit from the SSH login. They are
+// excludedVariables lists the environment variables that sessions do not inherit from the SSH login. They are
 // specific to one connection or shell, or agentd sets them itself.
-var ownVariables = []string{"HOME", "USER", "LOGNAME", "SHELL", "TERM", "PWD", "OLDPWD", "SHLVL", "_", "MOTD_SHOWN", "REMOTEHOST",
+var excludedVariables = []string{"HOME", "USER", "LOGNAME", "SHELL", "TERM", "PWD", "OLDPWD", "SHLVL", "_", "MOTD_SHOWN", "REMOTEHOST",
 	"SSH_CLIENT", "SSH_CONNECTION", "SSH_TTY", "SSH_ORIGINAL_COMMAND", "SSH_USER_AUTH",
 	"XDG_SESSION_ID", "XDG_SESSION_TYPE", "XDG_SESSION_CLASS", "SUDO_COMMAND", wire.ClaimedPersonVariable}
 
-// passedOn reports whether sessions inherit a variable of the login. XDG_RUNTIME_DIR and DBUS_SESSION_BUS_ADDRESS are
+// isInherited reports whether sessions inherit a variable of the login. XDG_RUNTIME_DIR and DBUS_SESSION_BUS_ADDRESS are
 // not inherited if they point into /run/user, because that directory can disappear with the login. agentd sets them
 // itself while the directory exists. Any other value of these two was chosen by the person, and is inherited.
-func passedOn(name, value string) bool {
+func isInherited(name, value string) bool {
 	if name == "XDG_RUNTIME_DIR" || name == "DBUS_SESSION_BUS_ADDRESS" {
 		return !strings.Contains(value, "/run/user/")
 	}
-	return name != "" && !slices.Contains(ownVariables, name)
+	return name != "" && !slices.Contains(excludedVariables, name)
 }
 
-// Initial returns the environment that the process `pid` started with. It can include variables that a shell
+// InitialEnviron returns the environment that the process `pid` started with. It can include variables that a shell
 // does not pass on; for example, dash drops functions exported by bash. If that environment cannot be read,
-// Initial returns os.Environ().
-func Initial(pid int) []string {
+// it returns os.Environ().
+func InitialEnviron(pid int) []string {
 	b, err := os.ReadFile(fmt.Sprintf("/proc/%d/environ", pid))
 	if err != nil || len(b) == 0 {
 		return os.Environ()
@@ -72,32 +72,32 @@ func Initial(pid int) []string {
 
 // Read returns this process's umask and limits, and the variables from env and from environment.d(5).
 func Read(ctx context.Context, home string, env []string) *wire.SSHLogin {
-	return read(home, env, Inherited(ctx))
+	return read(home, env, InheritedLimits(ctx))
 }
 
-// ReadFrom is like Read, with the Initial variables of the shell that has started this process.
-func ReadFrom(ctx context.Context, home string, shell int) *wire.SSHLogin {
-	return ReadWith(ctx, home, Initial(shell), shell)
+// ReadFromParent is like Read, with the InitialEnviron variables of the shell that has started this process.
+func ReadFromParent(ctx context.Context, home string, shell int) *wire.SSHLogin {
+	return ReadWithParentLimits(ctx, home, InitialEnviron(shell), shell)
 }
 
-// ReadWith is like Read, but starts no process if it can read the limits of "shell", which has started this process.
-func ReadWith(ctx context.Context, home string, env []string, shell int) *wire.SSHLogin {
-	return read(home, env, inheritedFrom(ctx, shell))
+// ReadWithParentLimits is like Read, but starts no process if it can read the limits of "shell", which has started this process.
+func ReadWithParentLimits(ctx context.Context, home string, env []string, shell int) *wire.SSHLogin {
+	return read(home, env, inheritedLimitsFrom(ctx, shell))
 }
 
 func read(home string, env []string, limits []wire.Limit) *wire.SSHLogin {
 	l := &wire.SSHLogin{Umask: syscall.Umask(0o077), Limits: limits}
 	syscall.Umask(l.Umask)
 	for _, kv := range addEnvironmentD(env, "/etc/environment.d", filepath.Join(home, ".config/environment.d")) {
-		if k, v, ok := strings.Cut(kv, "="); ok && passedOn(k, v) {
+		if k, v, ok := strings.Cut(kv, "="); ok && isInherited(k, v) {
 			l.Env = append(l.Env, wire.Bytes(kv))
 		}
 	}
 	return l
 }
 
-// Check returns an error if the login's variables, umask or limits are malformed or too large.
-func Check(l *wire.SSHLogin) error {
+// Validate returns an error if the login's variables, umask or limits are malformed or too large.
+func Validate(l *wire.SSHLogin) error {
 	size := 0
 	for _, kv := range l.Env {
 		if strings.IndexByte(string(kv), '=') < 1 || strings.ContainsRune(string(kv), 0) {
@@ -109,16 +109,16 @@ func Check(l *wire.SSHLogin) error {
 	switch {
 	case size > maxEnv:
 		return fmt.Errorf("the login environment is too large: %d bytes (limit %d)", size, maxEnv)
-	case l.Umask&^0o777 != 0, len(l.Limits) > resources:
+	case l.Umask&^0o777 != 0, len(l.Limits) > numResources:
 		return errors.New("the login has an invalid umask or too many resource limits")
 	}
 
 	return nil
 }
 
-// Keep saves the login's variables, umask and limits in the data directory. Orders run with these settings.
-func Keep(data string, l *wire.SSHLogin) error {
-	if err := Check(l); err != nil {
+// Save saves the login's variables, umask and limits in the data directory. Orders run with these settings.
+func Save(data string, l *wire.SSHLogin) error {
+	if err := Validate(l); err != nil {
 		return err
 	}
 	b, err := json.Marshal(l)
@@ -128,8 +128,8 @@ func Keep(data string, l *wire.SSHLogin) error {
 	return durable.WriteFile(filepath.Join(data, agentpath.LoginFile), append(b, '\n'), 0o600)
 }
 
-// Kept returns the login settings saved by Keep, or nil if none were saved.
-func Kept(data string) (*wire.SSHLogin, error) {
+// Load returns the login settings saved by Save, or nil if none were saved.
+func Load(data string) (*wire.SSHLogin, error) {
 	b, err := durable.ReadPrivate(filepath.Join(data, agentpath.LoginFile), 8*maxEnv)
 	if errors.Is(err, fs.ErrNotExist) {
 		return nil, nil
@@ -139,11 +139,11 @@ func Kept(data string) (*wire.SSHLogin, error) {
 	}
 
 	var l wire.SSHLogin
-	if json.Unmarshal(b, &l) != nil || Check(&l) != nil {
+	if json.Unmarshal(b, &l) != nil || Validate(&l) != nil {
 		return nil, fmt.Errorf("%s is damaged", agentpath.LoginFile)
 	}
 	if isFromFirstBoot(&l, os.Geteuid()) {
-		l.Umask = defaultUmask(readSystemFile(loginDefs))
+		l.Umask = defaultUmask(readSystemFile(loginDefsFile))
 	}
 
 	return &l, nil
@@ -151,19 +151,19 @@ func Kept(data string) (*wire.SSHLogin, error) {
 
 type contextKey struct{}
 
-// With returns a context that carries the login l, which may be nil.
-func With(ctx context.Context, l *wire.SSHLogin) context.Context {
+// NewContext returns a context that carries the login l, which may be nil.
+func NewContext(ctx context.Context, l *wire.SSHLogin) context.Context {
 	return context.WithValue(ctx, contextKey{}, l)
 }
 
-func of(ctx context.Context) *wire.SSHLogin {
+func fromContext(ctx context.Context) *wire.SSHLogin {
 	l, _ := ctx.Value(contextKey{}).(*wire.SSHLogin)
 	return l
 }
 
 // Umask returns the umask of the login stored in ctx, or `service` if ctx has no login.
 func Umask(ctx context.Context, service int) int {
-	if l := of(ctx); l != nil {
+	if l := fromContext(ctx); l != nil {
 		return l.Umask
 	}
 	return service
@@ -174,7 +174,7 @@ func Umask(ctx context.Context, service int) int {
 // in those directories. If the login has a locale, the service's LC_ALL and similar variables are left out,
 // because they would override the login's LANG.
 func Environ(ctx context.Context, service []string) []string {
-	l := of(ctx)
+	l := fromContext(ctx)
 	if l == nil {
 		return service
 	}
@@ -188,8 +188,8 @@ func Environ(ctx context.Context, service []string) []string {
 		env = append(env, string(kv))
 	}
 
-	path := filepath.SplitList(lookup(env, "PATH"))
-	for _, dir := range filepath.SplitList(lookup(service, "PATH")) {
+	path := filepath.SplitList(lookupEnv(env, "PATH"))
+	for _, dir := range filepath.SplitList(lookupEnv(service, "PATH")) {
 		if !slices.Contains(path, dir) {
 			path = append(path, dir)
 		}
@@ -198,8 +198,8 @@ func Environ(ctx context.Context, service []string) []string {
 	return append(env, "PATH="+strings.Join(path, ":"))
 }
 
-// lookup returns the last value of a variable.
-func lookup(env []string, name string) string {
+// lookupEnv returns the last value of a variable.
+func lookupEnv(env []string, name string) string {
 	for _, kv := range slices.Backward(env) {
 		if v, ok := strings.CutPrefix(kv, name+"="); ok {
 			return v

@@ -15,16 +15,16 @@ import (
 )
 
 func TestPathKeepsDirectoriesOfService(t *testing.T) {
-	ctx := With(t.Context(), &wire.SSHLogin{Env: []wire.Bytes{"PATH=/opt/bin:/bin"}})
-	if got := lookup(Environ(ctx, []string{"PATH=/sbin:/bin"}), "PATH"); got != "/opt/bin:/bin:/sbin" {
+	ctx := NewContext(t.Context(), &wire.SSHLogin{Env: []wire.Bytes{"PATH=/opt/bin:/bin"}})
+	if got := lookupEnv(Environ(ctx, []string{"PATH=/sbin:/bin"}), "PATH"); got != "/opt/bin:/bin:/sbin" {
 		t.Errorf("PATH is %s", got)
 	}
 }
 
 func TestLocaleOfServiceDoesNotOverrideLogin(t *testing.T) {
 	for kv, want := range map[wire.Bytes]string{"LANG=fr_FR.UTF-8": "", "A=b": "POSIXde"} {
-		env := Environ(With(t.Context(), &wire.SSHLogin{Env: []wire.Bytes{kv}}), []string{"LC_ALL=POSIX", "LANGUAGE=de"})
-		if got := lookup(env, "LC_ALL") + lookup(env, "LANGUAGE"); got != want {
+		env := Environ(NewContext(t.Context(), &wire.SSHLogin{Env: []wire.Bytes{kv}}), []string{"LC_ALL=POSIX", "LANGUAGE=de"})
+		if got := lookupEnv(env, "LC_ALL") + lookupEnv(env, "LANGUAGE"); got != want {
 			t.Errorf("with %s, the session has %q", kv, env)
 		}
 	}
@@ -43,11 +43,11 @@ func TestOwnRuntimeDirectoryOfLoginIsPassedOn(t *testing.T) {
 
 func TestLimitsChangeOnlyWhereTheyCan(t *testing.T) {
 	var limits Limits
-	if got := limits.Changes(With(t.Context(), &wire.SSHLogin{Limits: Inherited(t.Context())})); got != nil {
+	if got := limits.Changes(NewContext(t.Context(), &wire.SSHLogin{Limits: InheritedLimits(t.Context())})); got != nil {
 		t.Errorf("equal limits need the changes %v", got)
 	}
-	limits.own = []wire.Limit{{Resource: syscall.RLIMIT_NOFILE, Soft: 10, Hard: 20}}
-	got := limits.Changes(With(t.Context(), &wire.SSHLogin{Limits: []wire.Limit{{Resource: syscall.RLIMIT_NOFILE, Soft: 30, Hard: 40}, {Resource: 99}}}))
+	limits.processLimits = []wire.Limit{{Resource: syscall.RLIMIT_NOFILE, Soft: 10, Hard: 20}}
+	got := limits.Changes(NewContext(t.Context(), &wire.SSHLogin{Limits: []wire.Limit{{Resource: syscall.RLIMIT_NOFILE, Soft: 30, Hard: 40}, {Resource: 99}}}))
 	if want := []wire.Limit{{Resource: syscall.RLIMIT_NOFILE, Soft: 20, Hard: 20}}; !reflect.DeepEqual(got, want) {
 		t.Errorf("got %v, want %v", got, want)
 	}
@@ -55,21 +55,21 @@ func TestLimitsChangeOnlyWhereTheyCan(t *testing.T) {
 
 func TestKeptLoginHasEveryByte(t *testing.T) {
 	dir, want := t.TempDir(), &wire.SSHLogin{Env: []wire.Bytes{"A=\xff\n"}, Umask: 0o27}
-	if got, err := Kept(dir); got != nil || err != nil {
+	if got, err := Load(dir); got != nil || err != nil {
 		t.Errorf("without a file: %v, %v", got, err)
 	}
 
-	if err := Keep(dir, want); err != nil {
+	if err := Save(dir, want); err != nil {
 		t.Fatal(err)
 	}
-	if got, err := Kept(dir); err != nil || !reflect.DeepEqual(got, want) {
+	if got, err := Load(dir); err != nil || !reflect.DeepEqual(got, want) {
 		t.Errorf("got %v, %v", got, err)
 	}
 	if err := os.WriteFile(filepath.Join(dir, agentpath.LoginFile), []byte(`{"env":["=x"]}`), 0o600); err != nil {
 		t.Fatal(err)
 	}
 
-	if _, err := Kept(dir); err == nil {
+	if _, err := Load(dir); err == nil {
 		t.Error("a damaged file is accepted")
 	}
 }
@@ -86,7 +86,7 @@ func TestOnlyUnintendedGroupsAreReported(t *testing.T) {
 		{"a container with other groups", false, []int{1, 2}, []int{1, 3}, []int{1, 3}, "<nil>"},
 		{"a change in that container", false, []int{1, 2, 4}, []int{1, 3, 4}, []int{1, 3, 5}, "&{[4] [5]}"},
 	} {
-		g := Groups{Inherited: c.inherited}
+		g := Groups{FromServiceManager: c.inherited}
 		g.difference(c.own, c.atStart)
 		if got := fmt.Sprint(g.difference(c.own, c.now)); got != c.want {
 			t.Errorf("%s: got %s, want %s", c.name, got, c.want)

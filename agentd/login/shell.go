@@ -10,14 +10,14 @@ import (
 	"fleet.example/fleet/core/protocol/wire"
 )
 
-// systemEnvironment is the file from which pam_env(8) sets the variables of every login.
-const systemEnvironment = "/etc/environment"
+// systemEnvironmentFile is the file from which pam_env(8) sets the variables of every login.
+const systemEnvironmentFile = "/etc/environment"
 
-// ReadShell is like Read, but for a shell in which a person has worked. Such a shell can hold secrets, and variables
-// of a terminal or a desktop. ReadShell therefore takes only the search path, the locale, the time zone, and the
+// ReadInteractive is like Read, but for a shell in which a person has worked. Such a shell can hold secrets, and variables
+// of a terminal or a desktop. ReadInteractive therefore takes only the search path, the locale, the time zone, and the
 // variables that the system gives to every login.
-func ReadShell(ctx context.Context, home string, env []string) *wire.SSHLogin {
-	return Read(ctx, home, ofEveryLogin(env, readSystemFile(systemEnvironment)))
+func ReadInteractive(ctx context.Context, home string, env []string) *wire.SSHLogin {
+	return Read(ctx, home, generalVariables(env, readSystemFile(systemEnvironmentFile)))
 }
 
 // readSystemFile returns the start of a file that a system need not have, or "".
@@ -31,8 +31,8 @@ func readSystemFile(path string) string {
 	return string(text)
 }
 
-// ofEveryLogin returns the variables that ReadShell takes. `system` is the text of systemEnvironment.
-func ofEveryLogin(env []string, system string) []string {
+// generalVariables returns the variables that ReadInteractive takes. `system` is the text of systemEnvironmentFile.
+func generalVariables(env []string, system string) []string {
 	names := []string{"PATH", "LANG", "LANGUAGE", "TZ"}
 	for line := range strings.Lines(system) {
 		if name, _, assigns := strings.Cut(strings.TrimPrefix(strings.TrimSpace(line), "export "), "="); assigns {

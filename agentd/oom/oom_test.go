@@ -7,11 +7,11 @@ import (
 
 func TestOnlyTheExpectedScoreIsReplaced(t *testing.T) {
 	for _, c := range []struct{ before, old, score, want string }{
-		{"0\n", usual, spared, "-900"},
-		{"200\n", usual, spared, "200\n"},
-		{"-1000\n", usual, spared, "-1000\n"},
-		{"-900\n", spared, usual, "0"},
-		{"-500\n", spared, usual, "-500\n"},
+		{"0\n", defaultScore, protectedScore, "-900"},
+		{"200\n", defaultScore, protectedScore, "200\n"},
+		{"-1000\n", defaultScore, protectedScore, "-1000\n"},
+		{"-900\n", protectedScore, defaultScore, "0"},
+		{"-500\n", protectedScore, defaultScore, "-500\n"},
 	} {
 		dir := t.TempDir()
 		file := dir + "/7/oom_score_adj"
@@ -36,7 +36,7 @@ func TestKillsAreReadFromVMStat(t *testing.T) {
 		if err := os.WriteFile(dir+"/vmstat", []byte(text), 0o600); err != nil {
 			t.Fatal(err)
 		}
-		if got := procfs(dir).kills(); got != want {
+		if got := procfs(dir).killCount(); got != want {
 			t.Errorf("%q: got %d", text, got)
 		}
 	}

@@ -11,15 +11,15 @@ import (
 
 // Gate checks that an encrypted order is meant for this machine and signed by one of its signers.
 type Gate struct {
-	Machine   func() string     // the machine ID
-	Own       order.AudienceKey // this machine's audience and key, which an order must match
-	Key       Opener
-	Signature Verifier
-	// OneTime returns the public and the private part of the admission's one-time key, or a nil key. It can be nil.
-	OneTime func() (order.AudienceKey, Opener)
-	// Lists applies the team's lists that have come with an order, before its signer is judged (R49). Its error has type
+	MachineID   func() string     // the machine ID
+	AudienceKey order.AudienceKey // this machine's audience and key, which an order must match
+	Key         Opener
+	Verify      Verifier
+	// OneTimeKey returns the public and the private part of the admission's one-time key, or a nil key. It can be nil.
+	OneTimeKey func() (order.AudienceKey, Opener)
+	// ApplyMemberLists applies the team's lists that have come with an order, before its signer is judged (R49). Its error has type
 	// *NotStarted. It may be nil.
-	Lists func(text []byte, byFullSigner func() bool) error
+	ApplyMemberLists func(text []byte, byFullSigner func() bool) error
 }
 
 // Verifier returns the signer of the machine that has signed the message in this namespace, or a NotStarted error.
@@ -40,9 +40,9 @@ type Origin struct {
 // Admit decrypts and verifies an order, and applies the limits of its signer, except for the time limit. `id` is the
 // order's ID according to the plane. All errors have type *NotStarted.
 func (g *Gate) Admit(id string, sealed []byte) (*wire.Order, Origin, error) {
-	audience := g.Own.Audience // a one-time key has another one
+	audience := g.AudienceKey.Audience // a one-time key has another one
 	g = g.forKeyOf(sealed)
-	text, opened, by, err := g.signedText(sealed)
+	text, opened, by, err := g.decryptAndVerify(sealed)
 	if err != nil {
 		return nil, Origin{}, err
 	}
@@ -50,24 +50,24 @@ func (g *Gate) Admit(id string, sealed []byte) (*wire.Order, Origin, error) {
 	o, err := wire.ParseOrder(text)
 	switch {
 	case err != nil, o.ID != id:
-		return nil, Origin{}, refused(wire.OrderUnreadable)
-	case o.Machine != g.Machine() || o.Audience != g.Own.Audience:
-		return nil, Origin{}, refused(wire.OrderNotForMachine)
-	case o.Recipient != g.Own.EncryptionKey:
-		return nil, Origin{}, refused(wire.OrderJournalLost)
+		return nil, Origin{}, refusedError(wire.OrderUnreadable)
+	case o.Machine != g.MachineID() || o.Audience != g.AudienceKey.Audience:
+		return nil, Origin{}, refusedError(wire.OrderNotForMachine)
+	case o.Recipient != g.AudienceKey.EncryptionKey:
+		return nil, Origin{}, refusedError(wire.OrderJournalLost)
 	case !by.CountsOn(audience):
-		return nil, Origin{}, refused(wire.OrderNotAllowed)
+		return nil, Origin{}, refusedError(wire.OrderNotAllowed)
 	}
 
-	ticket, err := g.Own.Ticket(o, opened) // before confine changes the order
+	ticket, err := g.AudienceKey.Ticket(o, opened) // before confine changes the order
 	if err != nil {
-		return nil, Origin{}, refused(wire.OrderUnreadable)
+		return nil, Origin{}, refusedError(wire.OrderUnreadable)
 	}
 
 	if _, message, err := order.ParseLeaf(opened); err == nil {
 		ticket.Evidence = order.Evidence(message, by.Fingerprint, o)
 	}
-	if err := confine(o, by); err != nil {
+	if err := applySignerLimits(o, by); err != nil {
 		return nil, Origin{}, err
 	}
 
@@ -77,7 +77,7 @@ func (g *Gate) Admit(id string, sealed []byte) (*wire.Order, Origin, error) {
 // AdmitStop decrypts and verifies a request to end the order `id`. All errors have type *NotStarted.
 func (g *Gate) AdmitStop(id string, sealed []byte) (*wire.OrderStop, wire.Signer, error) {
 	g = g.forKeyOf(sealed)
-	text, _, by, err := g.signedText(sealed)
+	text, _, by, err := g.decryptAndVerify(sealed)
 	if err != nil {
 		return nil, by, err
 	}
@@ -85,21 +85,21 @@ func (g *Gate) AdmitStop(id string, sealed []byte) (*wire.OrderStop, wire.Signer
 	s, err := wire.ParseOrderStop(text)
 	switch {
 	case err != nil, s.Order != id:
-		return nil, by, refused(wire.OrderUnreadable)
-	case s.Machine != g.Machine() || s.Audience != g.Own.Audience:
-		return nil, by, refused(wire.OrderNotForMachine)
+		return nil, by, refusedError(wire.OrderUnreadable)
+	case s.Machine != g.MachineID() || s.Audience != g.AudienceKey.Audience:
+		return nil, by, refusedError(wire.OrderNotForMachine)
 	}
 
 	return s, by, nil
 }
 
-// OpenEach decrypts a wire.OrderEach. It can be sealed for the one-time key although its order is not.
-func (g *Gate) OpenEach(sealed []byte) ([]byte, error) {
+// DecryptEach decrypts a wire.OrderEach. It can be sealed for the one-time key although its order is not.
+func (g *Gate) DecryptEach(sealed []byte) ([]byte, error) {
 	archive, err := g.Key.Decrypt(sealed)
-	if err == nil || g.OneTime == nil {
+	if err == nil || g.OneTimeKey == nil {
 		return archive, err
 	}
-	if _, key := g.OneTime(); key != nil {
+	if _, key := g.OneTimeKey(); key != nil {
 		return key.Decrypt(sealed)
 	}
 	return nil, err
@@ -107,12 +107,12 @@ func (g *Gate) OpenEach(sealed []byte) ([]byte, error) {
 
 // forKeyOf returns the gate of the one-time key if a text is encrypted for that key, and otherwise g.
 func (g *Gate) forKeyOf(sealed []byte) *Gate {
-	if g.OneTime == nil {
+	if g.OneTimeKey == nil {
 		return g
 	}
 
 	other := *g
-	other.Own, other.Key = g.OneTime()
+	other.AudienceKey, other.Key = g.OneTimeKey()
 	if other.Key == nil {
 		return g
 	}
@@ -124,55 +124,55 @@ func (g *Gate) forKeyOf(sealed []byte) *Gate {
 	return &other
 }
 
-// signedText decrypts a text, and returns it if a signer has signed it, alone or as a leaf of a batch's hash tree.
-func (g *Gate) signedText(sealed []byte) (text, opened []byte, by wire.Signer, err error) {
+// decryptAndVerify decrypts a text, and returns it if a signer has signed it, alone or as a leaf of a batch's hash tree.
+func (g *Gate) decryptAndVerify(sealed []byte) (text, opened []byte, by wire.Signer, err error) {
 	opened, signature, err := g.Key.Open(sealed)
 	if err != nil {
-		return nil, nil, by, refused(wire.OrderUnreadable)
+		return nil, nil, by, refusedError(wire.OrderUnreadable)
 	}
 
 	text, message, namespace := opened, opened, wire.NamespaceOrder
 	if order.IsLeaf(opened) {
 		namespace = wire.NamespaceBatch
 		if text, message, err = order.ParseLeaf(opened); err != nil {
-			return nil, nil, by, refused(wire.OrderUnreadable)
+			return nil, nil, by, refusedError(wire.OrderUnreadable)
 		}
 	}
 
 	byFullSigner := func() bool {
-		by, err := g.Signature(namespace, message, signature)
+		by, err := g.Verify(namespace, message, signature)
 		return err == nil && by.Kind() == wire.SignerFull
 	}
 
-	if g.Lists != nil {
-		if err := g.Lists(signature, byFullSigner); err != nil {
+	if g.ApplyMemberLists != nil {
+		if err := g.ApplyMemberLists(signature, byFullSigner); err != nil {
 			return nil, nil, by, err
 		}
 	}
 
-	by, err = g.Signature(namespace, message, signature)
+	by, err = g.Verify(namespace, message, signature)
 	return text, opened, by, err
 }
 
-// SignedBy returns a verifier for Gate.Signature. The verifier calls signers() for each order to get the
+// NewVerifier returns a verifier for Gate.Verify. The verifier calls signers() for each order to get the
 // trusted keys, so removing a key takes effect at once. If signers() returns keys with its error, these count.
-func SignedBy(signers func() ([]wire.Signer, error)) Verifier {
+func NewVerifier(signers func() ([]wire.Signer, error)) Verifier {
 	return func(namespace string, message, signature []byte) (wire.Signer, error) {
 		all, unreadable := signers()
 		keys, err := signerfile.PublicKeys(all)
 		if err != nil {
-			return wire.Signer{}, waits(wire.OrderSignersUnreadable)
+			return wire.Signer{}, waitingError(wire.OrderSignersUnreadable)
 		}
 
 		fingerprint, err := artifact.Signers(keys).VerifyIn(namespace, message, signature)
 		by, found := signerfile.Find(all, fingerprint)
 		switch {
 		case unreadable != nil && (err != nil || !found):
-			return wire.Signer{}, waits(wire.OrderSignersUnreadable)
+			return wire.Signer{}, waitingError(wire.OrderSignersUnreadable)
 		case errors.Is(err, artifact.ErrUntrusted):
-			return wire.Signer{}, refused(wire.OrderSignerUnknown)
+			return wire.Signer{}, refusedError(wire.OrderSignerUnknown)
 		case err != nil, !found:
-			return wire.Signer{}, refused(wire.OrderSignatureInvalid)
+			return wire.Signer{}, refusedError(wire.OrderSignatureInvalid)
 		}
 
 		return by, nil

@@ -42,12 +42,12 @@ func TestGateAdmitsOnlyOrdersForThisMachine(t *testing.T) { // R37, R46
 		want   error
 	}{
 		"valid":                   {ordinary, keyOn(audience), nil},
-		"key for another machine": {ordinary, keyOn("another"), refused(wire.OrderNotAllowed)},
-		"other command":           {func(o *wire.Order) { o.Argv[0] = "id" }, keyOn(audience), refused(wire.OrderNotAllowed)},
-		"other ID":                {func(o *wire.Order) { o.ID = "b" }, keyOn(audience), refused(wire.OrderUnreadable)},
-		"other machine":           {func(o *wire.Order) { o.Machine = wire.NewMachineID() }, keyOn(audience), refused(wire.OrderNotForMachine)},
-		"other audience":          {func(o *wire.Order) { o.Audience = strings.Repeat("0f", 32) }, keyOn(audience), refused(wire.OrderNotForMachine)},
-		"other encryption key":    {func(o *wire.Order) { o.Recipient += "x" }, keyOn(audience), refused(wire.OrderJournalLost)},
+		"key for another machine": {ordinary, keyOn("another"), refusedError(wire.OrderNotAllowed)},
+		"other command":           {func(o *wire.Order) { o.Argv[0] = "id" }, keyOn(audience), refusedError(wire.OrderNotAllowed)},
+		"other ID":                {func(o *wire.Order) { o.ID = "b" }, keyOn(audience), refusedError(wire.OrderUnreadable)},
+		"other machine":           {func(o *wire.Order) { o.Machine = wire.NewMachineID() }, keyOn(audience), refusedError(wire.OrderNotForMachine)},
+		"other audience":          {func(o *wire.Order) { o.Audience = strings.Repeat("0f", 32) }, keyOn(audience), refusedError(wire.OrderNotForMachine)},
+		"other encryption key":    {func(o *wire.Order) { o.Recipient += "x" }, keyOn(audience), refusedError(wire.OrderJournalLost)},
 	} {
 		w := bootedWorld(t)
 		w.signer = c.by
@@ -69,9 +69,9 @@ func TestGateAdmitsOnlyStopsForThisOrder(t *testing.T) { // R43
 		want                  error
 	}{
 		"valid":          {"a", thisMachine, audience, nil},
-		"other order":    {"b", thisMachine, audience, refused(wire.OrderUnreadable)},
-		"other machine":  {"a", wire.NewMachineID(), audience, refused(wire.OrderNotForMachine)},
-		"other audience": {"a", thisMachine, "another", refused(wire.OrderNotForMachine)},
+		"other order":    {"b", thisMachine, audience, refusedError(wire.OrderUnreadable)},
+		"other machine":  {"a", wire.NewMachineID(), audience, refusedError(wire.OrderNotForMachine)},
+		"other audience": {"a", thisMachine, "another", refusedError(wire.OrderNotForMachine)},
 	} {
 		stop := wire.OrderStop{Schema: wire.SchemaStopText, Order: c.id, Machine: c.machine, Audience: c.audience, SignedAt: wire.HashedTime{Time: w.now}}
 		text, err := stop.Text()
@@ -87,7 +87,7 @@ func TestGateAppliesMemberListsBeforeCheckingSigner(t *testing.T) { // R49
 	w := bootedWorld(t)
 	sealed := w.sign(w.newOrder("a", time.Hour))
 	admit := func(apply func() error) (byFull bool, err error) {
-		w.r.Gate.Lists = func(_ []byte, byFullSigner func() bool) error {
+		w.r.Gate.ApplyMemberLists = func(_ []byte, byFullSigner func() bool) error {
 			byFull = byFullSigner()
 			return apply()
 		}
@@ -102,14 +102,14 @@ func TestGateAppliesMemberListsBeforeCheckingSigner(t *testing.T) { // R49
 		}
 	}
 
-	_, err := admit(func() error { return refused(wire.OrderListsMissing) })
-	expectVerdict(t, "missing lists", err, refused(wire.OrderListsMissing))
+	_, err := admit(func() error { return refusedError(wire.OrderListsMissing) })
+	expectVerdict(t, "missing lists", err, refusedError(wire.OrderListsMissing))
 	_, err = admit(func() error {
 		clear(w.signed)
 		return nil
 	})
 
-	expectVerdict(t, "list removes the signer", err, refused(wire.OrderSignatureInvalid))
+	expectVerdict(t, "list removes the signer", err, refusedError(wire.OrderSignatureInvalid))
 	if byFull, _ := admit(unchanged); byFull {
 		t.Error("an invalid signature counts as full access")
 	}
@@ -135,12 +135,12 @@ func TestSignedByAcceptsOnlyListedKeyForSamePurpose(t *testing.T) { // R37
 	}{
 		"valid":                {listed, wire.NamespaceOrder, "text", nil, nil},
 		"partly readable file": {listed, wire.NamespaceOrder, "text", io.ErrUnexpectedEOF, nil},
-		"unreadable file":      {nil, wire.NamespaceOrder, "text", io.ErrUnexpectedEOF, waits(wire.OrderSignersUnreadable)},
-		"no signers":           {nil, wire.NamespaceOrder, "text", nil, refused(wire.OrderSignerUnknown)},
-		"other purpose":        {listed, wire.NamespaceBatch, "text", nil, refused(wire.OrderSignatureInvalid)},
-		"other text":           {listed, wire.NamespaceOrder, "test", nil, refused(wire.OrderSignatureInvalid)},
+		"unreadable file":      {nil, wire.NamespaceOrder, "text", io.ErrUnexpectedEOF, waitingError(wire.OrderSignersUnreadable)},
+		"no signers":           {nil, wire.NamespaceOrder, "text", nil, refusedError(wire.OrderSignerUnknown)},
+		"other purpose":        {listed, wire.NamespaceBatch, "text", nil, refusedError(wire.OrderSignatureInvalid)},
+		"other text":           {listed, wire.NamespaceOrder, "test", nil, refusedError(wire.OrderSignatureInvalid)},
 	} {
-		verify := SignedBy(func() ([]wire.Signer, error) { return c.signers, c.unreadable })
+		verify := NewVerifier(func() ([]wire.Signer, error) { return c.signers, c.unreadable })
 		by, err := verify(c.namespace, []byte(c.text), signature)
 		expectVerdict(t, name, err, c.want)
 		if err == nil && by != listed[0] {
@@ -159,7 +159,7 @@ func relayUntil(until time.Time) func(*wire.Order) {
 
 func TestRelayStartsOnDrainedMachine(t *testing.T) { // R50
 	onBench(t, func(b bench) {
-		b.r.Holds = func() string { return wire.CodeDraining }
+		b.r.BlockerCode = func() string { return wire.CodeDraining }
 		b.hand("relay", relayUntil(b.now.Add(time.Hour)))
 		if b.sessionOf("relay") == nil {
 			t.Error("the relay did not start")

@@ -13,9 +13,9 @@ func CheckAuthor(signers func() ([]wire.Signer, error), audience, fingerprint st
 	author, found := signerfile.Find(all, fingerprint)
 	switch {
 	case !found && unreadable != nil:
-		return waits(wire.OrderSignersUnreadable)
+		return waitingError(wire.OrderSignersUnreadable)
 	case !found, author.ViewsOnly(), !author.CountsOn(audience), release != nil && !author.MayPublish(release.Name):
-		return refused(wire.OrderAuthorEnded)
+		return refusedError(wire.OrderAuthorEnded)
 	case author.Limits == nil || author.Limits.Until.IsZero():
 		return nil
 	}
@@ -26,5 +26,5 @@ func (r *Runner) checkAuthor(o *wire.Order) error {
 	if o.Author() == "" {
 		return nil
 	}
-	return CheckAuthor(r.Signers, r.Gate.Own.Audience, o.Author(), o.Release, r.clocks())
+	return CheckAuthor(r.Signers, r.Gate.AudienceKey.Audience, o.Author(), o.Release, r.clocks())
 }

@@ -11,7 +11,7 @@ import (
 
 func TestWorkEndsWithItsAuthor(t *testing.T) { // R51
 	now := time.Now()
-	ended := refused(wire.OrderAuthorEnded)
+	ended := refusedError(wire.OrderAuthorEnded)
 	job := func(release string, until time.Time) []wire.Signer {
 		return []wire.Signer{{Fingerprint: "ci", Limits: &wire.SignerLimits{Releases: []string{release}, Until: wire.Time{Time: until}}}}
 	}
@@ -25,7 +25,7 @@ func TestWorkEndsWithItsAuthor(t *testing.T) { // R51
 		"removed":       {want: ended},
 		"expired":       {signers: job("till", now), want: ended},
 		"other release": {signers: job("menu", time.Time{}), want: ended},
-		"bad disk":      {unreadable: errors.New("input/output error"), want: waits(wire.OrderSignersUnreadable)},
+		"bad disk":      {unreadable: errors.New("input/output error"), want: waitingError(wire.OrderSignersUnreadable)},
 	} {
 		signers := func() ([]wire.Signer, error) { return c.signers, c.unreadable }
 		if got := CheckAuthor(signers, "audience", "ci", &wire.ReleaseMark{Name: "till"}, Clocks{now, now}); !reflect.DeepEqual(got, c.want) {

@@ -59,7 +59,7 @@ func (b bench) sessionOf(id string) *session {
 
 // awaitStable lets the runner notice what has happened to its sessions.
 func (b bench) awaitStable() []string {
-	b.r.SessionEnded()
+	b.r.OnSessionEnded()
 	synctest.Wait()
 	return b.plane.take()
 }
@@ -98,7 +98,7 @@ func TestRepairOverridesOnlySomeBlockers(t *testing.T) {
 	for code, starts := range map[string]bool{"disk_floor": true, "memory_floor": true, "groups_changed": true,
 		wire.CodeSessionUnusable: false, wire.CodeDraining: false} {
 		onBench(t, func(b bench) {
-			b.r.Holds = func() string { return code }
+			b.r.BlockerCode = func() string { return code }
 			b.expect(b.hand("fix", repair), "holds "+code)
 			if started := b.sessionOf("fix") != nil; started != starts {
 				t.Errorf("%s: started is %t", code, started)
@@ -115,7 +115,7 @@ func TestVendorBlockerLetsRepairsAndUpkeepPass(t *testing.T) {
 		starts bool
 	}{{"ordinary", ordinary, false}, {"repair", repair, true}, {"upkeep", upkeep, true}} {
 		onBench(t, func(b bench) {
-			b.r.Holds = func() string { return "acme.license" }
+			b.r.BlockerCode = func() string { return "acme.license" }
 			b.hand("a", c.kind)
 			if started := b.sessionOf("a") != nil; started != c.starts {
 				t.Errorf("%s: started is %t", c.name, started)
@@ -127,7 +127,7 @@ func TestVendorBlockerLetsRepairsAndUpkeepPass(t *testing.T) {
 func TestMachineAsksAgainWhenBlockerIsGone(t *testing.T) {
 	onBench(t, func(b bench) {
 		code := "disk_floor"
-		b.r.Holds = func() string { return code }
+		b.r.BlockerCode = func() string { return code }
 		b.offer(wire.OrderOffer{})
 		if said := b.awaitStable(); said != nil {
 			t.Errorf("nothing has changed, but it sends %q", said)
@@ -140,7 +140,7 @@ func TestMachineAsksAgainWhenBlockerIsGone(t *testing.T) {
 func TestBlockedMachineAsksOldPlaneOnce(t *testing.T) {
 	onBench(t, func(b bench) {
 		b.plane.batches = false
-		b.r.Holds = func() string { return "disk_floor" }
+		b.r.BlockerCode = func() string { return "disk_floor" }
 		b.expect(b.hand("a", ordinary), "a waiting")
 		if said := b.hand("a", ordinary); said != nil {
 			t.Errorf("it sends %q", said)
@@ -192,7 +192,7 @@ func TestOrderThatWasStoppedFirstNeverStarts(t *testing.T) {
 		b.expect(b.stop(b.signStop(thisMachine, "a")), "a refused stopped", "receipt a")
 		b.expect(b.hand("a", ordinary), "a refused stopped")
 		j, _, err := Open(b.world)
-		if err != nil || j.Check(b.newOrder("a", time.Hour), at(b.now)) != errKnown || b.sessionOf("a") != nil {
+		if err != nil || j.CheckCanStart(b.newOrder("a", time.Hour), at(b.now)) != errAlreadyJournaled || b.sessionOf("a") != nil {
 			t.Errorf("the order can start after a restart (%v)", err)
 		}
 	})
@@ -208,7 +208,7 @@ func (hangingStart) Start(ctx context.Context, _ *wire.Order, _ string, _ func()
 
 func TestStopEndsPreparation(t *testing.T) {
 	onBench(t, func(b bench) {
-		b.r.Sessions, b.r.spawn = hangingStart{b.world}, b.r.starts.Go
+		b.r.Sessions, b.r.spawn = hangingStart{b.world}, b.r.startsWG.Go
 		b.hand("a", ordinary)
 		b.expect(b.stop(b.signStop(thisMachine, "a")), "a refused stopped", "receipt a")
 	})

@@ -8,23 +8,23 @@ import (
 	"fleet.example/fleet/core/protocol/wire"
 )
 
-// cancelName returns the name of the entry that remembers a cancel. It is not the order's own name, because another
+// cancelEntryName returns the name of the entry that remembers a cancel. It is not the order's own name, because another
 // person may use the ID of an order that was cancelled before its machine had it.
-func cancelName(n Name) Name {
+func cancelEntryName(n Name) Name {
 	sum := sha256.Sum256([]byte(n.ID))
 	return Name{n.Machine, fmt.Sprintf("cancel.%x", sum[:16])}
 }
 
-// Cancel records that no order with this name may start if it was signed by this time. It does not end an order that
+// RecordCancel records that no order with this name may start if it was signed by this time. It does not end an order that
 // has started. If the write fails, the next Save retries it.
-func (j *Journal) Cancel(n Name, at time.Time) error {
+func (j *Journal) RecordCancel(n Name, at time.Time) error {
 	j.mu.Lock()
 	defer j.mu.Unlock()
 
-	name := cancelName(n)
+	name := cancelEntryName(n)
 	was, known := j.orders[name]
 	if !known && len(j.orders) >= maxOrders {
-		return waits(wire.OrderJournalFull)
+		return waitingError(wire.OrderJournalFull)
 	}
 	if at.After(was.SignedAt.Time) {
 		j.orders[name] = Entry{State: wire.OrderRefused, Code: wire.OrderStopped, Confirmed: true,
@@ -34,8 +34,8 @@ func (j *Journal) Cancel(n Name, at time.Time) error {
 	return j.save()
 }
 
-// cancelled reports whether a cancel covers the order. The caller holds the mutex.
-func (j *Journal) cancelled(o *wire.Order) bool {
-	e, known := j.orders[cancelName(Name{o.Machine, o.ID})]
+// isCancelled reports whether a cancel covers the order. The caller holds the mutex.
+func (j *Journal) isCancelled(o *wire.Order) bool {
+	e, known := j.orders[cancelEntryName(Name{o.Machine, o.ID})]
 	return known && e.State == wire.OrderRefused && !o.SignedAt.After(e.SignedAt.Time)
 }

@@ -10,13 +10,13 @@ import (
 )
 
 func TestCancelOutlastsRestartAndSparesLaterOrder(t *testing.T) { // R48
-	file := Disk(filepath.Join(t.TempDir(), "orders"))
+	file := DiskFile(filepath.Join(t.TempDir(), "orders"))
 	now := time.Now().Truncate(time.Millisecond)
 	o := &wire.Order{Machine: wire.NewMachineID(), ID: "a", SignedAt: wire.HashedTime{Time: now}, ExpiresAt: wire.HashedTime{Time: now.Add(time.Hour)}}
 
 	j, _, err := Open(file)
 	if err == nil {
-		err = j.Cancel(Name{o.Machine, o.ID}, now)
+		err = j.RecordCancel(Name{o.Machine, o.ID}, now)
 	}
 	if err == nil {
 		j, _, err = Open(file)
@@ -25,15 +25,15 @@ func TestCancelOutlastsRestartAndSparesLaterOrder(t *testing.T) { // R48
 		t.Fatal(err)
 	}
 
-	if why, _ := errors.AsType[*NotStarted](j.Check(o, at(now))); why == nil || why.Code != wire.OrderStopped {
+	if why, _ := errors.AsType[*NotStarted](j.CheckCanStart(o, at(now))); why == nil || why.Code != wire.OrderStopped {
 		t.Errorf("the cancelled order is not refused: %v", why)
 	}
-	if n := len(j.Orders()); n != 0 {
+	if n := len(j.OpenOrders()); n != 0 {
 		t.Errorf("the plane would get %d reports", n)
 	}
 
 	o.SignedAt.Time = now.Add(time.Second)
-	if err := j.Check(o, at(now)); err != nil {
+	if err := j.CheckCanStart(o, at(now)); err != nil {
 		t.Errorf("a later order with the same ID: %v", err)
 	}
 }

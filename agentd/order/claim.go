@@ -11,26 +11,26 @@ import (
 	"fleet.example/fleet/core/protocol/wire"
 )
 
-// busy describes the orders that are currently running or starting.
-type busy struct {
-	orders     int
-	repairs    int             // how many of them have wire.Order.Repair
-	relays     int             // these do not count as orders
-	have       []string        // the IDs of these orders, for wire.OrderClaim.Have
-	workspaces map[string]bool // digests of the workspaces in use; a workspace runs one order at a time
-	alone      bool            // one of these orders allows no other work to run alongside it
-	// `unreported` is true if an order failed to start and the plane has not been told yet.
-	unreported bool
+// workload describes the orders that are currently running or starting.
+type workload struct {
+	orders           int
+	repairs          int             // how many of them have wire.Order.Repair
+	relays           int             // these do not count as orders
+	orderIDs         []string        // the IDs of these orders, for wire.OrderClaim.Have
+	workspaceDigests map[string]bool // digests of the workspaces in use; a workspace runs one order at a time
+	hasExclusive     bool            // one of these orders allows no other work to run alongside it
+	// `hasUnreported` is true if an order failed to start and the plane has not been told yet.
+	hasUnreported bool
 }
 
-// busy returns the orders that are running or starting. It holds r.mu throughout, because an order can leave
+// workload returns the orders that are running or starting. It holds r.mu throughout, because an order can leave
 // r.starting at any moment.
-func (r *Runner) busy() busy {
-	b := busy{workspaces: map[string]bool{}}
-	machine := r.Gate.Machine()
+func (r *Runner) workload() workload {
+	b := workload{workspaceDigests: map[string]bool{}}
+	machine := r.Gate.MachineID()
 	add := func(n Name, workspaceDigest string, alone, repair, relay bool) {
 		if n.Machine == machine {
-			b.have = append(b.have, n.ID)
+			b.orderIDs = append(b.orderIDs, n.ID)
 		}
 
 		if relay {
@@ -44,36 +44,36 @@ func (r *Runner) busy() busy {
 			workspaceDigest = ""
 		}
 
-		b.alone = b.alone || alone
+		b.hasExclusive = b.hasExclusive || alone
 		if workspaceDigest != "" {
-			b.workspaces[workspaceDigest] = true
+			b.workspaceDigests[workspaceDigest] = true
 		}
 	}
 
 	r.mu.Lock()
 	defer r.mu.Unlock()
 
-	b.unreported = len(r.answers) > 0
-	for n, e := range r.Journal.Orders() {
+	b.hasUnreported = len(r.pendingReports) > 0
+	for n, e := range r.Journal.OpenOrders() {
 		if _, starts := r.starting[n]; !starts && e.State == wire.OrderRunning {
 			add(n, e.WorkspaceDigest, e.Alone, e.Repair, e.Relay)
 		}
 	}
 
 	for n, s := range r.starting {
-		add(n, s.workspaceDigest, s.alone, s.repair, s.relay)
+		add(n, s.workspaceDigest, s.isExclusive, s.isRepair, s.isRelay)
 	}
 
 	return b
 }
 
-// holds returns why an ordinary order cannot start now, or "".
-func (r *Runner) holds(b busy) string {
-	code := r.Holds()
+// holdReason returns why an ordinary order cannot start now, or "".
+func (r *Runner) holdReason(b workload) string {
+	code := r.BlockerCode()
 	switch {
 	case code != "" && !wire.IsVendorCode(code):
 		return code
-	case b.alone:
+	case b.hasExclusive:
 		return wire.CodeOrderAlone
 	case b.orders-b.repairs >= maxRunning:
 		return wire.CodeBusy
@@ -81,27 +81,27 @@ func (r *Runner) holds(b busy) string {
 	return code
 }
 
-// mayClaim reports whether the machine has a reason to ask the plane for an order. A machine that cannot start
+// shouldClaim reports whether the machine has a reason to ask the plane for an order. A machine that cannot start
 // ordinary orders asks too, because the plane may have a repair or a stop for it, and shows the reason for the orders
 // that wait.
-func (r *Runner) mayClaim() bool {
+func (r *Runner) shouldClaim() bool {
 	_, shifted := r.dayShift()
 	r.mu.Lock()
-	wanted := shifted || r.announced.Load() || !time.Now().Before(r.askAt)
+	wanted := shifted || r.ordersAnnounced.Load() || !time.Now().Before(r.nextPollAt)
 	lastSentHolds := r.lastSentHolds
-	oldPlane := r.deafPlane.Likely()
+	oldPlane := r.holdsIgnored.IsLikelyIgnored()
 	r.mu.Unlock()
 
 	if !wanted && lastSentHolds == "" {
 		return false
 	}
 
-	switch holds := r.holds(r.busy()); {
+	switch holds := r.holdReason(r.workload()); {
 	case holds == "":
 		return true
 	case wire.IsVendorCode(holds):
 		return wanted || holds != lastSentHolds
-	case oldPlane, holds == wire.OrderNotProbed && time.Since(r.began) < probesTake:
+	case oldPlane, holds == wire.OrderNotProbed && time.Since(r.startedAt) < probeGrace:
 		return false
 	default:
 		return wanted || holds != lastSentHolds
@@ -110,23 +110,23 @@ func (r *Runner) mayClaim() bool {
 
 // claim asks the plane for one order or for stops, and acts on the answer.
 func (r *Runner) claim(ctx context.Context, p Plane) error {
-	b := r.busy()
-	if b.unreported {
+	b := r.workload()
+	if b.hasUnreported {
 		// Report the order that failed to start before claiming another. Otherwise the plane would hand out the
 		// same order again and then ignore the failure report as outdated.
 		return nil
 	}
 
-	r.announced.Store(false) // clear it before the request, so that a check-in can set it again during the request
+	r.ordersAnnounced.Store(false) // clear it before the request, so that a check-in can set it again during the request
 	request := wire.OrderClaim{
-		Have:    b.have,
-		Busy:    slices.Sorted(maps.Keys(b.workspaces)),
-		Idle:    b.orders == 0 && r.Sessions.Idle(),
+		Have:    b.orderIDs,
+		Busy:    slices.Sorted(maps.Keys(b.workspaceDigests)),
+		Idle:    b.orders == 0 && r.Sessions.IsIdle(),
 		Stopped: r.takeReceipts(),
 		Recalls: true,
 	}
 
-	holds := r.holds(b)
+	holds := r.holdReason(b)
 	if wire.IsVendorCode(holds) {
 		request.VendorHolds = holds
 	} else {
@@ -136,11 +136,11 @@ func (r *Runner) claim(ctx context.Context, p Plane) error {
 	shift, _ := r.dayShift()
 	request.DayShiftS = int32(shift / time.Second)
 	if request.Holds == "" { // so the plane's time is known, and the disk has room
-		r.Journal.Forget(r.clocks().Earliest())
+		r.Journal.Prune(r.clocks().Earliest())
 	}
 
 	offer, err := p.ClaimOrder(ctx, request)
-	if rejected(err) { // this version of the plane does not support orders
+	if isRejected(err) { // this version of the plane does not support orders
 		offer, err = &wire.OrderOffer{}, nil
 	}
 	if err != nil {
@@ -148,62 +148,62 @@ func (r *Runner) claim(ctx context.Context, p Plane) error {
 	}
 
 	r.mu.Lock()
-	r.askAt = time.Now().Add(askAfter(offer))
+	r.nextPollAt = time.Now().Add(pollDelay(offer))
 	r.lastSentHolds = holds
 	r.lastSentDayShift = shift
-	r.deafPlane.RecordOffer(offer.Batches)
+	r.holdsIgnored.RecordOffer(offer.Batches)
 	r.mu.Unlock()
 
-	r.takeStops(ctx, offer.Stops)
-	r.recall(offer.Recalls)
-	if wire.IsOrderID(offer.ID) && r.accept(ctx, offer) && offer.More {
-		r.announced.Store(true)
+	r.acceptStops(ctx, offer.Stops)
+	r.answerRecalls(offer.Recalls)
+	if wire.IsOrderID(offer.ID) && r.acceptOffer(ctx, offer) && offer.More {
+		r.ordersAnnounced.Store(true)
 	}
 
 	return nil
 }
 
-// askAfter returns how long the machine waits after this offer before it asks again by itself.
-func askAfter(offer *wire.OrderOffer) time.Duration {
+// pollDelay returns how long the machine waits after this offer before it asks again by itself.
+func pollDelay(offer *wire.OrderOffer) time.Duration {
 	switch {
-	case offer.Batches && offer.NextS > 0 && offer.NextS < minAskAfter.Seconds():
-		return clampSeconds(offer.NextS, soonestAsk, minAskAfter)
+	case offer.Batches && offer.NextS > 0 && offer.NextS < minPollDelay.Seconds():
+		return clampSeconds(offer.NextS, minBatchPollDelay, minPollDelay)
 	case wire.IsOrderID(offer.ID): // the plane may ignore the report about this order, and offer it again
-		return clampSeconds(offer.NextS, minAskAfter, maxAskAfter)
+		return clampSeconds(offer.NextS, minPollDelay, maxPollDelay)
 	}
 	return never // an idle machine does not poll; a check-in says when orders are waiting
 }
 
-// accept starts an order that the plane has handed out, or queues a report that says why the order cannot
+// acceptOffer starts an order that the plane has handed out, or queues a report that says why the order cannot
 // start. It returns false if the order is postponed. The caller then stops claiming orders, because the
 // next ones might be postponed for the same reason.
-func (r *Runner) accept(ctx context.Context, offer *wire.OrderOffer) bool {
+func (r *Runner) acceptOffer(ctx context.Context, offer *wire.OrderOffer) bool {
 	o, by, err := r.Gate.Admit(offer.ID, offer.Sealed)
 	if err != nil {
-		r.warn("the plane sent an order that this machine does not accept", err)
-		return r.refuse(offer.ID, offer.Claim, err)
+		r.warnOnChange("the plane sent an order that this machine does not accept", err)
+		return r.queueRefusal(offer.ID, offer.Claim, err)
 	}
 
 	n := Name{o.Machine, o.ID}
-	s := start{workspaceDigest: r.Gate.Own.WorkspaceDigest(o), alone: excludesOthers(o), repair: o.Repair, relay: o.Relay != nil,
-		claim: offer.Claim, fetched: r.clocksFor(o, by.Signer), by: by}
-	b := r.busy()
+	s := startingOrder{workspaceDigest: r.Gate.AudienceKey.WorkspaceDigest(o), isExclusive: excludesOthers(o), isRepair: o.Repair, isRelay: o.Relay != nil,
+		claim: offer.Claim, fetchedAt: r.clocksFor(o, by.Signer), origin: by}
+	b := r.workload()
 
-	err = r.Journal.Check(o, s.fetched)
+	err = r.Journal.CheckCanStart(o, s.fetchedAt)
 	switch {
-	case errors.Is(err, errKnown):
+	case errors.Is(err, errAlreadyJournaled):
 		r.reportAgain(n)
 		return true
-	case slices.Contains(b.have, o.ID): // the plane has handed out the order twice, and it is already being started
+	case slices.Contains(b.orderIDs, o.ID): // the plane has handed out the order twice, and it is already being started
 		return true
 	}
 
 	// A blocker comes first, because the other verdicts need the plane's time.
-	err = cmp.Or(r.blocked(o), r.checkRelay(o, by.Signer), checkUntil(by.Signer, s.fetched), r.checkAuthor(o), err,
-		r.checkWindow(o), r.canContinue(o), b.checkCapacity(o, s.workspaceDigest))
+	err = cmp.Or(r.checkBlockers(o), r.checkRelay(o, by.Signer), checkSignerExpiry(by.Signer, s.fetchedAt), r.checkAuthor(o), err,
+		r.checkWindow(o), r.checkSurvivesReboot(o), b.checkCapacity(o, s.workspaceDigest))
 	if err != nil {
-		r.warn("did not start order "+o.ID, err)
-		return r.refuse(o.ID, offer.Claim, err)
+		r.warnOnChange("did not start order "+o.ID, err)
+		return r.queueRefusal(o.ID, offer.Claim, err)
 	}
 
 	ctx, s.cancel = context.WithCancelCause(withSigner(ctx, by.Signer))
@@ -219,9 +219,9 @@ func (r *Runner) accept(ctx context.Context, offer *wire.OrderOffer) bool {
 // of a change, or build on a change that is then undone.
 func excludesOthers(o *wire.Order) bool { return o.Alone || o.Phases != nil }
 
-// blocked returns a NotStarted error if a blocker holds this order.
-func (r *Runner) blocked(o *wire.Order) error {
-	code := r.Holds()
+// checkBlockers returns a NotStarted error if a blocker holds this order.
+func (r *Runner) checkBlockers(o *wire.Order) error {
+	code := r.BlockerCode()
 	switch {
 	case code == "", o.Relay != nil:
 		return nil
@@ -230,25 +230,25 @@ func (r *Runner) blocked(o *wire.Order) error {
 	case o.IsUpkeep() && wire.IsVendorCode(code):
 		return nil
 	}
-	return waits(code)
+	return waitingError(code)
 }
 
 // checkCapacity returns a NotStarted error if the order cannot start beside the running ones.
-func (b busy) checkCapacity(o *wire.Order, workspaceDigest string) error {
+func (b workload) checkCapacity(o *wire.Order, workspaceDigest string) error {
 	ordinary := b.orders - b.repairs
 	switch {
 	case o.Relay != nil && b.relays >= maxRelays, o.Relay == nil && o.Repair && b.repairs >= maxRepairs:
-		return waits(wire.CodeBusy)
+		return waitingError(wire.CodeBusy)
 	case o.Repair:
 		return nil
-	case b.alone:
-		return waits(wire.CodeOrderAlone)
-	case b.workspaces[workspaceDigest]:
-		return waits(wire.CodeWorkspaceBusy)
+	case b.hasExclusive:
+		return waitingError(wire.CodeOrderAlone)
+	case b.workspaceDigests[workspaceDigest]:
+		return waitingError(wire.CodeWorkspaceBusy)
 	case ordinary >= maxRunning, o.Alone && b.orders > 0:
-		return waits(wire.CodeBusy)
+		return waitingError(wire.CodeBusy)
 	case o.InTurn && ordinary > 0:
-		return waits(wire.OrderWaitsTurn)
+		return waitingError(wire.OrderWaitsTurn)
 	}
 
 	return nil
@@ -257,40 +257,40 @@ func (b busy) checkCapacity(o *wire.Order, workspaceDigest string) error {
 // reportAgain makes the runner resend the status of an order that is already in the journal. The plane offers
 // such an order again only if it missed the previous report.
 func (r *Runner) reportAgain(n Name) {
-	r.Journal.Confirm(n, false)
+	r.Journal.SetConfirmed(n, false)
 	r.mu.Lock()
 	defer r.mu.Unlock()
 	delete(r.renewAt, n)
 }
 
-// refuse queues a report that says why an order cannot start. It returns true if the refusal is final, and
+// queueRefusal queues a report that says why an order cannot start. It returns true if the refusal is final, and
 // false if the order is only postponed.
-func (r *Runner) refuse(id string, claim int64, err error) bool {
+func (r *Runner) queueRefusal(id string, claim int64, err error) bool {
 	var why *NotStarted
 	if !errors.As(err, &why) {
 		why = &NotStarted{wire.OrderWaiting, wire.CodeSessionUnusable}
 	}
 	r.mu.Lock()
 	defer r.mu.Unlock()
-	r.answers = append(r.answers, answer{id, wire.OrderReport{State: why.State, Claim: claim, Code: why.Code}})
+	r.pendingReports = append(r.pendingReports, pendingReport{id, wire.OrderReport{State: why.State, Claim: claim, Code: why.Code}})
 	return why.State != wire.OrderWaiting
 }
 
 // start runs an order in a new session. It writes the session ID to the journal before creating the session.
-func (r *Runner) start(ctx context.Context, o *wire.Order, n Name, s start) {
+func (r *Runner) start(ctx context.Context, o *wire.Order, n Name, s startingOrder) {
 	defer s.cancel(nil)
 	session, written := wire.NewSessionID(), false
 	err := r.Sessions.Start(ctx, o, session, func() error {
 		// Check again, because the preparation can take a long time.
-		if err := cmp.Or(ctx.Err(), r.blocked(o), checkUntil(s.by.Signer, r.clocks()), r.checkAuthor(o), r.checkWindow(o)); err != nil {
+		if err := cmp.Or(ctx.Err(), r.checkBlockers(o), checkSignerExpiry(s.origin.Signer, r.clocks()), r.checkAuthor(o), r.checkWindow(o)); err != nil {
 			return err
 		}
-		onDisk, err := r.Journal.Start(o, s.by, s.workspaceDigest, session, s.fetched)
+		onDisk, err := r.Journal.RecordStart(o, s.origin, s.workspaceDigest, session, s.fetchedAt)
 		if err != nil {
 			return err
 		}
 		written = true
-		return r.announceStart(ctx, n, onDisk && !r.forgets())
+		return r.announceStart(ctx, n, onDisk && !r.diskForgets())
 	})
 	if err == nil || (written && errors.Is(err, ErrUnclear)) {
 		r.Log.Info("an order started", "order", o.ID, "session", session)
@@ -303,16 +303,16 @@ func (r *Runner) start(ctx context.Context, o *wire.Order, n Name, s start) {
 			r.mu.Unlock()
 		}
 		if context.Cause(ctx) != errStopped { // the stop has a report of its own
-			r.refuse(o.ID, s.claim, err)
+			r.queueRefusal(o.ID, s.claim, err)
 		}
 	}
 
 	if ctx.Err() == nil {
-		r.warn("did not start order "+o.ID, err)
+		r.warnOnChange("did not start order "+o.ID, err)
 	}
 
 	r.mu.Lock()
 	delete(r.starting, n)
 	r.mu.Unlock()
-	r.poke()
+	r.wakeUp()
 }

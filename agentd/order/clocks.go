@@ -6,16 +6,18 @@ import (
 	"fleet.example/fleet/core/protocol/wire"
 )
 
-// clockMatters is the difference between the clocks from which an order names clock_skew as its reason for waiting.
-const clockMatters = time.Minute
+// clockSkewThreshold is the difference between the clocks from which an order names clock_skew as its reason for waiting.
+const clockSkewThreshold = time.Minute
 
 // Clocks is one moment by the machine's clock and by the plane's. Either can be wrong: a board without a battery boots in
 // 1970, and a stolen plane says what it likes. A time limit must therefore hold by both (R37).
 type Clocks struct{ Machine, Plane time.Time }
 
-// GoesByPlane reports whether only the plane's clock judges the order. That is so for a full signer's repairs, which include
+// UsesOnlyPlaneClock reports whether only the plane's clock judges the order. That is so for a full signer's repairs, which include
 // relays and removals of keys, because a repair is the way to set the machine's clock (R43).
-func GoesByPlane(o *wire.Order, by wire.Signer) bool { return o.Repair && by.Kind() == wire.SignerFull }
+func UsesOnlyPlaneClock(o *wire.Order, by wire.Signer) bool {
+	return o.Repair && by.Kind() == wire.SignerFull
+}
 
 func (r *Runner) clocks() Clocks {
 	now := r.Now()
@@ -28,13 +30,13 @@ func (r *Runner) clocks() Clocks {
 // clocksFor returns the clocks that judge an order.
 func (r *Runner) clocksFor(o *wire.Order, by wire.Signer) Clocks {
 	c := r.clocks()
-	if GoesByPlane(o, by) {
+	if UsesOnlyPlaneClock(o, by) {
 		c.Machine = c.Plane
 	}
 	return c
 }
 
-func (c Clocks) agree() bool { return c.Machine.Sub(c.Plane).Abs() < clockMatters }
+func (c Clocks) agree() bool { return c.Machine.Sub(c.Plane).Abs() < clockSkewThreshold }
 
 // Earliest returns the time that both clocks have reached.
 func (c Clocks) Earliest() time.Time {
@@ -49,22 +51,22 @@ func (c Clocks) Earliest() time.Time {
 func (c Clocks) checkBefore(limit time.Time, code string) error {
 	switch {
 	case !c.Plane.Before(limit):
-		return refused(code)
+		return refusedError(code)
 	case c.Machine.Before(limit):
 		return nil
 	case c.agree():
-		return refused(code)
+		return refusedError(code)
 	}
-	return waits(wire.CodeClockSkew)
+	return waitingError(wire.CodeClockSkew)
 }
 
-// checkDue returns nil if both clocks have reached the time.
-func (c Clocks) checkDue(notBefore time.Time) error {
+// checkReached returns nil if both clocks have reached the time.
+func (c Clocks) checkReached(notBefore time.Time) error {
 	switch {
 	case !c.Earliest().Before(notBefore):
 		return nil
 	case c.Plane.Before(notBefore), notBefore.Sub(c.Machine) <= wire.ClockSkewRetry:
-		return waits(wire.OrderNotBefore)
+		return waitingError(wire.OrderNotBefore)
 	}
-	return waits(wire.CodeClockSkew)
+	return waitingError(wire.CodeClockSkew)
 }

@@ -110,12 +110,12 @@ func TestFullJournalTakesRepairs(t *testing.T) { // R43
 	fix := w.newOrder("fix", time.Hour)
 	fix.Repair = true
 	fill(maxOrders + maxExtraRepairs - 1)
-	if err := j.Check(fix, at(w.now)); err != nil {
+	if err := j.CheckCanStart(fix, at(w.now)); err != nil {
 		t.Error(err)
 	}
 
 	fill(maxOrders + maxExtraRepairs)
-	if got := code(j.Check(fix, at(w.now))); got != wire.OrderJournalFull {
+	if got := code(j.CheckCanStart(fix, at(w.now))); got != wire.OrderJournalFull {
 		t.Errorf("want a limit for repairs too, got %q", got)
 	}
 }

@@ -7,7 +7,7 @@ import (
 )
 
 func TestJournalFileIsPrivate(t *testing.T) { // R37
-	d := Disk(filepath.Join(t.TempDir(), "orders"))
+	d := DiskFile(filepath.Join(t.TempDir(), "orders"))
 	for i, write := range []func([]byte) error{d.Create, d.Replace, d.Rescue} {
 		if err := write([]byte("key")); err != nil {
 			t.Fatal(err)

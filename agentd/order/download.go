@@ -10,17 +10,17 @@ import (
 // them, and the machine needs the rest of its credit for check-ins.
 const minDownloadReportInterval = 5 * time.Second
 
-// noteDownload makes the runner report a running order again when its download has changed.
-func (r *Runner) noteDownload(n Name, d wire.OrderDownload) {
+// recordDownload makes the runner report a running order again when its download has changed.
+func (r *Runner) recordDownload(n Name, d wire.OrderDownload) {
 	r.mu.Lock()
 	defer r.mu.Unlock()
 	p := r.progress[n]
-	if d == p.download || d == (wire.OrderDownload{}) || time.Since(r.downloadNoted) < minDownloadReportInterval {
+	if d == p.download || d == (wire.OrderDownload{}) || time.Since(r.downloadReportedAt) < minDownloadReportInterval {
 		return
 	}
 	p.download = d
 	r.progress[n] = p
-	r.downloadNoted = time.Now()
+	r.downloadReportedAt = time.Now()
 	delete(r.renewAt, n)
 }
 

@@ -33,9 +33,9 @@ func TestEitherClockEnforcesExpiry(t *testing.T) { // R37
 	before := limit.Add(-time.Second)
 	for now, want := range map[Clocks]error{
 		{before, before}:               nil,
-		{before, limit}:                refused("expired"),
-		{limit, before}:                refused("expired"),
-		{limit.Add(time.Hour), before}: waits(wire.CodeClockSkew),
+		{before, limit}:                refusedError("expired"),
+		{limit, before}:                refusedError("expired"),
+		{limit.Add(time.Hour), before}: waitingError(wire.CodeClockSkew),
 	} {
 		expectVerdict(t, fmt.Sprint(now), now.checkBefore(limit, "expired"), want)
 	}

@@ -14,12 +14,12 @@ const (
 	confirmTimeout = time.Minute
 )
 
-func (r *Runner) forgets() bool { return r.DiskForgets != nil && r.DiskForgets() }
+func (r *Runner) diskForgets() bool { return r.DiskForgets != nil && r.DiskForgets() }
 
-// canContinue returns a NotStarted error if the order must go on after a boot that will erase it.
-func (r *Runner) canContinue(o *wire.Order) error {
-	if o.Phases != nil && o.Phases.Reboot && r.forgets() {
-		return refused(wire.CodeDiskForgets)
+// checkSurvivesReboot returns a NotStarted error if the order must go on after a boot that will erase it.
+func (r *Runner) checkSurvivesReboot(o *wire.Order) error {
+	if o.Phases != nil && o.Phases.Reboot && r.diskForgets() {
+		return refusedError(wire.CodeDiskForgets)
 	}
 	return nil
 }
@@ -36,12 +36,12 @@ func (r *Runner) announceStart(ctx context.Context, n Name, remembered bool) err
 	if r.confirmStart(limited, n) || remembered {
 		return nil
 	}
-	return waits(wire.OrderWaitsCheckIn)
+	return waitingError(wire.OrderWaitsCheckIn)
 }
 
 // confirmStart reports whether the plane has recorded the start. After a failure, the runner's loop repeats the report.
 func (r *Runner) confirmStart(ctx context.Context, n Name) bool {
-	if !r.reached.Load() {
+	if !r.planeReachable.Load() {
 		return false
 	}
 
@@ -58,6 +58,6 @@ func (r *Runner) confirmStart(ctx context.Context, n Name) bool {
 	r.mu.Lock()
 	defer r.mu.Unlock()
 
-	r.renewAt[n] = time.Now().Add(clampSeconds(lease.LeaseS/3, sessionPollInterval, maxAskAfter))
+	r.renewAt[n] = time.Now().Add(clampSeconds(lease.LeaseS/3, sessionPollInterval, maxPollDelay))
 	return true
 }

@@ -18,15 +18,15 @@ import (
 
 const (
 	journalSchema = "fleet.order-journal/v1"
-	// rememberAfter is how long the journal keeps an order after its latest possible expiry. The package
+	// retentionAfterExpiry is how long the journal keeps an order after its latest possible expiry. The package
 	// comment explains why.
-	rememberAfter = 24 * time.Hour
-	// Once the journal holds more than `manyOrders` entries, it drops each order sooner: one day after that
+	retentionAfterExpiry = 24 * time.Hour
+	// Once the journal holds more than `earlyDropThreshold` entries, it drops each order sooner: one day after that
 	// order expires. At `maxOrders` entries, it accepts only `maxExtraRepairs` more repairs. One of them can set a clock that
 	// keeps the journal from forgetting, or remove the key that has filled it.
-	manyOrders      = 4096
-	maxOrders       = 16384
-	maxExtraRepairs = 1024
+	earlyDropThreshold = 4096
+	maxOrders          = 16384
+	maxExtraRepairs    = 1024
 )
 
 // File stores the journal. After a crash or an error during Create or Replace, it has either the complete
@@ -45,12 +45,12 @@ type Journal struct {
 	key       secret.Text // the private key (order.Key) as text; to save memory, it is parsed only when an order arrives
 	recipient string
 
-	mu      sync.Mutex
-	floor   time.Time // orders that expire before this time are refused, because they may have run and been forgotten
-	orders  map[Name]Entry
-	unsaved bool // the file may lack the latest changes
-	// stored is the digest of the file as it was last read or written.
-	stored [sha256.Size]byte
+	mu          sync.Mutex
+	expiryFloor time.Time // orders that expire before this time are refused, because they may have run and been forgotten
+	orders      map[Name]Entry
+	unsaved     bool // the file may lack the latest changes
+	// storedDigest is the digest of the file as it was last read or written.
+	storedDigest [sha256.Size]byte
 }
 
 // Name identifies an order in the journal. It includes the machine ID, because order IDs can repeat after a
@@ -109,11 +109,11 @@ type NotStarted struct {
 
 func (e *NotStarted) Error() string { return "cannot start the order: " + e.Code }
 
-func refused(code string) error { return &NotStarted{wire.OrderRefused, code} }
-func waits(code string) error   { return &NotStarted{wire.OrderWaiting, code} }
+func refusedError(code string) error { return &NotStarted{wire.OrderRefused, code} }
+func waitingError(code string) error { return &NotStarted{wire.OrderWaiting, code} }
 
-// errKnown is the error for an order that the machine has already started, or that a person has stopped.
-var errKnown = errors.New("the order is already in the journal")
+// errAlreadyJournaled is the error for an order that the machine has already started, or that a person has stopped.
+var errAlreadyJournaled = errors.New("the order is already in the journal")
 
 // Open reads the journal. If there is none, or if it is damaged, Open creates a new one and returns
 // created=true. If Open cannot read the file, it returns an error and changes nothing, because the file may
@@ -122,7 +122,7 @@ func Open(f File) (_ *Journal, created bool, err error) {
 	j := &Journal{file: f}
 	b, err := f.Read()
 	if err == nil {
-		if err = j.read(b); err == nil || !errors.Is(err, errDamaged) {
+		if err = j.decode(b); err == nil || !errors.Is(err, errDamaged) {
 			return j, false, err
 		}
 	}
@@ -139,14 +139,14 @@ func Open(f File) (_ *Journal, created bool, err error) {
 		return nil, false, err
 	}
 
-	j.key, j.recipient, j.floor, j.orders = key.Secret(), key.Recipient(), time.Time{}, map[Name]Entry{}
+	j.key, j.recipient, j.expiryFloor, j.orders = key.Secret(), key.Recipient(), time.Time{}, map[Name]Entry{}
 	fresh := j.encode()
-	j.stored = sha256.Sum256(fresh)
+	j.storedDigest = sha256.Sum256(fresh)
 
 	err = write(fresh)
 	if errors.Is(err, fs.ErrExist) { // another process has just created it
 		if b, err = f.Read(); err == nil {
-			err = j.read(b)
+			err = j.decode(b)
 		}
 		return j, false, err
 	}
@@ -159,12 +159,12 @@ func Open(f File) (_ *Journal, created bool, err error) {
 
 var errDamaged = errors.New("the order journal is damaged")
 
-// read fills the journal from the content of the file. Its errors do not quote the content, which includes the
+// decode fills the journal from the content of the file. Its errors do not quote the content, which includes the
 // private key.
-func (j *Journal) read(b []byte) error {
+func (j *Journal) decode(b []byte) error {
 	var d document
-	content, sum, hasSum := bytes.Cut(b, []byte(sumMember))
-	if json.Unmarshal(b, &d) != nil || (hasSum && string(sum) != sumOf(content)) {
+	content, sum, hasSum := bytes.Cut(b, []byte(checksumPrefix))
+	if json.Unmarshal(b, &d) != nil || (hasSum && string(sum) != checksumSuffix(content)) {
 		return errDamaged
 	}
 	if d.Schema != journalSchema && d.Schema != "" {
@@ -174,8 +174,8 @@ func (j *Journal) read(b []byte) error {
 		return errDamaged
 	}
 
-	j.key, j.recipient, j.floor, j.orders = secret.Of(d.Key), d.Recipient, d.Floor.Time, d.Orders
-	j.stored = sha256.Sum256(b)
+	j.key, j.recipient, j.expiryFloor, j.orders = secret.Of(d.Key), d.Recipient, d.Floor.Time, d.Orders
+	j.storedDigest = sha256.Sum256(b)
 	if j.orders == nil {
 		j.orders = map[Name]Entry{}
 	}
@@ -184,26 +184,26 @@ func (j *Journal) read(b []byte) error {
 }
 
 func (j *Journal) encode() []byte {
-	b, err := json.Marshal(document{journalSchema, j.key.Reveal(), j.recipient, wire.Time{Time: j.floor}, j.orders})
+	b, err := json.Marshal(document{journalSchema, j.key.Reveal(), j.recipient, wire.Time{Time: j.expiryFloor}, j.orders})
 	if err != nil {
 		panic(err) // cannot happen: the document contains only strings, numbers and times
 	}
 	content := bytes.TrimSuffix(b, []byte("}"))
-	return append(content, sumMember+sumOf(content)...)
+	return append(content, checksumPrefix+checksumSuffix(content)...)
 }
 
-// sumMember begins the last member of the document, which is the digest of all bytes before it. Without it, a flipped bit
+// checksumPrefix begins the last member of the document, which is the digest of all bytes before it. Without it, a flipped bit
 // in an ID would let that order run again. Released agents ignore the member, and drop it when they write the journal.
-const sumMember = `,"sum":`
+const checksumPrefix = `,"sum":`
 
-// sumOf returns the rest of the file after sumMember.
-func sumOf(content []byte) string { return fmt.Sprintf("\"%x\"}\n", sha256.Sum256(content)) }
+// checksumSuffix returns the rest of the file after checksumPrefix.
+func checksumSuffix(content []byte) string { return fmt.Sprintf("\"%x\"}\n", sha256.Sum256(content)) }
 
-// Unused reports whether the journal has never held an order.
-func (j *Journal) Unused() bool {
+// IsUnused reports whether the journal has never held an order.
+func (j *Journal) IsUnused() bool {
 	j.mu.Lock()
 	defer j.mu.Unlock()
-	return len(j.orders) == 0 && j.floor.IsZero()
+	return len(j.orders) == 0 && j.expiryFloor.IsZero()
 }
 
 // Recipient returns the public key for encrypting orders to this machine.
@@ -237,20 +237,20 @@ func (j *Journal) saveWith(write func([]byte) error) error {
 		return fmt.Errorf("cannot write the order journal: %w", err)
 	}
 	j.unsaved = false
-	j.stored = sha256.Sum256(content)
+	j.storedDigest = sha256.Sum256(content)
 	return nil
 }
 
-// Intact reports whether the file is as the journal has last read or written it.
-func (j *Journal) Intact() bool {
+// IsIntact reports whether the file is as the journal has last read or written it.
+func (j *Journal) IsIntact() bool {
 	j.mu.Lock()
 	defer j.mu.Unlock()
 	content, err := j.file.Read()
-	return err == nil && sha256.Sum256(content) == j.stored
+	return err == nil && sha256.Sum256(content) == j.storedDigest
 }
 
 // Rewrite writes the journal from memory. Unlike a copy, the memory knows every order that has started.
-func (j *Journal) Rewrite() error { return j.change(func() {}) }
+func (j *Journal) Rewrite() error { return j.updateAndSave(func() {}) }
 
 // Save writes the journal if it has unsaved changes.
 func (j *Journal) Save() error {
@@ -262,20 +262,20 @@ func (j *Journal) Save() error {
 	return j.save()
 }
 
-// Check returns nil if the journal allows the order to start now. Otherwise, it returns errKnown or a
+// CheckCanStart returns nil if the journal allows the order to start now. Otherwise, it returns errAlreadyJournaled or a
 // NotStarted error.
-func (j *Journal) Check(o *wire.Order, now Clocks) error {
+func (j *Journal) CheckCanStart(o *wire.Order, now Clocks) error {
 	j.mu.Lock()
 	defer j.mu.Unlock()
-	return j.check(o, now)
+	return j.checkCanStartLocked(o, now)
 }
 
-func (j *Journal) check(o *wire.Order, now Clocks) error {
+func (j *Journal) checkCanStartLocked(o *wire.Order, now Clocks) error {
 	if _, known := j.orders[Name{o.Machine, o.ID}]; known {
-		return errKnown
+		return errAlreadyJournaled
 	}
-	if j.cancelled(o) {
-		return refused(wire.OrderStopped)
+	if j.isCancelled(o) {
+		return refusedError(wire.OrderStopped)
 	}
 	if err := now.checkBefore(o.ExpiresAt.Time, wire.OrderExpiredCode); err != nil {
 		return err
@@ -283,19 +283,19 @@ func (j *Journal) check(o *wire.Order, now Clocks) error {
 
 	switch {
 	case o.SignedAt.After(now.Plane.Add(wire.MaxOrderAhead)):
-		return refused(wire.OrderSignedAhead)
-	case !o.ExpiresAt.After(j.floor):
-		return refused(wire.OrderJournalLost)
+		return refusedError(wire.OrderSignedAhead)
+	case !o.ExpiresAt.After(j.expiryFloor):
+		return refusedError(wire.OrderJournalLost)
 	}
 
-	if err := now.checkDue(o.NotBefore.Time); err != nil {
+	if err := now.checkReached(o.NotBefore.Time); err != nil {
 		return err
 	}
 
 	if o.Replaces != "" {
 		for n, e := range j.orders {
 			if n.Machine == o.Machine && e.Replaces == o.Replaces && e.SignedAt.After(o.SignedAt.Time) {
-				return refused(wire.OrderReplaced)
+				return refusedError(wire.OrderReplaced)
 			}
 		}
 	}
@@ -305,21 +305,21 @@ func (j *Journal) check(o *wire.Order, now Clocks) error {
 		limit += maxExtraRepairs
 	}
 	if len(j.orders) >= limit {
-		return waits(wire.OrderJournalFull)
+		return waitingError(wire.OrderJournalFull)
 	}
 
 	return nil
 }
 
-// Start records that the order is about to start as a session. It fails if Check rejects the order or the
+// RecordStart records that the order is about to start as a session. It fails if CheckCanStart rejects the order or the
 // journal cannot be written. After an error, the caller must not create the session. On a full disk, a repair uses the
 // reserve. If that is used up, or the disk is read-only, a repair is recorded only in memory until Save succeeds, and onDisk
 // is false. A relay leaves the reserve alone, because only its signer could use it a second time.
-func (j *Journal) Start(o *wire.Order, by Origin, workspaceDigest, session string, now Clocks) (onDisk bool, err error) {
+func (j *Journal) RecordStart(o *wire.Order, by Origin, workspaceDigest, session string, now Clocks) (onDisk bool, err error) {
 	j.mu.Lock()
 	defer j.mu.Unlock()
 
-	if err := j.check(o, now); err != nil {
+	if err := j.checkCanStartLocked(o, now); err != nil {
 		return false, err
 	}
 
@@ -356,20 +356,20 @@ func (j *Journal) Start(o *wire.Order, by Origin, workspaceDigest, session strin
 
 // Abandon removes an order from the journal. Call it only if the order's session is known not to exist.
 func (j *Journal) Abandon(n Name) error {
-	return j.change(func() { delete(j.orders, n) })
+	return j.updateAndSave(func() { delete(j.orders, n) })
 }
 
-// Ending has the fields of Entry that say how an order ended.
-type Ending struct {
+// Result has the fields of Entry that say how an order ended.
+type Result struct {
 	State       string
 	Exit        *int
 	Code, Phase string
 }
 
-// End records how an order ended. If the write fails, the next Save retries it. If agentd exits before that,
+// RecordEnd records how an order ended. If the write fails, the next Save retries it. If agentd exits before that,
 // the next agentd reads the result from the session's files again.
-func (j *Journal) End(n Name, how Ending) error {
-	return j.change(func() {
+func (j *Journal) RecordEnd(n Name, how Result) error {
+	return j.updateAndSave(func() {
 		e, ok := j.orders[n]
 		if !ok || e.State != wire.OrderRunning {
 			return
@@ -391,7 +391,7 @@ func (j *Journal) Forbid(s *wire.OrderStop) error {
 
 	if _, known := j.orders[n]; !known {
 		if len(j.orders) >= maxOrders {
-			return waits(wire.OrderJournalFull)
+			return waitingError(wire.OrderJournalFull)
 		}
 		j.orders[n] = Entry{
 			State:     wire.OrderRefused,
@@ -404,11 +404,11 @@ func (j *Journal) Forbid(s *wire.OrderStop) error {
 	return j.save()
 }
 
-// Floor returns a time by which every order that the journal has forgotten had expired.
-func (j *Journal) Floor() time.Time {
+// ExpiryFloor returns a time by which every order that the journal has forgotten had expired.
+func (j *Journal) ExpiryFloor() time.Time {
 	j.mu.Lock()
 	defer j.mu.Unlock()
-	return j.floor
+	return j.expiryFloor
 }
 
 // Lookup returns what the journal remembers about an order.
@@ -419,9 +419,9 @@ func (j *Journal) Lookup(n Name) (e Entry, known bool) {
 	return e, known
 }
 
-// Confirm records whether the plane knows how the order ended.
-func (j *Journal) Confirm(n Name, confirmed bool) error {
-	return j.change(func() {
+// SetConfirmed records whether the plane knows how the order ended.
+func (j *Journal) SetConfirmed(n Name, confirmed bool) error {
+	return j.updateAndSave(func() {
 		if e, ok := j.orders[n]; ok {
 			e.Confirmed = confirmed
 			j.orders[n] = e
@@ -429,23 +429,23 @@ func (j *Journal) Confirm(n Name, confirmed bool) error {
 	})
 }
 
-func (j *Journal) change(f func()) error {
+func (j *Journal) updateAndSave(f func()) error {
 	j.mu.Lock()
 	defer j.mu.Unlock()
 	f()
 	return j.save()
 }
 
-// Forget removes old orders from the journal. Both clocks must have reached the time "now"; the package
+// Prune removes old orders from the journal. Both clocks must have reached the time "now"; the package
 // comment explains why.
-func (j *Journal) Forget(now time.Time) {
+func (j *Journal) Prune(now time.Time) {
 	j.mu.Lock()
 	defer j.mu.Unlock()
 
-	past := now.Add(-rememberAfter)
+	past := now.Add(-retentionAfterExpiry)
 	for n, e := range j.orders {
 		until := e.SignedAt.Add(wire.MaxOrderLifetime)
-		if len(j.orders) > manyOrders {
+		if len(j.orders) > earlyDropThreshold {
 			until = e.ExpiresAt.Time
 		}
 		if e.State == wire.OrderRunning || !until.Before(past) {
@@ -453,15 +453,15 @@ func (j *Journal) Forget(now time.Time) {
 		}
 
 		delete(j.orders, n)
-		if until.After(j.floor) {
-			j.floor = until
+		if until.After(j.expiryFloor) {
+			j.expiryFloor = until
 		}
 		j.unsaved = true // the next change or Save writes the file; until then, the forgotten orders stay in it
 	}
 }
 
-// Orders returns the running orders, and the finished orders whose result the plane has not confirmed yet.
-func (j *Journal) Orders() map[Name]Entry {
+// OpenOrders returns the running orders, and the finished orders whose result the plane has not confirmed yet.
+func (j *Journal) OpenOrders() map[Name]Entry {
 	j.mu.Lock()
 	defer j.mu.Unlock()
 	out := map[Name]Entry{}

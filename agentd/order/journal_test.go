@@ -17,7 +17,7 @@ func openJournal(t testing.TB, w *world) *Journal {
 	if err != nil {
 		t.Fatal(err)
 	}
-	w.r = &Runner{Journal: j, Gate: &Gate{Own: order.AudienceKey{EncryptionKey: j.Recipient()}}}
+	w.r = &Runner{Journal: j, Gate: &Gate{AudienceKey: order.AudienceKey{EncryptionKey: j.Recipient()}}}
 	return j
 }
 
@@ -39,33 +39,33 @@ func TestJournalRemembersOrderUntilItCannotRun(t *testing.T) { // R38
 	first, second := w.newOrder("a", time.Hour), w.newOrder("b", time.Hour)
 	again := *first // the same order, signed a second time with a later expiry
 	again.SignedAt.Time, again.ExpiresAt.Time = w.now.Add(time.Hour), w.now.Add(20*24*time.Hour)
-	if _, err := j.Start(first, Origin{}, "", "s", at(w.now)); err != nil {
+	if _, err := j.RecordStart(first, Origin{}, "", "s", at(w.now)); err != nil {
 		t.Fatal(err)
 	}
 
-	j.End(Name{thisMachine, "a"}, Ending{State: wire.OrderDone, Exit: new(int)})
+	j.RecordEnd(Name{thisMachine, "a"}, Result{State: wire.OrderDone, Exit: new(int)})
 	day := 24 * time.Hour
 	for _, after := range []time.Duration{2 * day, 19 * day, 30*day + time.Hour} {
-		j.Forget(w.now.Add(after))
-		if err := j.Check(&again, at(w.now)); !errors.Is(err, errKnown) {
+		j.Prune(w.now.Add(after))
+		if err := j.CheckCanStart(&again, at(w.now)); !errors.Is(err, errAlreadyJournaled) {
 			t.Errorf("after %v: %v", after, err)
 		}
 	}
 
-	// Simulate a clock that is two years ahead during Forget and correct afterwards. The journal then forgets orders
+	// Simulate a clock that is two years ahead during Prune and correct afterwards. The journal then forgets orders
 	// that have not expired, and must still refuse to start them.
-	j.Forget(w.now.Add(2 * 365 * day))
-	if got := code(j.Check(&again, at(w.now))); got != wire.OrderJournalLost {
+	j.Prune(w.now.Add(2 * 365 * day))
+	if got := code(j.CheckCanStart(&again, at(w.now))); got != wire.OrderJournalLost {
 		t.Errorf("a forgotten order can start: %q", got)
 	}
 
-	if got := code(j.Check(second, at(w.now))); got != wire.OrderJournalLost {
+	if got := code(j.CheckCanStart(second, at(w.now))); got != wire.OrderJournalLost {
 		t.Errorf("an order that is possibly forgotten can start: %q", got)
 	}
 
 	later := w.newOrder("c", time.Hour)
 	later.SignedAt.Time, later.ExpiresAt.Time = w.now.Add(30*day), w.now.Add(31*day)
-	if err := j.Check(later, at(w.now.Add(30*day))); err != nil {
+	if err := j.CheckCanStart(later, at(w.now.Add(30*day))); err != nil {
 		t.Errorf("after a wrong clock, later orders are refused: %v", err)
 	}
 }
@@ -79,17 +79,17 @@ func TestOnlyNewestOrderWithKeyStarts(t *testing.T) { // R38
 		o.SignedAt.Time = w.now.Add(time.Duration(i) * time.Minute)
 	}
 
-	if _, err := j.Start(tuesday, Origin{}, "", "s", at(w.now)); err != nil {
+	if _, err := j.RecordStart(tuesday, Origin{}, "", "s", at(w.now)); err != nil {
 		t.Fatal(err)
 	}
 
-	j.End(Name{thisMachine, "tue"}, Ending{State: wire.OrderDone, Exit: new(int)})
-	j.Forget(w.now.Add(20 * 24 * time.Hour)) // the newer order has expired, the older one has not
-	if got := code(j.Check(monday, at(w.now.Add(20*24*time.Hour)))); got != wire.OrderReplaced {
+	j.RecordEnd(Name{thisMachine, "tue"}, Result{State: wire.OrderDone, Exit: new(int)})
+	j.Prune(w.now.Add(20 * 24 * time.Hour)) // the newer order has expired, the older one has not
+	if got := code(j.CheckCanStart(monday, at(w.now.Add(20*24*time.Hour)))); got != wire.OrderReplaced {
 		t.Errorf("a replaced order can start: %q", got)
 	}
 
-	if err := j.Check(wednesday, at(w.now)); err != nil {
+	if err := j.CheckCanStart(wednesday, at(w.now)); err != nil {
 		t.Error(err)
 	}
 }
@@ -107,17 +107,17 @@ func TestFullJournalForgetsExpiredOrdersOnly(t *testing.T) {
 	}
 
 	o := w.newOrder("new", 3*24*time.Hour)
-	if got := code(j.Check(o, at(w.now))); got != wire.OrderJournalFull {
+	if got := code(j.CheckCanStart(o, at(w.now))); got != wire.OrderJournalFull {
 		t.Errorf("Check: got %q, want wire.OrderJournalFull", got)
 	}
 
 	now := w.now.Add(2 * 24 * time.Hour)
-	j.Forget(now)
+	j.Prune(now)
 	if len(j.orders) != maxOrders/2 {
 		t.Errorf("%d orders are remembered", len(j.orders))
 	}
 
-	if err := j.Check(o, at(now)); err != nil {
+	if err := j.CheckCanStart(o, at(now)); err != nil {
 		t.Error(err)
 	}
 	if b := j.encode(); len(b) > maxFile/2 {
@@ -159,7 +159,7 @@ func TestOnlyLostJournalIsReplaced(t *testing.T) { // R38
 func FuzzOpen(f *testing.F) {
 	w := newWorld(f, 0)
 	j := openJournal(f, w)
-	if _, err := j.Start(w.newOrder("a", time.Hour), Origin{}, "", "s", at(w.now)); err != nil {
+	if _, err := j.RecordStart(w.newOrder("a", time.Hour), Origin{}, "", "s", at(w.now)); err != nil {
 		f.Fatal(err)
 	}
 
@@ -183,7 +183,7 @@ func TestJournalWithAFlippedBitIsNeverMisread(t *testing.T) { // R38
 	w := newWorld(t, 0)
 	j := openJournal(t, w)
 	o := w.newOrder("a", time.Hour)
-	if _, err := j.Start(o, Origin{}, "", "s", at(w.now)); err != nil {
+	if _, err := j.RecordStart(o, Origin{}, "", "s", at(w.now)); err != nil {
 		t.Fatal(err)
 	}
 
@@ -192,7 +192,7 @@ func TestJournalWithAFlippedBitIsNeverMisread(t *testing.T) { // R38
 		flipped := bytes.Clone(good)
 		flipped[bit/8] ^= 1 << (bit % 8)
 		var again Journal
-		if err := again.read(flipped); !errors.Is(err, errDamaged) && !bytes.Equal(again.encode(), good) {
+		if err := again.decode(flipped); !errors.Is(err, errDamaged) && !bytes.Equal(again.encode(), good) {
 			t.Fatalf("bit %d: %v", bit, err)
 		}
 	}
@@ -204,19 +204,19 @@ func TestRewrittenJournalStillKnowsItsOrders(t *testing.T) { // R38
 	before := bytes.Clone(w.journal)
 
 	o := w.newOrder("a", time.Hour)
-	if _, err := j.Start(o, Origin{}, "", "s", at(w.now)); err != nil || !j.Intact() {
-		t.Fatalf("%v; intact: %t", err, j.Intact())
+	if _, err := j.RecordStart(o, Origin{}, "", "s", at(w.now)); err != nil || !j.IsIntact() {
+		t.Fatalf("%v; intact: %t", err, j.IsIntact())
 	}
 
 	w.journal = before
-	if j.Intact() {
+	if j.IsIntact() {
 		t.Error("an earlier state of the file counts as intact")
 	}
 
 	if err := j.Rewrite(); err != nil {
 		t.Fatal(err)
 	}
-	if err := openJournal(t, w).Check(o, at(w.now)); !errors.Is(err, errKnown) {
+	if err := openJournal(t, w).CheckCanStart(o, at(w.now)); !errors.Is(err, errAlreadyJournaled) {
 		t.Errorf("the order can start again: %v", err)
 	}
 }

@@ -5,18 +5,18 @@ import (
 	"fleet.example/fleet/core/protocol/wire"
 )
 
-// confine returns a NotStarted error unless the signer may give this order, and then applies order.Confine.
-func confine(o *wire.Order, by wire.Signer) error {
+// applySignerLimits returns a NotStarted error unless the signer may give this order, and then applies order.Confine.
+func applySignerLimits(o *wire.Order, by wire.Signer) error {
 	if order.WithinLimits(by, o) != nil {
-		return refused(wire.OrderNotAllowed)
+		return refusedError(wire.OrderNotAllowed)
 	}
 	order.Confine(by, o)
 	return nil
 }
 
-// checkUntil returns a NotStarted error if the signer's time has run out. The time in the order does not count, because
+// checkSignerExpiry returns a NotStarted error if the signer's time has run out. The time in the order does not count, because
 // the signer chooses it.
-func checkUntil(by wire.Signer, now Clocks) error {
+func checkSignerExpiry(by wire.Signer, now Clocks) error {
 	if by.Limits == nil || by.Limits.Until.IsZero() {
 		return nil
 	}

@@ -39,23 +39,23 @@ func TestLimitedKeyRunsOnlyWhatIsAllowed(t *testing.T) { // R37
 	} {
 		o := &wire.Order{Argv: []wire.Exact{"true"}}
 		change(o)
-		if err := confine(o, limitedKey("ci")); !reflect.DeepEqual(err, refused(wire.OrderNotAllowed)) {
+		if err := applySignerLimits(o, limitedKey("ci")); !reflect.DeepEqual(err, refusedError(wire.OrderNotAllowed)) {
 			t.Errorf("%s: confine: got %v, want a refusal as not allowed", name, err)
 		}
 	}
 
 	withOutput := &wire.Order{Argv: []wire.Exact{"df", "-h"}, InTurn: true, TimeoutS: 5, Depot: &wire.OrderDepot{Readers: []string{"age1"}}}
-	if err := confine(withOutput, limitedKey("ci")); err != nil {
+	if err := applySignerLimits(withOutput, limitedKey("ci")); err != nil {
 		t.Error(err)
 	}
 
 	script := &wire.Order{Argv: []wire.Exact{"chosen name"}, Script: allowedScript}
-	if err := confine(script, limitedKey("ci")); err != nil || script.Argv[0] != "hello.sh" {
+	if err := applySignerLimits(script, limitedKey("ci")); err != nil || script.Argv[0] != "hello.sh" {
 		t.Errorf(`confine: got script.Argv %v, error %v; want script.Argv[0] = "hello.sh" and no error`, script.Argv, err)
 	}
 
 	script.Phases = &wire.OrderPhases{Undo: &wire.OrderScript{Name: "chosen name", Content: allowedScript}}
-	if err := confine(script, limitedKey("ci")); err != nil || script.Phases.Undo.Name != "hello.sh" {
+	if err := applySignerLimits(script, limitedKey("ci")); err != nil || script.Phases.Undo.Name != "hello.sh" {
 		t.Errorf(`confine: got %q, error %v; want script.Phases.Undo.Name = "hello.sh" and no error`, script.Phases.Undo.Name, err)
 	}
 }
@@ -76,7 +76,7 @@ func TestEveryOrderFieldIsJudged(t *testing.T) {
 func TestLimitedKeyReplacesOnlyItsOwnOrders(t *testing.T) { // R37
 	tagOf := func(by wire.Signer) string {
 		o := &wire.Order{Argv: []wire.Exact{"true"}, Replaces: "update"}
-		if err := confine(o, by); err != nil {
+		if err := applySignerLimits(o, by); err != nil {
 			t.Fatal(err)
 		}
 		return o.Replaces
@@ -107,7 +107,7 @@ func TestLimitedKeyStopsOnlyItsOwnOrders(t *testing.T) { // R37
 
 func TestLimitedKeyCannotEndAnotherKeysPreparation(t *testing.T) { // R37
 	onBench(t, func(b bench) {
-		b.r.Sessions, b.r.spawn = hangingStart{b.world}, b.r.starts.Go
+		b.r.Sessions, b.r.spawn = hangingStart{b.world}, b.r.startsWG.Go
 		b.hand("a", ordinary)
 		full := b.signer
 		b.signer = limitedKey("ci")

@@ -130,7 +130,7 @@ func (w *world) Rescue(b []byte) error {
 func (w *world) Start(_ context.Context, o *wire.Order, id string, begin func() error) error {
 	w.op()
 	if w.chance(5) {
-		return refused(wire.OrderWorkspaceMissing)
+		return refusedError(wire.OrderWorkspaceMissing)
 	}
 
 	if err := begin(); err != nil {
@@ -153,7 +153,7 @@ func (w *world) Start(_ context.Context, o *wire.Order, id string, begin func() 
 	}
 
 	text, err := o.Text()
-	if err != nil || !w.signed[string(text)] || o.Machine != thisMachine || o.Recipient != w.r.Gate.Own.EncryptionKey {
+	if err != nil || !w.signed[string(text)] || o.Machine != thisMachine || o.Recipient != w.r.Gate.AudienceKey.EncryptionKey {
 		w.fail("an order started that nobody signed for this machine: %+v", o)
 	}
 
@@ -176,7 +176,7 @@ func (w *world) Poll(id string) Outcome {
 	if s == nil {
 		return Outcome{State: wire.SessionGone}
 	}
-	return Outcome{State: s.state, Exit: s.exit, CutOff: s.cutOff, Survivors: s.survivors, Phase: s.phase}
+	return Outcome{State: s.state, Exit: s.exit, CutOffCause: s.cutOff, HasSurvivors: s.survivors, Phase: s.phase}
 }
 
 // Stop marks the session. The test decides when it ends.
@@ -212,17 +212,17 @@ func (w *world) signInBatch(text []byte) (sealed []byte) {
 	}
 	w.signed[string(text)] = true
 	w.signed[string(b.Message())] = true
-	sealed, _ = json.Marshal(sealedOrder{w.r.Gate.Own.EncryptionKey, b.Leaf(1), b.Message()})
+	sealed, _ = json.Marshal(sealedOrder{w.r.Gate.AudienceKey.EncryptionKey, b.Leaf(1), b.Message()})
 	return sealed
 }
 
-func (w *world) Idle() bool { return true }
+func (w *world) IsIdle() bool { return true }
 
 // Open implements Opener. The test does not really encrypt orders: it wraps them in a sealedOrder, and Open succeeds
 // only if sealedOrder.For is the machine's current public key.
 func (w *world) Open(sealed []byte) (text, signature []byte, err error) {
 	var s sealedOrder
-	if json.Unmarshal(sealed, &s) != nil || s.For != w.r.Gate.Own.EncryptionKey {
+	if json.Unmarshal(sealed, &s) != nil || s.For != w.r.Gate.AudienceKey.EncryptionKey {
 		return nil, nil, order.ErrUnreadable
 	}
 	return s.Text, s.Signature, nil
@@ -248,7 +248,7 @@ func (w *world) sign(o *wire.Order) (sealed []byte) {
 }
 
 func (w *world) newOrder(id string, lifetime time.Duration) *wire.Order {
-	return &wire.Order{Schema: wire.SchemaOrderText, ID: id, Machine: thisMachine, Audience: audience, Recipient: w.r.Gate.Own.EncryptionKey,
+	return &wire.Order{Schema: wire.SchemaOrderText, ID: id, Machine: thisMachine, Audience: audience, Recipient: w.r.Gate.AudienceKey.EncryptionKey,
 		Argv: []wire.Exact{"true"}, SignedAt: wire.HashedTime{Time: w.now}, ExpiresAt: wire.HashedTime{Time: w.now.Add(lifetime)}}
 }
 
@@ -264,17 +264,17 @@ func (w *world) boot() {
 	}
 
 	audienceKey := order.AudienceKey{Audience: audience, EncryptionKey: j.Recipient()}
-	w.r = &Runner{Journal: j, Sessions: w, Log: hclog.NewNullLogger(), began: time.Now().Add(-time.Hour), spawn: func(f func()) { f() },
+	w.r = &Runner{Journal: j, Sessions: w, Log: hclog.NewNullLogger(), startedAt: time.Now().Add(-time.Hour), spawn: func(f func()) { f() },
 		Now: func() time.Time { return w.now.Add(w.ahead) }, Dial: func() (Plane, error) { return w.plane, nil },
-		PlaneNow: func() time.Time { return w.now.Add(w.planeAhead) }, Holds: func() string { return "" },
+		PlaneNow: func() time.Time { return w.now.Add(w.planeAhead) }, BlockerCode: func() string { return "" },
 		Gate: &Gate{
-			Machine: func() string { return thisMachine },
-			Own:     audienceKey,
-			Key:     w,
-			Signature: func(namespace string, text, signature []byte) (wire.Signer, error) {
+			MachineID:   func() string { return thisMachine },
+			AudienceKey: audienceKey,
+			Key:         w,
+			Verify: func(namespace string, text, signature []byte) (wire.Signer, error) {
 				isRoot := strings.HasPrefix(string(text), "fleet-batch-root/")
 				if isRoot != (namespace == wire.NamespaceBatch) || !w.signed[string(text)] || string(text) != string(signature) {
-					return wire.Signer{}, refused(wire.OrderSignatureInvalid)
+					return wire.Signer{}, refusedError(wire.OrderSignatureInvalid)
 				}
 				return w.signer, nil
 			},

@@ -5,7 +5,7 @@ import "context"
 // stepCount counts the iterations of the runner's loop.
 type stepCount struct {
 	begun, finished uint64
-	changed         chan struct{} // closed and replaced when a step has finished
+	stepFinished    chan struct{} // closed and replaced when a step has finished
 }
 
 func (r *Runner) beginStep() {
@@ -18,22 +18,22 @@ func (r *Runner) finishStep() {
 	r.mu.Lock()
 	defer r.mu.Unlock()
 	r.steps.finished++
-	close(r.steps.changed)
-	r.steps.changed = make(chan struct{})
+	close(r.steps.stepFinished)
+	r.steps.stepFinished = make(chan struct{})
 }
 
 // PickUp makes the runner ask the plane for orders now, and returns the session of the order `id`. It returns "" if
 // that order does not start now, or if the context ends first. If id is "", it does not wait.
 func (r *Runner) PickUp(ctx context.Context, id string) (session string) {
 	r.init()
-	r.announced.Store(true)
+	r.ordersAnnounced.Store(true)
 
 	r.mu.Lock()
 	before := r.steps.begun // only a later step is certain to see the announcement
 	r.mu.Unlock()
 
-	r.poke()
-	n := Name{r.Gate.Machine(), id}
+	r.wakeUp()
+	n := Name{r.Gate.MachineID(), id}
 	for id != "" {
 		r.mu.Lock()
 		_, starts := r.starting[n]
@@ -46,7 +46,7 @@ func (r *Runner) PickUp(ctx context.Context, id string) (session string) {
 		}
 
 		select {
-		case <-steps.changed:
+		case <-steps.stepFinished:
 		case <-ctx.Done():
 			return ""
 		}
@@ -55,16 +55,16 @@ func (r *Runner) PickUp(ctx context.Context, id string) (session string) {
 	return ""
 }
 
-// Report makes the runner poll its sessions and report what has changed. It returns when the runner has done so, or
+// ReportNow makes the runner poll its sessions and report what has changed. It returns when the runner has done so, or
 // when the context ends. It returns false at once if the runner sends nothing before the next check-in.
-func (r *Runner) Report(ctx context.Context) (sends bool) {
+func (r *Runner) ReportNow(ctx context.Context) (sends bool) {
 	r.init()
 	r.mu.Lock()
 	before := r.steps.begun
 	r.mu.Unlock()
 
-	r.poke()
-	for r.reached.Load() {
+	r.wakeUp()
+	for r.planeReachable.Load() {
 		r.mu.Lock()
 		steps := r.steps
 		r.mu.Unlock()
@@ -72,7 +72,7 @@ func (r *Runner) Report(ctx context.Context) (sends bool) {
 			return true
 		}
 		select {
-		case <-steps.changed:
+		case <-steps.stepFinished:
 		case <-ctx.Done():
 			return true
 		}

@@ -10,12 +10,12 @@ import (
 func TestJournalIsFlushed(t *testing.T) { // R38
 	flushtest.Run(t, func(disk *flushtest.Disk) {
 		path := filepath.Join(disk.Watch(t.TempDir()), "journal")
-		if err := Disk(path).Create([]byte("first")); err != nil {
+		if err := DiskFile(path).Create([]byte("first")); err != nil {
 			t.Fatal(err)
 		}
 		disk.Require(path)
 
-		if err := Disk(path).Replace([]byte("second")); err != nil {
+		if err := DiskFile(path).Replace([]byte("second")); err != nil {
 			t.Fatal(err)
 		}
 		disk.Require(path)

@@ -2,10 +2,10 @@ package order
 
 import "fleet.example/fleet/core/protocol/wire"
 
-// recall queues the answers to a plane that was restored from a backup. It starts nothing.
-func (r *Runner) recall(asked []wire.OrderRecall) {
+// answerRecalls queues the answers to a plane that was restored from a backup. It starts nothing.
+func (r *Runner) answerRecalls(asked []wire.OrderRecall) {
 	for _, a := range asked[:min(len(asked), wire.MaxRecalls)] {
-		n := Name{r.Gate.Machine(), a.ID}
+		n := Name{r.Gate.MachineID(), a.ID}
 		r.mu.Lock()
 		_, starts := r.starting[n]
 		_, known := r.Journal.Lookup(n)
@@ -16,9 +16,9 @@ func (r *Runner) recall(asked []wire.OrderRecall) {
 		case known:
 			r.reportAgain(n)
 		case r.mayHaveForgotten(a):
-			r.refuse(a.ID, 0, refused(wire.OrderJournalLost))
+			r.queueRefusal(a.ID, 0, refusedError(wire.OrderJournalLost))
 		default:
-			r.refuse(a.ID, 0, refused(wire.OrderNotRun))
+			r.queueRefusal(a.ID, 0, refusedError(wire.OrderNotRun))
 		}
 	}
 }
@@ -28,5 +28,5 @@ func (r *Runner) mayHaveForgotten(a wire.OrderRecall) bool {
 	// The machine's clock has dated the loss, and the plane's the order. If they disagree, the loss can be the later one.
 	mayBeLater := !r.clocks().agree() || r.JournalLostAt.Add(wire.MaxOrderAhead).After(a.SubmittedAt.Time)
 	lostSince := !r.JournalLostAt.IsZero() && mayBeLater
-	return lostSince || r.forgets() || !a.ExpiresAt.After(r.Journal.Floor())
+	return lostSince || r.diskForgets() || !a.ExpiresAt.After(r.Journal.ExpiryFloor())
 }

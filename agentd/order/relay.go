@@ -16,9 +16,9 @@ func (r *Runner) checkRelay(o *wire.Order, by wire.Signer) error {
 	case o.Relay == nil:
 		return nil
 	case by.Kind() != wire.SignerFull:
-		return refused(wire.OrderNotAllowed)
+		return refusedError(wire.OrderNotAllowed)
 	case r.RelaysOff != nil && r.RelaysOff():
-		return refused(wire.OrderRelaysOff)
+		return refusedError(wire.OrderRelaysOff)
 	}
 	return nil
 }

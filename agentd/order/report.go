@@ -12,16 +12,16 @@ import (
 // maxRenewAfter limits wire.OrderLease.RenewS.
 const maxRenewAfter = 6 * time.Hour
 
-// answer is the report about an order that did not start.
-type answer struct {
+// pendingReport is the report about an order that did not start.
+type pendingReport struct {
 	id     string
 	report wire.OrderReport
 }
 
-// `own` filters the result of r.orders() to the current machine ID. If the machine was deleted and admitted
+// ownOrders filters the result of r.orders() to the current machine ID. If the machine was deleted and admitted
 // again, the journal also has orders for its former ID, which the plane no longer knows.
-func (r *Runner) own() map[Name]Entry {
-	all, machine := r.orders(), r.Gate.Machine()
+func (r *Runner) ownOrders() map[Name]Entry {
+	all, machine := r.openOrders(), r.Gate.MachineID()
 	maps.DeleteFunc(all, func(n Name, _ Entry) bool { return n.Machine != machine })
 	return all
 }
@@ -32,20 +32,20 @@ func (r *Runner) mustRenew(n Name) bool {
 	return !time.Now().Before(r.renewAt[n])
 }
 
-// report sends the pending order status reports to the plane.
-func (r *Runner) report(ctx context.Context, p Plane) error {
+// sendReports sends the pending order status reports to the plane.
+func (r *Runner) sendReports(ctx context.Context, p Plane) error {
 	r.mu.Lock()
-	answers := r.answers
-	r.answers = nil // if a report is lost, the plane hands the order out again
+	answers := r.pendingReports
+	r.pendingReports = nil // if a report is lost, the plane hands the order out again
 	r.mu.Unlock()
 
 	for _, a := range answers {
-		if _, err := p.ReportOrder(ctx, a.id, a.report); err != nil && !rejected(err) {
+		if _, err := p.ReportOrder(ctx, a.id, a.report); err != nil && !isRejected(err) {
 			return err
 		}
 	}
 
-	for n, e := range r.own() {
+	for n, e := range r.ownOrders() {
 		var err error
 		if e.State == wire.OrderRunning {
 			err = r.reportRunning(ctx, p, n)
@@ -63,21 +63,21 @@ func (r *Runner) report(ctx context.Context, p Plane) error {
 // reportResult reports how an order has ended. It asks about a shutdown only now, because a result that is reported
 // after the reboot must not make the plane wait for another one.
 func (r *Runner) reportResult(ctx context.Context, p Plane, n Name, e Entry) error {
-	report := wire.OrderReport{State: e.State, Exit: e.Exit, Code: e.Code, Phase: e.Phase, Proof: r.prove(n, e)}
+	report := wire.OrderReport{State: e.State, Exit: e.Exit, Code: e.Code, Phase: e.Phase, Proof: r.signResult(n, e)}
 	report.ShutdownPending = e.State != wire.OrderRefused && r.ShutdownPending != nil && r.ShutdownPending()
 	lease, err := p.ReportOrder(ctx, n.ID, report)
-	if err != nil && !rejected(err) {
+	if err != nil && !isRejected(err) {
 		return err
 	}
-	r.Journal.Confirm(n, true) // if the write fails and agentd restarts, agentd reports the result again
+	r.Journal.SetConfirmed(n, true) // if the write fails and agentd restarts, agentd reports the result again
 	if err == nil && lease.CheckInS > 0 && r.CheckIn != nil {
-		r.checkInAfter(clampSeconds(lease.CheckInS, 0, minAskAfter))
+		r.checkInAfter(clampSeconds(lease.CheckInS, 0, minPollDelay))
 	}
 	return nil
 }
 
-// prove signs the result of an order that is done (R48). An order that an older agent has started has no ticket.
-func (r *Runner) prove(n Name, e Entry) wire.ResultProof {
+// signResult signs the result of an order that is done (R48). An order that an older agent has started has no ticket.
+func (r *Runner) signResult(n Name, e Entry) wire.ResultProof {
 	if e.Exit == nil || e.Ticket.Digest == "" || r.SigningKey == nil {
 		return wire.ResultProof{}
 	}
@@ -86,7 +86,7 @@ func (r *Runner) prove(n Name, e Entry) wire.ResultProof {
 		return wire.ResultProof{}
 	}
 	proof, err := order.Result{Machine: n.Machine, Order: n.ID, Exit: *e.Exit}.Prove(key, e.Ticket)
-	r.warn("cannot sign the result of an order", err)
+	r.warnOnChange("cannot sign the result of an order", err)
 	return proof
 }
 
@@ -109,7 +109,7 @@ func (r *Runner) reportRunning(ctx context.Context, p Plane, n Name) error {
 	r.mu.Lock()
 	_, alreadySent := r.renewAt[n]
 	report := wire.OrderReport{State: wire.OrderRunning, Phase: r.progress[n].phase, Download: r.progress[n].reportedDownload()}
-	if r.progress[n].survivors {
+	if r.progress[n].hasSurvivors {
 		report.Code = wire.OrderSurvivors
 	}
 	r.mu.Unlock()
@@ -122,12 +122,12 @@ func (r *Runner) reportRunning(ctx context.Context, p Plane, n Name) error {
 		lease, err = p.ReportOrder(ctx, n.ID, report)
 	}
 
-	after := maxAskAfter // time until the next renewal if the plane does not know the order or considers it finished
+	after := maxPollDelay // time until the next renewal if the plane does not know the order or considers it finished
 	if err == nil && lease.RenewS > 0 {
 		after = clampSeconds(lease.RenewS, sessionPollInterval, maxRenewAfter)
 	} else if err == nil && lease.LeaseS > 0 {
-		after = clampSeconds(lease.LeaseS/3, sessionPollInterval, maxAskAfter)
-	} else if err != nil && !rejected(err) {
+		after = clampSeconds(lease.LeaseS/3, sessionPollInterval, maxPollDelay)
+	} else if err != nil && !isRejected(err) {
 		return err
 	}
 

@@ -26,19 +26,19 @@ const (
 	maxClaims = 64
 	// sessionPollInterval is the interval at which the runner polls the sessions of running orders.
 	sessionPollInterval = time.Second
-	// lostAfter is how long a newly started agentd waits before it treats a missing session as lost. If the
+	// missingSessionGrace is how long a newly started agentd waits before it treats a missing session as lost. If the
 	// previous agentd crashed while creating the session, the session may still appear.
-	lostAfter = 15 * time.Second
-	// minAskAfter and maxAskAfter bound the polling delay that the plane can request for orders. maxAskAfter
+	missingSessionGrace = 15 * time.Second
+	// minPollDelay and maxPollDelay bound the polling delay that the plane can request for orders. maxPollDelay
 	// also caps the time between renewals of a running order's claim.
-	minAskAfter = time.Minute
-	maxAskAfter = time.Hour
-	// soonestAsk replaces minAskAfter for a plane that knows batches.
-	soonestAsk = wire.MinNextS * time.Second
-	// probesTake is how long after its start agentd does not report that the probes hold the orders.
-	probesTake = time.Minute
+	minPollDelay = time.Minute
+	maxPollDelay = time.Hour
+	// minBatchPollDelay replaces minPollDelay for a plane that knows batches.
+	minBatchPollDelay = wire.MinNextS * time.Second
+	// probeGrace is how long after its start agentd does not report that the probes hold the orders.
+	probeGrace = time.Minute
 	never      = math.MaxInt64
-	// maxLogged limits the number of messages in Runner.logged.
+	// maxLogged limits the number of messages in Runner.lastErrByMessage.
 	maxLogged = 1000
 )
 
@@ -49,9 +49,9 @@ type Plane interface {
 	ReportOrder(ctx context.Context, id string, r wire.OrderReport) (*wire.OrderLease, error)
 }
 
-// rejected reports whether the plane will never accept the request, for example because it does not know
+// isRejected reports whether the plane will never accept the request, for example because it does not know
 // the order.
-func rejected(err error) bool {
+func isRejected(err error) bool {
 	var r interface{ Rejected() bool }
 	return errors.As(err, &r) && r.Rejected()
 }
@@ -66,18 +66,18 @@ type Sessions interface {
 	// Stop makes the session's whole job end soon, also if agentd exits meanwhile. An order with phases starts its undo
 	// instead, and ends at the second stop. A repetition with the same time of signing changes nothing.
 	Stop(ctx context.Context, session string, signedAt time.Time) error
-	// Idle reports whether no session is running or starting.
-	Idle() bool
+	// IsIdle reports whether no session is running or starting.
+	IsIdle() bool
 }
 
 // Outcome is the state of an order's session.
 type Outcome struct {
-	State     string // wire.SessionRunning, SessionExited, SessionGone or SessionUnclear
-	Exit      int
-	CutOff    string // "", or a code such as wire.OrderTimedOut
-	Survivors bool   // the session was cut off, and still runs because some processes cannot be ended
-	Phase     string // see wire.OrderRecord.Phase
-	Download  wire.OrderDownload
+	State        string // wire.SessionRunning, SessionExited, SessionGone or SessionUnclear
+	Exit         int
+	CutOffCause  string // "", or a code such as wire.OrderTimedOut
+	HasSurvivors bool   // the session was cut off, and still runs because some processes cannot be ended
+	Phase        string // see wire.OrderRecord.Phase
+	Download     wire.OrderDownload
 }
 
 // ErrUnclear means that the session may or may not have been created.
@@ -92,13 +92,13 @@ type Runner struct {
 	Gate     *Gate
 	Sessions Sessions
 	Dial     func() (Plane, error)
-	Signers  func() ([]wire.Signer, error) // as for SignedBy
-	// Holds returns the code of a blocker that prevents orders from starting, or "" if orders can start.
-	// While the plane's time is unknown, Holds must return a code. If several apply, it must prefer one
+	Signers  func() ([]wire.Signer, error) // as for NewVerifier
+	// BlockerCode returns the code of a blocker that prevents orders from starting, or "" if orders can start.
+	// While the plane's time is unknown, BlockerCode must return a code. If several apply, it must prefer one
 	// for which wire.YieldsToRepair is false.
-	Holds func() string
-	Now   func() time.Time // the wall clock
-	Log   hclog.Logger
+	BlockerCode func() string
+	Now         func() time.Time // the wall clock
+	Log         hclog.Logger
 	// PlaneNow returns the time by the plane's clock. RelaysOff reports whether the machine refuses relays. Both can be nil.
 	PlaneNow  func() time.Time
 	RelaysOff func() bool
@@ -115,64 +115,64 @@ type Runner struct {
 	ShutdownPending func() bool
 	CheckIn         func()
 
-	once   sync.Once
-	wake   chan struct{}
-	starts sync.WaitGroup
-	began  time.Time
-	spawn  func(func()) // runs a function in the background
+	initOnce  sync.Once
+	wake      chan struct{}
+	startsWG  sync.WaitGroup
+	startedAt time.Time
+	spawn     func(func()) // runs a function in the background
 
 	// The next three fields are atomic because the OnCheckIn method sets them and must not block. It cannot take
 	// mu, which is held while the journal is written to disk.
-	checkIns  atomic.Uint64 // the number of accepted check-ins
-	reached   atomic.Bool   // the plane has accepted a check-in since the last failed request began
-	announced atomic.Bool   // the plane may have an order for this machine
+	checkIns        atomic.Uint64 // the number of accepted check-ins
+	planeReachable  atomic.Bool   // the plane has accepted a check-in since the last failed request began
+	ordersAnnounced atomic.Bool   // the plane may have an order for this machine
 
-	mu               sync.Mutex
-	askAt            time.Time            // when to ask for orders even if the plane has announced none; zero means now
-	starting         map[Name]start       // claimed orders that are not in the journal yet
-	answers          []answer             // reports about orders that did not start
-	renewAt          map[Name]time.Time   // when to renew the claims of running orders
-	progress         map[Name]progress    // what the reports about running orders say
-	downloadNoted    time.Time            // see noteDownload
-	stops            map[Name]pendingStop // verified stops that are not carried out yet
-	receipts         []wire.StopReceipt   // for the next claim
-	lastSentHolds    string               // wire.OrderClaim.Holds of the last claim
-	lastSentDayShift time.Duration        // likewise for DayShiftS
-	deafPlane        compat.DeafPlane
-	checkInTimer     *time.Timer // calls CheckIn; nil until the plane has asked for that
-	steps            stepCount
-	logged           map[string]string // for each log message, the error that was logged last
+	mu                 sync.Mutex
+	nextPollAt         time.Time              // when to ask for orders even if the plane has announced none; zero means now
+	starting           map[Name]startingOrder // claimed orders that are not in the journal yet
+	pendingReports     []pendingReport        // reports about orders that did not start
+	renewAt            map[Name]time.Time     // when to renew the claims of running orders
+	progress           map[Name]progress      // what the reports about running orders say
+	downloadReportedAt time.Time              // see recordDownload
+	pendingStops       map[Name]pendingStop   // verified stops that are not carried out yet
+	receipts           []wire.StopReceipt     // for the next claim
+	lastSentHolds      string                 // wire.OrderClaim.Holds of the last claim
+	lastSentDayShift   time.Duration          // likewise for DayShiftS
+	holdsIgnored       compat.HoldsIgnoredCache
+	checkInTimer       *time.Timer // calls CheckIn; nil until the plane has asked for that
+	steps              stepCount
+	lastErrByMessage   map[string]string // for each log message, the error that was logged last
 }
 
-// start is an order that is being started.
-type start struct {
-	by              Origin
+// startingOrder is an order that is being started.
+type startingOrder struct {
+	origin          Origin
 	workspaceDigest string
-	alone           bool
-	repair          bool
-	relay           bool
+	isExclusive     bool
+	isRepair        bool
+	isRelay         bool
 	cancel          context.CancelCauseFunc // ends the preparation
 	claim           int64                   // see wire.OrderOffer
-	// fetched is when the order was fetched. The order's expiry is compared with this time and not with the start of
+	// fetchedAt is when the order was fetched. The order's expiry is compared with this time and not with the start of
 	// its session, because preparing a workspace can take long.
-	fetched Clocks
+	fetchedAt Clocks
 }
 
 func (r *Runner) init() {
-	r.once.Do(func() {
+	r.initOnce.Do(func() {
 		r.wake = make(chan struct{}, 1)
-		r.starting = map[Name]start{}
+		r.starting = map[Name]startingOrder{}
 		r.renewAt = map[Name]time.Time{}
 		r.progress = map[Name]progress{}
-		r.stops = map[Name]pendingStop{}
-		r.logged = map[string]string{}
-		r.steps.changed = make(chan struct{})
-		if r.began.IsZero() {
-			r.began = time.Now()
+		r.pendingStops = map[Name]pendingStop{}
+		r.lastErrByMessage = map[string]string{}
+		r.steps.stepFinished = make(chan struct{})
+		if r.startedAt.IsZero() {
+			r.startedAt = time.Now()
 		}
 
 		if r.spawn == nil {
-			r.spawn = r.starts.Go
+			r.spawn = r.startsWG.Go
 		}
 	})
 }
@@ -182,23 +182,23 @@ func (r *Runner) init() {
 func (r *Runner) OnCheckIn(announced bool) {
 	r.init()
 	if announced {
-		r.announced.Store(true)
+		r.ordersAnnounced.Store(true)
 	}
 	r.checkIns.Add(1)
-	r.reached.Store(true)
-	r.poke()
+	r.planeReachable.Store(true)
+	r.wakeUp()
 }
 
 // Pause suspends the runner's requests until the plane accepts another check-in (see Runner.OnCheckIn).
-func (r *Runner) Pause() { r.reached.Store(false) }
+func (r *Runner) Pause() { r.planeReachable.Store(false) }
 
-// SessionEnded makes the runner poll its sessions now. It never blocks.
-func (r *Runner) SessionEnded() {
+// OnSessionEnded makes the runner poll its sessions now. It never blocks.
+func (r *Runner) OnSessionEnded() {
 	r.init()
-	r.poke()
+	r.wakeUp()
 }
 
-func (r *Runner) poke() {
+func (r *Runner) wakeUp() {
 	select {
 	case r.wake <- struct{}{}:
 	default:
@@ -209,7 +209,7 @@ func (r *Runner) poke() {
 // that are being started. Orders that are already running continue after Run has returned.
 func (r *Runner) Run(ctx context.Context) {
 	r.init()
-	defer r.starts.Wait()
+	defer r.startsWG.Wait()
 
 	for ctx.Err() == nil {
 		r.beginStep()
@@ -218,20 +218,20 @@ func (r *Runner) Run(ctx context.Context) {
 		select {
 		case <-ctx.Done():
 		case <-r.wake:
-		case <-r.nextStep(running):
+		case <-r.nextStepTimer(running):
 		}
 	}
 }
 
-// nextStep returns a channel that fires when the runner has something to do by itself, or nil if only a check-in or a
+// nextStepTimer returns a channel that fires when the runner has something to do by itself, or nil if only a check-in or a
 // person can give it work.
-func (r *Runner) nextStep(running bool) <-chan time.Time {
+func (r *Runner) nextStepTimer(running bool) <-chan time.Time {
 	if running {
 		return time.After(sessionPollInterval)
 	}
 	r.mu.Lock()
 	defer r.mu.Unlock()
-	if left := time.Until(r.askAt); left > 0 && left <= maxAskAfter {
+	if left := time.Until(r.nextPollAt); left > 0 && left <= maxPollDelay {
 		return time.After(left)
 	}
 	return nil
@@ -239,49 +239,49 @@ func (r *Runner) nextStep(running bool) <-chan time.Time {
 
 // step runs one iteration of the runner's loop. It reports whether any order is still running.
 func (r *Runner) step(ctx context.Context) (running bool) {
-	r.obeyStops(ctx)
+	r.applyStops(ctx)
 	running = r.pollSessions()
-	if !r.due() {
+	if !r.shouldConnect() {
 		return running
 	}
 
 	checkIns := r.checkIns.Load()
 	p, err := r.Dial()
 	if err == nil {
-		err = r.exchange(ctx, p)
+		err = r.reportAndClaim(ctx, p)
 	}
 	if ctx.Err() != nil {
 		return running
 	}
 	if err != nil {
-		r.reached.Store(false)
-		r.announced.Store(true) // the lost answer may have contained an order
+		r.planeReachable.Store(false)
+		r.ordersAnnounced.Store(true) // the lost answer may have contained an order
 		// A check-in that has overtaken the request counts as the next one. It may be the very cause of the failure, if it
 		// was the first with a new credential.
 		if r.checkIns.Load() != checkIns {
-			r.reached.Store(true)
+			r.planeReachable.Store(true)
 		}
 	}
 
-	r.warn("cannot exchange orders with the plane; trying again after the next check", err)
+	r.warnOnChange("cannot exchange orders with the plane; trying again after the next check", err)
 	return running
 }
 
-// warn logs the message `what` with an error. It does not repeat the message while the error stays the
+// warnOnChange logs the message `what` with an error. It does not repeat the message while the error stays the
 // same. A nil err means that the problem is over.
-func (r *Runner) warn(what string, err error) {
+func (r *Runner) warnOnChange(what string, err error) {
 	text := ""
 	if err != nil {
 		text = err.Error()
 	}
 
 	r.mu.Lock()
-	changed := r.logged[what] != text
-	if len(r.logged) >= maxLogged {
-		clear(r.logged)
+	changed := r.lastErrByMessage[what] != text
+	if len(r.lastErrByMessage) >= maxLogged {
+		clear(r.lastErrByMessage)
 	}
-	if r.logged[what] = text; err == nil {
-		delete(r.logged, what)
+	if r.lastErrByMessage[what] = text; err == nil {
+		delete(r.lastErrByMessage, what)
 	}
 	r.mu.Unlock()
 	if changed && err != nil {
@@ -289,16 +289,16 @@ func (r *Runner) warn(what string, err error) {
 	}
 }
 
-var errTooMany = fmt.Errorf("%d consecutive orders failed to start", maxClaims)
+var errTooManyFailedStarts = fmt.Errorf("%d consecutive orders failed to start", maxClaims)
 
-// exchange sends pending status reports, and then claims orders until no more can start. The reports go first,
+// reportAndClaim sends pending status reports, and then claims orders until no more can start. The reports go first,
 // because the plane would otherwise hand out the unreported orders again.
-func (r *Runner) exchange(ctx context.Context, p Plane) error {
+func (r *Runner) reportAndClaim(ctx context.Context, p Plane) error {
 	for range maxClaims {
-		if err := r.report(ctx, p); err != nil {
+		if err := r.sendReports(ctx, p); err != nil {
 			return err
 		}
-		if !r.mayClaim() {
+		if !r.shouldClaim() {
 			return nil
 		}
 		if err := r.claim(ctx, p); err != nil {
@@ -306,42 +306,42 @@ func (r *Runner) exchange(ctx context.Context, p Plane) error {
 		}
 	}
 
-	return errTooMany
+	return errTooManyFailedStarts
 }
 
 // pollSessions finds out which orders have ended, and records their results in the journal. It reports whether any
 // order is still running.
 func (r *Runner) pollSessions() (running bool) {
-	for n, e := range r.orders() {
+	for n, e := range r.openOrders() {
 		if e.State != wire.OrderRunning {
 			continue
 		}
 
 		switch o := r.Sessions.Poll(e.Session); {
 		case o.State == wire.SessionExited:
-			if o.CutOff != "" && o.Exit == 0 {
+			if o.CutOffCause != "" && o.Exit == 0 {
 				o.Exit = wire.ExitCutOff // programs that do not know the code must not see a success
 			}
-			r.end(n, Ending{State: wire.OrderDone, Exit: &o.Exit, Code: o.CutOff, Phase: o.Phase})
-		case o.State == wire.SessionGone && time.Since(r.began) >= lostAfter:
-			r.end(n, Ending{State: wire.OrderInterrupted})
+			r.recordEnd(n, Result{State: wire.OrderDone, Exit: &o.Exit, Code: o.CutOffCause, Phase: o.Phase})
+		case o.State == wire.SessionGone && time.Since(r.startedAt) >= missingSessionGrace:
+			r.recordEnd(n, Result{State: wire.OrderInterrupted})
 		default:
-			r.noteProgress(n, o)
-			r.noteDownload(n, o.Download)
+			r.recordProgress(n, o)
+			r.recordDownload(n, o.Download)
 			running = true
 		}
 	}
 
-	r.warn("cannot save the result of an order; trying again", r.Journal.Save())
+	r.warnOnChange("cannot save the result of an order; trying again", r.Journal.Save())
 	return running
 }
 
-// orders returns the running orders, and the finished orders whose result the plane has not confirmed yet.
+// openOrders returns the running orders, and the finished orders whose result the plane has not confirmed yet.
 // It leaves out the orders that are being started, because their start can still fail.
-func (r *Runner) orders() map[Name]Entry {
+func (r *Runner) openOrders() map[Name]Entry {
 	r.mu.Lock()
 	defer r.mu.Unlock()
-	all := r.Journal.Orders()
+	all := r.Journal.OpenOrders()
 	for n := range r.starting {
 		delete(all, n)
 	}
@@ -350,48 +350,48 @@ func (r *Runner) orders() map[Name]Entry {
 
 // progress is how far a running order has come.
 type progress struct {
-	phase     string
-	survivors bool
-	download  wire.OrderDownload
+	phase        string
+	hasSurvivors bool
+	download     wire.OrderDownload
 }
 
-// noteProgress makes the runner report a running order again when it gets survivors or another phase.
-func (r *Runner) noteProgress(n Name, o Outcome) {
+// recordProgress makes the runner report a running order again when it gets survivors or another phase.
+func (r *Runner) recordProgress(n Name, o Outcome) {
 	r.mu.Lock()
 	defer r.mu.Unlock()
 	was := r.progress[n]
-	if now := (progress{cmp.Or(o.Phase, was.phase), o.Survivors || was.survivors, was.download}); now != was {
+	if now := (progress{cmp.Or(o.Phase, was.phase), o.HasSurvivors || was.hasSurvivors, was.download}); now != was {
 		r.progress[n] = now
 		delete(r.renewAt, n)
 	}
 }
 
-func (r *Runner) end(n Name, how Ending) {
-	r.Journal.End(n, how) // if this cannot write the journal, pollSessions() writes it later
+func (r *Runner) recordEnd(n Name, how Result) {
+	r.Journal.RecordEnd(n, how) // if this cannot write the journal, pollSessions() writes it later
 	r.Log.Info("an order ended", "order", n.ID, "state", how.State)
 	r.mu.Lock()
 	delete(r.renewAt, n)
 	delete(r.progress, n)
 	r.mu.Unlock()
-	r.announced.Store(true) // another order may have been waiting for this one to finish
+	r.ordersAnnounced.Store(true) // another order may have been waiting for this one to finish
 }
 
-// due reports whether the runner should connect to the plane now: the plane can probably be reached, and
+// shouldConnect reports whether the runner should connect to the plane now: the plane can probably be reached, and
 // there is something to report or to ask.
-func (r *Runner) due() bool {
-	if !r.reached.Load() {
+func (r *Runner) shouldConnect() bool {
+	if !r.planeReachable.Load() {
 		return false
 	}
 
 	r.mu.Lock()
-	answers := len(r.answers)
+	answers := len(r.pendingReports)
 	r.mu.Unlock()
 
-	if answers > 0 || r.mayClaim() {
+	if answers > 0 || r.shouldClaim() {
 		return true
 	}
 
-	for n, e := range r.own() {
+	for n, e := range r.ownOrders() {
 		if e.State != wire.OrderRunning || r.mustRenew(n) {
 			return true
 		}

@@ -136,7 +136,7 @@ func TestRunnerRunsFourOrdersAtOnce(t *testing.T) { // R38
 			}
 		}
 
-		w.r.poke()
+		w.r.wakeUp()
 		synctest.Wait()
 		if got := p.take(); len(w.sessions) != 5 || !slices.Contains(got, "a done") || !slices.Contains(got, "e running") {
 			t.Errorf("%d sessions have run; requests: %q", len(w.sessions), got)
@@ -180,7 +180,7 @@ func TestRunnerReportsAgainAfterNextCheckIn(t *testing.T) { // R19, R38
 			s.state = wire.SessionExited
 		}
 
-		w.r.poke()
+		w.r.wakeUp()
 		time.Sleep(time.Hour)
 		synctest.Wait()
 		if got := p.take(); !slices.Equal(got, []string{"a done"}) {
@@ -217,7 +217,7 @@ func (p slowReports) ReportOrder(ctx context.Context, id string, r wire.OrderRep
 type noWorkspace struct{ Sessions }
 
 func (noWorkspace) Start(context.Context, *wire.Order, string, func() error) error {
-	return refused(wire.OrderWorkspaceMissing)
+	return refusedError(wire.OrderWorkspaceMissing)
 }
 
 func TestFailedStartIsReportedBeforeNextClaim(t *testing.T) { // R38
@@ -234,7 +234,7 @@ func TestFailedStartIsReportedBeforeNextClaim(t *testing.T) { // R38
 	w.r.spawn = func(start func()) { pending(); pending = sync.OnceFunc(start) }
 	w.r.Sessions = noWorkspace{w}
 	w.r.OnCheckIn(true)
-	if err := w.r.exchange(t.Context(), slowReports{p, func() { pending() }}); err != nil {
+	if err := w.r.reportAndClaim(t.Context(), slowReports{p, func() { pending() }}); err != nil {
 		t.Fatal(err)
 	}
 

@@ -121,7 +121,7 @@ func (p *honestPlane) submit(id string) {
 		o.Alone = true
 	case 1, 2:
 		o.Workspace = "site"
-		workspaceDigest = p.r.Gate.Own.WorkspaceDigest(o)
+		workspaceDigest = p.r.Gate.AudienceKey.WorkspaceDigest(o)
 	}
 
 	sealed := p.sign(o)
@@ -178,7 +178,7 @@ func TestEveryOrderEndsInOneState(t *testing.T) { // R38
 		w.full, w.ahead, w.crashIn, p.works = false, 0, 0, true
 		for range 50 {
 			w.now = w.now.Add(time.Minute) // the plane waits a little before it hands out an order again
-			w.r.askAt = time.Time{}
+			w.r.nextPollAt = time.Time{}
 			w.endSessions(100)
 			w.checkIn()
 		}
@@ -190,7 +190,7 @@ func TestEveryOrderEndsInOneState(t *testing.T) { // R38
 // agree fails the test unless the plane shows each order in the state that it has on the machine.
 func (p *honestPlane) agree() {
 	p.Helper()
-	if left := p.r.Journal.Orders(); len(left) > 0 {
+	if left := p.r.Journal.OpenOrders(); len(left) > 0 {
 		p.fail("the plane never heard the end of %v", left)
 	}
 
@@ -237,7 +237,7 @@ func (p *hostilePlane) ClaimOrder(context.Context, wire.OrderClaim) (*wire.Order
 	case 1: // encrypt the order again, with the machine's current key
 		var s sealedOrder
 		json.Unmarshal(offer.Sealed, &s)
-		s.For = p.r.Gate.Own.EncryptionKey
+		s.For = p.r.Gate.AudienceKey.EncryptionKey
 		offer.Sealed, _ = json.Marshal(s)
 	}
 

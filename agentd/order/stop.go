@@ -14,15 +14,15 @@ import (
 // pendingStop is a verified stop, and the receipt that the plane gets when the stop is carried out.
 type pendingStop struct {
 	*wire.OrderStop
-	by      wire.Signer
+	signer  wire.Signer
 	receipt wire.StopReceipt
 }
 
 // errStopped ends the preparation of an order that a person has stopped.
 var errStopped = errors.New("a user stopped the order")
 
-// takeStops verifies the stops of an offer, and carries out as many as it can.
-func (r *Runner) takeStops(ctx context.Context, stops []wire.SealedStop) {
+// acceptStops verifies the stops of an offer, and carries out as many as it can.
+func (r *Runner) acceptStops(ctx context.Context, stops []wire.SealedStop) {
 	for _, sealed := range stops[:min(len(stops), wire.MaxStops)] {
 		if !wire.IsOrderID(sealed.Order) {
 			continue
@@ -31,57 +31,57 @@ func (r *Runner) takeStops(ctx context.Context, stops []wire.SealedStop) {
 		digest := sha256.Sum256(sealed.Sealed)
 		receipt := wire.StopReceipt{Order: sealed.Order, Digest: hex.EncodeToString(digest[:])}
 		stop, by, err := r.Gate.AdmitStop(sealed.Order, sealed.Sealed)
-		err = cmp.Or(err, checkUntil(by, r.clocks()))
+		err = cmp.Or(err, checkSignerExpiry(by, r.clocks()))
 		if why, isRefused := errors.AsType[*NotStarted](err); isRefused {
-			r.warn("the plane sent a request to stop an order that this machine does not accept", errors.New(why.Code))
+			r.warnOnChange("the plane sent a request to stop an order that this machine does not accept", errors.New(why.Code))
 			receipt.Refused = why.Code
-			r.acknowledge(receipt)
+			r.queueReceipt(receipt)
 			continue
 		}
 
 		r.mu.Lock()
-		if len(r.stops) < maxRunning+maxRepairs+wire.MaxStops {
-			r.stops[Name{stop.Machine, stop.Order}] = pendingStop{stop, by, receipt}
+		if len(r.pendingStops) < maxRunning+maxRepairs+wire.MaxStops {
+			r.pendingStops[Name{stop.Machine, stop.Order}] = pendingStop{stop, by, receipt}
 		}
 		r.mu.Unlock()
 	}
 
-	r.obeyStops(ctx)
+	r.applyStops(ctx)
 }
 
-// obeyStops carries out the pending stops. The stop of an order that is being started stays pending until the start has
+// applyStops carries out the pending stops. The stop of an order that is being started stays pending until the start has
 // succeeded or failed. A stop that fails gets no receipt, so the plane sends it again.
-func (r *Runner) obeyStops(ctx context.Context) {
+func (r *Runner) applyStops(ctx context.Context) {
 	r.mu.Lock()
-	ready := maps.Clone(r.stops)
-	for n, stop := range r.stops {
+	ready := maps.Clone(r.pendingStops)
+	for n, stop := range r.pendingStops {
 		if s, starts := r.starting[n]; starts {
-			if !stop.by.Confined() { // otherwise the journal must first say whose order it is
+			if !stop.signer.Confined() { // otherwise the journal must first say whose order it is
 				s.cancel(errStopped)
 			}
 			delete(ready, n)
 		} else {
-			delete(r.stops, n)
+			delete(r.pendingStops, n)
 		}
 	}
 	r.mu.Unlock()
 
 	for n, stop := range ready {
 		var err error
-		stop.receipt.Refused, err = r.obey(ctx, n, stop)
-		r.warn("cannot stop order "+n.ID, err)
+		stop.receipt.Refused, err = r.applyStop(ctx, n, stop)
+		r.warnOnChange("cannot stop order "+n.ID, err)
 		if err == nil {
-			r.acknowledge(stop.receipt)
+			r.queueReceipt(stop.receipt)
 		}
 	}
 }
 
-// obey ends an order that runs, or forbids one that has not started. It returns a code if the stop does not apply.
-func (r *Runner) obey(ctx context.Context, n Name, stop pendingStop) (refusal string, err error) {
+// applyStop ends an order that runs, or forbids one that has not started. It returns a code if the stop does not apply.
+func (r *Runner) applyStop(ctx context.Context, n Name, stop pendingStop) (refusal string, err error) {
 	e, known := r.Journal.Lookup(n)
 	ended := known && e.State != wire.OrderRunning && e.State != wire.OrderRefused
 	switch {
-	case stop.by.Confined() && !ended && e.Signer != stop.by.Fingerprint: // an unknown order may be another signer's
+	case stop.signer.Confined() && !ended && e.Signer != stop.signer.Fingerprint: // an unknown order may be another signer's
 		return wire.OrderNotAllowed, nil
 	case known && e.State == wire.OrderRunning && !stop.Covers(e.SignedAt.Time):
 		return wire.OrderExpiredCode, nil
@@ -100,14 +100,14 @@ func (r *Runner) obey(ctx context.Context, n Name, stop pendingStop) (refusal st
 	return "", r.Journal.Forbid(stop.OrderStop)
 }
 
-// acknowledge makes the runner send the receipt with a claim of its own.
-func (r *Runner) acknowledge(receipt wire.StopReceipt) {
+// queueReceipt makes the runner send the receipt with a claim of its own.
+func (r *Runner) queueReceipt(receipt wire.StopReceipt) {
 	r.mu.Lock()
 	defer r.mu.Unlock()
 	if len(r.receipts) < wire.MaxStops { // without a receipt, the plane sends the stop again
 		r.receipts = append(r.receipts, receipt)
 	}
-	r.announced.Store(true)
+	r.ordersAnnounced.Store(true)
 }
 
 // takeReceipts returns the receipts for a claim. If that claim is lost, the plane sends the stops again.

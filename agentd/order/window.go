@@ -19,18 +19,18 @@ func (r *Runner) checkWindow(o *wire.Order) error {
 	if o.Window.Open(r.localNow()) {
 		return nil
 	}
-	return waits(wire.OrderOutsideWindow)
+	return waitingError(wire.OrderOutsideWindow)
 }
 
 // dayShift returns the value for wire.OrderClaim.DayShiftS, and whether the last claim had another one. It ignores a
-// change below clockMatters, so that a drifting clock causes neither claims nor writes at the plane.
+// change below clockSkewThreshold, so that a drifting clock causes neither claims nor writes at the plane.
 func (r *Runner) dayShift() (shift time.Duration, changed bool) {
 	_, zone := r.localNow().Zone()
 	now := r.clocks()
 	shift = (now.Machine.Sub(now.Plane).Round(time.Second) + time.Duration(zone)*time.Second) % (7 * 24 * time.Hour)
 	r.mu.Lock()
 	defer r.mu.Unlock()
-	if (shift - r.lastSentDayShift).Abs() < clockMatters {
+	if (shift - r.lastSentDayShift).Abs() < clockSkewThreshold {
 		return r.lastSentDayShift, false
 	}
 	return shift, true

@@ -78,8 +78,8 @@ func TestPatchMustProduceArchiveOfOrder(t *testing.T) { // R53
 		t.Fatal(err)
 	}
 
-	kept := release.FilesIn(dir)
-	kept.Keep("till", digest(base), dir+"/base")
+	kept := release.ArchiveCacheIn(dir)
+	kept.Add("till", digest(base), dir+"/base")
 	for name, c := range map[string]struct {
 		base, patch, want string
 		fails             bool
@@ -92,13 +92,13 @@ func TestPatchMustProduceArchiveOfOrder(t *testing.T) { // R53
 		client, offer := offerOf(t, c.patch)
 		offer.Base = digest(c.base)
 		s := &archiveSource{
-			host:    &host{shim: dir + "/agentd-shim"},
-			files:   &wire.OrderFiles{SizeBytes: int64(len(signed)), SHA256: digest(signed)},
-			client:  client,
-			objects: t.TempDir(),
-			tell:    func(wire.OrderDownload) {},
-			kept:    kept,
-			release: "till",
+			host:        &host{shimPath: dir + "/agentd-shim"},
+			files:       &wire.OrderFiles{SizeBytes: int64(len(signed)), SHA256: digest(signed)},
+			client:      client,
+			objectsPath: t.TempDir(),
+			onProgress:  func(wire.OrderDownload) {},
+			cache:       kept,
+			releaseName: "till",
 		}
 
 		var got strings.Builder

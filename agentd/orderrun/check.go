@@ -56,8 +56,8 @@ func plainStrings(exact []wire.Exact) (plain []string) {
 	return plain
 }
 
-// keepEntry gives the check a copy of the machine's entry, which outlasts the order's files.
-func (h *host) keepEntry() error {
+// copyEntryForCheck gives the check a copy of the machine's entry, which outlasts the order's files.
+func (h *host) copyEntryForCheck() error {
 	checks := h.plan.Checks
 	if checks == nil || checks.Own == nil || h.plan.Each == nil {
 		return nil
@@ -75,40 +75,40 @@ func (h *host) keepEntry() error {
 	return shim.FlushTree(filepath.Dir(dir))
 }
 
-// verifier returns the step that verifies now and the name of its script, or "" if reaching the plane suffices. The
+// verifyStep returns the step that verifies now and the name of its script, or "" if reaching the plane suffices. The
 // script of a new version cannot judge the previous version.
-func (c *phaseRunner) verifier() (step string, name wire.Exact) {
+func (c *phaseRunner) verifyStep() (step string, name wire.Exact) {
 	switch {
-	case c.undoing() && c.checks != nil && c.checks.Previous != nil:
+	case c.isUndoing() && c.healthChecks != nil && c.healthChecks.Previous != nil:
 		return wire.PhaseUndoVerify, "the previous version's health check"
-	case c.undoing() && c.checks != nil, c.phases.Verify == nil:
+	case c.isUndoing() && c.healthChecks != nil, c.phases.Verify == nil:
 		return "", ""
-	case c.undoing():
+	case c.isUndoing():
 		return wire.PhaseUndoVerify, c.phases.Verify.Name
 	}
 	return wire.PhaseVerify, c.phases.Verify.Name
 }
 
-// tryCheck runs the check of a verified version in its permanent form. It returns a warning if only that form fails, and an
+// tryHealthCheck runs the check of a verified version in its permanent form. It returns a warning if only that form fails, and an
 // error if the verification now fails too. A second try keeps one hiccup from costing the machine its check.
-func (c *phaseRunner) tryCheck(ctx context.Context) (warning string, err error) {
-	passes := func() bool { return c.machine.runQuietly(ctx, stepCheck, tryTimeout).Exit == 0 }
-	if c.undoing() || c.checks == nil || c.checks.Own == nil || passes() {
+func (c *phaseRunner) tryHealthCheck(ctx context.Context) (warning string, err error) {
+	passes := func() bool { return c.machine.runStepQuietly(ctx, stepCheck, tryTimeout).Exit == 0 }
+	if c.isUndoing() || c.healthChecks == nil || c.healthChecks.Own == nil || passes() {
 		return "", nil
 	}
 
-	err = c.try(ctx, tryTimeout, true)
+	err = c.tryVerifyScript(ctx, tryTimeout, true)
 	if err == nil && passes() {
 		return "", nil
 	}
 
-	if disturbed := c.disturbed(ctx); disturbed != nil {
+	if disturbed := c.checkUndisturbed(ctx); disturbed != nil {
 		return "", disturbed
 	}
 	if err != nil {
 		return "", fmt.Errorf("verification passed at first, then failed: %w", err)
 	}
 
-	c.machine.say("warning: %s fails without the order's files, so the machine will not keep it as a health check", c.phases.Verify.Name)
+	c.machine.printf("warning: %s fails without the order's files, so the machine will not keep it as a health check", c.phases.Verify.Name)
 	return wire.WarningCheckNotKept, nil
 }

@@ -25,8 +25,8 @@ func (h *host) clockLag(ctx context.Context) time.Duration {
 	}
 }
 
-// deadline returns the time on the machine's clock at which either clock reaches c.startBy (R37).
-func (c *phaseRunner) deadline(ctx context.Context) time.Time {
+// startDeadline returns the time on the machine's clock at which either clock reaches c.startBy (R37).
+func (c *phaseRunner) startDeadline(ctx context.Context) time.Time {
 	return c.startBy.Add(-c.machine.clockLag(ctx))
 }
 
@@ -47,7 +47,7 @@ func (c *phaseRunner) awaitWindow(ctx context.Context) {
 		return
 	}
 
-	c.machine.say("the window %s has closed, so the command will wait for the next one", c.window)
+	c.machine.printf("the window %s has closed, so the command will wait for the next one", c.window)
 	for !open() && time.Now().Before(c.startBy) {
 		if sleep(ctx, time.Minute/2) != nil {
 			return

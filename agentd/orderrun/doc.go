@@ -28,7 +28,7 @@
 // # Why the order goes on
 //
 // The session is on the disk before the journal records it, and counts as running until shim.ResultFile exists (see
-// shim.Unfinished). If the carrier ends earlier, its whole job is ended, and agentd starts a new carrier. That one reads
+// shim.IsUnfinished). If the carrier ends earlier, its whole job is ended, and agentd starts a new carrier. That one reads
 // shim.PhaseFile, which is replaced as a whole before each step that must not be repeated freely:
 //
 //   - No start of the script is recorded: nothing has been changed. The download continues at the byte.

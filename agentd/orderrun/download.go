@@ -24,17 +24,17 @@ const (
 	arrivedFile = shim.PhasesDir + "/.arrived"
 )
 
-// Each record of the progress causes a report to the plane. The first one follows after firstProgress. The delay is then
+// Each record of the progress causes a report to the plane. The first one follows after firstProgressDelay. The delay is then
 // a quarter of the time that the download has taken, within the other two limits.
 const (
-	firstProgress    = 3 * time.Second
-	shortestProgress = 10 * time.Second
-	longestProgress  = time.Minute
+	firstProgressDelay  = 3 * time.Second
+	minProgressInterval = 10 * time.Second
+	maxProgressInterval = time.Minute
 )
 
-// bring puts the files and the machine's entry into their directory.
-func (h *host) bring(ctx context.Context) error {
-	if shim.Marked(h.Dir, arrivedFile) {
+// prepareFiles puts the files and the machine's entry into their directory.
+func (h *host) prepareFiles(ctx context.Context) error {
+	if shim.HasMarker(h.Dir, arrivedFile) {
 		return nil
 	}
 
@@ -42,13 +42,13 @@ func (h *host) bring(ctx context.Context) error {
 	dir := filepath.Join(h.Dir, shim.FilesDir)
 	err := errors.Join(rmtree.Remove(dir), os.Mkdir(dir, 0o700))
 	if err == nil && p.Files != nil {
-		err = h.receive(ctx, dir)
+		err = h.downloadFiles(ctx, dir)
 	}
 	if err == nil && p.Each != nil {
 		err = p.Each.unpack(filepath.Join(h.Dir, entryDir), dir)
 	}
 	if err == nil && p.GuardFiles {
-		err = inspect(dir)
+		err = checkGuardedFiles(dir)
 	}
 	if err != nil {
 		return err
@@ -64,8 +64,8 @@ func (h *host) bring(ctx context.Context) error {
 	return os.WriteFile(filepath.Join(h.Dir, arrivedFile), nil, 0o600)
 }
 
-// receive downloads the files and unpacks them into dir. It continues the download of an earlier carrier.
-func (h *host) receive(ctx context.Context, dir string) error {
+// downloadFiles downloads the files and unpacks them into dir. It continues the download of an earlier carrier.
+func (h *host) downloadFiles(ctx context.Context, dir string) error {
 	p := &h.plan
 	objects := filepath.Join(h.Dir, objectsDir)
 	if err := os.MkdirAll(objects, 0o700); err != nil {
@@ -87,11 +87,11 @@ func (h *host) receive(ctx context.Context, dir string) error {
 	tell, stop := recordProgress(h.Dir, p.Files.SizeBytes)
 	defer stop()
 
-	source := &archiveSource{host: h, files: p.Files, client: client, objects: objects, tell: tell}
+	source := &archiveSource{host: h, files: p.Files, client: client, objectsPath: objects, onProgress: tell}
 	if p.Keys != nil {
-		source.kept = release.FilesIn(string(p.Keys.Data))
+		source.cache = release.ArchiveCacheIn(string(p.Keys.Data))
 		if p.Keys.Release != nil {
-			source.release = p.Keys.Release.Name
+			source.releaseName = p.Keys.Release.Name
 		}
 	}
 
@@ -99,8 +99,8 @@ func (h *host) receive(ctx context.Context, dir string) error {
 		return err
 	}
 
-	total := wire.OrderDownload{ReceivedBytes: source.downloaded, SizeBytes: p.Files.SizeBytes}
-	shim.WriteDownload(h.Dir, shim.DownloadedFile, total) // a failure costs only a report
+	total := wire.OrderDownload{ReceivedBytes: source.downloadedBytes, SizeBytes: p.Files.SizeBytes}
+	shim.WriteDownloadStatus(h.Dir, shim.DownloadedFile, total) // a failure costs only a report
 	return nil
 }
 
@@ -114,9 +114,9 @@ func sizeOfFiles(dir string) (size int64) {
 	return size
 }
 
-// recordProgress stores the latest argument of tell() in the session's directory from time to time, until stop() is
+// recordProgress stores the latest argument of onProgress() in the session's directory from time to time, until stop() is
 // called.
-func recordProgress(dir string, size int64) (tell func(wire.OrderDownload), stop func()) {
+func recordProgress(dir string, size int64) (report func(wire.OrderDownload), stop func()) {
 	var mu sync.Mutex
 	latest := wire.OrderDownload{SizeBytes: size}
 	ctx, cancel := context.WithCancel(context.Background())
@@ -124,21 +124,21 @@ func recordProgress(dir string, size int64) (tell func(wire.OrderDownload), stop
 
 	recording.Go(func() {
 		began := time.Now()
-		for delay := firstProgress; sleep(ctx, delay) == nil; delay = min(max(time.Since(began)/4, shortestProgress), longestProgress) {
+		for delay := firstProgressDelay; sleep(ctx, delay) == nil; delay = min(max(time.Since(began)/4, minProgressInterval), maxProgressInterval) {
 			mu.Lock()
 			d := latest
 			mu.Unlock()
-			shim.WriteDownload(dir, shim.ProgressFile, d) // a failure costs only a report
+			shim.WriteDownloadStatus(dir, shim.ProgressFile, d) // a failure costs only a report
 		}
 	})
 
-	tell = func(d wire.OrderDownload) {
+	report = func(d wire.OrderDownload) {
 		mu.Lock()
 		defer mu.Unlock()
 		latest = d
 	}
 
-	return tell, func() {
+	return report, func() {
 		cancel()
 		recording.Wait()
 	}

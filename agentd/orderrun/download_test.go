@@ -47,11 +47,11 @@ func bringEntry(t *testing.T, entries string, guarded bool) error {
 	h.Dir = t.TempDir()
 	name := strings.FieldsFunc(entries, func(r rune) bool { return strings.ContainsRune("/> ", r) })[0]
 	o := &wire.Order{GuardFiles: guarded, Phases: new(wire.OrderPhases), Each: &wire.OrderEach{Name: wire.Exact(name)}}
-	text := PlanFor(o, Setting{Each: archiveOf(t, entries)})
+	text := PlanFor(o, PlanOptions{Each: archiveOf(t, entries)})
 	if err := errors.Join(json.Unmarshal(text, &h.plan), os.MkdirAll(filepath.Join(h.Dir, shim.PhasesDir), 0o700)); err != nil {
 		t.Fatal(err)
 	}
-	return h.bring(t.Context())
+	return h.prepareFiles(t.Context())
 }
 
 func TestFilesOfLimitedKeyCannotChangeItsScript(t *testing.T) { // R37, R52
@@ -76,7 +76,7 @@ func TestFilesOfLimitedKeyCannotChangeItsScript(t *testing.T) { // R37, R52
 }
 
 func TestGuardRemovesWorkingDirectoryFromSearchPaths(t *testing.T) { // R37
-	for _, name := range searchPaths {
+	for _, name := range searchPathVariables {
 		t.Setenv(name, ".:/lib::lib")
 	}
 	dropRelativePaths()
@@ -90,10 +90,10 @@ func TestGuardRemovesWorkingDirectoryFromSearchPaths(t *testing.T) { // R37
 func TestArchiveMustMatchHashInOrder(t *testing.T) { // R39, R53
 	signed := archiveOf(t, "signed")
 	files := &wire.OrderFiles{SizeBytes: int64(len(signed)), SHA256: fmt.Sprintf("%x", sha256.Sum256(signed))}
-	s := &archiveSource{files: files, objects: t.TempDir(), release: "till"}
+	s := &archiveSource{files: files, objectsPath: t.TempDir(), releaseName: "till"}
 	for entries, want := range map[string]bool{"signed": true, "other": false} {
 		archive := archiveOf(t, entries)
-		if err := s.unpackChecked(bytes.NewReader(archive), t.TempDir()); (err == nil) != want {
+		if err := s.unpackAndVerify(bytes.NewReader(archive), t.TempDir()); (err == nil) != want {
 			t.Errorf("%s, downloaded: got %v", entries, err)
 		}
 		patched := s.newCopy()
@@ -111,8 +111,8 @@ func TestKeysAreCheckedAgainAfterDownload(t *testing.T) { // R51
 		t.Fatal(err)
 	}
 	for author, want := range map[string]bool{key.Fingerprint: false, "SHA256:removed": true} {
-		h := &host{plan: plan{Keys: &Keys{Data: wire.Exact(data), Fingerprints: []string{key.Fingerprint, author}}}}
-		if got := h.keyEnded(t.Context()); got != want {
+		h := &host{plan: plan{Keys: &SignerKeys{Data: wire.Exact(data), Fingerprints: []string{key.Fingerprint, author}}}}
+		if got := h.isKeyRejected(t.Context()); got != want {
 			t.Errorf("author %s: got %t", author, got)
 		}
 	}
@@ -129,7 +129,7 @@ func TestPerMachineFileAddsOnlyItsOwnName(t *testing.T) {
 		if err := os.WriteFile(filepath.Join(files, c.shared), nil, 0o600); err != nil {
 			t.Fatal(err)
 		}
-		e := &entry{Name: "site", Archive: archiveOf(t, c.entries)}
+		e := &perMachineFile{Name: "site", Archive: archiveOf(t, c.entries)}
 		if err := e.unpack(t.TempDir(), files); (err == nil) != (name == "allowed") {
 			t.Errorf("%s: got %v", name, err)
 		}
@@ -145,7 +145,7 @@ func TestFailedDownloadDoesNotCountAsArrival(t *testing.T) { // R39
 	}
 
 	for attempt := range 2 {
-		if err := h.bring(t.Context()); !errors.Is(err, syscall.ENOTDIR) {
+		if err := h.prepareFiles(t.Context()); !errors.Is(err, syscall.ENOTDIR) {
 			t.Errorf("attempt %d: got %v, want the download's error", attempt, err)
 		}
 	}

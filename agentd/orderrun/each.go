@@ -16,15 +16,15 @@ import (
 // entryDir has the machine's entry until it is known to be nothing else.
 const entryDir = shim.PhasesDir + "/.entry"
 
-// entry is a decrypted wire.OrderEach.
-type entry struct {
+// perMachineFile is a decrypted wire.OrderEach.
+type perMachineFile struct {
 	Name    wire.Exact `json:"name"`
 	Archive []byte     `json:"archive"`
 }
 
 // unpack adds the entry to the directory of the files. It unpacks elsewhere first, so that the archive can neither add
 // other names nor write into a directory of the files.
-func (e *entry) unpack(scratch, files string) error {
+func (e *perMachineFile) unpack(scratch, files string) error {
 	name := string(e.Name)
 	if _, err := os.Lstat(filepath.Join(files, name)); err == nil {
 		return fmt.Errorf("--file and --each both provide %q", name)

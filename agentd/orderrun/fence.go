@@ -40,10 +40,10 @@ type fencedFetch struct {
 }
 
 var (
-	// errOutside does not tell what exists behind a symlink.
-	errOutside    = errors.New("no such file in the directories allowed by --allow-fetch")
-	errAgentFiles = errors.New("a limited key may not fetch from the agent's directory")
-	errSpecial    = errors.New("it is neither a regular file nor a directory")
+	// errOutsideFence does not tell what exists behind a symlink.
+	errOutsideFence = errors.New("no such file in the directories allowed by --allow-fetch")
+	errAgentFiles   = errors.New("a limited key may not fetch from the agent's directory")
+	errSpecialFile  = errors.New("it is neither a regular file nor a directory")
 )
 
 // Open opens a regular file or a directory inside the fence.
@@ -58,7 +58,7 @@ func (f *Fence) Open(path string) (*os.File, error) {
 func (f *Fence) resolveAndOpen(path string) (*os.File, error) {
 	resolved, err := filepath.EvalSymlinks(filepath.Clean(path))
 	if err != nil {
-		return nil, errOutside
+		return nil, errOutsideFence
 	}
 
 	for _, dir := range f.Below {
@@ -71,7 +71,7 @@ func (f *Fence) resolveAndOpen(path string) (*os.File, error) {
 		}
 	}
 
-	return nil, errOutside
+	return nil, errOutsideFence
 }
 
 // maxSymlinks is how many symlinks Linux follows in one path.
@@ -98,7 +98,7 @@ func resolveOwnSymlinks(path string) (string, error) {
 		symlinks++
 		target, err := readOwnSymlink(next, info)
 		if err != nil || symlinks > maxSymlinks {
-			return "", errOutside
+			return "", errOutsideFence
 		}
 		if filepath.IsAbs(target) {
 			resolved = "/"
@@ -117,14 +117,14 @@ func readOwnSymlink(path string, symlink fs.FileInfo) (string, error) {
 		return owner == 0 || owner == os.Geteuid()
 	}
 	if dir, err := os.Lstat(filepath.Dir(path)); err != nil || !isOwn(dir) || !isOwn(symlink) {
-		return "", errOutside
+		return "", errOutsideFence
 	}
 	return os.Readlink(path)
 }
 
 // openResolved opens an absolute path that has no symlink.
 func (f *Fence) openResolved(path string) (*os.File, error) {
-	if err := f.check(os.Lstat(path)); err != nil { // opening a device can have an effect
+	if err := f.checkComponent(os.Lstat(path)); err != nil { // opening a device can have an effect
 		return nil, err
 	}
 
@@ -147,7 +147,7 @@ func (f *Fence) openResolved(path string) (*os.File, error) {
 		}
 
 		file = os.NewFile(uintptr(fd), filepath.Join(file.Name(), name))
-		if err := f.check(file.Stat()); err != nil {
+		if err := f.checkComponent(file.Stat()); err != nil {
 			file.Close()
 			return nil, err
 		}
@@ -156,13 +156,13 @@ func (f *Fence) openResolved(path string) (*os.File, error) {
 	return file, nil
 }
 
-// check judges one step of a path, given the results of a Stat.
-func (f *Fence) check(info fs.FileInfo, err error) error {
+// checkComponent judges one step of a path, given the results of a Stat.
+func (f *Fence) checkComponent(info fs.FileInfo, err error) error {
 	if err != nil || info.Mode().IsRegular() {
 		return err
 	}
 	if !info.IsDir() {
-		return errSpecial
+		return errSpecialFile
 	}
 
 	for _, dir := range f.Except {

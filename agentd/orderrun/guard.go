@@ -13,13 +13,13 @@ import (
 // The files of a limited key must not change how its scripts run (see wire.Order.GuardFiles). The scripts are outside the
 // directory of the files, but start in it, so nothing may be found there that a script has not asked for by name.
 
-// searchPaths are the variables that tell a shell, the dynamic linker or an interpreter where to find code.
-var searchPaths = []string{"PATH", "BASH_ENV", "ENV", "ZDOTDIR", "FPATH", "LD_LIBRARY_PATH", "DYLD_LIBRARY_PATH", "PYTHONPATH",
+// searchPathVariables are the variables that tell a shell, the dynamic linker or an interpreter where to find code.
+var searchPathVariables = []string{"PATH", "BASH_ENV", "ENV", "ZDOTDIR", "FPATH", "LD_LIBRARY_PATH", "DYLD_LIBRARY_PATH", "PYTHONPATH",
 	"PYTHONHOME", "PERL5LIB", "PERLLIB", "RUBYLIB", "NODE_PATH"}
 
-// dropRelativePaths removes the elements of searchPaths that depend on the working directory. An empty one does.
+// dropRelativePaths removes the elements of searchPathVariables that depend on the working directory. An empty one does.
 func dropRelativePaths() {
-	for _, name := range searchPaths {
+	for _, name := range searchPathVariables {
 		kept := slices.DeleteFunc(filepath.SplitList(os.Getenv(name)), func(dir string) bool { return !filepath.IsAbs(dir) })
 		switch {
 		case len(kept) > 0:
@@ -32,8 +32,8 @@ func dropRelativePaths() {
 	}
 }
 
-// inspect returns an error if the directory has something that a limited key may not bring.
-func inspect(dir string) error {
+// checkGuardedFiles returns an error if the directory has something that a limited key may not bring.
+func checkGuardedFiles(dir string) error {
 	root, err := os.OpenRoot(dir)
 	if err != nil {
 		return err
@@ -48,7 +48,7 @@ func inspect(dir string) error {
 		if e.Type()&fs.ModeSymlink != 0 && leadsOutside(root, name) {
 			return fmt.Errorf("a limited key may not send the link %q, which points outside the order's files", name)
 		}
-		if name == e.Name() && loadsItself(root, name) {
+		if name == e.Name() && isAutoLoaded(root, name) {
 			return fmt.Errorf("a limited key may not send %q, which an interpreter could load from the working directory; move it to a subdirectory", name)
 		}
 		return nil
@@ -65,9 +65,9 @@ func leadsOutside(root *os.Root, symlink string) bool {
 	return err != nil || slices.Contains(strings.Split(target, "/"), "..")
 }
 
-// loadsItself reports whether a name in the working directory counts as settings, or as a module of python -m, python -c
+// isAutoLoaded reports whether a name in the working directory counts as settings, or as a module of python -m, python -c
 // or node -e.
-func loadsItself(root *os.Root, name string) bool {
+func isAutoLoaded(root *os.Root, name string) bool {
 	isModule := func(name string) bool {
 		return slices.Contains([]string{".py", ".pyc", ".so"}, strings.ToLower(filepath.Ext(name)))
 	}

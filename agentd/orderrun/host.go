@@ -23,11 +23,11 @@ import (
 // host is the real machine. It implements machine.
 type host struct {
 	Session
-	plan   plan
-	config *shim.Config
-	shim   string   // the path of agentd-shim
-	env    []string // the environment of the steps
-	clock  *clock.Watch
+	plan     plan
+	config   *shim.Config
+	shimPath string   // the path of agentd-shim
+	env      []string // the environment of the steps
+	clock    *clock.Watcher
 }
 
 // script is a step's script with its arguments. Without content, argv is a command.
@@ -70,33 +70,33 @@ func (h *host) cwd() string {
 	return h.config.Cwd
 }
 
-// cannotStart is the error for a program that is missing or cannot be executed.
-type cannotStart struct{ error }
+// startError is the error for a program that is missing or cannot be executed.
+type startError struct{ error }
 
-// exit returns the exit code that a shell has for the error.
-func (e *cannotStart) exit() int {
+// exitCode returns the exit code that a shell has for the error.
+func (e *startError) exitCode() int {
 	if errors.Is(e.error, fs.ErrNotExist) || errors.Is(e.error, exec.ErrNotFound) {
 		return 127
 	}
 	return 126
 }
 
-// command returns the command line of a step.
-func (h *host) command(step string) ([]string, *cannotStart) {
+// commandLine returns the command line of a step.
+func (h *host) commandLine(step string) ([]string, *startError) {
 	s := h.scripts()[step]
 	if len(s.content) == 0 {
 		return s.argv, nil
 	}
 	program, argv, err := shim.ScriptCommand(s.content, h.scriptPath(step), s.argv, h.config.Cwd)
 	if err != nil {
-		return nil, &cannotStart{err}
+		return nil, &startError{err}
 	}
 	argv[0] = program
 	return argv, nil
 }
 
 func (h *host) checkInterpreter(step string) error {
-	if _, failure := h.command(step); failure != nil {
+	if _, failure := h.commandLine(step); failure != nil {
 		return failure
 	}
 	return nil
@@ -114,7 +114,7 @@ func (h *host) prepare(ctx context.Context) error {
 		}
 		// The change may install the interpreter of its verification. The undo must work without the change.
 		if step != wire.PhaseVerify {
-			if err := unlessHung(ctx, h.timeLimit(), func() error { return h.checkInterpreter(step) }); err != nil {
+			if err := runUnlessHung(ctx, h.timeLimit(), func() error { return h.checkInterpreter(step) }); err != nil {
 				return fmt.Errorf("cannot start a script: %w", err)
 			}
 		}
@@ -125,8 +125,8 @@ func (h *host) prepare(ctx context.Context) error {
 	}
 
 	if h.plan.hasFiles() {
-		h.save(state{Phase: wire.PhaseDownload}) // only for the report
-		if err := h.bring(ctx); err != nil {
+		h.saveState(phaseState{Phase: wire.PhaseDownload}) // only for the report
+		if err := h.prepareFiles(ctx); err != nil {
 			return fmt.Errorf("its files were not received: %w", err)
 		}
 	}
@@ -134,7 +134,7 @@ func (h *host) prepare(ctx context.Context) error {
 	if h.plan.Phases == nil {
 		return nil
 	}
-	if err := h.keepEntry(); err != nil {
+	if err := h.copyEntryForCheck(); err != nil {
 		return fmt.Errorf("its health check cannot be stored: %w", err)
 	}
 	if err := shim.FlushTree(filepath.Join(h.Dir, shim.ScriptDir)); err != nil {
@@ -144,8 +144,8 @@ func (h *host) prepare(ctx context.Context) error {
 	return nil
 }
 
-// save also flushes the output so far, which says why the phase has changed.
-func (h *host) save(s state) error {
+// saveState also flushes the output so far, which says why the phase has changed.
+func (h *host) saveState(s phaseState) error {
 	if h.plan.Phases != nil {
 		shim.FlushOutput(h.Dir)
 	}
@@ -153,16 +153,16 @@ func (h *host) save(s state) error {
 	return durable.WriteFile(filepath.Join(h.Dir, shim.PhaseFile), text, 0o600)
 }
 
-// load returns the saved state. If that is damaged, the script may have begun, and counts as cut off.
-func (h *host) load() state {
-	var s state
+// loadState returns the saved state. If that is damaged, the script may have begun, and counts as cut off.
+func (h *host) loadState() phaseState {
+	var s phaseState
 	text, err := durable.ReadPrivate(filepath.Join(h.Dir, shim.PhaseFile), 4<<10)
 	switch {
 	case errors.Is(err, fs.ErrNotExist), h.plan.Phases == nil:
-		return state{Phase: wire.PhaseDownload}
+		return phaseState{Phase: wire.PhaseDownload}
 	case err != nil, json.Unmarshal(text, &s) != nil, wire.PhaseRank(s.Phase) == 0:
-		h.forget(wire.PhaseScript)
-		return state{Phase: wire.PhaseScript, Starts: 1}
+		h.clearResult(wire.PhaseScript)
+		return phaseState{Phase: wire.PhaseScript, Starts: 1}
 	}
 	return s
 }
@@ -171,13 +171,13 @@ func (h *host) step(name string) shim.Step {
 	return shim.Step{Dir: h.Dir, Name: name, Cgroup: h.Cgroup, Repeatable: name != wire.PhaseScript && name != wire.PhaseUndo}
 }
 
-func (h *host) run(ctx context.Context, name string, limit time.Duration) shim.Result {
-	return h.runInto(ctx, name, limit, os.Stdout, os.Stderr)
+func (h *host) runStep(ctx context.Context, name string, limit time.Duration) shim.Result {
+	return h.runWithOutput(ctx, name, limit, os.Stdout, os.Stderr)
 }
 
-func (h *host) runQuietly(ctx context.Context, name string, limit time.Duration) shim.Result {
-	var stdout, stderr tail
-	r := h.runInto(ctx, name, limit, &stdout, &stderr)
+func (h *host) runStepQuietly(ctx context.Context, name string, limit time.Duration) shim.Result {
+	var stdout, stderr tailBuffer
+	r := h.runWithOutput(ctx, name, limit, &stdout, &stderr)
 	if r.Exit != 0 {
 		os.Stdout.Write(stdout.kept)
 		os.Stderr.Write(stderr.kept)
@@ -185,8 +185,8 @@ func (h *host) runQuietly(ctx context.Context, name string, limit time.Duration)
 	return r
 }
 
-// process returns the Args, Dir and Env of a step.
-func (h *host) process(step string) (*exec.Cmd, error) {
+// stepCommand returns the Args, Dir and Env of a step.
+func (h *host) stepCommand(step string) (*exec.Cmd, error) {
 	switch {
 	case step == stepCheck:
 		return h.plan.Checks.Own.Command()
@@ -196,7 +196,7 @@ func (h *host) process(step string) (*exec.Cmd, error) {
 		step = wire.PhaseVerify
 	}
 
-	argv, failure := h.command(step)
+	argv, failure := h.commandLine(step)
 	if failure != nil {
 		return nil, failure.error
 	}
@@ -204,21 +204,21 @@ func (h *host) process(step string) (*exec.Cmd, error) {
 	return &exec.Cmd{Args: argv, Dir: h.cwd(), Env: slices.Clone(h.env)}, nil
 }
 
-func (h *host) runInto(ctx context.Context, name string, limit time.Duration, stdout, stderr io.Writer) shim.Result {
+func (h *host) runWithOutput(ctx context.Context, name string, limit time.Duration, stdout, stderr io.Writer) shim.Result {
 	began := time.Now()
 	var cmd *exec.Cmd
-	err := unlessHung(ctx, limit, func() (err error) {
-		if cmd, err = h.process(name); err == nil {
+	err := runUnlessHung(ctx, limit, func() (err error) {
+		if cmd, err = h.stepCommand(name); err == nil {
 			shim.AwaitFileSystems(cmd)
 		}
 		return err
 	})
 	if err != nil {
-		h.say("%v", err)
+		h.printf("%v", err)
 		if errors.Is(err, shim.ErrNoResponse) {
 			return h.cutOffBeforeStart(ctx)
 		}
-		return shim.Result{Exit: (&cannotStart{err}).exit(), Unstarted: true}
+		return shim.Result{Exit: (&startError{err}).exitCode(), Unstarted: true}
 	}
 
 	if name == wire.PhaseUndoVerify {
@@ -227,7 +227,7 @@ func (h *host) runInto(ctx context.Context, name string, limit time.Duration, st
 
 	cmd.Stdout = stdout
 	cmd.Stderr = stderr
-	cmd.WaitDelay = time.Second // a process that the step leaves running can keep the pipes of runQuietly open
+	cmd.WaitDelay = time.Second // a process that the step leaves running can keep the pipes of runStepQuietly open
 	if name == wire.PhaseScript {
 		cmd.Stdin = os.Stdin
 	}
@@ -236,7 +236,7 @@ func (h *host) runInto(ctx context.Context, name string, limit time.Duration, st
 	if limit > 0 {
 		step.Timeout = max(limit-time.Since(began), time.Millisecond)
 	}
-	return step.Run(ctx, h.shim, cmd)
+	return step.Run(ctx, h.shimPath, cmd)
 }
 
 func (h *host) reachDepot(ctx context.Context) error {
@@ -251,15 +251,15 @@ func (h *host) reboot(ctx context.Context, despiteInhibitors bool) error {
 }
 
 func (h *host) lastResult(step string) (shim.Result, bool) { return h.step(step).Result() }
-func (h *host) forget(step string)                         { h.step(step).Forget() }
-func (h *host) reach(ctx context.Context) error            { return h.Reach(ctx, wire.OrderReach{}) }
-func (h *host) shutdownPending() bool                      { return hostshutdown.Pending(time.Now()) }
-func (h *host) shutdownUnderway() bool                     { return hostshutdown.Underway(time.Now()) }
+func (h *host) clearResult(step string)                    { h.step(step).RemoveResult() }
+func (h *host) reachPlane(ctx context.Context) error       { return h.Reach(ctx, wire.OrderReach{}) }
+func (h *host) shutdownPending() bool                      { return hostshutdown.IsPending(time.Now()) }
+func (h *host) shutdownUnderway() bool                     { return hostshutdown.IsUnderway(time.Now()) }
 func (h *host) inhibitors() string                         { return hostshutdown.Inhibitors() }
-func (h *host) booting() bool                              { return hostshutdown.Booting() }
-func (h *host) stops() []string                            { return shim.ReadStops(h.Dir) }
-func (h *host) slept() bool                                { return h.clock.Slept() }
+func (h *host) isBooting() bool                            { return hostshutdown.IsBooting() }
+func (h *host) stopCauses() []string                       { return shim.ReadStops(h.Dir) }
+func (h *host) hasSlept() bool                             { return h.clock.HasSlept() }
 
-func (h *host) say(format string, args ...any) {
+func (h *host) printf(format string, args ...any) {
 	io.WriteString(h.Stderr, "agentd: "+fmt.Sprintf(format, args...)+"\n")
 }

@@ -11,23 +11,23 @@ import (
 	"fleet.example/fleet/core/protocol/wire"
 )
 
-// Keys names the signer and the author of an order. A download or the wait for a window can take days, so the carrier
+// SignerKeys names the signer and the author of an order. A download or the wait for a window can take days, so the carrier
 // looks at them again before the command begins.
-type Keys struct {
+type SignerKeys struct {
 	Data         wire.Exact        `json:"data"` // the agent's directory
 	Audience     string            `json:"audience"`
 	Fingerprints []string          `json:"fingerprints"`
 	Release      *wire.ReleaseMark `json:"release"`
 }
 
-// keyEnded implements machine. Signers that cannot be read end nothing.
-func (h *host) keyEnded(ctx context.Context) bool {
+// isKeyRejected implements machine. Signers that cannot be read end nothing.
+func (h *host) isKeyRejected(ctx context.Context) bool {
 	k := h.plan.Keys
 	if k == nil {
 		return false
 	}
 
-	all, unreadable := signers.Readable(string(k.Data))
+	all, unreadable := signers.ListReadable(string(k.Data))
 	read := func() ([]wire.Signer, error) { return all, unreadable }
 	now := time.Now()
 	if slices.ContainsFunc(all, func(key wire.Signer) bool {

@@ -14,8 +14,8 @@ import (
 const (
 	// maxStarts is how often the undo starts, and how often a reboot is requested.
 	maxStarts = 3
-	// maxBoots is the number of unplanned boots at which a verification has failed.
-	maxBoots = 3
+	// maxUnplannedBoots is the number of unplanned boots at which a verification has failed.
+	maxUnplannedBoots = 3
 	// stopPollInterval is how often the carrier polls for requests to stop.
 	stopPollInterval = 200 * time.Millisecond
 	// shutdownPollInterval is how often it polls a shutdown that it waits for, and shutdownTimeout is how long it waits.
@@ -30,39 +30,39 @@ const (
 type machine interface {
 	// prepare puts the files and scripts on the disk.
 	prepare(ctx context.Context) error
-	save(state) error
-	// run runs a step until it ends, the context ends, or the limit has passed. A limit of 0 is none.
-	run(ctx context.Context, step string, limit time.Duration) shim.Result
-	// runQuietly is like run, but a step that succeeds adds nothing to the output.
-	runQuietly(ctx context.Context, step string, limit time.Duration) shim.Result
-	// lastResult returns how the last run of a step has ended, if that is known. forget makes it unknown.
+	saveState(phaseState) error
+	// runStep runs a step until it ends, the context ends, or the limit has passed. A limit of 0 is none.
+	runStep(ctx context.Context, step string, limit time.Duration) shim.Result
+	// runStepQuietly is like runStep, but a step that succeeds adds nothing to the output.
+	runStepQuietly(ctx context.Context, step string, limit time.Duration) shim.Result
+	// lastResult returns how the last run of a step has ended, if that is known. clearResult makes it unknown.
 	lastResult(step string) (shim.Result, bool)
-	forget(step string)
-	// reach makes agentd report the phase, and returns nil if the plane has answered a new process.
-	reach(ctx context.Context) error
+	clearResult(step string)
+	// reachPlane makes agentd report the phase, and returns nil if the plane has answered a new process.
+	reachPlane(ctx context.Context) error
 	// reachDepot does the same for the order's depot. It returns nil if the order has none.
 	reachDepot(ctx context.Context) error
 	reboot(ctx context.Context, despiteInhibitors bool) error
 	// inhibitors names the programs that block a shutdown, or returns "".
 	inhibitors() string
-	booting() bool
+	isBooting() bool
 	shutdownPending() bool
 	shutdownUnderway() bool
 	// clockLag returns how far the machine's clock is behind the plane's, or 0 if it is not.
 	clockLag(ctx context.Context) time.Duration
 	zone() *time.Location
-	// keyEnded reports whether the machine no longer accepts the signer or the author of the order.
-	keyEnded(ctx context.Context) bool
-	// slept reports whether the machine has slept since the last call.
-	slept() bool
-	// stops returns the causes of the requests to stop so far. It is safe for concurrent use.
-	stops() []string
-	// say adds a line to the order's output.
-	say(format string, args ...any)
+	// isKeyRejected reports whether the machine no longer accepts the signer or the author of the order.
+	isKeyRejected(ctx context.Context) bool
+	// hasSlept reports whether the machine has slept since the last call.
+	hasSlept() bool
+	// stopCauses returns the causes of the requests to stop so far. It is safe for concurrent use.
+	stopCauses() []string
+	// printf adds a line to the order's output.
+	printf(format string, args ...any)
 }
 
-// state is the content of shim.PhaseFile. Later versions of agentd must be able to read it.
-type state struct {
+// phaseState is the content of shim.PhaseFile. Later versions of agentd must be able to read it.
+type phaseState struct {
 	Phase  string `json:"phase"`
 	Starts int    `json:"starts,omitempty"` // how often the phase has started its step or requested its reboot
 	Boot   string `json:"boot,omitempty"`   // the boot in which the last step or verification began
@@ -74,14 +74,14 @@ type state struct {
 
 // phaseRunner takes an order through its phases.
 type phaseRunner struct {
-	state
-	machine machine
-	phases  *wire.OrderPhases // nil if the order has only files
-	timeout time.Duration     // of the script and of the undo, or 0
-	startBy time.Time         // the script must begin before this time, unless it is zero
-	window  wire.DailyWindow
-	checks  *Checks // nil unless the order is that of a release
-	boot    string  // the current boot
+	phaseState
+	machine      machine
+	phases       *wire.OrderPhases // nil if the order has only files
+	timeout      time.Duration     // of the script and of the undo, or 0
+	startBy      time.Time         // the script must begin before this time, unless it is zero
+	window       wire.DailyWindow
+	healthChecks *Checks // nil unless the order is that of a release
+	bootID       string  // the current boot
 
 	result *shim.Result // nil until the order has ended
 }
@@ -95,44 +95,44 @@ func (c *phaseRunner) run() *shim.Result {
 }
 
 func (c *phaseRunner) runPhase() {
-	ctx, release := c.untilStopped()
+	ctx, release := c.phaseContext()
 	defer release()
 
 	switch c.Phase {
 	case wire.PhaseDownload:
 		c.download(ctx)
 	case wire.PhaseScript:
-		c.script(ctx)
+		c.runScript(ctx)
 	case wire.PhaseReboot, wire.PhaseUndoReboot:
 		c.awaitBoot(ctx)
 	case wire.PhaseUndo:
-		c.undo(ctx)
+		c.runUndo(ctx)
 	default:
 		c.verify(ctx)
 	}
 }
 
-func (c *phaseRunner) undoing() bool {
+func (c *phaseRunner) isUndoing() bool {
 	return wire.PhaseRank(c.Phase) >= wire.PhaseRank(wire.PhaseUndo)
 }
 
 var errStopped = errors.New("a user stopped the order")
 
-// untilStopped returns the context of the current phase. The first request to stop ends the phases before the undo, and
+// phaseContext returns the context of the current phase. The first request to stop ends the phases before the undo, and
 // the second one ends the others.
-func (c *phaseRunner) untilStopped() (_ context.Context, release func()) {
+func (c *phaseRunner) phaseContext() (_ context.Context, release func()) {
 	tolerated := 0
-	if c.undoing() {
+	if c.isUndoing() {
 		tolerated = 1
 	}
-	return untilMoreStops(c.machine, tolerated)
+	return contextUntilStops(c.machine, tolerated)
 }
 
-// untilMoreStops returns a context that ends when there are more requests to stop than `tolerated`.
-func untilMoreStops(m machine, tolerated int) (_ context.Context, release func()) {
+// contextUntilStops returns a context that ends when there are more requests to stop than `tolerated`.
+func contextUntilStops(m machine, tolerated int) (_ context.Context, release func()) {
 	ctx, cancel := context.WithCancelCause(context.Background())
 	poll := func() {
-		if len(m.stops()) > tolerated {
+		if len(m.stopCauses()) > tolerated {
 			cancel(errStopped)
 		}
 	}
@@ -161,17 +161,17 @@ func sleep(ctx context.Context, d time.Duration) error {
 	return context.Cause(ctx)
 }
 
-// enter begins another phase.
-func (c *phaseRunner) enter(phase string) {
+// enterPhase begins another phase.
+func (c *phaseRunner) enterPhase(phase string) {
 	c.Phase = phase
 	c.Starts = 0
-	c.keep()
+	c.saveBestEffort()
 }
 
-// keep saves a state whose loss is safe.
-func (c *phaseRunner) keep() {
-	if err := c.machine.save(c.state); err != nil {
-		c.machine.say("cannot record the phase %s: %v", c.Phase, err)
+// saveBestEffort saves a state whose loss is safe.
+func (c *phaseRunner) saveBestEffort() {
+	if err := c.machine.saveState(c.phaseState); err != nil {
+		c.machine.printf("cannot record the phase %s: %v", c.Phase, err)
 	}
 }
 
@@ -180,44 +180,44 @@ func (c *phaseRunner) download(ctx context.Context) {
 	inTime := ctx
 	if !c.startBy.IsZero() { // a download that cannot be used any more only costs data
 		var cancel func()
-		inTime, cancel = context.WithDeadline(ctx, c.deadline(ctx))
+		inTime, cancel = context.WithDeadline(ctx, c.startDeadline(ctx))
 		defer cancel()
 	}
 
 	if err := c.machine.prepare(inTime); err != nil && inTime.Err() != nil {
-		c.notRun(ctx, wire.OrderExpiredCode, errors.New("the order expired during the download"))
+		c.endWithoutRunning(ctx, wire.OrderExpiredCode, errors.New("the order expired during the download"))
 	} else if err != nil {
-		c.notRun(ctx, "", err)
+		c.endWithoutRunning(ctx, "", err)
 	} else if c.phases != nil {
 		c.awaitWindow(ctx) // the plane can tell this wait from a command that runs
-		c.enter(wire.PhaseScript)
-	} else if c.mayBegin(ctx) {
+		c.enterPhase(wire.PhaseScript)
+	} else if c.awaitStart(ctx) {
 		c.Phase = wire.PhaseScript
 	}
 }
 
-// mayBegin waits for the window and for a pending shutdown, and ends the order if its command must not begin any more.
-func (c *phaseRunner) mayBegin(ctx context.Context) bool {
+// awaitStart waits for the window and for a pending shutdown, and ends the order if its command must not begin any more.
+func (c *phaseRunner) awaitStart(ctx context.Context) bool {
 	c.awaitWindow(ctx)
-	c.outlast(ctx, c.machine.shutdownPending)
-	expired := !c.startBy.IsZero() && time.Until(c.deadline(ctx)) <= 0
+	c.waitOutShutdown(ctx, c.machine.shutdownPending)
+	expired := !c.startBy.IsZero() && time.Until(c.startDeadline(ctx)) <= 0
 	switch {
 	case ctx.Err() != nil:
-		c.notRun(ctx, "", errStopped)
+		c.endWithoutRunning(ctx, "", errStopped)
 	case expired:
-		c.notRun(ctx, wire.OrderExpiredCode, errors.New("the order has expired"))
-	case c.machine.keyEnded(ctx):
-		c.notRun(ctx, wire.OrderAuthorEnded, errors.New("the order's author or signer no longer has a valid key"))
+		c.endWithoutRunning(ctx, wire.OrderExpiredCode, errors.New("the order has expired"))
+	case c.machine.isKeyRejected(ctx):
+		c.endWithoutRunning(ctx, wire.OrderAuthorEnded, errors.New("the order's author or signer no longer has a valid key"))
 	}
 
 	return c.result == nil
 }
 
-// notRun ends an order that has changed nothing.
-func (c *phaseRunner) notRun(ctx context.Context, code string, why error) {
+// endWithoutRunning ends an order that has changed nothing.
+func (c *phaseRunner) endWithoutRunning(ctx context.Context, code string, why error) {
 	c.result = &shim.Result{Exit: ExitNotRun, Code: code, Phase: c.Phase}
-	if failure, ok := errors.AsType[*cannotStart](why); ok {
-		c.result.Exit = failure.exit()
+	if failure, ok := errors.AsType[*startError](why); ok {
+		c.result.Exit = failure.exitCode()
 		c.result.Phase = wire.PhaseScript
 	}
 	if errors.Is(why, shim.ErrNoResponse) {
@@ -226,14 +226,14 @@ func (c *phaseRunner) notRun(ctx context.Context, code string, why error) {
 	if ctx.Err() != nil {
 		why = errStopped
 		c.result.Exit = wire.ExitCutOff
-		c.result.Code = c.machine.stops()[0]
+		c.result.Code = c.machine.stopCauses()[0]
 	}
-	c.machine.say("the command was not run because %v", why)
+	c.machine.printf("the command was not run because %v", why)
 }
 
-// outlast waits while a shutdown is going on, so it usually does not return. It reports whether there was a shutdown
+// waitOutShutdown waits while a shutdown is going on, so it usually does not return. It reports whether there was a shutdown
 // that has been called off.
-func (c *phaseRunner) outlast(ctx context.Context, going func() bool) (calledOff bool) {
+func (c *phaseRunner) waitOutShutdown(ctx context.Context, going func() bool) (calledOff bool) {
 	deadline := time.Now().Add(shutdownTimeout)
 	for going() {
 		if sleep(ctx, shutdownPollInterval) != nil || time.Now().After(deadline) {
@@ -244,33 +244,33 @@ func (c *phaseRunner) outlast(ctx context.Context, going func() bool) (calledOff
 	return calledOff
 }
 
-// report gives the plane a chance to learn the phase.
-func (c *phaseRunner) report(ctx context.Context) {
+// reportPhase gives the plane a chance to learn the phase.
+func (c *phaseRunner) reportPhase(ctx context.Context) {
 	ctx, cancel := context.WithTimeout(ctx, reportTimeout)
 	defer cancel()
-	c.machine.reach(ctx)
+	c.machine.reachPlane(ctx)
 }
 
-// noteStart records that the phase starts its step or requests its reboot once more.
-func (c *phaseRunner) noteStart() error {
+// recordStart records that the phase starts its step or requests its reboot once more.
+func (c *phaseRunner) recordStart() error {
 	c.Starts++
-	c.Boot = c.boot
-	return c.machine.save(c.state)
+	c.Boot = c.bootID
+	return c.machine.saveState(c.phaseState)
 }
 
-func (c *phaseRunner) script(ctx context.Context) {
+func (c *phaseRunner) runScript(ctx context.Context) {
 	r, known := c.machine.lastResult(wire.PhaseScript)
 	switch {
 	case c.Starts == 0:
-		c.report(ctx)
-		if !c.mayBegin(ctx) {
+		c.reportPhase(ctx)
+		if !c.awaitStart(ctx) {
 			return
 		}
-		if err := c.noteStart(); err != nil {
-			c.notRun(ctx, "", fmt.Errorf("its start could not be recorded: %w", err))
+		if err := c.recordStart(); err != nil {
+			c.endWithoutRunning(ctx, "", fmt.Errorf("its start could not be recorded: %w", err))
 			return
 		}
-		r = c.machine.run(ctx, wire.PhaseScript, c.timeout)
+		r = c.machine.runStep(ctx, wire.PhaseScript, c.timeout)
 	case !known:
 		r = shim.Result{Exit: wire.ExitCutOff, Code: wire.OrderInterrupted}
 	}
@@ -281,14 +281,14 @@ func (c *phaseRunner) script(ctx context.Context) {
 	case r.Exit != 0:
 		c.fail(ctx, r.Exit, stepError("the script", r))
 	default:
-		c.afterChange(wire.PhaseReboot)
+		c.advanceAfterChange(wire.PhaseReboot)
 	}
 }
 
-func (c *phaseRunner) undo(ctx context.Context) {
+func (c *phaseRunner) runUndo(ctx context.Context) {
 	r, known := c.machine.lastResult(wire.PhaseUndo)
 	if c.Starts == 0 || !known {
-		c.outlast(ctx, c.machine.shutdownUnderway)
+		c.waitOutShutdown(ctx, c.machine.shutdownUnderway)
 		switch {
 		case ctx.Err() != nil:
 			c.fail(ctx, c.Exit, errStopped)
@@ -298,24 +298,24 @@ func (c *phaseRunner) undo(ctx context.Context) {
 			return
 		}
 
-		c.machine.say("undoing the change")
-		c.machine.forget(wire.PhaseUndo)
-		c.noteStart() // an undo that is not counted is better than none
-		r = c.machine.run(ctx, wire.PhaseUndo, c.timeout)
+		c.machine.printf("undoing the change")
+		c.machine.clearResult(wire.PhaseUndo)
+		c.recordStart() // an undo that is not counted is better than none
+		r = c.machine.runStep(ctx, wire.PhaseUndo, c.timeout)
 	}
 
 	switch {
-	case interrupted(r), r.Exit != 0 && c.machine.shutdownUnderway(): // a shutdown also takes what the undo needs
-		c.machine.forget(wire.PhaseUndo)
+	case wasInterrupted(r), r.Exit != 0 && c.machine.shutdownUnderway(): // a shutdown also takes what the undo needs
+		c.machine.clearResult(wire.PhaseUndo)
 	case r.Exit != 0:
 		c.fail(ctx, c.Exit, stepError("the undo", r))
 	default:
-		c.afterChange(wire.PhaseUndoReboot)
+		c.advanceAfterChange(wire.PhaseUndoReboot)
 	}
 }
 
-// interrupted reports whether a step was cut off by neither a person nor its time limit.
-func interrupted(r shim.Result) bool {
+// wasInterrupted reports whether a step was cut off by neither a person nor its time limit.
+func wasInterrupted(r shim.Result) bool {
 	return r.Code == wire.OrderShutDown || r.Code == wire.OrderInterrupted
 }
 
@@ -330,24 +330,24 @@ func stepError(what string, r shim.Result) error {
 	return fmt.Errorf("%s exited with %d", what, r.Exit)
 }
 
-// afterChange goes on after a script or an undo that has succeeded. `reboot` is the phase in which it waits for a boot.
-func (c *phaseRunner) afterChange(reboot string) {
+// advanceAfterChange goes on after a script or an undo that has succeeded. `reboot` is the phase in which it waits for a boot.
+func (c *phaseRunner) advanceAfterChange(reboot string) {
 	if c.phases.Reboot || c.machine.shutdownPending() {
-		c.enter(reboot)
+		c.enterPhase(reboot)
 	} else {
 		c.enterVerification()
 	}
 }
 
 func (c *phaseRunner) enterVerification() {
-	c.Boot = c.boot
+	c.Boot = c.bootID
 	c.Boots = 0
-	if c.undoing() {
-		c.machine.say("verifying the undo")
-		c.enter(wire.PhaseUndoVerify)
+	if c.isUndoing() {
+		c.machine.printf("verifying the undo")
+		c.enterPhase(wire.PhaseUndoVerify)
 	} else {
-		c.machine.say("verifying the change")
-		c.enter(wire.PhaseVerify)
+		c.machine.printf("verifying the change")
+		c.enterPhase(wire.PhaseVerify)
 	}
 }
 
@@ -359,14 +359,14 @@ func (c *phaseRunner) fail(ctx context.Context, exit int, why error) {
 		exit = wire.ExitCutOff
 	}
 
-	c.machine.say("%v", why)
+	c.machine.printf("%v", why)
 	if c.Phase == wire.PhaseUndoVerify {
-		c.end(wire.OrderUndoFailed, "the undo ran but failed verification, so the machine's state is unknown")
+		c.endWithFailure(wire.OrderUndoFailed, "the undo ran but failed verification, so the machine's state is unknown")
 		return
 	}
 
-	if c.undoing() {
-		c.end(wire.OrderUndoFailed, "the undo failed, so the machine's state is unknown")
+	if c.isUndoing() {
+		c.endWithFailure(wire.OrderUndoFailed, "the undo failed, so the machine's state is unknown")
 		return
 	}
 
@@ -376,16 +376,16 @@ func (c *phaseRunner) fail(ctx context.Context, exit int, why error) {
 
 	switch {
 	case c.phases.Undo != nil:
-		c.enter(wire.PhaseUndo)
+		c.enterPhase(wire.PhaseUndo)
 	case stopped:
-		c.end(c.machine.stops()[0], "the order has no undo script, so the change remains in place")
+		c.endWithFailure(c.machine.stopCauses()[0], "the order has no undo script, so the change remains in place")
 	default:
-		c.end(wire.OrderUnverified, "the order has no undo script, so the change remains in place")
+		c.endWithFailure(wire.OrderUnverified, "the order has no undo script, so the change remains in place")
 	}
 }
 
-// end ends an order that has failed.
-func (c *phaseRunner) end(code, line string) {
-	c.machine.say("%s", line)
+// endWithFailure ends an order that has failed.
+func (c *phaseRunner) endWithFailure(code, line string) {
+	c.machine.printf("%s", line)
 	c.result = &shim.Result{Exit: c.Exit, Code: code, Phase: c.Failed, Warning: c.Cause}
 }

@@ -46,7 +46,7 @@ type kiosk struct {
 	changed  bool
 	boots    int
 	ops      int
-	saved    state
+	saved    phaseState
 	results  map[string]shim.Result
 	events   []string // the steps and the reboots
 	output   string
@@ -62,7 +62,7 @@ func onKiosk(t *testing.T, name string, test func(t *testing.T, k *kiosk)) {
 	t.Run(name, func(t *testing.T) {
 		synctest.Test(t, func(t *testing.T) {
 			phases := wire.OrderPhases{Verify: &wire.OrderScript{Name: "healthy.sh"}, Undo: &wire.OrderScript{}, WithinS: 60}
-			test(t, &kiosk{phases: phases, began: time.Now(), saved: state{Phase: wire.PhaseDownload}, results: map[string]shim.Result{}})
+			test(t, &kiosk{phases: phases, began: time.Now(), saved: phaseState{Phase: wire.PhaseDownload}, results: map[string]shim.Result{}})
 		})
 	})
 }
@@ -87,8 +87,8 @@ func (k *kiosk) runUntilDown() *shim.Result {
 		}
 	}()
 
-	c := phaseRunner{state: k.saved, machine: k, phases: &k.phases, timeout: k.timeout, startBy: k.startBy, boot: fmt.Sprint(k.boots),
-		window: k.window, checks: k.checks}
+	c := phaseRunner{phaseState: k.saved, machine: k, phases: &k.phases, timeout: k.timeout, startBy: k.startBy, bootID: fmt.Sprint(k.boots),
+		window: k.window, healthChecks: k.checks}
 	return c.run()
 }
 
@@ -125,7 +125,7 @@ func (k *kiosk) prepare(context.Context) error {
 	return nil
 }
 
-func (k *kiosk) save(s state) error {
+func (k *kiosk) saveState(s phaseState) error {
 	k.op()
 	if k.diskFull {
 		return errors.New("disk full")
@@ -135,12 +135,12 @@ func (k *kiosk) save(s state) error {
 	return nil
 }
 
-func (k *kiosk) run(ctx context.Context, step string, limit time.Duration) shim.Result {
+func (k *kiosk) runStep(ctx context.Context, step string, limit time.Duration) shim.Result {
 	if step == wire.PhaseUndoVerify && k.checks == nil { // the same script runs
 		step = wire.PhaseVerify
 	}
 
-	k.forget(step)
+	k.clearResult(step)
 	k.events = append(k.events, step)
 	k.changed = k.changed || step == wire.PhaseScript
 	k.op()
@@ -181,9 +181,9 @@ func (k *kiosk) lastResult(step string) (shim.Result, bool) {
 	return r, known
 }
 
-func (k *kiosk) forget(step string) { delete(k.results, step) }
+func (k *kiosk) clearResult(step string) { delete(k.results, step) }
 
-func (k *kiosk) reach(ctx context.Context) error {
+func (k *kiosk) reachPlane(ctx context.Context) error {
 	k.op()
 	if k.offline != nil && k.offline() {
 		sleep(ctx, 10*time.Second)
@@ -192,8 +192,8 @@ func (k *kiosk) reach(ctx context.Context) error {
 	return nil
 }
 
-func (k *kiosk) runQuietly(ctx context.Context, step string, limit time.Duration) shim.Result {
-	return k.run(ctx, step, limit)
+func (k *kiosk) runStepQuietly(ctx context.Context, step string, limit time.Duration) shim.Result {
+	return k.runStep(ctx, step, limit)
 }
 
 func (k *kiosk) reachDepot(ctx context.Context) error {
@@ -203,7 +203,7 @@ func (k *kiosk) reachDepot(ctx context.Context) error {
 	return nil
 }
 
-func (k *kiosk) booting() bool { return k.boots > 0 && time.Since(k.bootedAt) < k.bootTakes }
+func (k *kiosk) isBooting() bool { return k.boots > 0 && time.Since(k.bootedAt) < k.bootTakes }
 
 func (k *kiosk) inhibitors() string {
 	if k.inhibited != nil && k.inhibited() {
@@ -236,14 +236,14 @@ func (k *kiosk) clockLag(context.Context) time.Duration { return k.lag }
 
 func (k *kiosk) zone() *time.Location { return time.FixedZone("", 3600) }
 
-func (k *kiosk) keyEnded(context.Context) bool { return k.keyEnds > 0 && k.age() >= k.keyEnds }
+func (k *kiosk) isKeyRejected(context.Context) bool { return k.keyEnds > 0 && k.age() >= k.keyEnds }
 
-func (k *kiosk) slept() bool {
+func (k *kiosk) hasSlept() bool {
 	defer func() { k.asleep = false }()
 	return k.asleep
 }
 
-func (k *kiosk) stops() []string {
+func (k *kiosk) stopCauses() []string {
 	k.mu.Lock()
 	defer k.mu.Unlock()
 	return k.causes
@@ -255,7 +255,7 @@ func (k *kiosk) stop() {
 	k.causes = append(k.causes, wire.OrderStopped)
 }
 
-func (k *kiosk) say(format string, args ...any) { k.output += fmt.Sprintf(format+"\n", args...) }
+func (k *kiosk) printf(format string, args ...any) { k.output += fmt.Sprintf(format+"\n", args...) }
 
 func exits(code int) func(context.Context) int { return func(context.Context) int { return code } }
 
@@ -629,5 +629,5 @@ func TestOrderGoesOnAfterPowerCutAtAnyMoment(t *testing.T) { // R38, R47
 
 // A script can update the agent, so the next version must be able to continue the order.
 func TestFilesKeepTheirFormat(t *testing.T) {
-	golden.Documents(t, map[string]any{"plan": plan{}, "state": state{}, "result": shim.Result{}})
+	golden.Documents(t, map[string]any{"plan": plan{}, "state": phaseState{}, "result": shim.Result{}})
 }

@@ -10,8 +10,8 @@ import (
 const inhibitorTimeout = shutdownTimeout - 5*time.Minute
 
 func (c *phaseRunner) awaitBoot(ctx context.Context) {
-	if c.Boot != c.boot {
-		c.machine.say("the machine has booted")
+	if c.Boot != c.bootID {
+		c.machine.printf("the machine has booted")
 	} else if err := c.reboot(ctx); err != nil {
 		c.fail(ctx, exitUnverified, err)
 		return
@@ -21,8 +21,8 @@ func (c *phaseRunner) awaitBoot(ctx context.Context) {
 
 // reboot waits for the machine to go down. It returns nil only if a shutdown that a script has requested is called off.
 func (c *phaseRunner) reboot(ctx context.Context) error {
-	c.machine.say("waiting for the reboot")
-	c.report(ctx)
+	c.machine.printf("waiting for the reboot")
+	c.reportPhase(ctx)
 	inTime, cancel := context.WithTimeout(ctx, shutdownTimeout)
 	defer cancel()
 
@@ -34,7 +34,7 @@ func (c *phaseRunner) reboot(ctx context.Context) error {
 		}
 	}
 
-	c.outlast(inTime, going)
+	c.waitOutShutdown(inTime, going)
 	if ctx.Err() != nil || going() {
 		return fmt.Errorf("the machine did not reboot within %v", shutdownTimeout)
 	}
@@ -51,7 +51,7 @@ func (c *phaseRunner) requestReboot(ctx context.Context) error {
 		if err != nil {
 			return err
 		}
-		if err := c.noteStart(); err != nil {
+		if err := c.recordStart(); err != nil {
 			return err
 		}
 		err = c.machine.reboot(ctx, inhibited)
@@ -72,10 +72,10 @@ func (c *phaseRunner) awaitInhibitors(ctx context.Context, deadline time.Time) (
 		case holders == "":
 			return false, nil
 		case !time.Now().Before(deadline):
-			c.machine.say("rebooting after %v, although shutdowns are still blocked by %s", inhibitorTimeout, holders)
+			c.machine.printf("rebooting after %v, although shutdowns are still blocked by %s", inhibitorTimeout, holders)
 			return true, nil
 		case holders != named:
-			c.machine.say("waiting to reboot because shutdowns are blocked by %s", holders)
+			c.machine.printf("waiting to reboot because shutdowns are blocked by %s", holders)
 			named = holders
 		}
 

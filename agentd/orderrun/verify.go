@@ -26,21 +26,21 @@ const (
 )
 
 var (
-	errSlept      = errors.New("the machine was suspended")
-	errUnreached  = errors.New("the machine did not reach the plane")
-	errNotPassed  = errors.New("verification did not pass")
-	errSoakFailed = errors.New("verification failed")
-	errBooted     = errors.New("the machine rebooted")
+	errSlept            = errors.New("the machine was suspended")
+	errPlaneUnreachable = errors.New("the machine did not reach the plane")
+	errNotPassed        = errors.New("verification did not pass")
+	errSoakFailed       = errors.New("verification failed")
+	errRebooted         = errors.New("the machine rebooted")
 )
 
 // causeOf returns the wire.OrderRecord.Cause of a failure, or "" if the phase says enough.
 func causeOf(failure error) string {
 	switch {
-	case errors.Is(failure, errUnreached):
+	case errors.Is(failure, errPlaneUnreachable):
 		return wire.CauseNoPlane
 	case errors.Is(failure, errNotPassed), errors.Is(failure, errSoakFailed):
 		return wire.CauseVerifyFailed
-	case errors.Is(failure, errBooted):
+	case errors.Is(failure, errRebooted):
 		return wire.CauseBootLoop
 	}
 	return ""
@@ -48,39 +48,39 @@ func causeOf(failure error) string {
 
 // verify runs a verification with its soak. It returns without a change of the phase if both must begin again.
 func (c *phaseRunner) verify(ctx context.Context) {
-	if c.Boot != c.boot {
-		c.Boot = c.boot
+	if c.Boot != c.bootID {
+		c.Boot = c.bootID
 		c.Boots++
-		c.keep()
-		c.machine.say("the machine rebooted; restarting verification")
+		c.saveBestEffort()
+		c.machine.printf("the machine rebooted; restarting verification")
 	}
 
-	if c.Boots >= maxBoots {
-		c.fail(ctx, exitUnverified, fmt.Errorf("%w %d times during verification", errBooted, c.Boots))
+	if c.Boots >= maxUnplannedBoots {
+		c.fail(ctx, exitUnverified, fmt.Errorf("%w %d times during verification", errRebooted, c.Boots))
 		return
 	}
 
-	c.machine.slept()
+	c.machine.hasSlept()
 	var warning string
-	err := c.prove(ctx)
+	err := c.runVerification(ctx)
 	if err == nil {
-		warning, err = c.tryCheck(ctx)
+		warning, err = c.tryHealthCheck(ctx)
 	}
 
 	switch {
 	case errors.Is(err, errSlept):
-		c.machine.say("the machine was suspended; restarting verification")
-	case err != nil && c.outlast(ctx, c.machine.shutdownUnderway): // a shutdown stops the services before it stops this process
-	case errors.Is(err, errUnreached) && c.checks != nil: // the plane can cause this, so it must not end a version (R53)
+		c.machine.printf("the machine was suspended; restarting verification")
+	case err != nil && c.waitOutShutdown(ctx, c.machine.shutdownUnderway): // a shutdown stops the services before it stops this process
+	case errors.Is(err, errPlaneUnreachable) && c.healthChecks != nil: // the plane can cause this, so it must not end a version (R53)
 		c.fail(ctx, wire.ExitPlaneUnreached, err)
 	case err != nil:
 		c.fail(ctx, exitUnverified, err)
-	case c.undoing():
-		c.end(wire.OrderUndone, "the change is undone")
+	case c.isUndoing():
+		c.endWithFailure(wire.OrderUndone, "the change is undone")
 	default:
 		ofDepot := c.depotWarning(ctx)
 		c.result = &shim.Result{Warning: cmp.Or(warning, ofDepot)}
-		c.machine.say("the change is verified")
+		c.machine.printf("the change is verified")
 	}
 }
 
@@ -96,23 +96,23 @@ func (c *phaseRunner) depotWarning(ctx context.Context) string {
 	if try.Err() != nil {
 		err = fmt.Errorf("the depot did not respond within %v", depotTimeout)
 	}
-	c.machine.say("warning: %v", err)
+	c.machine.printf("warning: %v", err)
 	return wire.WarningDepotUnreachable
 }
 
-func (c *phaseRunner) prove(ctx context.Context) error {
+func (c *phaseRunner) runVerification(ctx context.Context) error {
 	deadline := time.Now().Add(c.verifyTimeout())
 	if c.phases.Risky() {
 		c.awaitEndOfBoot(ctx)
 	}
 
-	if err := c.reachBy(ctx, deadline); err != nil {
+	if err := c.reachPlaneBy(ctx, deadline); err != nil {
 		return err
 	}
-	if err := c.passBy(ctx, deadline); err != nil {
+	if err := c.verifyBy(ctx, deadline); err != nil {
 		return err
 	}
-	if c.undoing() || c.phases.Soak() == 0 {
+	if c.isUndoing() || c.phases.Soak() == 0 {
 		return nil
 	}
 
@@ -120,7 +120,7 @@ func (c *phaseRunner) prove(ctx context.Context) error {
 		return err
 	}
 
-	return c.reachBy(ctx, time.Now().Add(c.verifyTimeout())) // a change can cut the network late, and nobody could undo it then
+	return c.reachPlaneBy(ctx, time.Now().Add(c.verifyTimeout())) // a change can cut the network late, and nobody could undo it then
 }
 
 // awaitEndOfBoot waits until the services have started, because a late one can cut the network. Some boots never finish,
@@ -128,9 +128,9 @@ func (c *phaseRunner) prove(ctx context.Context) error {
 func (c *phaseRunner) awaitEndOfBoot(ctx context.Context) {
 	ctx, cancel := context.WithTimeout(ctx, c.verifyTimeout()/2)
 	defer cancel()
-	for c.machine.booting() {
+	for c.machine.isBooting() {
 		if err := sleep(ctx, bootPollInterval); errors.Is(err, context.DeadlineExceeded) {
-			c.machine.say("boot did not finish within %v; starting verification anyway", c.verifyTimeout()/2)
+			c.machine.printf("boot did not finish within %v; starting verification anyway", c.verifyTimeout()/2)
 			return
 		} else if err != nil {
 			return
@@ -142,21 +142,21 @@ func (c *phaseRunner) verifyTimeout() time.Duration {
 	return time.Duration(c.phases.WithinS) * time.Second
 }
 
-// disturbed returns an error if the last try does not count.
-func (c *phaseRunner) disturbed(ctx context.Context) error {
-	if ctx.Err() == nil && c.machine.slept() {
+// checkUndisturbed returns an error if the last try does not count.
+func (c *phaseRunner) checkUndisturbed(ctx context.Context) error {
+	if ctx.Err() == nil && c.machine.hasSlept() {
 		return errSlept
 	}
 	return context.Cause(ctx)
 }
 
-// reachBy returns nil as soon as the plane has answered.
-func (c *phaseRunner) reachBy(ctx context.Context, deadline time.Time) error {
+// reachPlaneBy returns nil as soon as the plane has answered.
+func (c *phaseRunner) reachPlaneBy(ctx context.Context, deadline time.Time) error {
 	var failure error
 	for delay := firstReachDelay; ; delay = min(2*delay, tryInterval) {
 		began := time.Now()
 		try, cancel := context.WithTimeout(ctx, min(time.Until(deadline), tryTimeout))
-		err := c.machine.reach(try)
+		err := c.machine.reachPlane(try)
 		if failure == nil || try.Err() == nil { // an earlier error says more than the end of the time
 			failure = err
 		}
@@ -166,24 +166,24 @@ func (c *phaseRunner) reachBy(ctx context.Context, deadline time.Time) error {
 			sleep(ctx, min(delay-time.Since(began), time.Until(deadline)))
 		}
 
-		if disturbed := c.disturbed(ctx); disturbed != nil || err == nil {
+		if disturbed := c.checkUndisturbed(ctx); disturbed != nil || err == nil {
 			return disturbed
 		}
 		if time.Until(deadline) <= 0 {
-			return fmt.Errorf("%w within %v: %w", errUnreached, c.verifyTimeout(), failure)
+			return fmt.Errorf("%w within %v: %w", errPlaneUnreachable, c.verifyTimeout(), failure)
 		}
 	}
 }
 
-// passBy returns nil as soon as the verification has passed.
-func (c *phaseRunner) passBy(ctx context.Context, deadline time.Time) error {
+// verifyBy returns nil as soon as the verification has passed.
+func (c *phaseRunner) verifyBy(ctx context.Context, deadline time.Time) error {
 	for {
 		began := time.Now()
-		err := c.try(ctx, max(min(time.Until(deadline), tryTimeout), time.Second), false)
+		err := c.tryVerifyScript(ctx, max(min(time.Until(deadline), tryTimeout), time.Second), false)
 		if err != nil {
 			sleep(ctx, min(tryInterval-time.Since(began), time.Until(deadline)))
 		}
-		if disturbed := c.disturbed(ctx); disturbed != nil || err == nil {
+		if disturbed := c.checkUndisturbed(ctx); disturbed != nil || err == nil {
 			return disturbed
 		}
 		if time.Until(deadline) <= 0 {
@@ -196,8 +196,8 @@ func (c *phaseRunner) passBy(ctx context.Context, deadline time.Time) error {
 // writes nothing to the disk and sends nothing (R45).
 func (c *phaseRunner) soak(ctx context.Context) error {
 	length := c.phases.Soak()
-	c.machine.say("soaking for %v", length)
-	c.enter(wire.PhaseSoak)
+	c.machine.printf("soaking for %v", length)
+	c.enterPhase(wire.PhaseSoak)
 
 	start := time.Now()
 	for began := start; began.Sub(start) < length; {
@@ -205,8 +205,8 @@ func (c *phaseRunner) soak(ctx context.Context) error {
 			return err
 		}
 		began = time.Now()
-		err := c.try(ctx, tryTimeout, true)
-		if disturbed := c.disturbed(ctx); disturbed != nil {
+		err := c.tryVerifyScript(ctx, tryTimeout, true)
+		if disturbed := c.checkUndisturbed(ctx); disturbed != nil {
 			return disturbed
 		}
 		if err != nil {
@@ -217,16 +217,16 @@ func (c *phaseRunner) soak(ctx context.Context) error {
 	return nil
 }
 
-// try runs the script that verifies, if the order has one.
-func (c *phaseRunner) try(ctx context.Context, limit time.Duration, quietly bool) error {
-	step, name := c.verifier()
+// tryVerifyScript runs the script that verifies, if the order has one.
+func (c *phaseRunner) tryVerifyScript(ctx context.Context, limit time.Duration, quietly bool) error {
+	step, name := c.verifyStep()
 	if step == "" {
 		return nil
 	}
 
-	run := c.machine.run
+	run := c.machine.runStep
 	if quietly {
-		run = c.machine.runQuietly
+		run = c.machine.runStepQuietly
 	}
 
 	if r := run(ctx, step, limit); r.Exit != 0 {

@@ -14,11 +14,11 @@ import (
 // later output goes to the disk, so the files never have a gap. A segment in memory only grows at its
 // end, so a cursor can read its earlier content without the mutex.
 
-// memorySegment is the size, in bytes, at which an in-memory segment is full and a new one begins.
-const memorySegment = 64 << 10
+// memorySegmentSize is the size, in bytes, at which an in-memory segment is full and a new one begins.
+const memorySegmentSize = 64 << 10
 
-// inMemory returns the segments that have not been written to disk yet.
-func (s *Spool) inMemory() []segment {
+// memorySegments returns the segments that have not been written to disk yet.
+func (s *Spool) memorySegments() []segment {
 	i := len(s.segs)
 	for i > 0 && s.segs[i-1].memory != nil {
 		i--
@@ -26,33 +26,33 @@ func (s *Spool) inMemory() []segment {
 	return s.segs[i:]
 }
 
-// keepInMemory appends a record to the segments in memory. Their total size is limited to slightly more than
-// the amount that a client receives between two acknowledgements. At this limit, keepInMemory deletes
+// appendToMemory appends a record to the segments in memory. Their total size is limited to slightly more than
+// the amount that a client receives between two acknowledgements. At this limit, appendToMemory deletes
 // acknowledged output. It returns false if that does not make room.
-func (s *Spool) keepInMemory(rec []byte) bool {
-	for m := s.inMemory(); len(m) > 0 && s.end-m[0].start > s.AckInterval()+4*memorySegment; m = s.inMemory() {
+func (s *Spool) appendToMemory(rec []byte) bool {
+	for m := s.memorySegments(); len(m) > 0 && s.endOffset-m[0].start > s.AckInterval()+4*memorySegmentSize; m = s.memorySegments() {
 		if s.needsOldest() {
 			return false
 		}
 		s.dropOldest()
 	}
 
-	if m := s.inMemory(); len(m) == 0 || m[len(m)-1].disk >= memorySegment {
+	if m := s.memorySegments(); len(m) == 0 || m[len(m)-1].fileSize >= memorySegmentSize {
 		s.closeFile()
-		s.segs = append(s.segs, segment{start: s.end})
+		s.segs = append(s.segs, segment{start: s.endOffset})
 	}
 
-	s.end += int64(len(rec) - headerLen)
+	s.endOffset += int64(len(rec) - headerLen)
 	g := &s.segs[len(s.segs)-1]
 	g.memory = append(g.memory, rec...)
-	g.disk, g.end = int64(len(g.memory)), s.end
+	g.fileSize, g.end = int64(len(g.memory)), s.endOffset
 	return true
 }
 
-// save moves the segments in memory to files.
-func (s *Spool) save() error {
-	s.stale = slices.DeleteFunc(s.stale, remove)
-	m := s.inMemory()
+// flushLocked moves the segments in memory to files.
+func (s *Spool) flushLocked() error {
+	s.staleFiles = slices.DeleteFunc(s.staleFiles, remove)
+	m := s.memorySegments()
 	for i := range m {
 		if err := os.WriteFile(s.path(m[i].start), m[i].memory, 0o600); err != nil {
 			os.Remove(s.path(m[i].start))
@@ -63,14 +63,14 @@ func (s *Spool) save() error {
 	return nil
 }
 
-// Save writes the in-memory output to disk, where Open can find it. To make room, Save deletes acknowledged output.
-// Once Drop has been called, Save also deletes unacknowledged output if necessary, and so always succeeds.
-func (s *Spool) Save() error {
+// SaveToDisk writes the in-memory output to disk, where Open can find it. To make room, SaveToDisk deletes acknowledged output.
+// Once AllowDropping has been called, SaveToDisk also deletes unacknowledged output if necessary, and so always succeeds.
+func (s *Spool) SaveToDisk() error {
 	s.mu.Lock()
 	defer s.mu.Unlock()
 	for {
-		err := s.save()
-		if err == nil || (!s.drop && s.segs[0].end > s.acked) {
+		err := s.flushLocked()
+		if err == nil || (!s.dropsOldest && s.segs[0].end > s.ackedOffset) {
 			return err
 		}
 		s.dropOldest()

@@ -13,13 +13,13 @@ func TestOutputContinuesInMemoryWhileDiskFails(t *testing.T) { // R34
 		dir, c := s.dir, s.Cursor(0)
 		defer c.Close()
 
-		c.path = func(start int64) string { return segmentPath(dir, start) } // reads keep working
+		c.segmentPath = func(start int64) string { return segmentPath(dir, start) } // reads keep working
 		// Simulate a failing disk with an invalid directory name. No segment after the first can get a file.
 		s.dir += "\x00"
 		want := make([]byte, 6*MinLimit)
 		rand.Read(want)
 		go write(s, Stdout, want)
-		if synctest.Wait(); !s.Waiting() || s.Save() == nil {
+		if synctest.Wait(); !s.IsBlocked() || s.SaveToDisk() == nil {
 			t.Fatalf("the spool does not wait for an acknowledgement: %+v", s.State())
 		}
 
@@ -38,8 +38,8 @@ func TestOutputContinuesInMemoryWhileDiskFails(t *testing.T) { // R34
 			t.Fatal("the output differs")
 		}
 
-		s.dir, s.stale[0] = dir, dir+"/0000000000000000"+suffix
-		if err := s.Save(); err != nil {
+		s.dir, s.staleFiles[0] = dir, dir+"/0000000000000000"+segmentSuffix
+		if err := s.SaveToDisk(); err != nil {
 			t.Fatal(err)
 		}
 
@@ -48,7 +48,7 @@ func TestOutputContinuesInMemoryWhileDiskFails(t *testing.T) { // R34
 			t.Fatal(err)
 		}
 
-		if got, lost := readAll(t, stored.Cursor(0), MaxRecord); lost > s.acked || !bytes.Equal(got[lost:], want[lost:]) {
+		if got, lost := readAll(t, stored.Cursor(0), MaxRecord); lost > s.ackedOffset || !bytes.Equal(got[lost:], want[lost:]) {
 			t.Errorf("after the repair, the files have %d bytes, of which %d are lost", len(got), lost)
 		}
 	})

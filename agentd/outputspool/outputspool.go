@@ -40,13 +40,13 @@ const (
 )
 
 const (
-	// Headroom is the space for a record's header, in bytes. Callers of Record leave it free before the data.
+	// Headroom is the space for a record's header, in bytes. Callers of Append leave it free before the data.
 	Headroom = headerLen
 	// MaxRecord is the maximum number of data bytes in one record.
 	MaxRecord = 32 << 10
 
 	headerLen     = 5
-	suffix        = ".out"
+	segmentSuffix = ".out"
 	retryInterval = time.Second
 )
 
@@ -60,47 +60,47 @@ const MinLimit = 512 << 10
 // small enough that a command never waits for space while its clients keep up.
 func (s *Spool) AckInterval() int64 { return min(max(s.limit/16, MaxRecord), 1<<20) }
 
-// brokenDiskTimeout is how long Record retries a write that fails for a reason other than a full disk. After
-// that, Record deletes old output and, if that does not help, discards new output. The timeout applies only if
-// Spool.drop is true.
+// brokenDiskTimeout is how long Append retries a write that fails for a reason other than a full disk. After
+// that, Append deletes old output and, if that does not help, discards new output. The timeout applies only if
+// Spool.dropsOldest is true.
 const brokenDiskTimeout = 10 * time.Second
 
 type segment struct {
-	start int64 // output offset of the segment's first byte
-	end   int64 // output offset just past the segment's last byte
-	disk  int64 // length of the file in bytes
+	start    int64 // output offset of the segment's first byte
+	end      int64 // output offset just past the segment's last byte
+	fileSize int64 // length of the file in bytes
 
 	memory []byte // the segment's content; nil once it is on disk
 }
 
 // Spool is the writing side of a spool. It is safe for concurrent use.
 type Spool struct {
-	// Removed, if set, reports whether the spool's directory has been removed. The spool then opens no more files,
+	// IsDirRemoved, if set, reports whether the spool's directory has been removed. The spool then opens no more files,
 	// because another account may have created a directory at the same path. Set it before the first use.
-	Removed func() bool
+	IsDirRemoved func() bool
 
-	dir     string
-	limit   int64
-	segSize int64
-	drop    bool
+	dir         string
+	limit       int64
+	segSize     int64
+	dropsOldest bool
 
-	mu      sync.Mutex
-	changed chan struct{} // closed when the spool next changes; nil if no goroutine is waiting
-	segs    []segment
-	file    *os.File // the last segment, open for writing
-	end     int64
-	acked   int64
-	held    int64 // see Hold; -1 before its first call
-	lost    int64
-	waiting int // number of blocked Record calls
-	closed  bool
-	stop    chan struct{}
-	broken  time.Time // when writes began to fail; zero after a success
-	stale   []string  // segment files that are no longer needed but could not be removed
+	mu             sync.Mutex
+	changed        chan struct{} // closed when the spool next changes; nil if no goroutine is waiting
+	segs           []segment
+	file           *os.File // the last segment, open for writing
+	endOffset      int64
+	ackedOffset    int64
+	holdOffset     int64 // see HoldFrom; -1 before its first call
+	lostBytes      int64
+	blockedWriters int // number of blocked Append calls
+	closed         bool
+	stop           chan struct{}
+	failingSince   time.Time // when writes began to fail; zero after a success
+	staleFiles     []string  // segment files that are no longer needed but could not be removed
 }
 
 // Create creates an empty spool in dir, which must not exist yet. The spool uses at most `limit`
-// bytes of disk. At the limit, Record deletes the oldest output if `drop` is true. Otherwise, it
+// bytes of disk. At the limit, Append deletes the oldest output if `drop` is true. Otherwise, it
 // waits until Ack allows it to delete output.
 func Create(dir string, limit int64, drop bool) (*Spool, error) {
 	if err := os.Mkdir(dir, 0o700); err != nil {
@@ -111,21 +111,21 @@ func Create(dir string, limit int64, drop bool) (*Spool, error) {
 	if err != nil {
 		return nil, err
 	}
-	reserve(f, reserved)
+	preallocate(f, preallocBytes)
 	s.file, s.segs = f, []segment{{}}
 	return s, nil
 }
 
 func newSpool(dir string, limit int64, drop bool) *Spool {
 	limit = max(limit, MinLimit)
-	return &Spool{dir: dir, limit: limit, segSize: min(max(limit/8, 8<<10), 4<<20), drop: drop, held: -1, stop: make(chan struct{})}
+	return &Spool{dir: dir, limit: limit, segSize: min(max(limit/8, 8<<10), 4<<20), dropsOldest: drop, holdOffset: -1, stop: make(chan struct{})}
 }
 
-// reserved is how much disk space the first segment allocates in advance, in bytes. If a command fills the
+// preallocBytes is how much disk space the first segment allocates in advance, in bytes. If a command fills the
 // disk, its last output is the most important, and the reserved space lets the spool still store it.
-const reserved = 64 << 10
+const preallocBytes = 64 << 10
 
-// ErrClosed is returned by Record after Close.
+// ErrClosed is returned by Append after Close.
 var ErrClosed = errors.New("spool is closed")
 
 // Position is the end of a record, where the next record begins. Offset is -1 if the record
@@ -133,32 +133,32 @@ var ErrClosed = errors.New("spool is closed")
 type Position struct {
 	Offset int64
 
-	seg int64 // start offset of the segment that contains the record
-	pos int64 // end of the record in that segment file
+	segmentStart int64 // start offset of the segment that contains the record
+	filePos      int64 // end of the record in that segment file
 }
 
-// Record appends records of one stream to the spool, without interleaving other output. Each element of recs
-// begins with Headroom free bytes, which Record overwrites with the header. At most MaxRecord bytes of data follow
-// the header. Record returns how many records it has stored, and the end of the last one.
+// Append appends records of one stream to the spool, without interleaving other output. Each element of recs
+// begins with Headroom free bytes, which Append overwrites with the header. At most MaxRecord bytes of data follow
+// the header. Append returns how many records it has stored, and the end of the last one.
 //
-// Record waits until there is room for the first record. There is no room if the spool has reached its disk or
-// memory limit and Record is not allowed to delete old output. Close ends the wait with ErrClosed. If a later
-// record does not fit, Record returns without waiting, so that the caller can deliver what is stored.
-func (s *Spool) Record(stream byte, recs ...[]byte) (n int, end Position, err error) {
+// Append waits until there is room for the first record. There is no room if the spool has reached its disk or
+// memory limit and Append is not allowed to delete old output. Close ends the wait with ErrClosed. If a later
+// record does not fit, Append returns without waiting, so that the caller can deliver what is stored.
+func (s *Spool) Append(stream byte, recs ...[]byte) (n int, end Position, err error) {
 	s.mu.Lock()
 	defer s.mu.Unlock()
-	defer s.signal()
+	defer s.notifyChange()
 
 	for n < len(recs) && end.Offset >= 0 {
 		rec := recs[n]
 		rec[0] = stream
 		binary.BigEndian.PutUint32(rec[1:], uint32(len(rec)-Headroom))
 		if n == 0 {
-			if end, err = s.record(rec); err != nil {
+			if end, err = s.appendOne(rec); err != nil {
 				return 0, end, err
 			}
 		} else if s.makeRoom(int64(len(rec))) && s.write(rec) == nil {
-			end = s.position()
+			end = s.endPosition()
 		} else {
 			break
 		}
@@ -169,8 +169,8 @@ func (s *Spool) Record(stream byte, recs ...[]byte) (n int, end Position, err er
 	return n, end, nil
 }
 
-// record stores one record. It waits until there is room.
-func (s *Spool) record(rec []byte) (Position, error) {
+// appendOne stores one record. It waits until there is room.
+func (s *Spool) appendOne(rec []byte) (Position, error) {
 	for {
 		if s.closed {
 			return Position{}, ErrClosed
@@ -183,51 +183,51 @@ func (s *Spool) record(rec []byte) (Position, error) {
 
 		err := s.write(rec)
 		if err == nil {
-			s.broken = time.Time{}
-			return s.position(), nil
+			s.failingSince = time.Time{}
+			return s.endPosition(), nil
 		}
 
-		// The disk is full or broken. If s.drop is true, old output is deleted first. If that does not help,
-		// the new output is discarded. If s.drop is false, the new output is kept in memory. If the session's
+		// The disk is full or broken. If s.dropsOldest is true, old output is deleted first. If that does not help,
+		// the new output is discarded. If s.dropsOldest is false, the new output is kept in memory. If the session's
 		// directory was removed, its output is discarded.
 		full := errors.Is(err, syscall.ENOSPC) || errors.Is(err, syscall.EDQUOT)
 		removed := errors.Is(err, fs.ErrNotExist)
-		if s.broken.IsZero() {
-			s.broken = time.Now()
+		if s.failingSince.IsZero() {
+			s.failingSince = time.Now()
 		}
 
 		switch {
 		// The disk is not full, so deleting old output would not help. Retry the write.
-		case s.drop && !full && !removed && time.Since(s.broken) < brokenDiskTimeout:
+		case s.dropsOldest && !full && !removed && time.Since(s.failingSince) < brokenDiskTimeout:
 			s.wait(retryInterval)
-		case (s.drop || removed) && len(s.segs) > 0:
+		case (s.dropsOldest || removed) && len(s.segs) > 0:
 			s.dropOldest()
-		case s.drop, removed:
-			s.lost += int64(len(rec) - Headroom)
-			s.end += int64(len(rec) - Headroom)
+		case s.dropsOldest, removed:
+			s.lostBytes += int64(len(rec) - Headroom)
+			s.endOffset += int64(len(rec) - Headroom)
 			return Position{Offset: -1}, nil
-		case s.keepInMemory(rec):
-			return s.position(), nil
+		case s.appendToMemory(rec):
+			return s.endPosition(), nil
 		default:
 			s.wait(retryInterval)
 		}
 	}
 }
 
-// position returns the end of the last record.
-func (s *Spool) position() Position {
+// endPosition returns the end of the last record.
+func (s *Spool) endPosition() Position {
 	g := s.segs[len(s.segs)-1]
-	return Position{s.end, g.start, g.disk}
+	return Position{s.endOffset, g.start, g.fileSize}
 }
 
 // wait releases the mutex until the spool changes or, if d is not zero, until d has passed.
 func (s *Spool) wait(d time.Duration) {
-	ch := s.change()
-	s.waiting++
+	ch := s.changeChan()
+	s.blockedWriters++
 	s.mu.Unlock()
 	defer func() {
 		s.mu.Lock()
-		s.waiting--
+		s.blockedWriters--
 	}()
 
 	var timer <-chan time.Time
@@ -244,31 +244,31 @@ func (s *Spool) wait(d time.Duration) {
 	}
 }
 
-func (s *Spool) signal() {
+func (s *Spool) notifyChange() {
 	if s.changed != nil {
 		close(s.changed)
 		s.changed = nil
 	}
 }
 
-// change returns a channel that is closed at the next change. The caller holds the mutex.
-func (s *Spool) change() <-chan struct{} {
+// changeChan returns a channel that is closed at the next change. The caller holds the mutex.
+func (s *Spool) changeChan() <-chan struct{} {
 	if s.changed == nil {
 		s.changed = make(chan struct{})
 	}
 	return s.changed
 }
 
-func (s *Spool) onDisk() (n int64) {
+func (s *Spool) diskBytes() (n int64) {
 	for _, g := range s.segs {
-		n += g.disk
+		n += g.fileSize
 	}
 	return n
 }
 
 func (s *Spool) makeRoom(n int64) bool {
-	for s.onDisk()+n > s.limit && len(s.segs) > 0 {
-		if !s.drop && s.needsOldest() {
+	for s.diskBytes()+n > s.limit && len(s.segs) > 0 {
+		if !s.dropsOldest && s.needsOldest() {
 			return false
 		}
 		s.dropOldest()
@@ -278,10 +278,10 @@ func (s *Spool) makeRoom(n int64) bool {
 
 // needsOldest reports whether a client must still get output from the oldest segment.
 func (s *Spool) needsOldest() bool {
-	if s.held >= 0 {
-		return s.segs[0].end > s.held
+	if s.holdOffset >= 0 {
+		return s.segs[0].end > s.holdOffset
 	}
-	return s.segs[0].end > s.acked
+	return s.segs[0].end > s.ackedOffset
 }
 
 func (s *Spool) dropOldest() {
@@ -291,16 +291,16 @@ func (s *Spool) dropOldest() {
 	}
 	s.segs[0].memory = nil
 	s.segs = s.segs[1:]
-	s.lost += g.end - max(g.start, min(s.acked, g.end))
+	s.lostBytes += g.end - max(g.start, min(s.ackedOffset, g.end))
 	if g.memory == nil && !remove(s.path(g.start)) {
-		s.stale = append(s.stale, s.path(g.start))
+		s.staleFiles = append(s.staleFiles, s.path(g.start))
 	}
 }
 
 func (s *Spool) closeFile() {
 	if s.file != nil {
-		if n := len(s.segs); n == 1 && s.segs[0].disk < reserved {
-			s.file.Truncate(s.segs[0].disk) // frees the rest of the reserved space
+		if n := len(s.segs); n == 1 && s.segs[0].fileSize < preallocBytes {
+			s.file.Truncate(s.segs[0].fileSize) // frees the rest of the reserved space
 		}
 		s.file.Close()
 		s.file = nil
@@ -309,38 +309,38 @@ func (s *Spool) closeFile() {
 
 // path returns the path of a segment. After the directory has been removed, it returns "", which names no file.
 func (s *Spool) path(start int64) string {
-	if s.Removed != nil && s.Removed() {
+	if s.IsDirRemoved != nil && s.IsDirRemoved() {
 		return ""
 	}
 	return segmentPath(s.dir, start)
 }
 
 func segmentPath(dir string, start int64) string {
-	return filepath.Join(dir, fmt.Sprintf("%016x%s", start, suffix))
+	return filepath.Join(dir, fmt.Sprintf("%016x%s", start, segmentSuffix))
 }
 
 func (s *Spool) write(rec []byte) error {
-	if err := s.save(); err != nil {
+	if err := s.flushLocked(); err != nil {
 		return err
 	}
 
-	if s.file == nil || s.segs[len(s.segs)-1].disk >= s.segSize {
-		f, err := os.OpenFile(s.path(s.end), os.O_WRONLY|os.O_CREATE|os.O_TRUNC, 0o600)
+	if s.file == nil || s.segs[len(s.segs)-1].fileSize >= s.segSize {
+		f, err := os.OpenFile(s.path(s.endOffset), os.O_WRONLY|os.O_CREATE|os.O_TRUNC, 0o600)
 		if err != nil {
 			return err
 		}
 		s.closeFile()
 		s.file = f
-		if n := len(s.segs); n == 0 || s.segs[n-1].start != s.end {
-			s.segs = append(s.segs, segment{start: s.end, end: s.end})
+		if n := len(s.segs); n == 0 || s.segs[n-1].start != s.endOffset {
+			s.segs = append(s.segs, segment{start: s.endOffset, end: s.endOffset})
 		}
 	}
 
 	g := &s.segs[len(s.segs)-1]
-	if _, err := s.file.WriteAt(rec, g.disk); err != nil {
+	if _, err := s.file.WriteAt(rec, g.fileSize); err != nil {
 		// Remove the part of the record that was written. If that fails, the next record overwrites
 		// it.
-		s.file.Truncate(g.disk)
+		s.file.Truncate(g.fileSize)
 		if g.end == g.start {
 			s.closeFile()
 			os.Remove(s.path(g.start))
@@ -349,57 +349,57 @@ func (s *Spool) write(rec []byte) error {
 		return err
 	}
 
-	g.disk += int64(len(rec))
+	g.fileSize += int64(len(rec))
 	g.end += int64(len(rec) - headerLen)
-	s.end = g.end
+	s.endOffset = g.end
 	return nil
 }
 
-// Drop allows the spool to delete its oldest output whenever it is full. This unblocks any Record call that is
+// AllowDropping allows the spool to delete its oldest output whenever it is full. This unblocks any Append call that is
 // waiting for space.
-func (s *Spool) Drop() {
+func (s *Spool) AllowDropping() {
 	s.mu.Lock()
 	defer s.mu.Unlock()
-	s.drop = true
-	s.signal()
+	s.dropsOldest = true
+	s.notifyChange()
 }
 
-// Waiting reports whether a Record call is blocked because the spool is full or the disk cannot be written.
-func (s *Spool) Waiting() bool {
+// IsBlocked reports whether a Append call is blocked because the spool is full or the disk cannot be written.
+func (s *Spool) IsBlocked() bool {
 	s.mu.Lock()
 	defer s.mu.Unlock()
-	return s.waiting > 0
+	return s.blockedWriters > 0
 }
 
 // Ack records that no client needs the output below offset any more.
 func (s *Spool) Ack(offset int64) {
 	s.mu.Lock()
 	defer s.mu.Unlock()
-	if offset = min(offset, s.end); offset > s.acked {
-		s.acked = offset
-		s.signal()
+	if offset = min(offset, s.endOffset); offset > s.ackedOffset {
+		s.ackedOffset = offset
+		s.notifyChange()
 	}
 }
 
-// Hold makes a full spool keep the output from an offset on, instead of all unacknowledged output. The offset can move in
-// both directions. With math.MaxInt64, Record waits for nobody.
-func (s *Spool) Hold(offset int64) {
+// HoldFrom makes a full spool keep the output from an offset on, instead of all unacknowledged output. The offset can move in
+// both directions. With math.MaxInt64, Append waits for nobody.
+func (s *Spool) HoldFrom(offset int64) {
 	s.mu.Lock()
 	defer s.mu.Unlock()
-	s.held = offset
-	s.signal()
+	s.holdOffset = offset
+	s.notifyChange()
 }
 
 // Trim deletes the segments that are acknowledged and no longer written to.
 func (s *Spool) Trim() {
 	s.mu.Lock()
 	defer s.mu.Unlock()
-	for len(s.segs) > 0 && s.segs[0].end <= s.acked && (s.closed || len(s.segs) > 1) {
+	for len(s.segs) > 0 && s.segs[0].end <= s.ackedOffset && (s.closed || len(s.segs) > 1) {
 		s.dropOldest()
 	}
 }
 
-// Close stops writing to the spool. A waiting Record call returns ErrClosed. Cursors can still
+// Close stops writing to the spool. A waiting Append call returns ErrClosed. Cursors can still
 // read.
 func (s *Spool) Close() {
 	s.mu.Lock()
@@ -408,21 +408,21 @@ func (s *Spool) Close() {
 		s.closed = true
 		close(s.stop)
 		s.closeFile()
-		s.signal()
+		s.notifyChange()
 	}
 }
 
 // State describes the output in a spool. The spool holds the offsets [Oldest, End). State also counts the
 // bytes that were lost before a client acknowledged them.
 type State struct {
-	Oldest, End, Lost int64
+	Oldest, End, LostBytes int64
 }
 
 // State returns the range of output offsets that the spool currently holds.
 func (s *Spool) State() State {
 	s.mu.Lock()
 	defer s.mu.Unlock()
-	st := State{Oldest: s.end, End: s.end, Lost: s.lost}
+	st := State{Oldest: s.endOffset, End: s.endOffset, LostBytes: s.lostBytes}
 	if len(s.segs) > 0 {
 		st.Oldest = s.segs[0].start
 	}
@@ -431,10 +431,10 @@ func (s *Spool) State() State {
 
 // Cursor returns a cursor that starts at the given output offset.
 func (s *Spool) Cursor(from int64) *Cursor {
-	return &Cursor{path: s.path, at: max(from, 0), bounds: func(at int64) (State, segment) {
+	return &Cursor{segmentPath: s.path, offset: max(from, 0), locate: func(at int64) (State, segment) {
 		s.mu.Lock()
 		defer s.mu.Unlock()
-		st := State{Oldest: s.end, End: s.end}
+		st := State{Oldest: s.endOffset, End: s.endOffset}
 		if len(s.segs) > 0 {
 			st.Oldest = s.segs[0].start
 		}

@@ -28,14 +28,14 @@ func create(t *testing.T, limit int64, drop bool) *Spool {
 func (s *Spool) next() <-chan struct{} {
 	s.mu.Lock()
 	defer s.mu.Unlock()
-	return s.change()
+	return s.changeChan()
 }
 
 // write records data of any length.
 func write(s *Spool, stream byte, data []byte) error {
 	for len(data) > 0 {
 		n := min(len(data), MaxRecord)
-		if _, _, err := s.Record(stream, append(make([]byte, Headroom), data[:n]...)); err != nil {
+		if _, _, err := s.Append(stream, append(make([]byte, Headroom), data[:n]...)); err != nil {
 			return err
 		}
 		data = data[n:]
@@ -121,11 +121,11 @@ func TestDropKeepsNewestOutputAndCountsLoss(t *testing.T) {
 	}
 
 	st := s.State()
-	if st.End != int64(len(want)) || st.Oldest == 0 || st.Lost != st.Oldest {
+	if st.End != int64(len(want)) || st.Oldest == 0 || st.LostBytes != st.Oldest {
 		t.Fatalf("State: got %+v, want the full length with the oldest output counted as lost", st)
 	}
 
-	if n := s.onDisk(); n > MinLimit {
+	if n := s.diskBytes(); n > MinLimit {
 		t.Fatalf("%d bytes on disk", n)
 	}
 
@@ -170,7 +170,7 @@ func TestWithoutDropRecordWaitsForAck(t *testing.T) { // R34
 		}
 
 		got = append(got, ch.Data...)
-		s.Ack(c.At())
+		s.Ack(c.Offset())
 	}
 
 	if err := <-done; err != nil {
@@ -183,8 +183,8 @@ func TestWithoutDropRecordWaitsForAck(t *testing.T) { // R34
 		}
 	}
 
-	if st := s.State(); st.Lost != 0 {
-		t.Fatalf("lost %d", st.Lost)
+	if st := s.State(); st.LostBytes != 0 {
+		t.Fatalf("lost %d", st.LostBytes)
 	}
 }
 
@@ -215,7 +215,7 @@ func TestReadersRunConcurrentlyWithWriter(t *testing.T) { // R34
 						return
 					}
 				}
-				at = c.At()
+				at = c.Offset()
 			}
 		})
 	}
@@ -228,7 +228,7 @@ func TestReadersRunConcurrentlyWithWriter(t *testing.T) { // R34
 	wg.Wait()
 }
 
-// A client gets all records of one Record call in one write. The spool must therefore not store a record of another
+// A client gets all records of one Append call in one write. The spool must therefore not store a record of another
 // stream between them.
 func TestRecordKeepsRecordsTogether(t *testing.T) { // R34
 	s := create(t, 0, true)
@@ -241,7 +241,7 @@ func TestRecordKeepsRecordsTogether(t *testing.T) { // R34
 				recs[i] = make([]byte, Headroom+1)
 			}
 			for range 2000 {
-				if n, _, err := s.Record(stream, recs[:]...); n != together || err != nil {
+				if n, _, err := s.Append(stream, recs[:]...); n != together || err != nil {
 					t.Errorf("Record: got %v, error %v; want all records written together", n, err)
 				}
 			}
@@ -268,7 +268,7 @@ func TestRecordKeepsRecordsTogether(t *testing.T) { // R34
 }
 
 // When the limit is reached, only an acknowledgement makes room, and a client can acknowledge only output
-// that it has received. Record must therefore return so that the client gets the stored records.
+// that it has received. Append must therefore return so that the client gets the stored records.
 func TestRecordReturnsWhatItHasStored(t *testing.T) { // R34
 	s := create(t, MinLimit, false)
 	const all = 2 * MinLimit / MaxRecord
@@ -277,13 +277,13 @@ func TestRecordReturnsWhatItHasStored(t *testing.T) { // R34
 		recs[i] = append(make([]byte, Headroom), bytes.Repeat([]byte{byte(i)}, MaxRecord)...)
 	}
 
-	n, end, err := s.Record(Stdout, recs[:]...)
+	n, end, err := s.Append(Stdout, recs[:]...)
 	if err != nil || n == 0 || n == all || end.Offset != int64(n)*MaxRecord || end.Offset != s.State().End {
 		t.Fatalf("%d records, %+v, %v", n, end, err)
 	}
 
 	s.Ack(end.Offset)
-	if n, end, err = s.Record(Stdout, recs[n:]...); err != nil || n == 0 {
+	if n, end, err = s.Append(Stdout, recs[n:]...); err != nil || n == 0 {
 		t.Fatalf("%d records, %+v, %v", n, end, err)
 	}
 
@@ -299,7 +299,7 @@ func TestSkipToClosesOldSegment(t *testing.T) {
 	s := create(t, MinLimit, false)
 	s.segSize = 1
 	rec := func(data string) Position {
-		_, at, err := s.Record(Stdout, append(make([]byte, Headroom), data...))
+		_, at, err := s.Append(Stdout, append(make([]byte, Headroom), data...))
 		if err != nil {
 			t.Fatal(err)
 		}
@@ -329,7 +329,7 @@ func TestCloseEndsWaitingRecord(t *testing.T) {
 		done := make(chan error, 1)
 		go func() { done <- write(s, Stdout, make([]byte, 2*MinLimit)) }()
 		synctest.Wait()
-		if !s.Waiting() {
+		if !s.IsBlocked() {
 			t.Fatal("the record does not wait")
 		}
 		s.Close()
@@ -345,16 +345,16 @@ func TestDropEndsWaitingRecord(t *testing.T) {
 		done := make(chan error, 1)
 		go func() { done <- write(s, Stdout, make([]byte, 3*MinLimit)) }()
 		synctest.Wait()
-		if !s.Waiting() {
+		if !s.IsBlocked() {
 			t.Fatal("the record does not wait")
 		}
 
-		s.Drop()
+		s.AllowDropping()
 		if err := <-done; err != nil {
 			t.Fatal(err)
 		}
 
-		if st := s.State(); st.End != 3*MinLimit || st.Lost == 0 || st.Oldest == 0 {
+		if st := s.State(); st.End != 3*MinLimit || st.LostBytes == 0 || st.Oldest == 0 {
 			t.Errorf("State: got %+v, want all output accepted and some of it dropped", st)
 		}
 	})
@@ -374,7 +374,7 @@ func TestRecordDoesNotWaitAfterDirectoryIsRemoved(t *testing.T) { // as after an
 	}
 
 	const all = MaxRecord + 3*MinLimit
-	if st := s.State(); st.End != all || st.Lost == 0 {
+	if st := s.State(); st.End != all || st.LostBytes == 0 {
 		t.Errorf("State: got %+v, want st.End = %v and st.Lost other than 0", st, all)
 	}
 
@@ -431,11 +431,11 @@ func TestOpenIgnoresPartialRecord(t *testing.T) { // R34: the session host was k
 func TestSpoolOpensAfterCrashAtAnyByte(t *testing.T) { // R34
 	s := create(t, MinLimit, false)
 	recs := [][]byte{[]byte("\x00\x00\x00\x00\x00one"), []byte("\x00\x00\x00\x00\x00second"), []byte("\x00\x00\x00\x00\x00third one")}
-	if n, _, err := s.Record(Stdout, recs...); n != len(recs) || err != nil {
+	if n, _, err := s.Append(Stdout, recs...); n != len(recs) || err != nil {
 		t.Fatalf("Record: got %v, error %v; want all records written", n, err)
 	}
 
-	size := s.segs[0].disk
+	size := s.segs[0].fileSize
 	s.Close()
 	whole := []string{"", "one", "onesecond", "onesecondthird one"}
 	for size >= 0 {

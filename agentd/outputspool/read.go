@@ -11,23 +11,23 @@ import (
 	"strings"
 )
 
-// Stored gives read access to the output that a spool had when it was opened.
-type Stored struct {
+// Reader gives read access to the output that a spool had when it was opened.
+type Reader struct {
 	dir  string
 	segs []segment
 }
 
 // Open opens the spool in dir for reading. A partial last record is ignored. If the writer still runs, it can
 // delete old output, and a cursor then returns an error.
-func Open(dir string) (*Stored, error) {
+func Open(dir string) (*Reader, error) {
 	entries, err := os.ReadDir(dir)
 	if err != nil {
 		return nil, err
 	}
 
-	st := &Stored{dir: dir}
+	st := &Reader{dir: dir}
 	for _, e := range entries {
-		name, ok := strings.CutSuffix(e.Name(), suffix)
+		name, ok := strings.CutSuffix(e.Name(), segmentSuffix)
 		if !ok {
 			continue
 		}
@@ -82,7 +82,7 @@ func lastOffset(path string, start int64) (int64, error) {
 }
 
 // State returns the range of output offsets that the spool holds.
-func (s *Stored) State() State {
+func (s *Reader) State() State {
 	var st State
 	if n := len(s.segs); n > 0 {
 		st.Oldest, st.End = s.segs[0].start, s.segs[n-1].end
@@ -91,26 +91,26 @@ func (s *Stored) State() State {
 }
 
 // Cursor returns a cursor that starts at the given output offset.
-func (s *Stored) Cursor(from int64) *Cursor {
+func (s *Reader) Cursor(from int64) *Cursor {
 	path := func(start int64) string { return segmentPath(s.dir, start) }
-	return &Cursor{path: path, at: max(from, 0), bounds: func(at int64) (State, segment) { return s.State(), segmentAt(s.segs, at) }}
+	return &Cursor{segmentPath: path, offset: max(from, 0), locate: func(at int64) (State, segment) { return s.State(), segmentAt(s.segs, at) }}
 }
 
 // Cursor reads a spool forward. It is not safe for concurrent use.
 type Cursor struct {
-	path   func(start int64) string // returns the path of a segment
-	at     int64
-	bounds func(at int64) (State, segment) // returns the spool's state and the segment that contains offset `at`
+	segmentPath func(start int64) string // returns the path of a segment
+	offset      int64
+	locate      func(at int64) (State, segment) // returns the spool's state and the segment that contains offset `at`
 
-	file   *os.File
-	source io.ReaderAt // the file, or the content of a segment in memory
-	seg    int64       // start offset of the open segment
-	pos    int64       // position of the next record in the segment file
-	off    int64       // output offset of the next record
-	buf    []byte      // read-ahead buffer; starts at `pos` in the segment file
-	end    int64       // State.End at the last call of Next
-	bufEnd int64       // State.End when buf was filled; later bytes may be a partial record
-	skipTo Position
+	file         *os.File
+	source       io.ReaderAt // the file, or the content of a segment in memory
+	segmentStart int64       // start offset of the open segment
+	filePos      int64       // position of the next record in the segment file
+	recordOffset int64       // output offset of the next record
+	buf          []byte      // read-ahead buffer; starts at filePos in the segment file
+	spoolEnd     int64       // State.End at the last call of Next
+	bufEnd       int64       // State.End when buf was filled; later bytes may be a partial record
+	skipTo       Position
 }
 
 // Chunk is a piece of output. If Data is nil, the output in [Offset, To) was deleted.
@@ -124,14 +124,14 @@ type Chunk struct {
 // errDamaged means that a segment file is too short or contains invalid records.
 var errDamaged = errors.New("spool segment is damaged")
 
-// At returns the offset of the next byte.
-func (c *Cursor) At() int64 { return c.at }
+// Offset returns the offset of the next byte.
+func (c *Cursor) Offset() int64 { return c.offset }
 
 // SkipTo moves the cursor to the end of a record. The caller uses it to skip output that it has already sent
 // without reading it from the spool.
 func (c *Cursor) SkipTo(to Position) {
-	c.at, c.skipTo = to.Offset, to
-	if to.seg != c.seg {
+	c.offset, c.skipTo = to.Offset, to
+	if to.segmentStart != c.segmentStart {
 		c.Close() // a deleted file uses disk space for as long as it is open
 	}
 }
@@ -140,27 +140,27 @@ func (c *Cursor) SkipTo(to Position) {
 // further output yet.
 func (c *Cursor) Next(limit int) (chunk Chunk, ok bool, err error) {
 	for {
-		st, g := c.bounds(c.at)
-		if c.at >= st.End {
+		st, g := c.locate(c.offset)
+		if c.offset >= st.End {
 			return Chunk{}, false, nil
 		}
 
-		c.end = st.End
-		if c.at < st.Oldest {
-			chunk = Chunk{Offset: c.at, To: st.Oldest}
-			c.at = st.Oldest
+		c.spoolEnd = st.End
+		if c.offset < st.Oldest {
+			chunk = Chunk{Offset: c.offset, To: st.Oldest}
+			c.offset = st.Oldest
 			return chunk, true, nil
 		}
 
 		if g.memory != nil {
-			if c.seg != g.start {
+			if c.segmentStart != g.start {
 				c.rewind(g.start)
 			}
 			c.source = bytes.NewReader(g.memory)
-		} else if c.file == nil || c.seg != g.start {
+		} else if c.file == nil || c.segmentStart != g.start {
 			if err := c.open(g.start); err != nil {
 				if errors.Is(err, os.ErrNotExist) {
-					if now, _ := c.bounds(c.at); now.Oldest > c.at {
+					if now, _ := c.locate(c.offset); now.Oldest > c.offset {
 						continue // the segment was deleted in the meantime
 					}
 				}
@@ -168,11 +168,11 @@ func (c *Cursor) Next(limit int) (chunk Chunk, ok bool, err error) {
 			}
 		}
 
-		if p := c.skipTo; p.seg == c.seg && p.Offset > c.off && p.Offset <= c.at {
-			c.pos, c.off, c.buf = p.pos, p.Offset, c.buf[:0]
+		if p := c.skipTo; p.segmentStart == c.segmentStart && p.Offset > c.recordOffset && p.Offset <= c.offset {
+			c.filePos, c.recordOffset, c.buf = p.filePos, p.Offset, c.buf[:0]
 		}
 
-		return c.record(limit)
+		return c.readRecord(limit)
 	}
 }
 
@@ -180,12 +180,12 @@ func (c *Cursor) Next(limit int) (chunk Chunk, ok bool, err error) {
 // `start`.
 func (c *Cursor) rewind(start int64) {
 	c.Close()
-	c.seg, c.pos, c.off, c.buf = start, 0, start, c.buf[:0]
+	c.segmentStart, c.filePos, c.recordOffset, c.buf = start, 0, start, c.buf[:0]
 }
 
 func (c *Cursor) open(start int64) error {
 	c.rewind(start)
-	f, err := os.Open(c.path(start))
+	f, err := os.Open(c.segmentPath(start))
 	if err != nil {
 		return err
 	}
@@ -193,10 +193,10 @@ func (c *Cursor) open(start int64) error {
 	return nil
 }
 
-// record returns the next bytes of output, stopping at the end of the current record.
-func (c *Cursor) record(limit int) (Chunk, bool, error) {
+// readRecord returns the next bytes of output, stopping at the end of the current record.
+func (c *Cursor) readRecord(limit int) (Chunk, bool, error) {
 	for {
-		if c.off >= c.bufEnd {
+		if c.recordOffset >= c.bufEnd {
 			c.buf = c.buf[:0]
 		}
 
@@ -210,9 +210,9 @@ func (c *Cursor) record(limit int) (Chunk, bool, error) {
 			return Chunk{}, false, errDamaged
 		}
 
-		if c.off+n <= c.at {
+		if c.recordOffset+n <= c.offset {
 			c.skip(headerLen + n)
-			c.off += n
+			c.recordOffset += n
 			continue
 		}
 
@@ -221,9 +221,9 @@ func (c *Cursor) record(limit int) (Chunk, bool, error) {
 			return Chunk{}, false, err
 		}
 
-		data := rec[headerLen:][c.at-c.off:]
-		chunk := Chunk{Stream: stream, Offset: c.at, Data: data[:min(len(data), limit)]}
-		c.at += int64(len(chunk.Data))
+		data := rec[headerLen:][c.offset-c.recordOffset:]
+		chunk := Chunk{Stream: stream, Offset: c.offset, Data: data[:min(len(data), limit)]}
+		c.offset += int64(len(chunk.Data))
 		return chunk, true, nil
 	}
 }
@@ -238,8 +238,8 @@ func (c *Cursor) peek(n int) ([]byte, error) {
 	}
 
 	full := c.buf[:cap(c.buf)]
-	m, err := c.source.ReadAt(full, c.pos)
-	c.bufEnd = c.end
+	m, err := c.source.ReadAt(full, c.filePos)
+	c.bufEnd = c.spoolEnd
 
 	c.buf = full[:m]
 	if m >= n {
@@ -253,7 +253,7 @@ func (c *Cursor) peek(n int) ([]byte, error) {
 }
 
 func (c *Cursor) skip(n int64) {
-	c.pos += n
+	c.filePos += n
 	if n >= int64(len(c.buf)) {
 		c.buf = c.buf[:0]
 		return

@@ -20,7 +20,7 @@ func Reopen(dir string, limit int64, drop bool) (*Spool, error) {
 	}
 
 	s := newSpool(dir, limit, drop)
-	s.end = stored.State().End
+	s.endOffset = stored.State().End
 	for _, g := range stored.segs {
 		path := s.path(g.start)
 		end, err := lastOffset(path, g.start)
@@ -33,14 +33,14 @@ func Reopen(dir string, limit int64, drop bool) (*Spool, error) {
 			return nil, err
 		}
 
-		g.disk = info.Size()
+		g.fileSize = info.Size()
 		s.segs = append(s.segs, g)
 		for end != g.end && len(s.segs) > 0 {
 			s.dropOldest()
 		}
 	}
 
-	if last := len(s.segs) - 1; last >= 0 && s.segs[last].start == s.end { // the next write creates this file again
+	if last := len(s.segs) - 1; last >= 0 && s.segs[last].start == s.endOffset { // the next write creates this file again
 		s.segs = s.segs[:last]
 	}
 

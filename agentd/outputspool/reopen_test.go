@@ -27,7 +27,7 @@ func TestReopenContinuesAfterPowerCut(t *testing.T) {
 				}
 				defer s.Close()
 				for range n {
-					if _, _, err := s.Record(Stdout, append(make([]byte, Headroom), data...)); err != nil {
+					if _, _, err := s.Append(Stdout, append(make([]byte, Headroom), data...)); err != nil {
 						t.Fatal(err)
 					}
 				}

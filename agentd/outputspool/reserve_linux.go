@@ -8,8 +8,8 @@ import (
 	"golang.org/x/sys/unix"
 )
 
-// reserve allocates n bytes of disk space for f without changing its length. It ignores errors, because
+// preallocate allocates n bytes of disk space for f without changing its length. It ignores errors, because
 // some file systems do not support preallocation.
-func reserve(f *os.File, n int64) {
+func preallocate(f *os.File, n int64) {
 	unix.Fallocate(int(f.Fd()), unix.FALLOC_FL_KEEP_SIZE, 0, n)
 }

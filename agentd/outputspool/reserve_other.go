@@ -4,5 +4,5 @@ package outputspool
 
 import "os"
 
-// reserve does nothing: only Linux can allocate space beyond the end of a file.
-func reserve(*os.File, int64) {}
+// preallocate does nothing: only Linux can allocate space beyond the end of a file.
+func preallocate(*os.File, int64) {}

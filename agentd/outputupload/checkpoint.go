@@ -62,9 +62,9 @@ func (t *Checkpoint) object(stream string, number int) depot.Object {
 // isFull reports whether the depot has room only for the end of the output.
 func (t *Checkpoint) isFull() bool { return t.UsedBytes >= depot.OutputLimit-depot.OutputReserve }
 
-// fix chooses the range of the next object from the output that the session has, which is [oldest, end). It reports
+// fixNextSpan chooses the range of the next object from the output that the session has, which is [oldest, end). It reports
 // whether there is an object to send. The first object is sent even if it is empty, to show that more will come.
-func (t *Checkpoint) fix(oldest, end int64, ended bool) bool {
+func (t *Checkpoint) fixNextSpan(oldest, end int64, ended bool) bool {
 	next := t.Next
 	counted := t.Depot.Puts != nil // the order has only depot.OutputPuts objects
 	if t.isFull() || (counted && next.Number >= depot.OutputPuts-1) {

@@ -24,16 +24,16 @@ const (
 	maxPollInterval = time.Minute
 )
 
-// longestRetry is the longest delay after a failure.
-const longestRetry = 5 * time.Minute
+// maxRetryDelay is the longest delay after a failure.
+const maxRetryDelay = 5 * time.Minute
 
 // maxSilences is how often a Storage is used again after depot.ErrSilent.
 const maxSilences = 2
 
 var (
-	errDeadline = errors.New("upload incomplete: the order's depot storage expired")
-	errRemoved  = errors.New("the session was removed")
-	errPaused   = errors.New("the agent is stopped")
+	errDeadline       = errors.New("upload incomplete: the order's depot storage expired")
+	errSessionRemoved = errors.New("the session was removed")
+	errPaused         = errors.New("the agent is stopped")
 )
 
 // job is the upload for one session.
@@ -42,16 +42,16 @@ type job struct {
 	session, dir string
 	wake         chan struct{}
 
-	checkpoint Checkpoint
-	ended      bool    // the session's output is complete
-	stuck      bool    // the retries have reached their longest delay
-	storage    Storage // nil until it is needed, and after a failure
+	checkpoint     Checkpoint
+	outputComplete bool    // the session's output is complete
+	isStuck        bool    // the retries have reached their longest delay
+	storage        Storage // nil until it is needed, and after a failure
 }
 
 func (j *job) checkpointPath() string { return filepath.Join(j.dir, shim.UploadFile) }
 
 func (j *job) run(ctx context.Context) {
-	defer j.hangUp()
+	defer j.disconnect()
 	if err := durable.ReadJSON(j.checkpointPath(), &j.checkpoint); err != nil || j.checkpoint.Order == "" {
 		j.Log.Warn("cannot read the state of an upload", "session", j.session, "error", err)
 		return
@@ -76,7 +76,7 @@ func (j *job) run(ctx context.Context) {
 // upload returns when the depot has everything, or when trying again is useless.
 func (j *job) upload(ctx context.Context) error {
 	began := time.Now()
-	retries := backoff.Delays{First: time.Second, Limit: longestRetry}
+	retries := backoff.Delays{First: time.Second, Limit: maxRetryDelay}
 	failing := false
 	silences := 0
 
@@ -93,7 +93,7 @@ func (j *job) upload(ctx context.Context) error {
 		}
 
 		switch {
-		case err == nil && j.ended, hopeless(err), ctx.Err() != nil:
+		case err == nil && j.outputComplete, isPermanent(err), ctx.Err() != nil:
 			return err
 		case err == nil:
 			failing = false
@@ -107,7 +107,7 @@ func (j *job) upload(ctx context.Context) error {
 		}
 		// After a silence, keep the writer, which is more patient on its next attempt.
 		if !errors.Is(err, depot.ErrSilent) || silences == maxSilences {
-			j.hangUp()
+			j.disconnect()
 			silences = 0
 		} else {
 			silences++
@@ -115,7 +115,7 @@ func (j *job) upload(ctx context.Context) error {
 
 		failing = true
 		delay = retries.Next()
-		j.stuck = delay == longestRetry
+		j.isStuck = delay == maxRetryDelay
 	}
 }
 
@@ -127,12 +127,12 @@ func (j *job) pollDivisor() time.Duration {
 	return 20
 }
 
-// hopeless reports whether an error is permanent. A refused token is not, because a signer can be added again.
-func hopeless(err error) bool {
+// isPermanent reports whether an error is permanent. A refused token is not, because a signer can be added again.
+func isPermanent(err error) bool {
 	if refusal, refused := errors.AsType[*depot.Refusal](err); refused {
 		return refusal.Status == http.StatusGone || refusal.Status == http.StatusRequestEntityTooLarge
 	}
-	return errors.Is(err, errRemoved)
+	return errors.Is(err, errSessionRemoved)
 }
 
 // wait returns after the delay, or when the session ends.
@@ -141,8 +141,8 @@ func (j *job) wait(ctx context.Context, delay time.Duration) error {
 	defer timer.Stop()
 
 	for {
-		if !j.ended && j.Sessions.Finished(j.session) {
-			j.ended = true
+		if !j.outputComplete && j.Sessions.IsOutputComplete(j.session) {
+			j.outputComplete = true
 			return nil
 		}
 		select {
@@ -168,14 +168,14 @@ func (j *job) sendAvailable(ctx context.Context) error {
 // sendNext sends one object, if there is one. It reports whether another one may be ready.
 func (j *job) sendNext(ctx context.Context) (more bool, err error) {
 	select {
-	case j.sending <- struct{}{}:
-		defer func() { <-j.sending }()
+	case j.sendSlots <- struct{}{}:
+		defer func() { <-j.sendSlots }()
 	case <-ctx.Done():
 		return false, ctx.Err()
 	}
 
 	if _, err := os.Lstat(j.checkpointPath()); errors.Is(err, fs.ErrNotExist) {
-		return false, errRemoved
+		return false, errSessionRemoved
 	}
 	if j.checkpoint.OutputSent {
 		return j.sendFetched(ctx)
@@ -187,7 +187,7 @@ func (j *job) sendNext(ctx context.Context) (more bool, err error) {
 func (j *job) sendOutput(ctx context.Context) (more bool, err error) {
 	stored, err := outputspool.Open(filepath.Join(j.dir, shim.SpoolDir))
 	if errors.Is(err, fs.ErrNotExist) { // the session has not begun, or a power cut has taken its output
-		stored, err = &outputspool.Stored{}, nil
+		stored, err = &outputspool.Reader{}, nil
 	}
 	if err != nil {
 		return false, err
@@ -195,10 +195,10 @@ func (j *job) sendOutput(ctx context.Context) (more bool, err error) {
 
 	t := &j.checkpoint
 	if !t.Next.Fixed {
-		if state := stored.State(); !t.fix(state.Oldest, state.End, j.ended) {
+		if state := stored.State(); !t.fixNextSpan(state.Oldest, state.End, j.outputComplete) {
 			return false, nil
 		}
-		if shim.Unfinished(j.dir) { // after a power cut, other output must not get the offsets that the depot has
+		if shim.IsUnfinished(j.dir) { // after a power cut, other output must not get the offsets that the depot has
 			shim.FlushOutput(j.dir)
 		}
 		j.saveCheckpoint()
@@ -206,7 +206,7 @@ func (j *job) sendOutput(ctx context.Context) (more bool, err error) {
 
 	next := t.Next
 	part, err := readPart(stored, next)
-	if err != nil && !j.ended {
+	if err != nil && !j.outputComplete {
 		return false, err // the session host may just have deleted old output
 	}
 
@@ -227,7 +227,7 @@ func (j *job) sendOutput(ctx context.Context) (more bool, err error) {
 
 	t.UsedBytes += depot.Cost(size)
 	t.Next = span{Number: next.Number + 1, From: next.To}
-	return j.ended || next.To-next.From == depot.MaxPart, nil
+	return j.outputComplete || next.To-next.From == depot.MaxPart, nil
 }
 
 func (j *job) saveCheckpoint() {
@@ -241,12 +241,12 @@ func (j *job) saveCheckpoint() {
 }
 
 // readPart returns what the spool has of a range. After an error, the part has the output up to the damage.
-func readPart(stored *outputspool.Stored, s span) (depot.Part, error) {
+func readPart(stored *outputspool.Reader, s span) (depot.Part, error) {
 	part := depot.Part{Offset: min(max(s.From, stored.State().Oldest), s.To)}
 	cursor := stored.Cursor(part.Offset)
 	defer cursor.Close()
-	for cursor.At() < s.To {
-		chunk, ok, err := cursor.Next(int(s.To - cursor.At()))
+	for cursor.Offset() < s.To {
+		chunk, ok, err := cursor.Next(int(s.To - cursor.Offset()))
 		if err != nil || !ok || chunk.Data == nil {
 			return part, err
 		}
@@ -258,7 +258,7 @@ func readPart(stored *outputspool.Stored, s span) (depot.Part, error) {
 // put seals and sends an object, and returns its size without compression, so that the limit of the output does not
 // depend on its content.
 func (j *job) put(ctx context.Context, o depot.Object, body []byte, last bool) (size int64, err error) {
-	if j.Paused() {
+	if j.IsPaused() {
 		return 0, errPaused
 	}
 
@@ -271,7 +271,7 @@ func (j *job) put(ctx context.Context, o depot.Object, body []byte, last bool) (
 	if kept || len(data) <= depot.SmallObject {
 		err = j.storage.Put(ctx, o, data)
 	} else {
-		err = j.sendAndKeep(ctx, o, data)
+		err = j.sendAndStore(ctx, o, data)
 	}
 	if err == nil {
 		os.Remove(j.sealedPath())
@@ -282,11 +282,11 @@ func (j *job) put(ctx context.Context, o depot.Object, body []byte, last bool) (
 
 func (j *job) connect() {
 	if j.storage == nil {
-		j.storage = j.Dial(&j.checkpoint.Depot.DepotGrant, j.stuck)
+		j.storage = j.Dial(&j.checkpoint.Depot.DepotGrant, j.isStuck)
 	}
 }
 
-func (j *job) hangUp() {
+func (j *job) disconnect() {
 	if j.storage != nil {
 		j.storage.Close()
 		j.storage = nil

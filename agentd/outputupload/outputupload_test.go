@@ -67,7 +67,7 @@ func newMachine(t *testing.T, usedBytes int64) *machine {
 }
 
 func (m *machine) start() {
-	m.uploader = &Uploader{Sessions: m, Dial: m.dial, Paused: func() bool { return false }, PlaneNow: time.Now, Log: hclog.NewNullLogger()}
+	m.uploader = &Uploader{Sessions: m, Dial: m.dial, IsPaused: func() bool { return false }, PlaneNow: time.Now, Log: hclog.NewNullLogger()}
 	m.uploader.Init()
 	ctx, cancel := context.WithCancel(context.Background())
 	var running sync.WaitGroup
@@ -78,14 +78,14 @@ func (m *machine) start() {
 	}
 }
 
-func (m *machine) Uploads() map[string]string {
-	if !shim.Marked(m.dir, shim.UploadFile) {
+func (m *machine) UploadDirs() map[string]string {
+	if !shim.HasMarker(m.dir, shim.UploadFile) {
 		return nil
 	}
 	return map[string]string{"s": m.dir}
 }
 
-func (m *machine) Finished(string) bool {
+func (m *machine) IsOutputComplete(string) bool {
 	m.mu.Lock()
 	defer m.mu.Unlock()
 	return m.finished
@@ -134,13 +134,13 @@ func (m *machine) after(d time.Duration, change func()) {
 	m.mu.Lock()
 	change()
 	m.mu.Unlock()
-	m.uploader.Changed()
+	m.uploader.OnSessionChange()
 	time.Sleep(d)
 	synctest.Wait()
 }
 
 func (m *machine) print(text string) {
-	_, _, err := m.spool.Record(outputspool.Stdout, append(make([]byte, outputspool.Headroom), text...))
+	_, _, err := m.spool.Append(outputspool.Stdout, append(make([]byte, outputspool.Headroom), text...))
 	must(m.t, err)
 }
 
@@ -171,8 +171,8 @@ func (m *machine) uploaded() string {
 
 func (m *machine) want(uploaded string, pending bool) {
 	m.t.Helper()
-	if got := m.uploaded(); got != uploaded || (m.Uploads() != nil) != pending {
-		m.t.Errorf("want %.40q, got %.40q (%d bytes) and the uploads %v", uploaded, got, len(got), m.Uploads())
+	if got := m.uploaded(); got != uploaded || (m.UploadDirs() != nil) != pending {
+		m.t.Errorf("want %.40q, got %.40q (%d bytes) and the uploads %v", uploaded, got, len(got), m.UploadDirs())
 	}
 }
 
@@ -205,7 +205,7 @@ func TestLostAnswerAndRestartLoseNothing(t *testing.T) {
 		m.finished = true
 		m.start()
 		m.after(time.Minute, func() {})
-		m.after(longestRetry, func() { m.answer = nil })
+		m.after(maxRetryDelay, func() { m.answer = nil })
 		m.want("one two$", false)
 	})
 }
@@ -226,7 +226,7 @@ func TestOnlyLongFailuresCountAsStuck(t *testing.T) { // R45
 				t.Errorf("step %d: got the dials %v", i, m.dials)
 			}
 			if step.stuck {
-				m.after(longestRetry, func() { m.answer = nil })
+				m.after(maxRetryDelay, func() { m.answer = nil })
 			}
 		}
 	})
@@ -237,7 +237,7 @@ func TestUploadEndsAtDeadline(t *testing.T) {
 		m := newMachine(t, 0)
 		m.after(59*time.Minute, func() { m.answer = errors.New("no route") })
 		m.want("", true)
-		m.after(2*longestRetry, func() {})
+		m.after(2*maxRetryDelay, func() {})
 		m.want("", false)
 	})
 }
@@ -269,9 +269,9 @@ func TestRepeatedUploadHasSameBytesAfterRestart(t *testing.T) {
 
 		m.stop()
 		m.start()
-		m.after(longestRetry, func() { m.answer = nil })
+		m.after(maxRetryDelay, func() { m.answer = nil })
 		m.want(text+"$", false)
-		if len(m.sent) != 1 || shim.Marked(m.dir, shim.SealedFile) {
+		if len(m.sent) != 1 || shim.HasMarker(m.dir, shim.SealedFile) {
 			t.Errorf("the object was sealed %d times, or its file is left", len(m.sent))
 		}
 	})

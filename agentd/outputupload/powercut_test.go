@@ -27,7 +27,7 @@ func TestUploadFlushesItsPosition(t *testing.T) { // R39, R47
 					m := newMachine(t, 0)
 					if c.unfinished {
 						must(t, os.MkdirAll(filepath.Join(m.dir, shim.PhasesDir), 0o700))
-						must(t, os.WriteFile(filepath.Join(m.dir, shim.SavedFile), nil, 0o600))
+						must(t, os.WriteFile(filepath.Join(m.dir, shim.SavedConfigFile), nil, 0o600))
 					}
 
 					m.after(time.Minute, func() { m.print("one ") })

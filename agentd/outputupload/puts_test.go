@@ -17,7 +17,7 @@ func TestOutputEndsWithinPresignedObjects(t *testing.T) {
 		var end, sent int64
 		for poll := 1; !checkpoint.Next.Last; poll++ {
 			end = int64(min(poll, 1000)) * c.perPoll
-			if !checkpoint.fix(0, end, poll >= 1000) {
+			if !checkpoint.fixNextSpan(0, end, poll >= 1000) {
 				continue
 			}
 			next := checkpoint.Next

@@ -11,8 +11,8 @@ import (
 	"fleet.example/fleet/core/system/durable"
 )
 
-// keepAfter is how long an upload runs before its object is stored. A fast connection thus causes no writes.
-const keepAfter = 2 * time.Second
+// storeObjectAfter is how long an upload runs before its object is stored. A fast connection thus causes no writes.
+const storeObjectAfter = 2 * time.Second
 
 func (j *job) sealedPath() string { return filepath.Join(j.dir, shim.SealedFile) }
 
@@ -28,14 +28,14 @@ func (j *job) seal(o depot.Object, body []byte, last bool) (data []byte, kept bo
 
 func (j *job) signer() depot.Signer {
 	by := depot.Signer{Machine: j.checkpoint.Machine}
-	if j.Key != nil {
-		by.Key = j.Key()
+	if j.SigningKey != nil {
+		by.Key = j.SigningKey()
 	}
 	return by
 }
 
-// sendAndKeep sends an object, and stores it for the next attempt if the upload is slow or fails.
-func (j *job) sendAndKeep(ctx context.Context, o depot.Object, data []byte) error {
+// sendAndStore sends an object, and stores it for the next attempt if the upload is slow or fails.
+func (j *job) sendAndStore(ctx context.Context, o depot.Object, data []byte) error {
 	result := make(chan error, 1)
 	go func() { result <- j.storage.Put(ctx, o, data) }()
 	keep := func() { os.WriteFile(j.sealedPath(), data, 0o600) } // without the file, the object begins again
@@ -45,7 +45,7 @@ func (j *job) sendAndKeep(ctx context.Context, o depot.Object, data []byte) erro
 			keep()
 		}
 		return err
-	case <-time.After(keepAfter):
+	case <-time.After(storeObjectAfter):
 		keep()
 		return <-result
 	}

@@ -12,7 +12,7 @@ import (
 func (j *job) sendTrailer(ctx context.Context) {
 	t := &j.checkpoint
 	exit, err := shim.ReadExit(j.dir)
-	if err != nil || exit.StdoutBytes == nil || j.Paused() {
+	if err != nil || exit.StdoutBytes == nil || j.IsPaused() {
 		return
 	}
 

@@ -14,10 +14,10 @@ import (
 
 // Sessions gives access to the sessions that have a checkpoint. Its methods are safe for concurrent use.
 type Sessions interface {
-	// Uploads returns the directories of these sessions by their IDs.
-	Uploads() map[string]string
-	// Finished reports whether the session's output is complete.
-	Finished(id string) bool
+	// UploadDirs returns the directories of these sessions by their IDs.
+	UploadDirs() map[string]string
+	// IsOutputComplete reports whether the session's output is complete.
+	IsOutputComplete(id string) bool
 }
 
 // Storage writes to the slot of one order.
@@ -27,8 +27,8 @@ type Storage interface {
 	Close()
 }
 
-// atOnce is how many objects are in memory at the same time.
-const atOnce = 2
+// maxObjectsInMemory is how many objects are in memory at the same time.
+const maxObjectsInMemory = 2
 
 // Uploader runs the uploads of a machine. Call Init before any other method.
 type Uploader struct {
@@ -36,28 +36,28 @@ type Uploader struct {
 	// Dial returns a connection with the machine's current proxy setting. It does not block. "stuck" means that the upload
 	// has been failing for minutes.
 	Dial func(grant *wire.DepotGrant, stuck bool) Storage
-	// Paused reports whether the machine must send nothing now.
-	Paused func() bool
-	// Key returns the machine's signing key, or nil. The function can be nil too.
-	Key func() *machinekey.Key
+	// IsPaused reports whether the machine must send nothing now.
+	IsPaused func() bool
+	// SigningKey returns the machine's signing key, or nil. The function can be nil too.
+	SigningKey func() *machinekey.Key
 	// PlaneNow returns the time by the plane's clock, which says when a reservation has expired.
 	PlaneNow func() time.Time
 	Log      hclog.Logger
 
-	changed chan struct{}
-	sending chan struct{}
+	changed   chan struct{}
+	sendSlots chan struct{}
 }
 
 // Init prepares the uploader.
 func (u *Uploader) Init() {
 	u.changed = make(chan struct{}, 1)
-	u.sending = make(chan struct{}, atOnce)
+	u.sendSlots = make(chan struct{}, maxObjectsInMemory)
 }
 
-// Changed says that the session of an order has started or ended. It does not block.
-func (u *Uploader) Changed() { notify(u.changed) }
+// OnSessionChange says that the session of an order has started or ended. It does not block.
+func (u *Uploader) OnSessionChange() { trySignal(u.changed) }
 
-func notify(c chan struct{}) {
+func trySignal(c chan struct{}) {
 	select {
 	case c <- struct{}{}:
 	default:
@@ -73,13 +73,13 @@ func (u *Uploader) Run(ctx context.Context) {
 	for {
 		// A job stays in the map as long as its checkpoint exists, so one that has given up does not start again.
 		current := map[string]*job{}
-		for id, dir := range u.Sessions.Uploads() {
+		for id, dir := range u.Sessions.UploadDirs() {
 			j := jobs[id]
 			if j == nil {
 				j = &job{Uploader: u, session: id, dir: dir, wake: make(chan struct{}, 1)}
 				working.Go(func() { j.run(ctx) })
 			}
-			notify(j.wake)
+			trySignal(j.wake)
 			current[id] = j
 		}
 

@@ -7,19 +7,19 @@ import (
 	"fleet.example/fleet/core/depot"
 )
 
-// maxWhole is the most output that is uploaded a second time to save space, in bytes.
-const maxWhole = 64 << 10
+// maxWholeBytes is the most output that is uploaded a second time to save space, in bytes.
+const maxWholeBytes = 64 << 10
 
 // replaceParts sends a short output again as one object, after its last part. Each part has its own keys and signature,
 // and takes a block of the depot's disk. After a failure, the parts stay.
-func (j *job) replaceParts(ctx context.Context, stored *outputspool.Stored) {
+func (j *job) replaceParts(ctx context.Context, stored *outputspool.Reader) {
 	t := &j.checkpoint
 	size := t.Next.To
 	builtIn := t.Depot.Token != ""
 	savesHalf := depot.Cost(size) <= (t.UsedBytes+depot.Cost(0))/2
 	hasAll := stored.State().Oldest == 0 && stored.State().End == size
 
-	worthwhile := t.Next.Number != 0 && size <= maxWhole && savesHalf
+	worthwhile := t.Next.Number != 0 && size <= maxWholeBytes && savesHalf
 	if !builtIn || !worthwhile || !hasAll {
 		return
 	}
@@ -29,7 +29,7 @@ func (j *job) replaceParts(ctx context.Context, stored *outputspool.Stored) {
 	}
 }
 
-func (j *job) sendWhole(ctx context.Context, stored *outputspool.Stored, size int64) error {
+func (j *job) sendWhole(ctx context.Context, stored *outputspool.Reader, size int64) error {
 	whole, err := readPart(stored, span{To: size})
 	if err != nil {
 		return err

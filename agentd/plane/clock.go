@@ -13,23 +13,23 @@ import (
 // certificate has expired or is not valid yet. This error says nothing about the machine's credential (R22,
 // R27).
 type ClockError struct {
-	// Off is a lower bound on this machine's clock error: how far the current time lies outside the certificate's
+	// MinOffset is a lower bound on this machine's clock error: how far the current time lies outside the certificate's
 	// validity period. It is positive if the clock is ahead.
-	Off                 time.Duration
+	MinOffset           time.Duration
 	NotBefore, NotAfter time.Time
 }
 
 // Error names the zone, because people elsewhere read the text too.
 func (e *ClockError) Error() string {
-	if e.Off < 0 {
+	if e.MinOffset < 0 {
 		return fmt.Sprintf("the plane's certificate is not valid before %s UTC: this machine's clock is at least %s behind, or the plane's clock is ahead",
-			e.NotBefore.UTC().Format(time.DateTime), describeDuration(-e.Off))
+			e.NotBefore.UTC().Format(time.DateTime), describeDuration(-e.MinOffset))
 	}
 	return fmt.Sprintf("the plane's certificate expired at %s UTC: this machine's clock is at least %s ahead, or the certificate was not renewed",
-		e.NotAfter.UTC().Format(time.DateTime), describeDuration(e.Off))
+		e.NotAfter.UTC().Format(time.DateTime), describeDuration(e.MinOffset))
 }
 
-// `describeDuration` formats a duration for people to read, using years or days if it is long.
+// describeDuration formats a duration for people to read, using years or days if it is long.
 func describeDuration(d time.Duration) string {
 	const day = 24 * time.Hour
 	switch {
@@ -50,7 +50,7 @@ func (c *Client) clockError(err error, now time.Time) *ClockError {
 		return nil
 	}
 
-	u, perr := url.Parse(c.base)
+	u, perr := url.Parse(c.baseURL)
 	if perr != nil {
 		return nil
 	}
@@ -70,9 +70,9 @@ func (c *Client) clockError(err error, now time.Time) *ClockError {
 
 	switch {
 	case now.Before(off.NotBefore):
-		off.Off = now.Sub(off.NotBefore)
+		off.MinOffset = now.Sub(off.NotBefore)
 	case now.After(off.NotAfter):
-		off.Off = now.Sub(off.NotAfter)
+		off.MinOffset = now.Sub(off.NotAfter)
 	default:
 		return nil
 	}

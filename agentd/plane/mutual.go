@@ -9,12 +9,12 @@ import (
 
 // mutualTransport gives each client certificate its own pool of connections.
 //
-// Invariant: a request presents the certificate that source() returned when the request began. The check-in loop
+// Invariant: a request presents the certificate that getCertificate() returned when the request began. The check-in loop
 // relies on this to learn which key the plane accepts (R27). Closing the idle connections of a shared pool is
 // not enough, because a busy connection returns to the pool later, with the old certificate.
 type mutualTransport struct {
-	template *http.Transport // cloned for each certificate; never used directly
-	source   func() *tls.Certificate
+	template       *http.Transport // cloned for each certificate; never used directly
+	getCertificate func() *tls.Certificate
 
 	mu   sync.Mutex
 	cert *tls.Certificate
@@ -22,22 +22,22 @@ type mutualTransport struct {
 }
 
 func (m *mutualTransport) RoundTrip(r *http.Request) (*http.Response, error) {
-	pool := m.current()
+	pool := m.currentPool()
 	resp, err := pool.RoundTrip(r)
-	if pool != m.current() {
+	if pool != m.currentPool() {
 		pool.CloseIdleConnections() // also closes this request's connection once the answer is read
 	}
 	return resp, err
 }
 
-func (m *mutualTransport) CloseIdleConnections() { m.current().CloseIdleConnections() }
+func (m *mutualTransport) CloseIdleConnections() { m.currentPool().CloseIdleConnections() }
 
-// current returns the pool for the certificate that source() returns now.
-func (m *mutualTransport) current() *http.Transport {
+// currentPool returns the pool for the certificate that getCertificate() returns now.
+func (m *mutualTransport) currentPool() *http.Transport {
 	m.mu.Lock()
 	defer m.mu.Unlock()
 
-	cert := m.source()
+	cert := m.getCertificate()
 	if m.pool != nil {
 		if cert == m.cert {
 			return m.pool

@@ -17,31 +17,31 @@ import (
 // order and the connection may be slow.
 const claimTimeout = 5 * time.Minute
 
-// Orders sends a machine's requests about its orders. Each request authenticates with the Credential field.
-type Orders struct {
+// OrderClient sends a machine's requests about its orders. Each request authenticates with the Credential field.
+type OrderClient struct {
 	*Client
 	Credential credential.Credential
 }
 
 // ClaimOrder asks the plane for the next order that the machine can start.
-func (o Orders) ClaimOrder(ctx context.Context, c wire.OrderClaim) (*wire.OrderOffer, error) {
+func (o OrderClient) ClaimOrder(ctx context.Context, c wire.OrderClaim) (*wire.OrderOffer, error) {
 	var offer wire.OrderOffer
 	return &offer, o.send(ctx, wire.PathOrderClaim, "", c, &offer)
 }
 
 // RenewOrder tells the plane that an order is still running.
-func (o Orders) RenewOrder(ctx context.Context, id string) (*wire.OrderLease, error) {
+func (o OrderClient) RenewOrder(ctx context.Context, id string) (*wire.OrderLease, error) {
 	var lease wire.OrderLease
 	return &lease, o.send(ctx, wire.PathOrderRenew, id, nil, &lease)
 }
 
 // ReportOrder reports the state of an order.
-func (o Orders) ReportOrder(ctx context.Context, id string, r wire.OrderReport) (*wire.OrderLease, error) {
+func (o OrderClient) ReportOrder(ctx context.Context, id string, r wire.OrderReport) (*wire.OrderLease, error) {
 	var lease wire.OrderLease
 	return &lease, o.send(ctx, wire.PathOrderState, id, r, &lease)
 }
 
-func (o Orders) send(ctx context.Context, path, id string, body, into any) error {
+func (o OrderClient) send(ctx context.Context, path, id string, body, into any) error {
 	var b []byte
 	if body != nil {
 		var err error
@@ -64,4 +64,4 @@ func (o Orders) send(ctx context.Context, path, id string, body, into any) error
 
 // Rejected reports whether the plane will never accept this request, for example because it does not
 // know the order.
-func (r *Refusal) Rejected() bool { return r.none || r.malformed }
+func (r *Refusal) Rejected() bool { return r.notFound || r.badRequest }

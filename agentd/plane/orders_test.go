@@ -14,7 +14,7 @@ import (
 
 func TestOnlyClaimMayHaveLongAnswer(t *testing.T) { // R17
 	p, doc := fakeplane.Start(t)
-	o := Orders{connect(t, p), cred(doc)}
+	o := OrderClient{connect(t, p), cred(doc)}
 	sealed := bytes.Repeat([]byte{7}, wire.MaxSealedOrder)
 	p.Answer = func(w http.ResponseWriter, r *http.Request) bool {
 		b, _ := json.Marshal(wire.OrderOffer{ID: "large", Sealed: sealed})
@@ -34,7 +34,7 @@ func TestOnlyClaimMayHaveLongAnswer(t *testing.T) { // R17
 
 func TestUnknownOrderIsRejected(t *testing.T) {
 	p, doc := fakeplane.Start(t)
-	o := Orders{connect(t, p), cred(doc)}
+	o := OrderClient{connect(t, p), cred(doc)}
 	var r *Refusal
 	if _, err := o.ReportOrder(t.Context(), "a", wire.OrderReport{State: wire.OrderDone}); !errors.As(err, &r) || !r.Rejected() {
 		t.Errorf("ReportOrder: got %v, want a rejection", err)
@@ -47,7 +47,7 @@ func TestUnknownOrderIsRejected(t *testing.T) {
 
 func TestRequestOnDeadKeptConnectionIsRepeatedOnce(t *testing.T) {
 	p, doc := fakeplane.Start(t)
-	o := Orders{connect(t, p), cred(doc)}
+	o := OrderClient{connect(t, p), cred(doc)}
 	var requests, cuts atomic.Int32
 
 	p.Answer = func(w http.ResponseWriter, r *http.Request) bool {

@@ -39,22 +39,22 @@ import (
 
 // Timeouts and limits for a single request.
 const (
-	connectTimeout = 10 * time.Second
-	writeTimeout   = 10 * time.Second
-	answerTimeout  = 15 * time.Second
-	totalTimeout   = 30 * time.Second
+	connectTimeout  = 10 * time.Second
+	writeTimeout    = 10 * time.Second
+	responseTimeout = 15 * time.Second
+	totalTimeout    = 30 * time.Second
 
 	maxRetryAfter = 15 * time.Minute
 )
 
 // Client talks to one plane. It is safe for concurrent use.
 type Client struct {
-	base   string
-	gate   string
-	roots  *x509.CertPool // nil means the system's roots
-	http   *http.Client
-	mutual bool // the client presents a certificate instead of a bearer token
-	short  shortForm
+	baseURL       string
+	gateToken     string
+	roots         *x509.CertPool // nil means the system's roots
+	http          *http.Client
+	usesMutualTLS bool // the client presents a certificate instead of a bearer token
+	shortForm     shortForm
 
 	// Receipts, if set before the first request, makes the machine a witness of rollbacks. Every request presents the
 	// receipt, except a short check-in on an open connection (R45).
@@ -63,30 +63,30 @@ type Client struct {
 
 // New returns a client that presents bearer tokens and trusts only p's roots.
 func New(p credential.Plane, gate *wire.CredentialGate, via proxy.Setting) (*Client, error) {
-	tr, err := transport(p, via)
+	tr, err := newTransport(p, via)
 	if err != nil {
 		return nil, err
 	}
-	c := Over(tr, p, gate)
+	c := NewWithTransport(tr, p, gate)
 	c.roots = tr.TLSClientConfig.RootCAs
 	return c, nil
 }
 
 // NewMutual returns a client that authenticates with a client certificate to the listener at url. Each
-// request presents the certificate that source() returns. A connection that was opened with another
+// request presents the certificate that getCertificate() returns. A connection that was opened with another
 // certificate is not used again.
 func NewMutual(p credential.Plane, gate *wire.CredentialGate, via proxy.Setting, url string, source func() *tls.Certificate) (*Client, error) {
 	p.URL = url
-	tr, err := transport(p, via)
+	tr, err := newTransport(p, via)
 	if err != nil {
 		return nil, err
 	}
-	c := Over(&mutualTransport{template: tr, source: source}, p, gate)
-	c.mutual, c.roots = true, tr.TLSClientConfig.RootCAs
+	c := NewWithTransport(&mutualTransport{template: tr, getCertificate: source}, p, gate)
+	c.usesMutualTLS, c.roots = true, tr.TLSClientConfig.RootCAs
 	return c, nil
 }
 
-func transport(p credential.Plane, via proxy.Setting) (*http.Transport, error) {
+func newTransport(p credential.Plane, via proxy.Setting) (*http.Transport, error) {
 	var roots *x509.CertPool // nil means the system's roots
 	if p.RootsPEM != wire.SystemRoots {
 		roots = x509.NewCertPool()
@@ -99,7 +99,7 @@ func transport(p credential.Plane, via proxy.Setting) (*http.Transport, error) {
 		DialContext:            dial,
 		TLSClientConfig:        planecert.Config(p.URL, p.RootsPEM, roots),
 		TLSHandshakeTimeout:    connectTimeout,
-		ResponseHeaderTimeout:  answerTimeout,
+		ResponseHeaderTimeout:  responseTimeout,
 		MaxIdleConns:           2,
 		MaxIdleConnsPerHost:    1,
 		MaxConnsPerHost:        3, // a check-in, the work that follows it, and a request about orders
@@ -110,15 +110,15 @@ func transport(p credential.Plane, via proxy.Setting) (*http.Transport, error) {
 	}, p.RootsPEM), nil
 }
 
-// Over is like New, but sends its requests through tr and ignores p's trust roots.
-func Over(tr http.RoundTripper, p credential.Plane, gate *wire.CredentialGate) *Client {
-	c := &Client{base: strings.TrimRight(p.URL, "/"), http: &http.Client{
+// NewWithTransport is like New, but sends its requests through tr and ignores p's trust roots.
+func NewWithTransport(tr http.RoundTripper, p credential.Plane, gate *wire.CredentialGate) *Client {
+	c := &Client{baseURL: strings.TrimRight(p.URL, "/"), http: &http.Client{
 		Transport:     tr,
 		Timeout:       totalTimeout,
 		CheckRedirect: func(*http.Request, []*http.Request) error { return http.ErrUseLastResponse },
 	}}
 	if gate != nil {
-		c.gate = gate.Value
+		c.gateToken = gate.Value
 	}
 	return c
 }
@@ -147,7 +147,7 @@ func dial(ctx context.Context, network, addr string) (net.Conn, error) {
 
 // Close closes idle connections.
 func (c *Client) Close() {
-	c.short.isOpen.Store(false)
+	c.shortForm.isConnOpen.Store(false)
 	c.http.CloseIdleConnections()
 }
 
@@ -161,11 +161,11 @@ type Refusal struct {
 	Machine    string // the ID of the deleted machine, if Code is CodeRevoked
 	RetryAfter time.Duration
 	Message    string
-	// Want is set if the requested version of a material is not available. It maps each kind of material to the
+	// WantVersions is set if the requested version of a material is not available. It maps each kind of material to the
 	// version that the plane currently distributes.
-	Want      map[string]int64
-	none      bool // the requested material version or order does not exist on the plane
-	malformed bool // the plane cannot read the request
+	WantVersions map[string]int64
+	notFound     bool // the requested material version or order does not exist on the plane
+	badRequest   bool // the plane cannot read the request
 }
 
 func (r *Refusal) Error() string {
@@ -252,8 +252,8 @@ func (c *Client) Material(ctx context.Context, cred credential.Credential, kind 
 	err = c.do(ctx, http.MethodGet, wire.PathMaterial+"/"+kind+"/"+strconv.FormatInt(version, 10), cred, "", nil, m)
 	var r *Refusal
 	switch {
-	case errors.As(err, &r) && r.none:
-		return nil, r.Want[kind], nil
+	case errors.As(err, &r) && r.notFound:
+		return nil, r.WantVersions[kind], nil
 	case err != nil:
 		return nil, 0, err
 	case m.Kind != kind || m.Version != version:
@@ -285,8 +285,8 @@ func (c *Client) Certify(ctx context.Context, cred credential.Credential, req wi
 	return &answer, nil
 }
 
-// AskAgain asks a plane that has forgotten this machine to admit it again, and returns the plane's time.
-func (c *Client) AskAgain(ctx context.Context, cred credential.Credential, req wire.Readmission) (time.Time, error) {
+// RequestReadmission asks a plane that has forgotten this machine to admit it again, and returns the plane's time.
+func (c *Client) RequestReadmission(ctx context.Context, cred credential.Credential, req wire.Readmission) (time.Time, error) {
 	body, err := json.Marshal(req)
 	if err != nil {
 		return time.Time{}, err
@@ -299,7 +299,7 @@ func (c *Client) AskAgain(ctx context.Context, cred credential.Credential, req w
 
 // Reach tests the connection with a request that changes nothing.
 func (c *Client) Reach(ctx context.Context) error {
-	req, err := http.NewRequestWithContext(ctx, http.MethodGet, c.base+wire.PathHealthz, nil)
+	req, err := http.NewRequestWithContext(ctx, http.MethodGet, c.baseURL+wire.PathHealthz, nil)
 	if err != nil {
 		return err
 	}
@@ -307,13 +307,13 @@ func (c *Client) Reach(ctx context.Context) error {
 	c.Receipts.Present(req.Header)
 	resp, err := c.http.Do(req)
 	if err != nil {
-		return c.explain(err)
+		return c.explainError(err)
 	}
 	defer resp.Body.Close()
 
 	io.Copy(io.Discard, io.LimitReader(resp.Body, wire.MaxAnswer))
 	if resp.StatusCode != http.StatusOK {
-		return refusal(resp.StatusCode, nil, nil)
+		return parseRefusal(resp.StatusCode, nil, nil)
 	}
 
 	return nil
@@ -324,7 +324,7 @@ func (c *Client) post(ctx context.Context, path string, cred credential.Credenti
 }
 
 func (c *Client) do(ctx context.Context, method, path string, cred credential.Credential, mark string, body []byte, into any) error {
-	req, err := c.request(ctx, method, path, cred, body)
+	req, err := c.newRequest(ctx, method, path, cred, body)
 	if err != nil {
 		return err
 	}
@@ -353,20 +353,20 @@ func (c *Client) do(ctx context.Context, method, path string, cred credential.Cr
 	return got.decode(into)
 }
 
-// request returns a request with the machine's credential and the gate token.
-func (c *Client) request(ctx context.Context, method, path string, cred credential.Credential, body []byte) (*http.Request, error) {
-	req, err := http.NewRequestWithContext(ctx, method, c.base+path, bytes.NewReader(body))
+// newRequest returns a request with the machine's credential and the gate token.
+func (c *Client) newRequest(ctx context.Context, method, path string, cred credential.Credential, body []byte) (*http.Request, error) {
+	req, err := http.NewRequestWithContext(ctx, method, c.baseURL+path, bytes.NewReader(body))
 	if err != nil {
 		return nil, err
 	}
 
 	// Over a connection with a client certificate, the bearer token is sent only to
 	// request another certificate.
-	if !c.mutual || path == wire.PathCertificate {
+	if !c.usesMutualTLS || path == wire.PathCertificate {
 		req.Header.Set("Authorization", "Bearer "+cred.Machine+"."+cred.Secret.Reveal())
 	}
-	if c.gate != "" {
-		req.Header.Set(wire.HeaderGate, c.gate)
+	if c.gateToken != "" {
+		req.Header.Set(wire.HeaderGate, c.gateToken)
 	}
 
 	// Every request can be repeated safely. This map entry lets net/http retry the request if a reused connection
@@ -391,14 +391,14 @@ func (c *Client) exchange(client *http.Client, req *http.Request, limit int) (re
 		if proxy.Failure(err) == nil {
 			c.Close()
 		}
-		return response{}, c.explain(err)
+		return response{}, c.explainError(err)
 	}
 	defer resp.Body.Close()
 
 	b, err := io.ReadAll(io.LimitReader(resp.Body, int64(limit)+1))
 	if err != nil {
 		c.Close()
-		return response{}, c.explain(err)
+		return response{}, c.explainError(err)
 	}
 
 	if len(b) > limit {
@@ -406,7 +406,7 @@ func (c *Client) exchange(client *http.Client, req *http.Request, limit int) (re
 		return response{}, &Refusal{Status: resp.StatusCode, Message: "the response is too long"}
 	}
 
-	c.short.isOpen.Store(!resp.Close)
+	c.shortForm.isConnOpen.Store(!resp.Close)
 	c.Receipts.Take(resp.Header)
 	return response{resp.StatusCode, resp.Header, b}, nil
 }
@@ -414,7 +414,7 @@ func (c *Client) exchange(client *http.Client, req *http.Request, limit int) (re
 // decode reads the document of a successful response, and returns a Refusal for any other.
 func (r response) decode(into any) error {
 	if r.status != http.StatusOK {
-		return refusal(r.status, r.header, r.body)
+		return parseRefusal(r.status, r.header, r.body)
 	}
 	if err := json.Unmarshal(r.body, into); err != nil {
 		return &Refusal{Status: r.status, Message: "the response is not from the plane: it is not the expected JSON"}
@@ -422,9 +422,9 @@ func (r response) decode(into any) error {
 	return nil
 }
 
-// refusal returns the Refusal for an answer with an error status. It accepts an error code only if the HTTP
+// parseRefusal returns the Refusal for an answer with an error status. It accepts an error code only if the HTTP
 // status matches that code.
-func refusal(status int, header http.Header, body []byte) *Refusal {
+func parseRefusal(status int, header http.Header, body []byte) *Refusal {
 	r := &Refusal{Status: status, Message: "the plane responded with status " + strconv.Itoa(status)}
 	r.RetryAfter = retryafter.Of(header, maxRetryAfter)
 	var doc wire.Error
@@ -439,9 +439,9 @@ func refusal(status int, header http.Header, body []byte) *Refusal {
 	agreed := map[string]int{wire.CodeUnauthorized: 401, wire.CodeBehind: 409, wire.CodeRevoked: 410}
 	switch code := doc.Error.Code; {
 	case code == wire.CodeNotFound && status == http.StatusNotFound:
-		r.none, r.Want = true, doc.Error.Want
+		r.notFound, r.WantVersions = true, doc.Error.Want
 	case code == wire.CodeBadRequest && status == http.StatusBadRequest:
-		r.malformed = true
+		r.badRequest = true
 	case agreed[code] == status:
 		r.Code, r.Machine = code, doc.Error.Machine
 	case status == http.StatusServiceUnavailable || status == http.StatusTooManyRequests:
@@ -464,9 +464,9 @@ func (e *networkError) Unwrap() error { return e.cause }
 // maxErrorText limits the text of a network error, in characters.
 const maxErrorText = 300
 
-// failed returns a network error. The text can come from an unknown server, for example the status line of
+// newNetworkError returns a network error. The text can come from an unknown server, for example the status line of
 // a proxy. Control characters are therefore removed, and a long text is truncated.
-func failed(text string, cause error) *networkError {
+func newNetworkError(text string, cause error) *networkError {
 	n := 0
 	text = strings.Map(func(c rune) rune {
 		if n++; n > maxErrorText || !strconv.IsPrint(c) {
@@ -477,7 +477,7 @@ func failed(text string, cause error) *networkError {
 	return &networkError{text, cause}
 }
 
-func (c *Client) networkError(err error) error {
+func (c *Client) wrapNetworkError(err error) error {
 	var request *url.Error
 	var lookup *net.DNSError
 	var errno syscall.Errno
@@ -487,7 +487,7 @@ func (c *Client) networkError(err error) error {
 		err = request.Err
 	}
 
-	who := "the plane at " + strings.TrimPrefix(c.base, "https://")
+	who := "the plane at " + strings.TrimPrefix(c.baseURL, "https://")
 	text := fmt.Sprintf("cannot reach %s: %s", who, err)
 	switch {
 	case errors.As(err, &lookup):
@@ -498,13 +498,13 @@ func (c *Client) networkError(err error) error {
 		text = who + " did not respond in time"
 	}
 
-	return failed(text, err)
+	return newNetworkError(text, err)
 }
 
-// explain describes the most common failures in words that tell a person what to check.
-func (c *Client) explain(err error) error {
+// explainError describes the most common failures in words that tell a person what to check.
+func (c *Client) explainError(err error) error {
 	if cause := proxy.Failure(err); cause != nil {
-		return failed(cause.Error(), cause)
+		return newNetworkError(cause.Error(), cause)
 	}
 
 	var expired x509.CertificateInvalidError
@@ -515,20 +515,20 @@ func (c *Client) explain(err error) error {
 		if off := c.clockError(err, time.Now()); off != nil {
 			return off
 		}
-		return wrongCertificate("was not issued by the plane's CA, and has expired or is not valid yet", err)
+		return wrongCertificateError("was not issued by the plane's CA, and has expired or is not valid yet", err)
 	case errors.As(err, &unknown):
-		return wrongCertificate("was not issued by the plane's CA", err)
+		return wrongCertificateError("was not issued by the plane's CA", err)
 	case errors.As(err, &name):
-		return wrongCertificate("is for another host name", err)
+		return wrongCertificateError("is for another host name", err)
 	}
 
-	return c.networkError(err)
+	return c.wrapNetworkError(err)
 }
 
-func wrongCertificate(problem string, cause error) error {
+func wrongCertificateError(problem string, cause error) error {
 	text := "the server is not the plane: its certificate " + problem
 	if cert := planecert.Rejected(cause); cert != nil && !planecert.IsFromPlane(cert) {
 		text += " (issuer: " + planecert.Issuer(cert) + "); " + planecert.InspectionHint
 	}
-	return failed(text, cause)
+	return newNetworkError(text, cause)
 }

@@ -175,7 +175,7 @@ func TestHostileMarkDoesNotPreventNextCheckIn(t *testing.T) { // R28
 }
 
 func TestErrorTextIsSafeToPrint(t *testing.T) {
-	got := failed("a\x1b[2J\u009b\u202e\n"+strings.Repeat("b", 10*maxErrorText), io.EOF)
+	got := newNetworkError("a\x1b[2J\u009b\u202e\n"+strings.Repeat("b", 10*maxErrorText), io.EOF)
 	if !strings.HasPrefix(got.Error(), "a[2Jbbb") || len(got.Error()) > maxErrorText || !errors.Is(got, io.EOF) {
 		t.Errorf("error text: got %q, want it cleaned, shortened and wrapping io.EOF", got.Error())
 	}
@@ -255,7 +255,7 @@ func FuzzAnswer(f *testing.F) { // R22
 	f.Add(503, `<html>`, "1e300")
 
 	f.Fuzz(func(t *testing.T, status int, body, after string) {
-		r := refusal(status, http.Header{"Retry-After": {after}}, []byte(body))
+		r := parseRefusal(status, http.Header{"Retry-After": {after}}, []byte(body))
 		if r.RetryAfter < 0 || r.RetryAfter > maxRetryAfter {
 			t.Fatalf("retry after %v", r.RetryAfter)
 		}
@@ -282,7 +282,7 @@ func TestClockErrorNeedsThePlanesCertificate(t *testing.T) { // R22, R27
 		p, doc := fakeplane.StartAt(t, v.ahead)
 		_, err := connect(t, p).CheckIn(t.Context(), cred(doc), mark, []byte("{}"))
 		var off *ClockError
-		if !errors.As(err, &off) || !strings.Contains(err.Error(), v.words) || (off.Off < 0) != (v.ahead > 0) {
+		if !errors.As(err, &off) || !strings.Contains(err.Error(), v.words) || (off.MinOffset < 0) != (v.ahead > 0) {
 			t.Errorf("%s: certificate outside its validity: got %v, want a clock error with the right direction", name, err)
 		}
 

@@ -29,7 +29,7 @@ func TestOnlyNewConnectionAddsReceiptToShortCheckIn(t *testing.T) { // R45
 	defer server.Close()
 
 	file := filepath.Join(t.TempDir(), "receipt")
-	client := Over(new(http.Transport), credential.Plane{URL: server.URL}, nil)
+	client := NewWithTransport(new(http.Transport), credential.Plane{URL: server.URL}, nil)
 	client.Receipts = receipt.Open(file)
 
 	check := func(when string, want ...string) {

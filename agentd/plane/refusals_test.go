@@ -24,7 +24,7 @@ func (p *cannedPlane) RoundTrip(r *http.Request) (*http.Response, error) {
 }
 
 func (p *cannedPlane) client() *Client {
-	return Over(p, credential.Plane{URL: "https://plane.example"}, nil)
+	return NewWithTransport(p, credential.Plane{URL: "https://plane.example"}, nil)
 }
 
 func TestResponseMustMatchRequest(t *testing.T) { // R20, R22, R26, R27
@@ -55,11 +55,11 @@ func TestResponseMustMatchRequest(t *testing.T) { // R20, R22, R26, R27
 func TestRefusalCountsOnlyWithItsStatus(t *testing.T) { // R22
 	for code, own := range map[string]int{wire.CodeUnauthorized: 401, wire.CodeBehind: 409, wire.CodeRevoked: 410} {
 		for _, status := range []int{401, 403, 409, 410, 500, 503} {
-			if got := refusal(status, nil, fmt.Appendf(nil, `{"error": {"code": %q}}`, code)); (got.Code == code) != (status == own) {
+			if got := parseRefusal(status, nil, fmt.Appendf(nil, `{"error": {"code": %q}}`, code)); (got.Code == code) != (status == own) {
 				t.Errorf("%s with status %d: got code %q", code, status, got.Code)
 			}
 		}
-		if got := refusal(own, nil, []byte("<html>")); got.Code != "" {
+		if got := parseRefusal(own, nil, []byte("<html>")); got.Code != "" {
 			t.Errorf("captive portal with status %d: got code %q", own, got.Code)
 		}
 	}
@@ -69,7 +69,7 @@ func TestCheckInWithCertificateOmitsBearerToken(t *testing.T) { // R27
 	for _, mutual := range []bool{false, true} {
 		p := &cannedPlane{status: http.StatusOK, body: `{"machine": "m_1"}`}
 		client := p.client()
-		client.mutual = mutual
+		client.usesMutualTLS = mutual
 		_, err := client.CheckIn(t.Context(), credential.Credential{Machine: "m_1"}, mark, []byte("{}"))
 		if err != nil || (p.bearer == "") != mutual {
 			t.Errorf("mutual %t: sent %q, error %v", mutual, p.bearer, err)

@@ -12,9 +12,9 @@ import (
 	"fleet.example/fleet/core/protocol/wire"
 )
 
-// fullAfterFailure is how many check-ins are sent in full after a short one has failed. A replica or a proxy that
+// fullCheckInsAfterFailure is how many check-ins are sent in full after a short one has failed. A replica or a proxy that
 // refuses the short form therefore costs one more request for this many check-ins.
-const fullAfterFailure = 10
+const fullCheckInsAfterFailure = 10
 
 // errSendFull means that the plane needs the full check-in.
 var errSendFull = errors.New("the plane requested a full check-in")
@@ -22,51 +22,51 @@ var errSendFull = errors.New("the plane requested a full check-in")
 // shortForm decides which check-ins are sent as a wire.ShortCheck (R45). A wrong decision costs one request, because
 // the plane compares the digest itself.
 type shortForm struct {
-	isOpen atomic.Bool // the last response left its connection open
+	isConnOpen atomic.Bool // the last response left its connection open
 
 	mu            sync.Mutex
-	offered       bool             // the last check-in was accepted, by a plane that knows the short form
-	body          wire.ShortDigest // of that check-in
+	isOffered     bool             // the last check-in was accepted, by a plane that knows the short form
+	bodyDigest    wire.ShortDigest // of that check-in
 	fullRemaining int              // how many more check-ins are sent in full
 }
 
-// use reports whether to try the short form for a check-in with this body.
-func (s *shortForm) use(body wire.ShortDigest) bool {
+// shouldUse reports whether to try the short form for a check-in with this body.
+func (s *shortForm) shouldUse(body wire.ShortDigest) bool {
 	s.mu.Lock()
 	defer s.mu.Unlock()
 	if s.fullRemaining > 0 {
 		s.fullRemaining--
 		return false
 	}
-	return s.offered && s.body == body
+	return s.isOffered && s.bodyDigest == body
 }
 
-func (s *shortForm) failed() {
+func (s *shortForm) recordFailure() {
 	s.mu.Lock()
 	defer s.mu.Unlock()
-	s.fullRemaining = fullAfterFailure
+	s.fullRemaining = fullCheckInsAfterFailure
 }
 
-// ended records the outcome of a check-in in either form.
-func (s *shortForm) ended(body wire.ShortDigest, offered bool) {
+// recordOutcome records the outcome of a check-in in either form.
+func (s *shortForm) recordOutcome(body wire.ShortDigest, offered bool) {
 	s.mu.Lock()
 	defer s.mu.Unlock()
-	s.body, s.offered = body, offered
+	s.bodyDigest, s.isOffered = body, offered
 }
 
 // sendCheckIn sends a check-in in the short form if it can. It sends the full check-in at once if the short one gets an
 // answer that neither accepts it, nor judges the credential, nor asks the machine to wait.
 func (c *Client) sendCheckIn(ctx context.Context, cred credential.Credential, mark wire.CheckHeader, body []byte) (answer wire.CheckAnswer, err error) {
 	digest := wire.DigestShort(body)
-	defer func() { c.short.ended(digest, err == nil && answer.Short) }()
+	defer func() { c.shortForm.recordOutcome(digest, err == nil && answer.Short) }()
 
-	if c.short.use(digest) {
+	if c.shortForm.shouldUse(digest) {
 		answer, err = c.sendShort(ctx, cred, wire.ShortCheck{Header: mark, Body: digest})
 		if err == nil {
 			return answer, nil
 		}
 		if !errors.Is(err, errSendFull) {
-			c.short.failed()
+			c.shortForm.recordFailure()
 			var refused *Refusal
 			if !errors.As(err, &refused) || refused.Code != "" {
 				return answer, err
@@ -83,13 +83,13 @@ func (c *Client) sendCheckIn(ctx context.Context, cred credential.Credential, ma
 func (c *Client) sendShort(ctx context.Context, cred credential.Credential, checkIn wire.ShortCheck) (answer wire.CheckAnswer, err error) {
 	var reconnected atomic.Bool
 	trace := &httptrace.ClientTrace{GotConn: func(conn httptrace.GotConnInfo) { reconnected.Store(!conn.Reused) }}
-	req, err := c.request(httptrace.WithClientTrace(ctx, trace), http.MethodPost, wire.PathCheckIn, cred, checkIn.Bytes())
+	req, err := c.newRequest(httptrace.WithClientTrace(ctx, trace), http.MethodPost, wire.PathCheckIn, cred, checkIn.Bytes())
 	if err != nil {
 		return answer, err
 	}
 
 	req.Header.Set("User-Agent", "") // net/http then sends none
-	expectsOpen := c.short.isOpen.Load()
+	expectsOpen := c.shortForm.isConnOpen.Load()
 	if !expectsOpen {
 		c.Receipts.Present(req.Header)
 	}

@@ -41,26 +41,26 @@ const maxFile = 64 << 10
 
 // options are the command-line flags.
 type options struct {
-	data     string
-	json     bool
-	deadline time.Duration
-	each     time.Duration
+	dataDir      string
+	json         bool
+	deadline     time.Duration
+	probeTimeout time.Duration
 }
 
-// BuiltIn holds the probes that are part of this program, by name.
-type BuiltIn map[string]sdk.Probe
+// BuiltInProbes holds the probes that are part of this program, by name.
+type BuiltInProbes map[string]sdk.Probe
 
 // Main runs the program and returns its exit code. The code is 0 if the document was
 // printed, even if the probes found problems.
-func Main(args []string, version string, builtIn BuiltIn, stdout, stderr io.Writer) int {
+func Main(args []string, version string, builtIn BuiltInProbes, stdout, stderr io.Writer) int {
 	stdout, stderr = printable.Lines(stdout), printable.Lines(stderr) // escape control characters, because some of the text comes from plugins
 	var o options
 	f := flag.NewFlagSet("agentd-probes", flag.ContinueOnError)
 	f.SetOutput(stderr)
-	f.StringVar(&o.data, "data", "", "absolute path of the agent's data `directory`")
+	f.StringVar(&o.dataDir, "data", "", "absolute path of the agent's data `directory`")
 	f.BoolVar(&o.json, "json", false, "print the fleet.findings/v1 document")
 	f.DurationVar(&o.deadline, "timeout", 45*time.Second, "time limit for all probes together")
-	f.DurationVar(&o.each, "probe-timeout", 15*time.Second, "time limit for one probe")
+	f.DurationVar(&o.probeTimeout, "probe-timeout", 15*time.Second, "time limit for one probe")
 
 	show := f.Bool("version", false, "print the version")
 	if err := f.Parse(args[1:]); err != nil {
@@ -72,7 +72,7 @@ func Main(args []string, version string, builtIn BuiltIn, stdout, stderr io.Writ
 		return 0
 	}
 
-	if f.NArg() > 0 || !filepath.IsAbs(o.data) || o.deadline <= 0 || o.each <= 0 {
+	if f.NArg() > 0 || !filepath.IsAbs(o.dataDir) || o.deadline <= 0 || o.probeTimeout <= 0 {
 		fmt.Fprintln(stderr, "agentd-probes: usage: agentd-probes --data DIR [--json] [--timeout D] [--probe-timeout D]")
 		return 2
 	}
@@ -85,7 +85,7 @@ func Main(args []string, version string, builtIn BuiltIn, stdout, stderr io.Writ
 	return 0
 }
 
-func run(o options, version string, builtIn BuiltIn, stdout, stderr io.Writer) error {
+func run(o options, version string, builtIn BuiltInProbes, stdout, stderr io.Writer) error {
 	ctx, stop := signal.NotifyContext(context.Background(), os.Interrupt, syscall.SIGTERM)
 	defer stop()
 
@@ -97,7 +97,7 @@ func run(o options, version string, builtIn BuiltIn, stdout, stderr io.Writer) e
 		return fmt.Errorf("cannot find the plugins: %w", err)
 	}
 
-	facts, runBase, err := gather(o.data)
+	facts, runBase, err := gatherFacts(o.dataDir)
 	if err != nil {
 		return err
 	}
@@ -109,33 +109,33 @@ func run(o options, version string, builtIn BuiltIn, stdout, stderr io.Writer) e
 
 	c := plugin.ForMachine(exe, runBase)
 	c.Version = version
-	c.KeepDir = filepath.Join(o.data, plugin.KeptDirName)
+	c.KeepDir = filepath.Join(o.dataDir, plugin.KeptDirName)
 	c.Log = hclog.New(&hclog.LoggerOptions{Name: "agentd-probes", Level: hclog.Info, Output: stderr, DisableTime: true})
-	c.Stderr = plugin.StderrLog{Data: o.data}
+	c.Stderr = plugin.StderrLog{Data: o.dataDir}
 
-	doc, err := Findings(ctx, c, builtIn, &localhost.Host{F: facts}, o.each)
+	doc, err := RunProbes(ctx, c, builtIn, &localhost.Host{F: facts}, o.probeTimeout)
 	if err != nil {
 		return err
 	}
 	if !o.json {
-		return print(stdout, doc)
+		return printFindings(stdout, doc)
 	}
 
 	return json.NewEncoder(stdout).Encode(doc)
 }
 
-// formerNeeds supplies default values for old service records, which lack the Needs field. New service managers
+// legacyNeeds supplies default values for old service records, which lack the Needs field. New service managers
 // do not have to be added here.
-var formerNeeds = map[string][]string{
+var legacyNeeds = map[string][]string{
 	"systemd": {sdk.NeedLinger},
 	"launchd": {sdk.NeedFirstLogin},
 	"plain":   {sdk.NeedBackground, sdk.NeedCrontab},
 }
 
-// gather builds the sdk.Facts that the probes receive. It queries the system and reads the JSON documents in the
+// gatherFacts builds the sdk.Facts that the probes receive. It queries the system and reads the JSON documents in the
 // data directory. A missing document is ignored. An unreadable document is an error, because the probes would
 // otherwise overlook problems. The second result is the agent's runtime directory, or "" if it does not exist.
-func gather(data string) (sdk.Facts, string, error) {
+func gatherFacts(data string) (sdk.Facts, string, error) {
 	f, err := localhost.Gather()
 	if err != nil {
 		return f, "", err
@@ -143,20 +143,20 @@ func gather(data string) (sdk.Facts, string, error) {
 
 	f.DataDir = data
 	var service wire.ServiceRecord
-	if err := read(filepath.Join(data, agentpath.ServiceFile), wire.SchemaService, &service.Schema, &service); err != nil {
+	if err := readDocument(filepath.Join(data, agentpath.ServiceFile), wire.SchemaService, &service.Schema, &service); err != nil {
 		return f, "", err
 	}
 
 	f.Scope, f.ServiceManager, f.ServiceNeeds = sdk.Scope(service.Scope), service.Manager, service.Needs
 	if f.ServiceNeeds == nil {
-		f.ServiceNeeds = formerNeeds[service.Manager]
+		f.ServiceNeeds = legacyNeeds[service.Manager]
 	}
 	if service.Account != "" {
 		f.User = service.Account
 	}
 
 	var known wire.AgentFacts
-	if err := read(filepath.Join(data, agentpath.FactsFile), wire.SchemaAgentFacts, &known.Schema, &known); err != nil {
+	if err := readDocument(filepath.Join(data, agentpath.FactsFile), wire.SchemaAgentFacts, &known.Schema, &known); err != nil {
 		return f, "", err
 	}
 
@@ -177,9 +177,9 @@ func gather(data string) (sdk.Facts, string, error) {
 	return f, base, nil
 }
 
-// read decodes the JSON document at path into v. A missing document is not an error, but a schema other than
+// readDocument decodes the JSON document at path into v. A missing document is not an error, but a schema other than
 // `want` is. `schema` must point to v's schema field.
-func read(path, want string, schema *string, v any) error {
+func readDocument(path, want string, schema *string, v any) error {
 	file, err := os.Open(path)
 	if errors.Is(err, fs.ErrNotExist) {
 		return nil
@@ -199,9 +199,9 @@ func read(path, want string, schema *string, v any) error {
 	return nil
 }
 
-// Findings runs every probe in the catalog once. If a probe cannot run, the result contains the reason, because
+// RunProbes runs every probe in the catalog once. If a probe cannot run, the result contains the reason, because
 // a machine must not look ready if one of its probes did not run.
-func Findings(ctx context.Context, c *plugin.Catalog, builtIn BuiltIn, h sdk.Host, each time.Duration) (wire.Findings, error) {
+func RunProbes(ctx context.Context, c *plugin.Catalog, builtIn BuiltInProbes, h sdk.Host, probeTimeout time.Duration) (wire.Findings, error) {
 	doc := wire.Findings{Schema: wire.SchemaFindings, Probes: []wire.ProbeFindings{}}
 	found, _, err := c.Discover()
 	if err != nil {
@@ -214,7 +214,7 @@ func Findings(ctx context.Context, c *plugin.Catalog, builtIn BuiltIn, h sdk.Hos
 		}
 
 		p := wire.ProbeFindings{Name: f.Name, Findings: []wire.Blocker{}}
-		got, err := one(ctx, c, f, builtIn[f.Name], h, each)
+		got, err := runProbe(ctx, c, f, builtIn[f.Name], h, probeTimeout)
 		if err != nil {
 			p.Error = err.Error()
 		} else {
@@ -236,10 +236,10 @@ func Findings(ctx context.Context, c *plugin.Catalog, builtIn BuiltIn, h sdk.Hos
 	return doc, nil
 }
 
-// one runs a probe. builtIn is this program's probe of the same name, or nil. If the plugin is a link to this program,
+// runProbe runs a probe. builtIn is this program's probe of the same name, or nil. If the plugin is a link to this program,
 // the probe runs in this process, because a second process would cost several times as much as the probe.
-func one(ctx context.Context, c *plugin.Catalog, f plugin.Found, builtIn sdk.Probe, h sdk.Host, each time.Duration) ([]sdk.Finding, error) {
-	ctx, cancel := context.WithTimeout(ctx, each)
+func runProbe(ctx context.Context, c *plugin.Catalog, f plugin.Found, builtIn sdk.Probe, h sdk.Host, probeTimeout time.Duration) ([]sdk.Finding, error) {
+	ctx, cancel := context.WithTimeout(ctx, probeTimeout)
 	defer cancel()
 
 	if builtIn != nil && f.State == plugin.StateTaken && isThisProgram(f.Path) {
@@ -289,8 +289,8 @@ func runBuiltIn(ctx context.Context, probe sdk.Probe, h sdk.Host) ([]sdk.Finding
 	}
 }
 
-// print writes the findings as human-readable text.
-func print(w io.Writer, doc wire.Findings) error {
+// printFindings writes the findings as human-readable text.
+func printFindings(w io.Writer, doc wire.Findings) error {
 	for _, p := range doc.Probes {
 		if !p.OK {
 			if _, err := fmt.Fprintf(w, "%s: failed: %s\n", p.Name, strings.ReplaceAll(p.Error, "\n", "\n  ")); err != nil {

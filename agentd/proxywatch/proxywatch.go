@@ -27,17 +27,17 @@ const (
 
 // Watcher tests the proxy settings. After Init, it is safe for concurrent use, and only Run blocks.
 type Watcher struct {
-	Data string // the agent's data directory
-	// Current returns the setting in use, and whether it sends the plane's requests through a proxy.
-	Current func() (_ proxy.Setting, usesProxy bool)
-	// Reach opens a new connection to the plane. It must have its own deadline.
-	Reach func(context.Context, proxy.Setting) error
-	// Changed is called when the result of IsRejected changes, and Adopted when the next setting has become the stored one.
-	Changed, Adopted func()
-	Log              hclog.Logger
+	DataDir string // the agent's data directory
+	// CurrentSetting returns the setting in use, and whether it sends the plane's requests through a proxy.
+	CurrentSetting func() (_ proxy.Setting, usesProxy bool)
+	// ReachPlane opens a new connection to the plane. It must have its own deadline.
+	ReachPlane func(context.Context, proxy.Setting) error
+	// OnRejectionChange is called when the result of IsRejected changes, and OnAdopted when the next setting has become the stored one.
+	OnRejectionChange, OnAdopted func()
+	Log                          hclog.Logger
 
-	failed, reset     chan struct{}
-	suspect, rejected atomic.Bool
+	failed, reset         chan struct{}
+	isSuspected, rejected atomic.Bool
 }
 
 // Init must be called before any other method.
@@ -49,19 +49,19 @@ func (w *Watcher) Init() {
 // IsRejected reports whether the proxy rejected its credentials in the last test.
 func (w *Watcher) IsRejected() bool { return w.rejected.Load() }
 
-// Failed reports a failure that the user hears about anyway. It leads to a test only if there is a next setting.
-func (w *Watcher) Failed() { signal(w.failed) }
+// ReportFailure reports a failure that the user hears about anyway. It leads to a test only if there is a next setting.
+func (w *Watcher) ReportFailure() { trySignal(w.failed) }
 
-// Suspect is like Failed, but also leads to a test without a next setting.
-func (w *Watcher) Suspect() {
-	w.suspect.Store(true)
-	signal(w.failed)
+// ReportSuspicion is like ReportFailure, but also leads to a test without a next setting.
+func (w *Watcher) ReportSuspicion() {
+	w.isSuspected.Store(true)
+	trySignal(w.failed)
 }
 
-// Reset is like Failed, and skips the current delay. Call it when either setting may have changed.
-func (w *Watcher) Reset() { signal(w.reset) }
+// Reset is like ReportFailure, and skips the current delay. Call it when either setting may have changed.
+func (w *Watcher) Reset() { trySignal(w.reset) }
 
-func signal(c chan struct{}) {
+func trySignal(c chan struct{}) {
 	select {
 	case c <- struct{}{}:
 	default:
@@ -79,7 +79,7 @@ func (w *Watcher) Run(ctx context.Context) {
 		}
 
 		for delay, again := minTestDelay, true; again; delay = min(2*delay, maxTestDelay) {
-			if again = w.test(ctx); !again {
+			if again = w.testSettings(ctx); !again {
 				delay = minTestDelay // a failure that is not the proxy's fault must not cause a stream of tests
 			}
 
@@ -94,38 +94,38 @@ func (w *Watcher) Run(ctx context.Context) {
 	}
 }
 
-// test reports whether another test is needed.
-func (w *Watcher) test(ctx context.Context) (again bool) {
-	next, err := proxy.LoadNext(w.Data)
+// testSettings reports whether another test is needed.
+func (w *Watcher) testSettings(ctx context.Context) (again bool) {
+	next, err := proxy.LoadNext(w.DataDir)
 	if err != nil {
 		w.Log.Warn("the next proxy setting is ignored", "error", err)
 	}
 
-	current, usesProxy := w.Current()
-	isSuspect := w.suspect.Swap(false) && usesProxy
+	current, usesProxy := w.CurrentSetting()
+	isSuspect := w.isSuspected.Swap(false) && usesProxy
 	if next == nil && !isSuspect && !w.IsRejected() {
 		return false
 	}
 
-	err = w.Reach(ctx, current)
+	err = w.ReachPlane(ctx, current)
 	isBroken := proxy.IsUnusable(err) || (err != nil && !usesProxy)
-	if isBroken && next != nil && w.adopt(ctx, *next) {
+	if isBroken && next != nil && w.adoptNext(ctx, *next) {
 		err = nil
 		isBroken = false
 	}
 
 	rejected := proxy.RejectsCredentials(err) || (w.IsRejected() && proxy.IsUnusable(err)) // a timeout proves nothing
 	if w.rejected.Swap(rejected) != rejected {
-		w.Changed()
+		w.OnRejectionChange()
 	}
 
 	return rejected || (isBroken && next != nil)
 }
 
-func (w *Watcher) adopt(ctx context.Context, next proxy.Setting) bool {
-	err := w.Reach(ctx, next)
+func (w *Watcher) adoptNext(ctx context.Context, next proxy.Setting) bool {
+	err := w.ReachPlane(ctx, next)
 	if err == nil {
-		err = next.AdoptNext(w.Data)
+		err = next.AdoptNext(w.DataDir)
 	}
 	if err != nil {
 		w.Log.Warn("cannot switch to the next proxy setting", "error", err)
@@ -133,6 +133,6 @@ func (w *Watcher) adopt(ctx context.Context, next proxy.Setting) bool {
 	}
 
 	w.Log.Info("switched to the next proxy setting")
-	w.Adopted()
+	w.OnAdopted()
 	return true
 }

@@ -54,9 +54,9 @@ func TestWatcherSwitchesOnlyFromBrokenToWorkingSetting(t *testing.T) {
 		t.Run(c.name, func(t *testing.T) {
 			synctest.Test(t, func(t *testing.T) {
 				var got outcome
-				w := &Watcher{Data: t.TempDir(), Log: hclog.NewNullLogger(), Changed: func() {}, Adopted: func() { got.adopted = true }}
-				w.Current = func() (proxy.Setting, bool) { return proxy.Setting{}, !c.direct }
-				w.Reach = func(_ context.Context, s proxy.Setting) error {
+				w := &Watcher{DataDir: t.TempDir(), Log: hclog.NewNullLogger(), OnRejectionChange: func() {}, OnAdopted: func() { got.adopted = true }}
+				w.CurrentSetting = func() (proxy.Setting, bool) { return proxy.Setting{}, !c.direct }
+				w.ReachPlane = func(_ context.Context, s proxy.Setting) error {
 					if s.Chosen {
 						got.next++
 						return c.next
@@ -67,13 +67,13 @@ func TestWatcherSwitchesOnlyFromBrokenToWorkingSetting(t *testing.T) {
 				w.Init()
 
 				if !c.noNext {
-					if err := (proxy.Setting{Chosen: true}).StoreNext(w.Data); err != nil {
+					if err := (proxy.Setting{Chosen: true}).StoreNext(w.DataDir); err != nil {
 						t.Fatal(err)
 					}
 				}
-				w.Failed()
+				w.ReportFailure()
 				if c.suspect {
-					w.Suspect()
+					w.ReportSuspicion()
 				}
 
 				ctx, cancel := context.WithTimeout(t.Context(), time.Hour)
@@ -81,7 +81,7 @@ func TestWatcherSwitchesOnlyFromBrokenToWorkingSetting(t *testing.T) {
 				w.Run(ctx)
 
 				got.rejected = w.IsRejected()
-				if stored, _ := proxy.Load(w.Data); got != c.want || (stored != nil) != c.want.adopted {
+				if stored, _ := proxy.Load(w.DataDir); got != c.want || (stored != nil) != c.want.adopted {
 					t.Errorf("got %+v and the stored setting %v, want %+v", got, stored, c.want)
 				}
 			})

@@ -17,18 +17,18 @@ const (
 	maxFailureDetail = 400
 )
 
-// failures describes the probes that failed in the last run.
-type failures struct {
-	errors  map[string]string // by the name of the probe
-	unknown bool              // one of them has no earlier result
-	runs    int               // how many runs in a row have had a failure
-	asked   bool              // a user requested the last run
+// probeFailures describes the probes that failed in the last run.
+type probeFailures struct {
+	errorByProbe       map[string]string // by the name of the probe
+	lacksEarlierResult bool              // one of them has no earlier result
+	consecutiveRuns    int               // how many runs in a row have had a failure
+	userRequested      bool              // a user requested the last run
 }
 
-// note records the failures of a run, and logs those that are new.
-func (f *failures) note(log hclog.Logger, errors map[string]string, unknown bool) {
+// recordRun records the failures of a run, and logs those that are new.
+func (f *probeFailures) recordRun(log hclog.Logger, errors map[string]string, unknown bool) {
 	for name, why := range errors {
-		switch last, known := f.errors[name]; {
+		switch last, known := f.errorByProbe[name]; {
 		case known && last == why:
 		case name == allProbes:
 			log.Warn("cannot run the probes; keeping their last results", "error", why)
@@ -37,31 +37,31 @@ func (f *failures) note(log hclog.Logger, errors map[string]string, unknown bool
 		}
 	}
 
-	f.errors, f.unknown = errors, unknown
-	f.runs++
+	f.errorByProbe, f.lacksEarlierResult = errors, unknown
+	f.consecutiveRuns++
 	if len(errors) == 0 {
-		f.runs = 0
+		f.consecutiveRuns = 0
 	}
 }
 
 // blockers returns the blocker probe_failed, or nothing. The machine must not look ready while a probe has never
 // returned a result (R15). Otherwise the blocker only warns. A probe can miss its deadline on a busy machine, so a
 // first failure shows only if a user requested the run.
-func (f *failures) blockers() []wire.Blocker {
+func (f *probeFailures) blockers() []wire.Blocker {
 	severity := wire.SeverityBlock
-	if !f.unknown {
-		if f.runs == 0 || f.runs == 1 && !f.asked {
+	if !f.lacksEarlierResult {
+		if f.consecutiveRuns == 0 || f.consecutiveRuns == 1 && !f.userRequested {
 			return nil
 		}
 		severity = wire.SeverityWarn
 	}
 
 	var reasons []string
-	for _, name := range slices.Sorted(maps.Keys(f.errors)) {
+	for _, name := range slices.Sorted(maps.Keys(f.errorByProbe)) {
 		if name == allProbes {
-			reasons = append(reasons, f.errors[name])
+			reasons = append(reasons, f.errorByProbe[name])
 		} else {
-			reasons = append(reasons, "the probe "+name+" failed: "+f.errors[name])
+			reasons = append(reasons, "the probe "+name+" failed: "+f.errorByProbe[name])
 		}
 	}
 
@@ -76,6 +76,6 @@ func (k *Keeper) FailedProbes() []string {
 	k.mu.Lock()
 	defer k.mu.Unlock()
 
-	names := slices.Sorted(maps.Keys(k.failures.errors))
+	names := slices.Sorted(maps.Keys(k.failures.errorByProbe))
 	return slices.DeleteFunc(names, func(name string) bool { return name == allProbes })
 }

@@ -37,15 +37,15 @@ import (
 const (
 	// ProbeInterval is the time between two runs of the probes.
 	ProbeInterval = 5 * time.Minute
-	// firstRetry is the delay before the next run once a probe has found a blocker. The delay doubles after
+	// firstRetryDelay is the delay before the next run once a probe has found a blocker. The delay doubles after
 	// each run until it reaches the normal interval, ProbeInterval.
-	firstRetry = 15 * time.Second
-	// numbersFor limits how often a blocker is updated when only a number in its text, such as the free bytes,
+	firstRetryDelay = 15 * time.Second
+	// numbersUpdateInterval limits how often a blocker is updated when only a number in its text, such as the free bytes,
 	// has changed. The limit applies to scheduled probe runs. Without it, an idle machine with a warning would
 	// send a different check-in body after every run.
-	numbersFor = 30 * time.Minute
-	deadline   = time.Minute
-	maxOutput  = 1 << 20
+	numbersUpdateInterval = 30 * time.Minute
+	probeRunTimeout       = time.Minute
+	maxOutput             = 1 << 20
 	// maxProbeLog limits what one run of the probes adds to the agent's log, in bytes.
 	maxProbeLog = 16 << 10
 )
@@ -53,39 +53,39 @@ const (
 // Keeper holds the current blockers.
 type Keeper struct {
 	Program string // the path of agentd-probes
-	Data    string
+	DataDir string
 	Env     []string
-	// Own returns the blockers that agentd itself detects. It may access the disk.
-	Own func() []wire.Blocker
-	// Facts writes the probes' input file. It is called before each probe run.
-	Facts func()
-	// Changed is called when a blocker appears, disappears or changes its severity.
-	Changed func()
-	Log     hclog.Logger
+	// OwnBlockers returns the blockers that agentd itself detects. It may access the disk.
+	OwnBlockers func() []wire.Blocker
+	// WriteFacts writes the probes' input file. It is called before each probe run.
+	WriteFacts func()
+	// OnBlockerChange is called when a blocker appears, disappears or changes its severity.
+	OnBlockerChange func()
+	Log             hclog.Logger
 
-	ask       chan chan struct{}
-	soon      chan struct{}
-	looking   sync.Mutex
-	numbersAt time.Time                 // when byProbe was last replaced; used only by Run's goroutine
-	asked     bool                      // a caller of Now waits for this run; likewise
-	logged    string                    // the last output that logOutput logged, without its numbers; likewise
-	stored    map[string][]wire.Blocker // the content of storedFile; likewise
+	runNowRequests   chan chan struct{}
+	runRequested     chan struct{}
+	ownMu            sync.Mutex
+	numbersUpdatedAt time.Time                 // when byProbe was last replaced; used only by Run's goroutine
+	userRequested    bool                      // a caller of ProbeNow waits for this run; likewise
+	lastLoggedOutput string                    // the last output that logOutput logged, without its numbers; likewise
+	storedBlockers   map[string][]wire.Blocker // the content of storedFile; likewise
 
 	mu          sync.Mutex
-	probed      bool // the probes have run at least once, with or without success
-	hasNotified bool // Changed has been called since the probes first ran
+	hasProbed   bool // the probes have run at least once, with or without success
+	hasNotified bool // OnBlockerChange has been called since the probes first ran
 	byProbe     map[string][]wire.Blocker
-	own         []wire.Blocker
-	ownCodes    []string // every blocker code that Own has returned; used only until the probes have run
-	failures    failures
+	ownBlockers []wire.Blocker
+	ownCodes    []string // every blocker code that OwnBlockers has returned; used only until the probes have run
+	failures    probeFailures
 	blockers    []wire.Blocker
 }
 
 // Init must be called before any other method.
 func (k *Keeper) Init() {
-	k.ask, k.soon = make(chan chan struct{}), make(chan struct{}, 1)
+	k.runNowRequests, k.runRequested = make(chan chan struct{}), make(chan struct{}, 1)
 	k.byProbe = map[string][]wire.Blocker{}
-	k.stored = readStored(k.Data)
+	k.storedBlockers = readStoredBlockers(k.DataDir)
 }
 
 // Run runs the probes at once, then regularly and on request, until the context
@@ -93,10 +93,10 @@ func (k *Keeper) Init() {
 func (k *Keeper) Run(ctx context.Context) { k.schedule(ctx, k.probe) }
 
 func (k *Keeper) schedule(ctx context.Context, probe func(context.Context)) {
-	retries := backoff.Delays{First: firstRetry, Limit: ProbeInterval}
+	retries := backoff.Delays{First: firstRetryDelay, Limit: ProbeInterval}
 	var done chan struct{}
 	for {
-		k.asked = done != nil
+		k.userRequested = done != nil
 		probe(ctx)
 		if ctx.Err() != nil {
 			return
@@ -108,7 +108,7 @@ func (k *Keeper) schedule(ctx context.Context, probe func(context.Context)) {
 		}
 
 		wait := ProbeInterval
-		if k.blocked() {
+		if k.isBlockedByProbes() {
 			wait = retries.Next()
 		} else {
 			retries.Reset()
@@ -119,18 +119,18 @@ func (k *Keeper) schedule(ctx context.Context, probe func(context.Context)) {
 			return
 		case <-time.After(wait + rand.N(wait/10)): // add jitter, so that machines do not all probe at once
 			continue
-		case <-k.soon:
-		case done = <-k.ask:
+		case <-k.runRequested:
+		case done = <-k.runNowRequests:
 			retries.Reset() // a requested run suggests that someone is fixing the problem, so retry soon
 		}
 
-		k.numbersAt = time.Time{}
+		k.numbersUpdatedAt = time.Time{}
 	}
 }
 
-// blocked reports whether a probe has found a blocking problem or has failed. It ignores the
+// isBlockedByProbes reports whether a probe has found a blocking problem or has failed. It ignores the
 // blockers that agentd itself detects, because they clear without a probe run.
-func (k *Keeper) blocked() bool {
+func (k *Keeper) isBlockedByProbes() bool {
 	k.mu.Lock()
 	defer k.mu.Unlock()
 	for _, found := range k.byProbe {
@@ -138,7 +138,7 @@ func (k *Keeper) blocked() bool {
 			return true
 		}
 	}
-	return !k.probed || k.failures.runs > 0
+	return !k.hasProbed || k.failures.consecutiveRuns > 0
 }
 
 // sameButForNumbers reports whether two blockers differ at most in the numbers in their Detail texts.
@@ -151,11 +151,11 @@ func sameFindings(a, b map[string][]wire.Blocker) bool {
 	return maps.EqualFunc(a, b, func(x, y []wire.Blocker) bool { return slices.EqualFunc(x, y, sameButForNumbers) })
 }
 
-// Now runs the probes, and waits until they have finished or the context ends.
-func (k *Keeper) Now(ctx context.Context) error {
+// ProbeNow runs the probes, and waits until they have finished or the context ends.
+func (k *Keeper) ProbeNow(ctx context.Context) error {
 	done := make(chan struct{})
 	select {
-	case k.ask <- done:
+	case k.runNowRequests <- done:
 	case <-ctx.Done():
 		return ctx.Err()
 	}
@@ -171,28 +171,28 @@ func (k *Keeper) Now(ctx context.Context) error {
 // ProbeSoon makes the probes run again, because their result has probably changed. It does not wait.
 func (k *Keeper) ProbeSoon() {
 	select {
-	case k.soon <- struct{}{}:
+	case k.runRequested <- struct{}{}:
 	default:
 	}
 }
 
 func (k *Keeper) probe(ctx context.Context) {
-	k.Facts()
-	doc, err := k.run(ctx)
+	k.WriteFacts()
+	doc, err := k.execProbes(ctx)
 	if ctx.Err() != nil {
 		return
 	}
 
-	k.takeOwn()
+	k.refreshOwn()
 	k.mu.Lock()
 	failed := map[string]string{}
 
 	unknown := false // a probe has failed that has never returned a result
 	if err != nil {
 		failed[allProbes] = err.Error()
-		unknown = len(k.byProbe) == 0 || k.failures.unknown
-		if !k.probed {
-			maps.Copy(k.byProbe, k.stored)
+		unknown = len(k.byProbe) == 0 || k.failures.lacksEarlierResult
+		if !k.hasProbed {
+			maps.Copy(k.byProbe, k.storedBlockers)
 		}
 	} else {
 		found := map[string][]wire.Blocker{}
@@ -205,53 +205,53 @@ func (k *Keeper) probe(ctx context.Context) {
 			failed[p.Name] = p.Error
 			if last, ok := k.byProbe[p.Name]; ok {
 				found[p.Name] = last
-			} else if last, ok := k.stored[p.Name]; ok && !k.probed {
+			} else if last, ok := k.storedBlockers[p.Name]; ok && !k.hasProbed {
 				found[p.Name] = last
 			} else {
 				unknown = true
 			}
 		}
 
-		if time.Since(k.numbersAt) >= numbersFor || !sameFindings(found, k.byProbe) {
-			k.byProbe, k.numbersAt = found, time.Now()
+		if time.Since(k.numbersUpdatedAt) >= numbersUpdateInterval || !sameFindings(found, k.byProbe) {
+			k.byProbe, k.numbersUpdatedAt = found, time.Now()
 		}
 	}
 
-	k.failures.note(k.Log, failed, unknown)
-	k.failures.asked = k.asked
-	k.probed = true
-	holding := vendorBlocks(k.byProbe)
+	k.failures.recordRun(k.Log, failed, unknown)
+	k.failures.userRequested = k.userRequested
+	k.hasProbed = true
+	holding := vendorBlockers(k.byProbe)
 	k.mu.Unlock()
 
 	k.mergeBlockers()
-	k.store(holding)
+	k.storeBlockers(holding)
 }
 
-// Recheck updates the blockers that agentd itself detects. It does not run the
+// RecheckOwn updates the blockers that agentd itself detects. It does not run the
 // probes.
-func (k *Keeper) Recheck() {
-	k.takeOwn()
+func (k *Keeper) RecheckOwn() {
+	k.refreshOwn()
 	k.mergeBlockers()
 }
 
-// takeOwn refreshes the blockers that agentd itself detects. It holds a lock while calling k.Own, so that an
+// refreshOwn refreshes the blockers that agentd itself detects. It holds a lock while calling k.OwnBlockers, so that an
 // older result never replaces a newer one.
-func (k *Keeper) takeOwn() {
-	k.looking.Lock()
-	defer k.looking.Unlock()
-	own := k.Own()
+func (k *Keeper) refreshOwn() {
+	k.ownMu.Lock()
+	defer k.ownMu.Unlock()
+	own := k.OwnBlockers()
 	k.mu.Lock()
 	defer k.mu.Unlock()
-	k.own = own
+	k.ownBlockers = own
 	for _, b := range own {
-		if !k.probed && !slices.Contains(k.ownCodes, b.Code) {
+		if !k.hasProbed && !slices.Contains(k.ownCodes, b.Code) {
 			k.ownCodes = append(k.ownCodes, b.Code)
 		}
 	}
 }
 
 // mergeBlockers merges agentd's own blockers with those from the probes. Existing blockers keep their `Since` timestamps. It
-// calls k.Changed if the codes or severities have changed, and also after the first run of the probes.
+// calls k.OnBlockerChange if the codes or severities have changed, and also after the first run of the probes.
 func (k *Keeper) mergeBlockers() {
 	k.mu.Lock()
 	since := map[string]*wire.Time{}
@@ -260,12 +260,12 @@ func (k *Keeper) mergeBlockers() {
 	}
 
 	now := &wire.Time{Time: time.Now()}
-	blockers := append([]wire.Blocker{}, k.own...)
+	blockers := append([]wire.Blocker{}, k.ownBlockers...)
 	blockers = append(blockers, k.failures.blockers()...)
 	for _, found := range k.byProbe {
 		for _, b := range found {
 			// If agentd and a probe report the same code, prefer agentd's blocker, which is more recent.
-			if !slices.ContainsFunc(k.own, func(own wire.Blocker) bool { return own.Code == b.Code }) {
+			if !slices.ContainsFunc(k.ownBlockers, func(own wire.Blocker) bool { return own.Code == b.Code }) {
 				blockers = append(blockers, b)
 			}
 		}
@@ -284,13 +284,13 @@ func (k *Keeper) mergeBlockers() {
 		same = blockers[i].Code == k.blockers[i].Code && blockers[i].Severity == k.blockers[i].Severity
 	}
 
-	first := k.probed && !k.hasNotified // going from "unknown" to "no blockers" is also a change
-	k.hasNotified = k.probed
+	first := k.hasProbed && !k.hasNotified // going from "unknown" to "no blockers" is also a change
+	k.hasNotified = k.hasProbed
 	k.blockers = blockers
 	k.mu.Unlock()
 
 	if !same || first {
-		k.Changed()
+		k.OnBlockerChange()
 	}
 }
 
@@ -302,9 +302,9 @@ func (k *Keeper) Snapshot() (r *wire.CheckReadiness, own []string) {
 	k.mu.Lock()
 	defer k.mu.Unlock()
 
-	if !k.probed {
+	if !k.hasProbed {
 		own = slices.Clone(k.ownCodes)
-		if len(k.own) == 0 {
+		if len(k.ownBlockers) == 0 {
 			return nil, own
 		}
 	}
@@ -321,57 +321,57 @@ func (k *Keeper) Snapshot() (r *wire.CheckReadiness, own []string) {
 func (k *Keeper) Blockers() ([]wire.Blocker, bool) {
 	k.mu.Lock()
 	defer k.mu.Unlock()
-	return append([]wire.Blocker{}, k.blockers...), k.probed
+	return append([]wire.Blocker{}, k.blockers...), k.hasProbed
 }
 
-// run runs agentd-probes and parses its output.
-func (k *Keeper) run(ctx context.Context) (*wire.Findings, error) {
+// execProbes runs agentd-probes and parses its output.
+func (k *Keeper) execProbes(ctx context.Context) (*wire.Findings, error) {
 	if _, err := os.Stat(k.Program); err != nil {
 		return nil, errors.New("agentd-probes is missing")
 	}
 
-	ctx, cancel := context.WithTimeout(ctx, deadline)
+	ctx, cancel := context.WithTimeout(ctx, probeRunTimeout)
 	defer cancel()
 
-	cmd := exec.CommandContext(ctx, k.Program, "--data", k.Data, "--json")
+	cmd := exec.CommandContext(ctx, k.Program, "--data", k.DataDir, "--json")
 	cmd.Env = k.Env
 	cmd.Dir = "/"
 	cmd.Cancel = func() error { return cmd.Process.Signal(os.Interrupt) }
 	cmd.WaitDelay = 5 * time.Second
 	out, errOut := &limitedBuffer{max: maxOutput}, &limitedBuffer{max: maxProbeLog}
 	cmd.Stdout, cmd.Stderr = out, errOut
-	err := oom.Run(cmd)
+	err := oom.RunUnprotected(cmd)
 	k.logOutput(errOut.Bytes())
 
 	switch {
 	case ctx.Err() != nil:
-		return nil, fmt.Errorf("agentd-probes took longer than %v", deadline)
-	case out.over:
+		return nil, fmt.Errorf("agentd-probes took longer than %v", probeRunTimeout)
+	case out.overflowed:
 		return nil, fmt.Errorf("agentd-probes printed more than %d bytes", maxOutput)
 	case err != nil:
 		return nil, fmt.Errorf("agentd-probes: %w: %s", err, lastLine(errOut.Bytes()))
 	}
 
-	return parse(out.Bytes())
+	return parseFindings(out.Bytes())
 }
 
-// hexOrDecimal matches the times, addresses and IDs in which the output of two runs differs.
-func hexOrDecimal(r rune) bool { return unicode.Is(unicode.ASCII_Hex_Digit, r) }
+// isHexOrDecimal matches the times, addresses and IDs in which the output of two runs differs.
+func isHexOrDecimal(r rune) bool { return unicode.Is(unicode.ASCII_Hex_Digit, r) }
 
 // logOutput copies the probes' log lines and panic stacks to the agent's log. A failing probe is retried every few
 // seconds, so output that only repeats the previous run is left out.
 func (k *Keeper) logOutput(output []byte) {
-	shape := strings.Join(strings.FieldsFunc(string(output), hexOrDecimal), "")
-	if shape == k.logged {
+	shape := strings.Join(strings.FieldsFunc(string(output), isHexOrDecimal), "")
+	if shape == k.lastLoggedOutput {
 		return
 	}
-	k.logged = shape
+	k.lastLoggedOutput = shape
 	for line := range strings.Lines(string(output)) {
 		k.Log.Info(strings.TrimSpace(line))
 	}
 }
 
-func parse(b []byte) (*wire.Findings, error) {
+func parseFindings(b []byte) (*wire.Findings, error) {
 	var doc wire.Findings
 	if err := json.Unmarshal(b, &doc); err != nil || doc.Schema != wire.SchemaFindings {
 		return nil, errors.New("the output of agentd-probes is not a " + wire.SchemaFindings + " document")
@@ -396,18 +396,18 @@ func lastLine(b []byte) []byte {
 }
 
 // limitedBuffer keeps up to max bytes and records whether there were more. It does
-// not embed the buffer, because the buffer's ReadFrom would ignore the limit.
+// not embed the buffer, because the buffer's ReadFromParent would ignore the limit.
 type limitedBuffer struct {
-	buf  bytes.Buffer
-	max  int
-	over bool
+	buf        bytes.Buffer
+	max        int
+	overflowed bool
 }
 
 func (b *limitedBuffer) Bytes() []byte { return b.buf.Bytes() }
 
 func (b *limitedBuffer) Write(p []byte) (int, error) {
 	if remaining := b.max - b.buf.Len(); len(p) > remaining {
-		b.over = true
+		b.overflowed = true
 		b.buf.Write(p[:max(remaining, 0)])
 		return len(p), nil
 	}

@@ -29,8 +29,8 @@ func keeper(t *testing.T, script string) (*Keeper, *int, func(string)) {
 
 	write(script)
 	changed := 0
-	k := &Keeper{Program: program, Data: t.TempDir(), Own: func() []wire.Blocker { return nil }, Facts: func() {},
-		Changed: func() { changed++ }, Log: hclog.NewNullLogger()}
+	k := &Keeper{Program: program, DataDir: t.TempDir(), OwnBlockers: func() []wire.Blocker { return nil }, WriteFacts: func() {},
+		OnBlockerChange: func() { changed++ }, Log: hclog.NewNullLogger()}
 	k.Init()
 	return k, &changed, write
 }
@@ -67,7 +67,7 @@ func TestFailedProbesDoNotMeanReady(t *testing.T) { // R15
 	}
 
 	k, changed, _ := keeper(t, clean)
-	k.Recheck()
+	k.RecheckOwn()
 	if s, own := k.Snapshot(); s != nil || own != nil || *changed != 0 {
 		t.Fatal("readiness before the first run")
 	}
@@ -92,14 +92,14 @@ func TestOutputOfProbesIsLoggedOnce(t *testing.T) {
 func TestOnlyOwnBlockersAreReportedBeforeProbes(t *testing.T) { // R15
 	k, _, write := keeper(t, "exit 1")
 	own := []wire.Blocker{{Code: "draining"}}
-	k.Own = func() []wire.Blocker { return own }
-	k.Recheck()
+	k.OwnBlockers = func() []wire.Blocker { return own }
+	k.RecheckOwn()
 	if s, covers := k.Snapshot(); s == nil || len(s.Blockers) != 1 || !slices.Equal(covers, []string{"draining"}) {
 		t.Fatalf("%+v, covers %v", s, covers)
 	}
 
 	own = nil
-	k.Recheck()
+	k.RecheckOwn()
 	if s, covers := k.Snapshot(); s != nil || !slices.Equal(covers, []string{"draining"}) {
 		t.Fatalf("%+v, covers %v", s, covers)
 	}
@@ -144,12 +144,12 @@ func TestRequestedRunShowsFirstFailure(t *testing.T) { // R15
 	defer running.Wait()
 	defer cancel()
 
-	if err := k.Now(ctx); err != nil || len(codes(k)) != 0 {
+	if err := k.ProbeNow(ctx); err != nil || len(codes(k)) != 0 {
 		t.Fatalf("a working probe: got %v, %v", codes(k), err)
 	}
 
 	write(`echo '{"schema":"fleet.findings/v1","probes":[{"name":"host","ok":false,"error":"too slow"}]}'`)
-	err := k.Now(ctx)
+	err := k.ProbeNow(ctx)
 	if got, _ := k.Blockers(); err != nil || len(got) != 1 || got[0].Blocks() || got[0].Detail != "the probe host failed: too slow" {
 		t.Errorf("got %+v, %v; want a warning that names the probe", got, err)
 	}
@@ -179,7 +179,7 @@ func TestBlockerKeepsItsTime(t *testing.T) {
 func FuzzParse(f *testing.F) {
 	f.Add([]byte(`{"schema":"fleet.findings/v1","probes":[{"name":"x","ok":true,"findings":[{"code":"a b"}]}]}`))
 	f.Fuzz(func(t *testing.T, in []byte) {
-		doc, err := parse(in)
+		doc, err := parseFindings(in)
 		if err != nil {
 			return
 		}

@@ -12,7 +12,7 @@ import (
 
 func TestBlockedMachineIsProbedSoon(t *testing.T) { // R30
 	synctest.Test(t, func(t *testing.T) {
-		k := &Keeper{probed: true}
+		k := &Keeper{hasProbed: true}
 		k.Init()
 		result := make(chan string)
 		go k.schedule(t.Context(), func(context.Context) { k.byProbe["host"] = []wire.Blocker{{Severity: <-result}} })
@@ -29,7 +29,7 @@ func TestBlockedMachineIsProbedSoon(t *testing.T) { // R30
 		}
 
 		probesAfter(wire.SeverityBlock, 0, 15, 30, 60, 120, 240, 300, 300)
-		go k.Now(t.Context())
+		go k.ProbeNow(t.Context())
 		probesAfter(wire.SeverityBlock, 0, 15)
 		probesAfter(wire.SeverityWarn, 30, 300)
 		probesAfter(wire.SeverityBlock, 300, 15)
@@ -49,7 +49,7 @@ func TestNewNumbersAloneDoNotChangeCheckIn(t *testing.T) {
 
 	reports("200 MiB free", "200 MiB free")
 	reports("99 MiB free", "200 MiB free")
-	k.numbersAt = k.numbersAt.Add(-numbersFor)
+	k.numbersUpdatedAt = k.numbersUpdatedAt.Add(-numbersUpdateInterval)
 	reports("99 MiB free", "99 MiB free")
 	reports("read-only", "read-only")
 }

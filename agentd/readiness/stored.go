@@ -11,8 +11,8 @@ import (
 // storedFile is the file in the data directory with the vendors' blocking findings, by the name of the probe.
 const storedFile = "findings.json"
 
-// vendorBlocks returns the findings with which vendors hold orders.
-func vendorBlocks(byProbe map[string][]wire.Blocker) map[string][]wire.Blocker {
+// vendorBlockers returns the findings with which vendors hold orders.
+func vendorBlockers(byProbe map[string][]wire.Blocker) map[string][]wire.Blocker {
 	blocks := map[string][]wire.Blocker{}
 	for name, found := range byProbe {
 		for _, b := range found {
@@ -24,23 +24,23 @@ func vendorBlocks(byProbe map[string][]wire.Blocker) map[string][]wire.Blocker {
 	return blocks
 }
 
-// readStored returns the stored findings. A damaged file counts as empty.
-func readStored(data string) map[string][]wire.Blocker {
+// readStoredBlockers returns the stored findings. A damaged file counts as empty.
+func readStoredBlockers(data string) map[string][]wire.Blocker {
 	var stored map[string][]wire.Blocker
 	b, err := durable.ReadPrivate(filepath.Join(data, storedFile), 2*maxOutput)
 	if err != nil || json.Unmarshal(b, &stored) != nil {
 		return nil
 	}
-	return vendorBlocks(stored)
+	return vendorBlockers(stored)
 }
 
-// store writes the findings if they have changed. After a failure, the next run of the probes tries again.
-func (k *Keeper) store(blocks map[string][]wire.Blocker) {
-	if sameFindings(blocks, k.stored) {
+// storeBlockers writes the findings if they have changed. After a failure, the next run of the probes tries again.
+func (k *Keeper) storeBlockers(blocks map[string][]wire.Blocker) {
+	if sameFindings(blocks, k.storedBlockers) {
 		return
 	}
 
-	file := filepath.Join(k.Data, storedFile)
+	file := filepath.Join(k.DataDir, storedFile)
 	var err error
 	if len(blocks) == 0 { // this works on a full disk
 		err = durable.Remove(file)
@@ -53,5 +53,5 @@ func (k *Keeper) store(blocks map[string][]wire.Blocker) {
 		return
 	}
 
-	k.stored = blocks
+	k.storedBlockers = blocks
 }

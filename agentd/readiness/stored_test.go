@@ -27,7 +27,7 @@ func TestVendorBlockOutlastsRestart(t *testing.T) { // R30
 		var k *Keeper
 		for _, script := range c.runs {
 			k, _, _ = keeper(t, script)
-			k.Data = data
+			k.DataDir = data
 			k.Init()
 			k.probe(t.Context())
 			k.probe(t.Context())

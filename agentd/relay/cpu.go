@@ -24,5 +24,5 @@ func ciphersFor(hasAES bool) []string {
 	return all
 }
 
-// collectLessOften lets the heap grow to 16 MiB instead of 4, because x/crypto/ssh allocates memory for each packet.
-func collectLessOften() { debug.SetGCPercent(400) }
+// raiseGCThreshold lets the heap grow to 16 MiB instead of 4, because x/crypto/ssh allocates memory for each packet.
+func raiseGCThreshold() { debug.SetGCPercent(400) }

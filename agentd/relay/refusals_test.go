@@ -40,8 +40,8 @@ func TestRelayEndsWithItsPermission(t *testing.T) { // R50
 		}
 		// Without a lifetime, the relay ends immediately, with exit code 0 unless the machine objects.
 		m := &relay{host: &host{plan: wire.RelayPlan{Data: data, Runtime: t.TempDir(), Signer: key.Fingerprint}}}
-		if end := m.watch(t.Context()).(*exitReason); end.exit != c.want {
-			t.Errorf("%s: got exit code %d (%v), want %d", name, end.exit, end, c.want)
+		if end := m.awaitExitReason(t.Context()).(*exitReason); end.code != c.want {
+			t.Errorf("%s: got exit code %d (%v), want %d", name, end.code, end, c.want)
 		}
 	}
 }
@@ -55,9 +55,9 @@ func TestGatewayFollowsAnswerOfSudo(t *testing.T) { // R5
 
 	for user, want := range map[string]bool{"fleet-admin": true, "fleet-former": false} {
 		refusals := 0
-		s := &server{sudo: newSudoCheck(user, []string{"PATH=" + dir}), refused: func() { refusals++ }, session: func(ssh.NewChannel) {}}
+		s := &server{sudo: newSudoCheck(user, []string{"PATH=" + dir}), onRefused: func() { refusals++ }, handleSession: func(ssh.NewChannel) {}}
 		s.sudo.askedAt = s.sudo.askedAt.Add(-time.Minute)
-		got := s.admits()
+		got := s.allowsNewWork()
 		s.serveChannel(t.Context(), sessionRequest{})
 		if got != want || (want && refusals != 0) || (!want && refusals != 2) {
 			t.Errorf("%s: got admitted %t, %d refusals", user, got, refusals)

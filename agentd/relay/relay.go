@@ -27,26 +27,26 @@ const (
 
 // machine is what a relay needs of the machine on which it runs.
 type machine interface {
-	// arrive connects to the relay place. Only one call runs at a time.
-	arrive(ctx context.Context) (waiting, error)
-	// dial connects to agentpath.AgentSocket or agentpath.MintSocket.
-	dial(ctx context.Context, name string) (net.Conn, error)
-	// objection returns why the relay must end now, or nil.
-	objection() *exitReason
+	// connectToDepot connects to the relay place. Only one call runs at a time.
+	connectToDepot(ctx context.Context) (waitingStream, error)
+	// dialAgent connects to agentpath.AgentSocket or agentpath.MintSocket.
+	dialAgent(ctx context.Context, name string) (net.Conn, error)
+	// reasonToExit returns why the relay must end now, or nil.
+	reasonToExit() *exitReason
 }
 
-// waiting is a depot.Waiting.
-type waiting interface {
+// waitingStream is a depot.Waiting.
+type waitingStream interface {
 	Join(ctx context.Context) (net.Conn, error)
 }
 
 // exitReason says why a relay ends.
 type exitReason struct {
-	exit int
-	why  string
+	code    int
+	message string
 }
 
-func (e *exitReason) Error() string { return e.why }
+func (e *exitReason) Error() string { return e.message }
 
 type relay struct {
 	session  string
@@ -55,19 +55,19 @@ type relay struct {
 	host     machine
 	log      io.Writer
 
-	mu       sync.Mutex
-	uses     int
-	lastUsed time.Time
+	mu         sync.Mutex
+	activeUses int
+	lastUsedAt time.Time
 }
 
-// hold returns when the relay has ended and all its streams are closed.
-func (m *relay) hold(ctx context.Context) *exitReason {
+// run returns when the relay has ended and all its streams are closed.
+func (m *relay) run(ctx context.Context) *exitReason {
 	ctx, end := context.WithCancelCause(ctx)
 	defer end(nil)
-	m.lastUsed = time.Now()
+	m.lastUsedAt = time.Now()
 	var watching sync.WaitGroup
-	watching.Go(func() { end(m.watch(ctx)) })
-	m.attend(ctx, end)
+	watching.Go(func() { end(m.awaitExitReason(ctx)) })
+	m.acceptStreams(ctx, end)
 	watching.Wait()
 	if e, isExitReason := errors.AsType[*exitReason](context.Cause(ctx)); isExitReason {
 		return e
@@ -75,11 +75,11 @@ func (m *relay) hold(ctx context.Context) *exitReason {
 	return &exitReason{0, "it received a signal"}
 }
 
-// watch returns why the relay must end.
-func (m *relay) watch(ctx context.Context) error {
+// awaitExitReason returns why the relay must end.
+func (m *relay) awaitExitReason(ctx context.Context) error {
 	began := time.Now()
 	for {
-		if objection := m.host.objection(); objection != nil {
+		if objection := m.host.reasonToExit(); objection != nil {
 			return objection
 		}
 
@@ -96,30 +96,30 @@ func (m *relay) watch(ctx context.Context) error {
 	}
 }
 
-// use keeps the relay open until done() is called.
-func (m *relay) use() (done func()) {
+// beginUse keeps the relay open until endUse() is called.
+func (m *relay) beginUse() (done func()) {
 	m.mu.Lock()
 	defer m.mu.Unlock()
-	m.uses++
+	m.activeUses++
 	return func() {
 		m.mu.Lock()
 		defer m.mu.Unlock()
-		m.uses--
-		m.lastUsed = time.Now()
+		m.activeUses--
+		m.lastUsedAt = time.Now()
 	}
 }
 
 func (m *relay) unusedFor() time.Duration {
 	m.mu.Lock()
 	defer m.mu.Unlock()
-	if m.uses > 0 {
+	if m.activeUses > 0 {
 		return 0
 	}
-	return time.Since(m.lastUsed)
+	return time.Since(m.lastUsedAt)
 }
 
-// attend keeps one stream waiting at the depot, and serves those that are joined.
-func (m *relay) attend(ctx context.Context, end context.CancelCauseFunc) {
+// acceptStreams keeps one stream waiting at the depot, and serves those that are joined.
+func (m *relay) acceptStreams(ctx context.Context, end context.CancelCauseFunc) {
 	var serving sync.WaitGroup
 	defer serving.Wait()
 
@@ -129,9 +129,9 @@ func (m *relay) attend(ctx context.Context, end context.CancelCauseFunc) {
 
 	arrived, logged := false, ""
 	for ctx.Err() == nil {
-		w, err := m.host.arrive(ctx)
+		w, err := m.host.connectToDepot(ctx)
 		if err != nil && !arrived && time.Now().After(giveUp) {
-			end(unreached(err))
+			end(depotUnreachable(err))
 			return
 		}
 
@@ -158,7 +158,7 @@ func (m *relay) attend(ctx context.Context, end context.CancelCauseFunc) {
 		}
 
 		serving.Go(func() {
-			if !m.server().serve(ctx, stream) {
+			if !m.newServer().serve(ctx, stream) {
 				backoff.Sleep(ctx, unauthenticatedDelay)
 			}
 			<-slots
@@ -166,8 +166,8 @@ func (m *relay) attend(ctx context.Context, end context.CancelCauseFunc) {
 	}
 }
 
-// unreached returns the exit reason of a relay whose depot the machine has never reached.
-func unreached(err error) *exitReason {
+// depotUnreachable returns the exit reason of a relay whose depot the machine has never reached.
+func depotUnreachable(err error) *exitReason {
 	switch {
 	case errors.Is(err, depot.ErrPin):
 		return &exitReason{wire.ExitRelayPin, err.Error()}

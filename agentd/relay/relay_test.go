@@ -25,8 +25,8 @@ type fakeMachine struct {
 	unreached error
 }
 
-func (f *fakeMachine) arrive(context.Context) (waiting, error) { return f, f.unreached }
-func (f *fakeMachine) objection() *exitReason                  { return nil }
+func (f *fakeMachine) connectToDepot(context.Context) (waitingStream, error) { return f, f.unreached }
+func (f *fakeMachine) reasonToExit() *exitReason                             { return nil }
 
 func (f *fakeMachine) Join(ctx context.Context) (net.Conn, error) {
 	select {
@@ -41,7 +41,7 @@ type halfCloser struct{ net.Conn }
 
 func (h halfCloser) CloseWrite() error { return h.Close() }
 
-func (f *fakeMachine) dial(context.Context, string) (net.Conn, error) {
+func (f *fakeMachine) dialAgent(context.Context, string) (net.Conn, error) {
 	near, far := net.Pipe()
 	go func() {
 		defer far.Close()
@@ -69,7 +69,7 @@ func begin(t *testing.T, f *fakeMachine, clientKey ssh.Signer) (wait func() (*ex
 	m := &relay{session: "s_meeting", lifetime: wire.RelayLifetime, config: serverConfig(newKey(), clientKey.PublicKey()), host: f, log: io.Discard}
 	ended := make(chan *exitReason, 1)
 	began := time.Now()
-	go func() { ended <- m.hold(t.Context()) }()
+	go func() { ended <- m.run(t.Context()) }()
 	return func() (*exitReason, time.Duration) { return <-ended, time.Since(began) }
 }
 
@@ -116,7 +116,7 @@ func TestOnlyUseKeepsRelayOpen(t *testing.T) { // R50
 			_, err = client.Dial("unix", agentpath.AgentSocket)
 		}
 
-		if end, after := wait(); err != nil || end.exit != 0 || after != wire.RelayIdle {
+		if end, after := wait(); err != nil || end.code != 0 || after != wire.RelayIdle {
 			t.Errorf("%v: ended after %v: %v", err, after, end)
 		}
 	})
@@ -155,7 +155,7 @@ func TestRelayReachesOnlyAgentForEightHours(t *testing.T) { // R50
 func TestMachineGivesUpOnDepotThatItNeverReaches(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		end, after := begin(t, &fakeMachine{unreached: errors.New("no route")}, newKey())()
-		if end.exit != wire.ExitRelayNoDepot || after > 2*firstConnectTimeout {
+		if end.code != wire.ExitRelayNoDepot || after > 2*firstConnectTimeout {
 			t.Errorf("ended after %v: %v", after, end)
 		}
 	})
@@ -164,7 +164,7 @@ func TestMachineGivesUpOnDepotThatItNeverReaches(t *testing.T) {
 func FuzzPlan(f *testing.F) {
 	f.Add(`{"key":"` + strings.TrimSpace(string(ssh.MarshalAuthorizedKey(newKey().PublicKey()))) + `","key_seed":"a","audience":"b","authority":"AAAA"}`)
 	f.Fuzz(func(t *testing.T, plan string) {
-		if m, err := prepare(strings.NewReader(plan), wire.NewSessionID()); (m == nil) == (err == nil) {
+		if m, err := newRelay(strings.NewReader(plan), wire.NewSessionID()); (m == nil) == (err == nil) {
 			t.Errorf("got %v and %v", m, err)
 		}
 	})

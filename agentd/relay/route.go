@@ -8,15 +8,15 @@ import (
 	"fleet.example/fleet/core/depot"
 )
 
-// router chooses the proxy for each of a relay's connections to the depot. A stored setting is never bypassed. The service's
+// proxyChooser chooses the proxy for each of a relay's connections to the depot. A stored setting is never bypassed. The service's
 // HTTPS_PROXY may be a system-wide default that cannot reach the depot, so a relay uses it only if it cannot connect directly.
-type router struct {
+type proxyChooser struct {
 	source       proxy.Source
 	prefersProxy bool // the last connection needed the service's proxy
 }
 
-// try calls connect() with each permitted setting, until one reaches the depot at the URL.
-func (r *router) try(url string, connect func(proxy.Setting) error) (err error) {
+// tryEach calls connect() with each permitted setting, until one reaches the depot at the URL.
+func (r *proxyChooser) tryEach(url string, connect func(proxy.Setting) error) (err error) {
 	setting, isStored, _ := r.source.Read() // the agent reports an unreadable file
 	if isStored || !setting.UsedFor(url) {
 		return connect(setting)

@@ -27,7 +27,7 @@ func TestRoutesOfTwoConnections(t *testing.T) {
 		{"the proxy is turned off", via, &proxy.Setting{Chosen: true}, "proxy", "direct direct"},
 	} {
 		t.Run(c.name, func(t *testing.T) {
-			r := router{source: proxy.Source{Data: t.TempDir(), Service: c.service}}
+			r := proxyChooser{source: proxy.Source{Data: t.TempDir(), Service: c.service}}
 			if c.stored != nil {
 				if err := c.stored.Store(r.source.Data); err != nil {
 					t.Fatal(err)
@@ -46,8 +46,8 @@ func TestRoutesOfTwoConnections(t *testing.T) {
 				}
 				return nil
 			}
-			r.try(url, connect)
-			r.try(url, connect)
+			r.tryEach(url, connect)
+			r.tryEach(url, connect)
 
 			if got := strings.Join(tried, " "); got != c.want {
 				t.Errorf("got %q, want %q", got, c.want)

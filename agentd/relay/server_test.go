@@ -19,9 +19,9 @@ func (busyChannel) Close() error               { return nil }
 
 func serverWhereSudo(allows bool) *server {
 	return &server{
-		sudo:    &sudoCheck{ask: func() bool { return allows }, version: func() string { return "" }},
-		refused: func() {},
-		use:     func() func() { return func() {} },
+		sudo:      &sudoCheck{askSudo: func() bool { return allows }, rulesVersion: func() string { return "" }},
+		onRefused: func() {},
+		beginUse:  func() func() { return func() {} },
 	}
 }
 
@@ -34,9 +34,9 @@ func TestNoNewWorkAfterSudoRuleIsRemoved(t *testing.T) { // R5
 	for _, allowed := range []bool{true, false} {
 		s, later := serverWhereSudo(allowed), time.Now().Add(time.Hour)
 		for name, stream := range map[string]io.Reader{
-			"agent stream":         &usedChannel{Channel: busyChannel{}, server: s},
-			"script after a pause": &scriptChannel{Channel: busyChannel{}, server: s, admitted: later},
-			"endless script":       &scriptChannel{Channel: busyChannel{}, server: s, lastInput: later},
+			"agent stream":         &useTrackingChannel{Channel: busyChannel{}, server: s},
+			"script after a pause": &scriptChannel{Channel: busyChannel{}, server: s, admittedAt: later},
+			"endless script":       &scriptChannel{Channel: busyChannel{}, server: s, lastInputAt: later},
 		} {
 			if n, err := stream.Read(make([]byte, 1)); (n == 1) != allowed {
 				t.Errorf("%s, allowed %t: read %d bytes, error %v", name, allowed, n, err)
@@ -44,7 +44,7 @@ func TestNoNewWorkAfterSudoRuleIsRemoved(t *testing.T) { // R5
 		}
 
 		var minted, opened bool
-		s.session = func(ssh.NewChannel) { opened = true }
+		s.handleSession = func(ssh.NewChannel) { opened = true }
 		s.loginToken = func(context.Context) (string, error) {
 			minted = true
 			return "", nil

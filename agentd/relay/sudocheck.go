@@ -20,14 +20,14 @@ import (
 // sudo itself: an administrator who has damaged sudoers needs the open shell.
 
 const (
-	sudoAnswerHolds = time.Minute
-	sudoTimeout     = 20 * time.Second
+	sudoAnswerLifetime = time.Minute
+	sudoTimeout        = 20 * time.Second
 )
 
 // sudoCheck remembers sudo's last answer about one person. It is safe for concurrent use. A nil sudoCheck allows everything.
 type sudoCheck struct {
-	ask     func() bool
-	version func() string // changes with the local rules and accounts
+	askSudo      func() bool
+	rulesVersion func() string // changes with the local rules and accounts
 
 	mu           sync.Mutex
 	refused      bool
@@ -38,8 +38,10 @@ type sudoCheck struct {
 // newSudoCheck returns the check for a person who has just passed sudo. `env` has the PATH with sudo.
 func newSudoCheck(user string, env []string) *sudoCheck {
 	atLogin := shadowEntry(user)
-	ask := func() bool { return accountHolds(atLogin, shadowEntry(user), time.Now()) && sudoAllows(user, env) }
-	return &sudoCheck{ask: ask, version: rulesVersion, askedAt: time.Now().Round(0), askedVersion: rulesVersion()}
+	ask := func() bool {
+		return isAccountStillValid(atLogin, shadowEntry(user), time.Now()) && sudoAllows(user, env)
+	}
+	return &sudoCheck{askSudo: ask, rulesVersion: rulesVersion, askedAt: time.Now().Round(0), askedVersion: rulesVersion()}
 }
 
 // allows reports whether new work may begin.
@@ -51,9 +53,9 @@ func (c *sudoCheck) allows() bool {
 	c.mu.Lock()
 	defer c.mu.Unlock()
 
-	version := c.version()
-	if time.Since(c.askedAt).Abs() >= sudoAnswerHolds || version != c.askedVersion {
-		c.refused = !c.ask()
+	version := c.rulesVersion()
+	if time.Since(c.askedAt).Abs() >= sudoAnswerLifetime || version != c.askedVersion {
+		c.refused = !c.askSudo()
 		c.askedAt = time.Now().Round(0)
 		c.askedVersion = version
 	}
@@ -107,8 +109,8 @@ type accountState struct {
 	expires time.Time // zero for never
 }
 
-// accountHolds reports whether nobody has ended the account. The password of an account with only keys is locked from the start.
-func accountHolds(atLogin, current accountState, now time.Time) bool {
+// isAccountStillValid reports whether nobody has ended the account. The password of an account with only keys is locked from the start.
+func isAccountStillValid(atLogin, current accountState, now time.Time) bool {
 	lockedSince := current.locked && !atLogin.locked
 	expired := !current.expires.IsZero() && !now.Before(current.expires)
 	return !lockedSince && !expired

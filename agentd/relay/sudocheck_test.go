@@ -17,7 +17,7 @@ func TestWhenGatewayAsksSudoAgain(t *testing.T) {
 		"the rules are changed": {age: time.Second, version: "new", asks: 1},
 	} {
 		asked := 0
-		check := &sudoCheck{askedAt: time.Now().Add(-c.age), version: func() string { return c.version }, ask: func() bool {
+		check := &sudoCheck{askedAt: time.Now().Add(-c.age), rulesVersion: func() string { return c.version }, askSudo: func() bool {
 			asked++
 			return false
 		}}
@@ -45,7 +45,7 @@ func TestWhichAccountsHaveEnded(t *testing.T) {
 		"another account":       {usual, "moe:!:1:::::1:\n" + usual, true},
 		"not local":             {"", "", true},
 	} {
-		if got := accountHolds(parseShadow([]byte(c.atLogin), "mo"), parseShadow([]byte(c.current), "mo"), time.Now()); got != c.holds {
+		if got := isAccountStillValid(parseShadow([]byte(c.atLogin), "mo"), parseShadow([]byte(c.current), "mo"), time.Now()); got != c.holds {
 			t.Errorf("%s: got %v", name, got)
 		}
 	}

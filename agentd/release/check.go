@@ -36,11 +36,11 @@ func (c *HealthScript) Author() string { return string(c.Env[wire.AuthorVariable
 
 // ScriptPath returns the file of the script that a session's check has, or will have.
 func (k *Keeper) ScriptPath(session string, c *HealthScript) string {
-	return filepath.Join(k.Dir, session, scriptDir, string(c.Argv[0]))
+	return filepath.Join(k.ChecksDir, session, scriptDir, string(c.Argv[0]))
 }
 
 // EachDir returns the directory in which the order of a session leaves the machine's entry for its check.
-func (k *Keeper) EachDir(session string) string { return filepath.Join(k.Dir, session, eachDir) }
+func (k *Keeper) EachDir(session string) string { return filepath.Join(k.ChecksDir, session, eachDir) }
 
 // SetAuthor makes another key the author of the check that a release has now.
 func (k *Keeper) SetAuthor(name, fingerprint string) error {
@@ -56,7 +56,7 @@ func (k *Keeper) SetAuthor(name, fingerprint string) error {
 	if err != nil || (v.Bound && c.Author() == fingerprint) {
 		return err
 	}
-	defer k.Changed()
+	defer k.OnCurrentChange()
 
 	c.Env[wire.AuthorVariable] = wire.Exact(fingerprint)
 	if err := k.storeCheck(v.Session, &c); err != nil {
@@ -65,12 +65,12 @@ func (k *Keeper) SetAuthor(name, fingerprint string) error {
 
 	v.Bound = true
 	k.doc.Current[name] = v
-	k.publish()
+	k.publishCurrent()
 	return k.save()
 }
 
 func (k *Keeper) storeCheck(session string, c *HealthScript) error {
-	dir := filepath.Join(k.Dir, session)
+	dir := filepath.Join(k.ChecksDir, session)
 	if err := os.MkdirAll(filepath.Join(dir, scriptDir), 0o700); err != nil {
 		return err
 	}
@@ -78,12 +78,12 @@ func (k *Keeper) storeCheck(session string, c *HealthScript) error {
 	return errors.Join(
 		durable.WriteFile(k.ScriptPath(session, c), c.Script, 0o700),
 		durable.WriteFile(filepath.Join(dir, settingsFile), settings, 0o600),
-		durable.SyncDir(k.Dir))
+		durable.SyncDir(k.ChecksDir))
 }
 
 // ReadCheck returns the check of a version, and the path of its script.
 func (k *Keeper) ReadCheck(v Version) (c HealthScript, path string, err error) {
-	dir := filepath.Join(k.Dir, v.Session)
+	dir := filepath.Join(k.ChecksDir, v.Session)
 	settings, err := durable.ReadPrivate(filepath.Join(dir, settingsFile), 2*wire.MaxOrderText)
 	if err != nil {
 		return c, "", err
@@ -109,10 +109,10 @@ func (k *Keeper) sweepChecks() {
 		}
 	}
 
-	entries, _ := os.ReadDir(k.Dir)
+	entries, _ := os.ReadDir(k.ChecksDir)
 	for _, e := range entries {
 		if !named[e.Name()] {
-			rmtree.Remove(filepath.Join(k.Dir, e.Name()))
+			rmtree.Remove(filepath.Join(k.ChecksDir, e.Name()))
 		}
 	}
 }

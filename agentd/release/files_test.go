@@ -14,10 +14,10 @@ import (
 func digestOf(content string) string { return fmt.Sprintf("%x", sha256.Sum256([]byte(content))) }
 
 // filesAfter resolves one attempt for each word: a letter is an archive, "!" marks a failure, "-" has no files, and "rm" removes.
-func filesAfter(t *testing.T, attempts string) Files {
+func filesAfter(t *testing.T, attempts string) ArchiveCache {
 	data := t.TempDir()
-	f := FilesIn(data)
-	if f.freeBytes() < LowDisk+1<<20 {
+	f := ArchiveCacheIn(data)
+	if f.freeBytes() < LowDiskBytes+1<<20 {
 		t.Skip("the disk is too full to keep archives")
 	}
 
@@ -33,7 +33,7 @@ func filesAfter(t *testing.T, attempts string) Files {
 			if err := os.WriteFile(path, []byte(content), 0o600); err != nil {
 				t.Fatal(err)
 			}
-			f.Keep("till", digestOf(content), path)
+			f.Add("till", digestOf(content), path)
 		}
 
 		f.resolveAttempt(Version{ReleaseMark: mark}, !fails)
@@ -42,7 +42,7 @@ func filesAfter(t *testing.T, attempts string) Files {
 	return f
 }
 
-func keptLetters(f Files) (letters string) {
+func keptLetters(f ArchiveCache) (letters string) {
 	for _, content := range []string{"a", "b", "c"} {
 		if file := f.Open("till", digestOf(content)); file != nil {
 			file.Close()
@@ -66,9 +66,9 @@ func TestPreviousFilesAreDroppedFirst(t *testing.T) {
 	for _, c := range []struct {
 		free, limit int64
 		want        string
-	}{{LowDisk, 2, "ab"}, {LowDisk - 1, 2, "b"}, {LowDisk + 5, 1, "b"}, {fullDisk - 1, 2, "b"}, {fullDisk - 2, 2, ""}} {
+	}{{LowDiskBytes, 2, "ab"}, {LowDiskBytes - 1, 2, "b"}, {LowDiskBytes + 5, 1, "b"}, {fullDiskBytes - 1, 2, "b"}, {fullDiskBytes - 2, 2, ""}} {
 		f := filesAfter(t, "a b")
-		f.drop(c.free, c.limit)
+		f.evict(c.free, c.limit)
 		if got := keptLetters(f); got != c.want {
 			t.Errorf("%+v: got %q", c, got)
 		}

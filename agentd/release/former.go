@@ -24,14 +24,14 @@ import (
 // formerFile is the note's name in the data directory.
 const formerFile = "releases-former.json"
 
-// former is the content of formerFile.
-type former struct {
+// formerMachine is the content of formerFile.
+type formerMachine struct {
 	Machine  string   `json:"machine"`
 	Sessions []string `json:"sessions"`
 }
 
-// NoteFormer must be called before the credential of a machine is replaced with that of another one.
-func NoteFormer(data, machine string) error {
+// RecordFormerMachine must be called before the credential of a machine is replaced with that of another one.
+func RecordFormerMachine(data, machine string) error {
 	text, err := durable.ReadPrivate(filepath.Join(data, agentpath.ReleasesFile), maxFile)
 	if err != nil && !errors.Is(err, fs.ErrNotExist) {
 		return fmt.Errorf("cannot read the record of releases: %w", err)
@@ -42,7 +42,7 @@ func NoteFormer(data, machine string) error {
 		return nil // without a record, every release is installed again
 	}
 
-	note := former{Machine: machine}
+	note := formerMachine{Machine: machine}
 	for _, versions := range []map[string]Version{stored.Current, stored.Attempts} {
 		for _, v := range versions {
 			if v.Entry != 0 || v.Unnumbered {
@@ -55,11 +55,11 @@ func NoteFormer(data, machine string) error {
 	return durable.WriteFile(filepath.Join(data, formerFile), text, 0o600)
 }
 
-// ForgetFormer forgets the versions that NoteFormer has listed, if the device now has another ID. The next ResolveAttempts saves that.
+// ForgetFormer forgets the versions that RecordFormerMachine has listed, if the device now has another ID. The next ResolveAttempts saves that.
 // It reports whether Current has changed.
 func (k *Keeper) ForgetFormer(machine string) bool {
 	text, _ := durable.ReadPrivate(filepath.Join(filepath.Dir(k.File), formerFile), maxFile) // most machines have no note
-	var note former
+	var note formerMachine
 	if json.Unmarshal(text, &note) != nil || machine == "" || machine == note.Machine {
 		return false
 	}
@@ -67,7 +67,7 @@ func (k *Keeper) ForgetFormer(machine string) bool {
 	k.mu.Lock()
 	defer k.mu.Unlock()
 
-	k.former = note.Sessions
+	k.formerSessions = note.Sessions
 	k.formerID.Store(&note.Machine)
 	before := len(k.doc.Current)
 	for name, v := range k.doc.Current {
@@ -82,13 +82,13 @@ func (k *Keeper) ForgetFormer(machine string) bool {
 	}
 
 	k.unsaved = true
-	k.publish()
+	k.publishCurrent()
 	return true
 }
 
-// Former returns wire.CheckBody.FormerReleases. It never waits for the disk. The caller must not change the slice.
-func (k *Keeper) Former() []wire.MachineRelease {
-	if forgotten := k.forgotten.Load(); forgotten != nil {
+// FormerReleases returns wire.CheckBody.FormerReleases. It never waits for the disk. The caller must not change the slice.
+func (k *Keeper) FormerReleases() []wire.MachineRelease {
+	if forgotten := k.formerReleases.Load(); forgotten != nil {
 		return *forgotten
 	}
 	return nil
@@ -96,7 +96,7 @@ func (k *Keeper) Former() []wire.MachineRelease {
 
 // FormerID returns wire.CheckBody.FormerID. It never waits for the disk.
 func (k *Keeper) FormerID() string {
-	if id := k.formerID.Load(); id != nil && len(k.Former()) > 0 {
+	if id := k.formerID.Load(); id != nil && len(k.FormerReleases()) > 0 {
 		return *id
 	}
 	return ""
@@ -110,5 +110,5 @@ func (k *Keeper) publishFormer() {
 	for _, name := range names[:min(len(names), wire.MaxReleases)] {
 		forgotten = append(forgotten, wire.MachineRelease{ReleaseMark: k.doc.Former[name].ReleaseMark})
 	}
-	k.forgotten.Store(&forgotten)
+	k.formerReleases.Store(&forgotten)
 }

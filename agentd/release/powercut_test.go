@@ -9,11 +9,11 @@ import (
 
 func TestHealthCheckIsFlushed(t *testing.T) { // R51
 	flushtest.Run(t, func(disk *flushtest.Disk) {
-		k := &Keeper{Dir: disk.Watch(t.TempDir())}
+		k := &Keeper{ChecksDir: disk.Watch(t.TempDir())}
 		check := &HealthScript{Script: []byte("true"), Argv: []wire.Exact{"check"}}
 		if err := k.storeCheck("s_1", check); err != nil {
 			t.Fatal(err)
 		}
-		disk.Require(k.Dir, k.ScriptPath("s_1", check))
+		disk.Require(k.ChecksDir, k.ScriptPath("s_1", check))
 	})
 }

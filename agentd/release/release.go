@@ -10,7 +10,7 @@
 //
 // # Crashes
 //
-// Everything but the checks and Files is in one file, which is replaced as a whole. An attempt is in it, and its check on the disk,
+// Everything but the checks and ArchiveCache is in one file, which is replaced as a whole. An attempt is in it, and its check on the disk,
 // before its session is created. The session keeps its own result, so whichever agentd finds an attempt asks the session
 // and resolves it. Resolving is one write. If that write fails, the memory is right, and ResolveAttempts tries again. A check is
 // removed only after a file that does not name it has been written.
@@ -39,14 +39,14 @@ const (
 	maxFile    = 1 << 20
 )
 
-// Errors of Keeper.Reserve.
+// Errors of Keeper.ReserveAttempt.
 var (
-	ErrCurrent    = errors.New("the machine already has this version")
-	ErrOlder      = errors.New("the machine has a newer version")
-	ErrEntryOlder = errors.New("the machine has a newer per-machine file")
-	ErrAhead      = errors.New("the version is dated in the future")
-	ErrFull       = errors.New("the machine has too many releases")
-	ErrBusy       = errors.New("another order for this release is still in progress")
+	ErrAlreadyCurrent  = errors.New("the machine already has this version")
+	ErrOlder           = errors.New("the machine has a newer version")
+	ErrEntryOlder      = errors.New("the machine has a newer per-machine file")
+	ErrAhead           = errors.New("the version is dated in the future")
+	ErrTooManyReleases = errors.New("the machine has too many releases")
+	ErrBusy            = errors.New("another order for this release is still in progress")
 )
 
 // ErrDamaged means that the file is lost, so the machine accepts any version.
@@ -84,20 +84,20 @@ const (
 
 // Keeper keeps the versions. It is safe for concurrent use.
 type Keeper struct {
-	File string
-	Dir  string // the directory of the checks
-	// Changed is called when the result of Current has changed. It must not block.
-	Changed func()
+	File      string
+	ChecksDir string // the directory of the checks
+	// OnCurrentChange is called when the result of Current has changed. It must not block.
+	OnCurrentChange func()
 
-	current   atomic.Pointer[[]Version]
-	forgotten atomic.Pointer[[]wire.MachineRelease] // see Former
-	formerID  atomic.Pointer[string]
+	current        atomic.Pointer[[]Version]
+	formerReleases atomic.Pointer[[]wire.MachineRelease] // see Former
+	formerID       atomic.Pointer[string]
 
-	mu       sync.Mutex
-	doc      document        // its maps are nil until the file has been read
-	starting map[string]bool // the releases whose attempts have no session yet
-	former   []string        // the sessions that ForgetFormer has ruled out
-	unsaved  bool
+	mu             sync.Mutex
+	doc            document        // its maps are nil until the file has been read
+	starting       map[string]bool // the releases whose attempts have no session yet
+	formerSessions []string        // the sessions that ForgetFormer has ruled out
+	unsaved        bool
 }
 
 // Load reads the file, unless it has been read. After ErrDamaged, the Keeper works without the former content.
@@ -123,16 +123,16 @@ func (k *Keeper) load() error {
 		stored, err = document{}, ErrDamaged
 	}
 
-	k.doc = document{valid(stored.Current), valid(stored.Attempts), valid(stored.Former)}
+	k.doc = document{validVersions(stored.Current), validVersions(stored.Attempts), validVersions(stored.Former)}
 	k.starting = map[string]bool{}
-	k.publish()
-	k.files().keepOnly(func(name string) bool { return !k.doc.Current[name].Removes() || !k.doc.Attempts[name].Removes() })
+	k.publishCurrent()
+	k.archives().keepOnly(func(name string) bool { return !k.doc.Current[name].Removes() || !k.doc.Attempts[name].Removes() })
 	return err
 }
 
-func (k *Keeper) files() Files { return FilesIn(filepath.Dir(k.File)) }
+func (k *Keeper) archives() ArchiveCache { return ArchiveCacheIn(filepath.Dir(k.File)) }
 
-func valid(stored map[string]Version) map[string]Version {
+func validVersions(stored map[string]Version) map[string]Version {
 	versions := map[string]Version{}
 	for name, v := range stored {
 		if v.Name == name && v.Check() == nil && wire.IsSessionID(v.Session) {
@@ -142,7 +142,7 @@ func valid(stored map[string]Version) map[string]Version {
 	return versions
 }
 
-func (k *Keeper) publish() {
+func (k *Keeper) publishCurrent() {
 	k.publishFormer()
 	if len(k.doc.Current) == 0 && k.Current() == nil {
 		return
@@ -165,19 +165,19 @@ func (k *Keeper) Current() []Version {
 	return nil
 }
 
-// Deploying reports whether an order of the release has started and not ended.
-func (k *Keeper) Deploying(name string) bool {
+// IsDeploying reports whether an order of the release has started and not ended.
+func (k *Keeper) IsDeploying(name string) bool {
 	k.mu.Lock()
 	defer k.mu.Unlock()
 	_, tried := k.doc.Attempts[name]
 	return tried
 }
 
-// Reserve judges the order of a version, and makes it the release's attempt. After a success, the caller calls Record
-// before it creates the session, and Started in any case.
+// ReserveAttempt judges the order of a version, and makes it the release's attempt. After a success, the caller calls RecordAttempt
+// before it creates the session, and FinishStarting in any case.
 //
 // With the number that the machine has, an order installs the version again, leaves the release, or returns to it.
-func (k *Keeper) Reserve(o *wire.Order, session string, now time.Time) error {
+func (k *Keeper) ReserveAttempt(o *wire.Order, session string, now time.Time) error {
 	mark := *o.Release
 	k.mu.Lock()
 	defer k.mu.Unlock()
@@ -196,11 +196,11 @@ func (k *Keeper) Reserve(o *wire.Order, session string, now time.Time) error {
 	case busy:
 		return ErrBusy
 	case mark.Number == has.Number && mark.Removes() == has.Removes() && o.Env[wire.AgainVariable] == "":
-		return ErrCurrent
+		return ErrAlreadyCurrent
 	case o.Each != nil && o.Each.Number() < has.Entry:
 		return ErrEntryOlder
-	case !mark.Removes() && has.Removes() && k.count() >= wire.MaxReleases:
-		return ErrFull
+	case !mark.Removes() && has.Removes() && k.releaseCount() >= wire.MaxReleases:
+		return ErrTooManyReleases
 	}
 
 	attempt := Version{ReleaseMark: mark, Session: session, Entry: max(o.Each.Number(), has.Entry)}
@@ -214,8 +214,8 @@ func (k *Keeper) Reserve(o *wire.Order, session string, now time.Time) error {
 	return nil
 }
 
-// count returns how many releases the machine has if all attempts succeed.
-func (k *Keeper) count() int {
+// releaseCount returns how many releases the machine has if all attempts succeed.
+func (k *Keeper) releaseCount() int {
 	n := len(k.Current())
 	for name, v := range k.doc.Attempts {
 		if !v.Removes() && k.doc.Current[name].Removes() {
@@ -225,8 +225,8 @@ func (k *Keeper) count() int {
 	return n
 }
 
-// Record writes a reserved attempt to the disk, with the check that the version will have. check can be nil.
-func (k *Keeper) Record(name string, check *HealthScript) error {
+// RecordAttempt writes a reserved attempt to the disk, with the check that the version will have. check can be nil.
+func (k *Keeper) RecordAttempt(name string, check *HealthScript) error {
 	k.mu.Lock()
 	defer k.mu.Unlock()
 
@@ -244,8 +244,8 @@ func (k *Keeper) Record(name string, check *HealthScript) error {
 	return k.save()
 }
 
-// Started says that the session of a reserved attempt exists now, or never will.
-func (k *Keeper) Started(name string) {
+// FinishStarting says that the session of a reserved attempt exists now, or never will.
+func (k *Keeper) FinishStarting(name string) {
 	k.mu.Lock()
 	defer k.mu.Unlock()
 	delete(k.starting, name)
@@ -267,7 +267,7 @@ func (k *Keeper) ResolveAttempts(outcomeOf func(session string) Outcome) error {
 		}
 
 		ended := outcomeOf(attempt.Session)
-		if ended != Undecided && slices.Contains(k.former, attempt.Session) {
+		if ended != Undecided && slices.Contains(k.formerSessions, attempt.Session) {
 			if ended != Failed {
 				k.doc.Former[name] = attempt
 				changed = true
@@ -287,7 +287,7 @@ func (k *Keeper) ResolveAttempts(outcomeOf func(session string) Outcome) error {
 			changed = true
 		}
 
-		k.files().resolveAttempt(attempt, ended != Failed)
+		k.archives().resolveAttempt(attempt, ended != Failed)
 		delete(k.doc.Attempts, name)
 		k.unsaved = true
 	}
@@ -296,18 +296,18 @@ func (k *Keeper) ResolveAttempts(outcomeOf func(session string) Outcome) error {
 		return nil
 	}
 
-	k.forgetRemoved()
+	k.pruneRemoved()
 	err := k.save()
 	if changed {
-		k.publish()
-		k.Changed()
+		k.publishCurrent()
+		k.OnCurrentChange()
 	}
 
 	return err
 }
 
-// forgetRemoved applies maxRemoved.
-func (k *Keeper) forgetRemoved() {
+// pruneRemoved applies maxRemoved.
+func (k *Keeper) pruneRemoved() {
 	removed := slices.DeleteFunc(slices.Collect(maps.Values(k.doc.Current)), func(v Version) bool { return !v.Removes() })
 	slices.SortFunc(removed, func(a, b Version) int { return cmp.Compare(b.Number, a.Number) })
 	for _, v := range removed[min(len(removed), maxRemoved):] {

@@ -13,18 +13,18 @@ import (
 )
 
 func newKeeper(dir string) *Keeper {
-	return &Keeper{File: filepath.Join(dir, "releases.json"), Dir: filepath.Join(dir, "checks"), Changed: func() {}}
+	return &Keeper{File: filepath.Join(dir, "releases.json"), ChecksDir: filepath.Join(dir, "checks"), OnCurrentChange: func() {}}
 }
 
 func succeeded(string) Outcome { return Succeeded }
 
 // install runs the order of a version, which succeeds.
 func install(k *Keeper, name, version string, number int64) error {
-	if err := k.Reserve(&wire.Order{Release: &wire.ReleaseMark{Name: name, Version: version, Number: number}}, wire.NewSessionID(), time.Now()); err != nil {
+	if err := k.ReserveAttempt(&wire.Order{Release: &wire.ReleaseMark{Name: name, Version: version, Number: number}}, wire.NewSessionID(), time.Now()); err != nil {
 		return err
 	}
-	err := k.Record(name, &HealthScript{Script: []byte("true"), Argv: []wire.Exact{"healthy.sh"}})
-	k.Started(name)
+	err := k.RecordAttempt(name, &HealthScript{Script: []byte("true"), Argv: []wire.Exact{"healthy.sh"}})
+	k.FinishStarting(name)
 	return errors.Join(err, k.ResolveAttempts(succeeded))
 }
 
@@ -42,7 +42,7 @@ func TestConcurrentReleasesKeepTheirChecksUpToLimit(t *testing.T) { // R51
 	orders.Wait()
 
 	k = newKeeper(dir)
-	if err := install(k, "more", "v1", 1); !errors.Is(err, ErrFull) {
+	if err := install(k, "more", "v1", 1); !errors.Is(err, ErrTooManyReleases) {
 		t.Errorf("one more release: %v", err)
 	}
 	for _, v := range k.Current() {
@@ -57,7 +57,7 @@ func TestConcurrentReleasesKeepTheirChecksUpToLimit(t *testing.T) { // R51
 
 func TestAttemptHoldsItsReleaseUntilItFails(t *testing.T) { // R51
 	k := newKeeper(t.TempDir())
-	if err := k.Reserve(&wire.Order{Release: &wire.ReleaseMark{Name: "till", Version: "v3", Number: 3}}, wire.NewSessionID(), time.Now()); err != nil {
+	if err := k.ReserveAttempt(&wire.Order{Release: &wire.ReleaseMark{Name: "till", Version: "v3", Number: 3}}, wire.NewSessionID(), time.Now()); err != nil {
 		t.Fatal(err)
 	}
 
@@ -66,7 +66,7 @@ func TestAttemptHoldsItsReleaseUntilItFails(t *testing.T) { // R51
 		t.Errorf("before the session exists: %v", err)
 	}
 
-	k.Started("till")
+	k.FinishStarting("till")
 	if err := errors.Join(k.ResolveAttempts(failed), install(k, "till", "v2", 2)); err != nil {
 		t.Errorf("after the failure: %v", err)
 	}
@@ -94,7 +94,7 @@ func TestMachineRepeatsAndLeavesButTakesNoEarlierEntry(t *testing.T) { // R51
 		want          error
 	}{
 		{"v1", 10, 10, "", nil},
-		{"v1", 10, 10, "", ErrCurrent},
+		{"v1", 10, 10, "", ErrAlreadyCurrent},
 		{"v1", 10, 30, "1", nil},
 		{"v1", 10, 10, "1", ErrEntryOlder},
 		{"v2", 20, 20, "", ErrEntryOlder},
@@ -114,9 +114,9 @@ func TestMachineRepeatsAndLeavesButTakesNoEarlierEntry(t *testing.T) { // R51
 		}
 
 		k := newKeeper(dir)
-		err := k.Reserve(o, wire.NewSessionID(), time.Now())
+		err := k.ReserveAttempt(o, wire.NewSessionID(), time.Now())
 		if err == nil {
-			k.Started("till")
+			k.FinishStarting("till")
 			err = k.ResolveAttempts(succeeded)
 		}
 		if !errors.Is(err, c.want) {
@@ -130,8 +130,8 @@ func TestNewIDForgetsOnlyVersionsWithPerMachineFiles(t *testing.T) { // R51
 	k := newKeeper(dir)
 	installSecret := func(number int64) error {
 		o := &wire.Order{Release: &wire.ReleaseMark{Name: "vpn", Version: "v1", Number: number}, Each: &wire.OrderEach{Digest: fmt.Sprint(number, ".x")}}
-		err := k.Reserve(o, wire.NewSessionID(), time.Now())
-		k.Started("vpn")
+		err := k.ReserveAttempt(o, wire.NewSessionID(), time.Now())
+		k.FinishStarting("vpn")
 		return errors.Join(err, k.ResolveAttempts(succeeded))
 	}
 
@@ -146,10 +146,10 @@ func TestNewIDForgetsOnlyVersionsWithPerMachineFiles(t *testing.T) { // R51
 	}
 
 	wantReleases("after an update", "m_a", 1, installSecret(5))
-	wantReleases("after a failed enrollment", "m_a", 1, NoteFormer(dir, "m_a"))
+	wantReleases("after a failed enrollment", "m_a", 1, RecordFormerMachine(dir, "m_a"))
 	wantReleases("under a new ID", "m_b", 0, nil)
 	wantReleases("after a restart", "m_b", 0, k.ResolveAttempts(succeeded))
-	if got := k.Former(); len(got) != 1 || got[0].Number != 5 {
+	if got := k.FormerReleases(); len(got) != 1 || got[0].Number != 5 {
 		t.Errorf("got the former versions %v, want number 5", got)
 	}
 	if got := k.FormerID(); got != "m_a" {
@@ -157,12 +157,12 @@ func TestNewIDForgetsOnlyVersionsWithPerMachineFiles(t *testing.T) { // R51
 	}
 
 	wantReleases("with the new customer's earlier version", "m_b", 1, installSecret(3))
-	if got := k.Former(); len(got) != 0 {
+	if got := k.FormerReleases(); len(got) != 0 {
 		t.Errorf("got the former versions %v after an installation, want none", got)
 	}
 
 	wantReleases("with another release", "m_b", 2, install(k, "till", "v1", 1))
-	wantReleases("under a third ID", "m_c", 1, NoteFormer(dir, "m_b"))
+	wantReleases("under a third ID", "m_c", 1, RecordFormerMachine(dir, "m_b"))
 }
 
 func TestNewIDForgetsUnnumberedFilesAndRunningOrders(t *testing.T) { // R51
@@ -176,15 +176,15 @@ func TestNewIDForgetsUnnumberedFilesAndRunningOrders(t *testing.T) { // R51
 		dir := t.TempDir()
 		k := newKeeper(dir)
 		o := &wire.Order{Release: &wire.ReleaseMark{Name: "vpn", Version: "v1", Number: 5}, Each: &wire.OrderEach{Digest: c.digest}}
-		err := errors.Join(k.Reserve(o, wire.NewSessionID(), time.Now()), k.Record("vpn", nil))
-		k.Started("vpn")
-		err = errors.Join(err, k.ResolveAttempts(func(string) Outcome { return c.outcome }), NoteFormer(dir, "m_a"))
+		err := errors.Join(k.ReserveAttempt(o, wire.NewSessionID(), time.Now()), k.RecordAttempt("vpn", nil))
+		k.FinishStarting("vpn")
+		err = errors.Join(err, k.ResolveAttempts(func(string) Outcome { return c.outcome }), RecordFormerMachine(dir, "m_a"))
 		k.ForgetFormer("m_b")
 		if err := errors.Join(err, k.ResolveAttempts(succeeded)); err != nil || len(k.Current()) != 0 {
 			t.Errorf("%s: got %v and %v, want no release", name, k.Current(), err)
 		}
 
-		if got := k.Former(); len(got) != 1 {
+		if got := k.FormerReleases(); len(got) != 1 {
 			t.Errorf("%s: got the former versions %v, want one", name, got)
 		}
 	}

@@ -14,7 +14,7 @@ func TestWriteIntoSlotIsFlushed(t *testing.T) { // R38
 			t.Fatal(err)
 		}
 
-		if err := overwrite(dir+"/slot", dir+"/journal", []byte("entry")); err != nil {
+		if err := writeViaSlot(dir+"/slot", dir+"/journal", []byte("entry")); err != nil {
 			t.Fatal(err)
 		}
 		disk.Require(dir + "/journal")

@@ -34,8 +34,8 @@ const (
 	// minSlots is enough for some repairs and a change of the team's keys, which writes about ten files.
 	minSlots = 32
 	// Fill takes nothing from a disk that has fewer bytes or inodes free.
-	spareBytes  = 16 << 20
-	spareInodes = 256
+	minFreeBytes  = 16 << 20
+	minFreeInodes = 256
 )
 
 // Fill replaces the missing slots. "largest" is the size in bytes of the largest file that may need the reserve. Fill
@@ -84,7 +84,7 @@ func isSlot(entry fs.DirEntry) bool {
 // hasRoom reports whether the disk can spare a slot.
 func hasRoom(dir string) bool {
 	disk, err := diskspace.Of(dir)
-	return err == nil && !disk.HasFewerBytes(spareBytes) && !disk.HasFewerInodes(spareInodes)
+	return err == nil && !disk.HasFewerBytes(minFreeBytes) && !disk.HasFewerInodes(minFreeInodes)
 }
 
 func addSlot(dir, name string) error {
@@ -104,17 +104,17 @@ func addSlot(dir, name string) error {
 // WriteFile is durable.WriteFile for a private file in the data directory. It uses the reserve if the disk is full.
 func WriteFile(path string, content []byte) error {
 	write := func() error { return durable.WriteFile(path, content, 0o600) }
-	return spend(filepath.Dir(path), write, func(slot string) bool { return overwrite(slot, path, content) == nil })
+	return retryWithSlots(filepath.Dir(path), write, func(slot string) bool { return writeViaSlot(slot, path, content) == nil })
 }
 
-// Retry calls write(), and deletes a slot and calls it again for as long as it fails for a full disk. It is for changes that
+// RetryFreeingSlots calls write(), and deletes a slot and calls it again for as long as it fails for a full disk. It is for changes that
 // WriteFile cannot make. Another program can take the space first.
-func Retry(data string, write func() error) error {
-	return spend(data, write, func(string) bool { return false })
+func RetryFreeingSlots(data string, write func() error) error {
+	return retryWithSlots(data, write, func(string) bool { return false })
 }
 
-// spend calls write() until the disk is not full. After each failure, use() gets a slot, and reports whether it has done the job.
-func spend(data string, write func() error, use func(slot string) bool) error {
+// retryWithSlots calls write() until the disk is not full. After each failure, use() gets a slot, and reports whether it has done the job.
+func retryWithSlots(data string, write func() error, use func(slot string) bool) error {
 	err := write()
 	if !wire.DiskFull(err) {
 		return err
@@ -124,7 +124,7 @@ func spend(data string, write func() error, use func(slot string) bool) error {
 	entries, _ := os.ReadDir(dir) // without a reserve, the disk is simply full
 	for _, entry := range entries {
 		own := filepath.Join(dir, "used-"+rand.Text())
-		if !isSlot(entry) || !take(filepath.Join(dir, entry.Name()), own) {
+		if !isSlot(entry) || !claimSlot(filepath.Join(dir, entry.Name()), own) {
 			continue
 		}
 		if use(own) {
@@ -139,8 +139,8 @@ func spend(data string, write func() error, use func(slot string) bool) error {
 	return err
 }
 
-// take renames a slot. If the disk has no room even for the new name, it deletes the slot.
-func take(slot, own string) bool {
+// claimSlot renames a slot. If the disk has no room even for the new name, it deletes the slot.
+func claimSlot(slot, own string) bool {
 	err := os.Rename(slot, own)
 	if wire.DiskFull(err) {
 		err = os.Remove(slot)
@@ -148,8 +148,8 @@ func take(slot, own string) bool {
 	return err == nil
 }
 
-// overwrite puts the content into a slot, and gives the slot the target's name.
-func overwrite(slot, target string, content []byte) error {
+// writeViaSlot puts the content into a slot, and gives the slot the target's name.
+func writeViaSlot(slot, target string, content []byte) error {
 	f, err := os.OpenFile(slot, os.O_WRONLY, 0)
 	if err != nil {
 		return err

@@ -97,7 +97,7 @@ func TestReserveGrowsWithLargestFile(t *testing.T) { // R43
 func TestRetryFreesInode(t *testing.T) { // R43
 	d := newDisk(t, 0)
 	d.exhaust()
-	d.must(Retry(d.dir, func() error { return os.WriteFile(filepath.Join(d.dir, "lock"), nil, 0o600) }))
+	d.must(RetryFreeingSlots(d.dir, func() error { return os.WriteFile(filepath.Join(d.dir, "lock"), nil, 0o600) }))
 }
 
 func TestFillWaitsForRoom(t *testing.T) {

@@ -38,7 +38,7 @@ func TestOnlyOwnAccountIsForwarded(t *testing.T) { // R33
 		t.Run(account, func(t *testing.T) {
 			client, _ := connectedTo(t, "own")
 			conn, _ := connectedTo(t, account)
-			l := &Listener{waiting: make(chan net.Conn, 1)}
+			l := &Listener{pendingConns: make(chan net.Conn, 1)}
 			if got := l.offer(t.Context(), client, conn); got != (account == "own") {
 				t.Errorf("got %t", got)
 			}

@@ -31,7 +31,7 @@ const (
 	// maxWaiting limits how many accepted connections can wait for the client on one listener. The kernel queues
 	// the rest.
 	maxWaiting = 64
-	// takeTimeout is how long an incoming connection waits for the client to accept it. Set.Take waits equally
+	// takeTimeout is how long an incoming connection waits for the client to accept it. Set.TakeConn waits equally
 	// long for a connection to arrive.
 	takeTimeout = 30 * time.Second
 	// maxSocketPath is the longest path of a UNIX socket that all systems accept, in bytes.
@@ -46,8 +46,8 @@ type Set struct {
 
 // Listener is one port or socket.
 type Listener struct {
-	socket  net.Listener
-	waiting chan net.Conn
+	socket       net.Listener
+	pendingConns chan net.Conn
 }
 
 // Open listens on `address`, which is either a loopback host:port or the absolute path of a UNIX socket. The
@@ -62,9 +62,9 @@ func (s *Set) Open(id, address string) (_ *Listener, leave func(), err error) {
 		return nil, nil, wire.Refuse(wire.CodeBusy, "too many reverse forwards (limit %d)", maxListeners)
 	}
 
-	l := &Listener{waiting: make(chan net.Conn)}
+	l := &Listener{pendingConns: make(chan net.Conn)}
 	if l.socket, err = listen(address); err != nil {
-		return nil, nil, refusal(address, err)
+		return nil, nil, listenRefusal(address, err)
 	}
 	if s.byID == nil {
 		s.byID = map[string]*Listener{}
@@ -114,7 +114,7 @@ func listen(address string) (net.Listener, error) {
 	return socket.ListenPrivate(address) // other accounts may have access to the directory, so Serve also checks each peer's UID
 }
 
-func refusal(address string, err error) error {
+func listenRefusal(address string, err error) error {
 	code := wire.CodeBadRequest
 	if cause := syscall.Errno(0); errors.As(err, &cause) {
 		if code, err = wire.CodeConflict, cause; errors.Is(cause, fs.ErrPermission) {
@@ -178,7 +178,7 @@ func (l *Listener) offer(ctx context.Context, client, conn net.Conn) bool {
 	}
 
 	select {
-	case l.waiting <- conn:
+	case l.pendingConns <- conn:
 		return true
 	case <-ctx.Done():
 	case <-time.After(takeTimeout):
@@ -187,15 +187,15 @@ func (l *Listener) offer(ctx context.Context, client, conn net.Conn) bool {
 	return false
 }
 
-// Take returns the next pending connection from the listener with this ID. The caller must close it.
-func (s *Set) Take(ctx context.Context, id string) (net.Conn, error) {
+// TakeConn returns the next pending connection from the listener with this ID. The caller must close it.
+func (s *Set) TakeConn(ctx context.Context, id string) (net.Conn, error) {
 	s.mu.Lock()
 	l := s.byID[id]
 	s.mu.Unlock()
 
 	if l != nil {
 		select {
-		case conn := <-l.waiting:
+		case conn := <-l.pendingConns:
 			return conn, nil
 		case <-ctx.Done():
 		case <-time.After(takeTimeout):

@@ -30,10 +30,10 @@ func TestConnectionGoesOnlyToItsOwnForward(t *testing.T) {
 	if _, err := client.Read(make([]byte, 1)); err != nil {
 		t.Fatalf("the client was not notified: %v", err)
 	}
-	if _, err := set.Take(t.Context(), "other"); err == nil {
+	if _, err := set.TakeConn(t.Context(), "other"); err == nil {
 		t.Fatal("another forward took the connection")
 	}
-	taken, err := set.Take(t.Context(), "own")
+	taken, err := set.TakeConn(t.Context(), "own")
 	if err != nil {
 		t.Fatal(err)
 	}

@@ -35,14 +35,14 @@ func (m *Manager) recordStart(ctx context.Context, r record) {
 // recordFailedStart records the end of a session if the error of its start says that it does not exist.
 func (m *Manager) recordFailedStart(id string, err error) {
 	if err != nil && !errors.Is(err, ErrUnclear) {
-		m.Activity.End(id, time.Now(), activitylog.Result(false), nil)
+		m.Activity.AddEnd(id, time.Now(), activitylog.Result(false), nil)
 	}
 }
 
 // recordEnd records the end of a session, unless the session still runs or its end is recorded.
 func (m *Manager) recordEnd(id string) {
 	dir := m.dirOf(id)
-	if m.Activity == nil || shim.Marked(dir, endRecordedFile) {
+	if m.Activity == nil || shim.HasMarker(dir, endRecordedFile) {
 		return
 	}
 
@@ -59,9 +59,9 @@ func (m *Manager) recordEnd(id string) {
 	recorded := false
 	switch o.State {
 	case wire.SessionExited:
-		recorded = m.Activity.End(id, at, cmp.Or(o.CutOff, activitylog.Result(o.Exit == 0)), &o.Exit)
+		recorded = m.Activity.AddEnd(id, at, cmp.Or(o.CutOffCause, activitylog.Result(o.Exit == 0)), &o.Exit)
 	case wire.SessionGone:
-		recorded = m.Activity.End(id, at, wire.SessionGone, nil)
+		recorded = m.Activity.AddEnd(id, at, wire.SessionGone, nil)
 	}
 
 	if recorded {

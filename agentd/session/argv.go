@@ -13,21 +13,21 @@ const (
 	maxListedArgv = 3 << 20 // for a list, because a client reads at most 4 MiB
 )
 
-// shortenList truncates the sessions' command lines so that together they fit in maxListedArgv bytes.
-func shortenList(list []wire.Session) {
+// truncateListedArgv truncates the sessions' command lines so that together they fit in maxListedArgv bytes.
+func truncateListedArgv(list []wire.Session) {
 	if len(list)*maxShownArgv <= maxListedArgv {
 		return
 	}
 	for i := range list {
-		if argv, cut := shownArgv(list[i].Argv, maxListedArgv/len(list)); cut {
+		if argv, cut := truncateArgv(list[i].Argv, maxListedArgv/len(list)); cut {
 			list[i].Argv, list[i].ArgvCut = argv, true
 		}
 	}
 }
 
-// shownArgv truncates argv so that its JSON encoding fits into `budget` bytes. `cut` reports whether anything was
+// truncateArgv truncates argv so that its JSON encoding fits into `budget` bytes. `cut` reports whether anything was
 // removed.
-func shownArgv(argv []string, budget int) (shown []string, cut bool) {
+func truncateArgv(argv []string, budget int) (shown []string, cut bool) {
 	for _, arg := range argv {
 		b, _ := json.Marshal(arg[:min(len(arg), budget)]) // cannot fail for a string
 		if len(b) >= budget {

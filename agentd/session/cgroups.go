@@ -28,19 +28,19 @@ func (m *Manager) cgroupOf(id string) string {
 	return ""
 }
 
-// NewCheck returns the means to run one health check, in a cgroup of its own if sessions get one.
-func (m *Manager) NewCheck() shim.HealthCheckJob {
-	return shim.HealthCheckJob{Program: m.Shim, Cgroup: m.cgroupOf("check-" + wire.NewSessionID())}
+// NewHealthCheckJob returns the means to run one health check, in a cgroup of its own if sessions get one.
+func (m *Manager) NewHealthCheckJob() shim.HealthCheckJob {
+	return shim.HealthCheckJob{Program: m.ShimPath, Cgroup: m.cgroupOf("check-" + wire.NewSessionID())}
 }
 
 // cgroupParent returns the directory that holds the sessions' cgroups, or "" if sessions get none.
 func (m *Manager) cgroupParent() string {
-	m.findCgroups.Do(func() {
-		if !m.Delegated {
+	m.cgroupsOnce.Do(func() {
+		if !m.CgroupsDelegated {
 			return
 		}
 
-		parent, err := cgroup.OfService()
+		parent, err := cgroup.ServiceDir()
 		if err == nil {
 			err = m.tryCgroup(filepath.Join(parent, trialCgroup))
 		}
@@ -49,10 +49,10 @@ func (m *Manager) cgroupParent() string {
 			return
 		}
 
-		m.cgroups = parent
+		m.cgroupParentDir = parent
 	})
 
-	return m.cgroups
+	return m.cgroupParentDir
 }
 
 // tryCgroup runs a session host without a session in a new cgroup. A successful start is not proof enough: some kernels
@@ -68,7 +68,7 @@ func (m *Manager) tryCgroup(dir string) error {
 	ctx, cancel := context.WithTimeout(context.Background(), startTimeout)
 	defer cancel()
 
-	cmd := exec.CommandContext(ctx, m.Shim)
+	cmd := exec.CommandContext(ctx, m.ShimPath)
 	cmd.Env, cmd.SysProcAttr = []string{}, &syscall.SysProcAttr{}
 	cgroup.StartIn(cmd.SysProcAttr, group)
 	if err := cmd.Run(); err != nil {
@@ -86,25 +86,25 @@ func (m *Manager) sweepCgroups() {
 	}
 	entries, _ := os.ReadDir(parent)
 	for _, e := range entries {
-		if id := e.Name(); wire.IsSessionID(id) && !m.isStarting(id) && stateOf(m.dirOf(id)) == shim.Gone {
-			m.clearAbandoned(id)
+		if id := e.Name(); wire.IsSessionID(id) && !m.isStarting(id) && stateOf(m.dirOf(id)) == shim.StateGone {
+			m.cleanUpAbandoned(id)
 			cgroup.Remove(filepath.Join(parent, id))
 		}
 	}
 }
 
-// clearAbandoned cleans up after an order whose session host was killed. The kernel has killed only the command's
+// cleanUpAbandoned cleans up after an order whose session host was killed. The kernel has killed only the command's
 // process group then (see shim.Config.Tied), and the script is still stored.
-func (m *Manager) clearAbandoned(id string) {
+func (m *Manager) cleanUpAbandoned(id string) {
 	dir := m.dirOf(id)
-	if m.isStarting(id) || stateOf(dir) != shim.Gone || shim.Marked(dir, shim.ExitFile) {
+	if m.isStarting(id) || stateOf(dir) != shim.StateGone || shim.HasMarker(dir, shim.ExitFile) {
 		return
 	}
 
 	if r, err := m.load(id); err != nil || r.Order == "" {
 		return
 	}
-	if group := m.cgroupOf(id); group != "" && !shim.Marked(dir, shim.ResultFile) {
+	if group := m.cgroupOf(id); group != "" && !shim.HasMarker(dir, shim.ResultFile) {
 		cgroup.Kill(group)
 	}
 	if shim.RemoveWorkFiles(dir) != nil { // the error has names that the command has chosen (R39)

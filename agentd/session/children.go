@@ -10,22 +10,22 @@ import (
 	"syscall"
 )
 
-// children holds the PIDs of the session hosts that this process must reap. They remain its children when
-// agentd re-executes itself, so Manager.Children and Manager.Adopt carry the set across a restart. The PIDs
+// childSet holds the PIDs of the session hosts that this process must reap. They remain its children when
+// agentd re-executes itself, so Manager.ChildPIDs and Manager.AdoptChildren carry the set across a restart. The PIDs
 // cannot go stale, because the kernel does not reuse a PID until the process is reaped.
-type children struct {
+type childSet struct {
 	mu   sync.Mutex
 	pids map[int]struct{}
 	wake chan struct{} // signals that a PID was added; its process may have exited already
 }
 
-func (c *children) init() {
+func (c *childSet) init() {
 	if c.pids == nil {
 		c.pids, c.wake = map[int]struct{}{}, make(chan struct{}, 1)
 	}
 }
 
-func (c *children) add(pids ...int) {
+func (c *childSet) add(pids ...int) {
 	c.mu.Lock()
 	defer c.mu.Unlock()
 
@@ -43,7 +43,7 @@ func (c *children) add(pids ...int) {
 }
 
 // reap collects the exit status of the processes that have ended, and removes their PIDs.
-func (c *children) reap() {
+func (c *childSet) reap() {
 	c.mu.Lock()
 	defer c.mu.Unlock()
 	for p := range c.pids {
@@ -76,13 +76,13 @@ func (m *Manager) Reap(ctx context.Context) {
 	}
 }
 
-// Children returns the PIDs of the session hosts that are not reaped yet.
-func (m *Manager) Children() []int {
+// ChildPIDs returns the PIDs of the session hosts that are not reaped yet.
+func (m *Manager) ChildPIDs() []int {
 	m.children.mu.Lock()
 	defer m.children.mu.Unlock()
 	return slices.Sorted(maps.Keys(m.children.pids))
 }
 
-// Adopt registers child processes to reap. Pass it the PIDs that Manager.Children returned before agentd
+// AdoptChildren registers child processes to reap. Pass it the PIDs that Manager.ChildPIDs returned before agentd
 // restarted.
-func (m *Manager) Adopt(pids []int) { m.children.add(pids...) }
+func (m *Manager) AdoptChildren(pids []int) { m.children.add(pids...) }

@@ -21,23 +21,23 @@ import (
 // asks the host to create the socket again. If the session host is about to exit, dial waits until it has
 // exited, so that the caller finds it either reachable or gone.
 func (m *Manager) dial(ctx context.Context, r *record) (net.Conn, error) {
-	ctx, cancel := context.WithTimeout(ctx, askTimeout)
+	ctx, cancel := context.WithTimeout(ctx, hostRequestTimeout)
 	defer cancel()
 
 	dir := m.dirOf(r.ID)
 	asked := false
 	delays := backoff.Delays{First: time.Millisecond, Limit: 20 * time.Millisecond}
 	for {
-		nc, err := hello(ctx, r)
+		nc, err := dialAndGreet(ctx, r)
 		absent := errors.Is(err, fs.ErrNotExist)
-		notListening := absent || errors.Is(err, syscall.ECONNREFUSED) || hungUp(err)
-		if err == nil || !notListening || shim.StateOf(dir) != shim.Alive {
+		notListening := absent || errors.Is(err, syscall.ECONNREFUSED) || isHangUp(err)
+		if err == nil || !notListening || shim.StateOf(dir) != shim.StateAlive {
 			return nc, err
 		}
 
 		if absent && !asked {
 			asked = true
-			if pid, err := shim.PID(dir); err == nil && pid > 1 && shim.StateOf(dir) == shim.Alive {
+			if pid, err := shim.PID(dir); err == nil && pid > 1 && shim.StateOf(dir) == shim.StateAlive {
 				syscall.Kill(pid, syscall.SIGHUP) // ask the session host to recreate its socket; the PID is valid while the lock is held
 			}
 		}
@@ -48,12 +48,12 @@ func (m *Manager) dial(ctx context.Context, r *record) (net.Conn, error) {
 	}
 }
 
-func hello(ctx context.Context, r *record) (net.Conn, error) {
+func dialAndGreet(ctx context.Context, r *record) (net.Conn, error) {
 	nc, err := socket.DialPrivate(ctx, r.Socket)
 	if err != nil {
 		return nil, err
 	}
-	nc.SetWriteDeadline(time.Now().Add(askTimeout))
+	nc.SetWriteDeadline(time.Now().Add(hostRequestTimeout))
 	if _, err := nc.Write(frame.Append(nil, frame.Hello, []byte(r.Token))); err != nil {
 		nc.Close()
 		return nil, err
@@ -62,37 +62,37 @@ func hello(ctx context.Context, r *record) (net.Conn, error) {
 	return nc, nil
 }
 
-// hungUp reports whether the session host closed the connection without an answer.
-func hungUp(err error) bool {
+// isHangUp reports whether the session host closed the connection without an answer.
+func isHangUp(err error) bool {
 	return errors.Is(err, io.EOF) || errors.Is(err, syscall.ECONNRESET) || errors.Is(err, syscall.EPIPE)
 }
 
-// ask sends one request to a session host and returns its answer. If the session host closes the connection
-// without an answer, it is about to exit. In that case, ask() retries once, which makes dial() wait until the
+// callHost sends one request to a session host and returns its answer. If the session host closes the connection
+// without an answer, it is about to exit. In that case, callHost() retries once, which makes dial() wait until the
 // session host is gone.
-func (m *Manager) ask(ctx context.Context, r *record, t frame.Type, payload []byte) (frame.Type, []byte, error) {
-	got, p, err := m.askOnce(ctx, r, t, payload)
-	if hungUp(err) {
-		return m.askOnce(ctx, r, t, payload)
+func (m *Manager) callHost(ctx context.Context, r *record, t frame.Type, payload []byte) (frame.Type, []byte, error) {
+	got, p, err := m.callHostOnce(ctx, r, t, payload)
+	if isHangUp(err) {
+		return m.callHostOnce(ctx, r, t, payload)
 	}
 	return got, p, err
 }
 
-func (m *Manager) askOnce(ctx context.Context, r *record, t frame.Type, payload []byte) (frame.Type, []byte, error) {
+func (m *Manager) callHostOnce(ctx context.Context, r *record, t frame.Type, payload []byte) (frame.Type, []byte, error) {
 	nc, err := m.dial(ctx, r)
 	if err != nil {
 		return 0, nil, err
 	}
 	defer nc.Close()
-	nc.SetDeadline(time.Now().Add(askTimeout))
+	nc.SetDeadline(time.Now().Add(hostRequestTimeout))
 	if _, err := nc.Write(frame.Append(nil, t, payload)); err != nil {
 		return 0, nil, err
 	}
 	return frame.NewReader(nc).Next()
 }
 
-func (m *Manager) query(ctx context.Context, r *record) (*frame.InfoAnswer, error) {
-	t, p, err := m.ask(ctx, r, frame.Query, nil)
+func (m *Manager) queryInfo(ctx context.Context, r *record) (*frame.InfoAnswer, error) {
+	t, p, err := m.callHost(ctx, r, frame.Query, nil)
 	if err != nil {
 		return nil, err
 	}
@@ -113,12 +113,12 @@ func (m *Manager) loadStarted(ctx context.Context, id string) (*record, error) {
 
 // sendSignal asks a session host to send the named signal.
 func (m *Manager) sendSignal(ctx context.Context, r *record, name string) error {
-	t, p, err := m.ask(ctx, r, frame.Signal, []byte(name))
+	t, p, err := m.callHost(ctx, r, frame.Signal, []byte(name))
 	if err != nil {
 		switch shim.StateOf(m.dirOf(r.ID)) {
-		case shim.Gone:
+		case shim.StateGone:
 			return ErrEnded
-		case shim.Unclear:
+		case shim.StateUnknown:
 			return ErrUnclear
 		}
 		return fmt.Errorf("cannot reach session host: %w", err)
@@ -198,14 +198,14 @@ func (m *Manager) Connect(ctx context.Context, id string) (*HostConn, error) {
 	if err == nil {
 		return &HostConn{nc, r.AcceptsHandover}, nil
 	}
-	if shim.Unfinished(m.dirOf(id)) { // its next session host is about to start
+	if shim.IsUnfinished(m.dirOf(id)) { // its next session host is about to start
 		return nil, ErrUnclear
 	}
 
 	switch shim.StateOf(m.dirOf(id)) {
-	case shim.Gone:
+	case shim.StateGone:
 		return nil, nil
-	case shim.Unclear:
+	case shim.StateUnknown:
 		return nil, ErrUnclear
 	}
 

@@ -22,9 +22,9 @@ import (
 	"fleet.example/fleet/core/system/rmtree"
 )
 
-// failure describes a failed attempt to start a session.
-type failure struct {
-	why error
+// startFailure describes a failed attempt to start a session.
+type startFailure struct {
+	err error
 	at  time.Time
 }
 
@@ -40,7 +40,7 @@ func (m *Manager) Create(ctx context.Context, req wire.SessionRequest) (string, 
 }
 
 func (m *Manager) create(ctx context.Context, req wire.SessionRequest, o Order) (string, error) {
-	cfg, argv0, err := m.configure(ctx, req)
+	cfg, argv0, err := m.buildConfig(ctx, req)
 	if err != nil {
 		return "", err
 	}
@@ -57,9 +57,9 @@ func (m *Manager) create(ctx context.Context, req wire.SessionRequest, o Order) 
 		return id, err
 	}
 
-	others, mine := m.reserve(id)
+	others, mine := m.reserveID(id)
 	if !mine { // another request for the same ID is in progress
-		return m.joinOther(ctx, id)
+		return m.awaitConcurrentCreate(ctx, id)
 	}
 	defer func() {
 		m.mu.Lock()
@@ -75,14 +75,14 @@ func (m *Manager) create(ctx context.Context, req wire.SessionRequest, o Order) 
 	}
 
 	if req.Name != "" {
-		m.naming.Lock()
-		defer m.naming.Unlock()
+		m.namedStartMu.Lock()
+		defer m.namedStartMu.Unlock()
 		if err := m.checkNameIsFree(ctx, req.Name); err != nil {
 			return "", err
 		}
 	}
 
-	if err := m.admit(id, o, req.BesideOrder, others); err != nil {
+	if err := m.admitSession(id, o, req.BesideOrder, others); err != nil {
 		return "", err
 	}
 
@@ -92,8 +92,8 @@ func (m *Manager) create(ctx context.Context, req wire.SessionRequest, o Order) 
 	rec.MarksRead = true
 	rec.Name = req.Name
 	rec.HangUp = req.HangUp
-	rec.Argv, rec.ArgvCut = shownArgv(req.Argv, maxShownArgv)
-	rec.files = map[string][]byte{shim.UploadFile: o.Upload, shim.CarryFile: o.Carry}
+	rec.Argv, rec.ArgvCut = truncateArgv(req.Argv, maxShownArgv)
+	rec.extraFiles = map[string][]byte{shim.UploadFile: o.UploadCheckpoint, shim.CarryFile: o.CarrierPlan}
 	cfg.Input, cfg.Script = o.Input, o.Script
 	cfg.TimeoutS = o.Timeout.Seconds()
 	cfg.Tied = o.ID != ""
@@ -105,40 +105,40 @@ func (m *Manager) create(ctx context.Context, req wire.SessionRequest, o Order) 
 		cfg.Env = append(cfg.Env, "FLEET_SESSION_NAME="+req.Name)
 	}
 
-	cfg.Env = append(cfg.Env, Variables(filepath.Dir(m.Dir))...)
-	if len(o.Carry) > 0 {
-		err = m.startCarried(ctx, rec, cfg, o)
+	cfg.Env = append(cfg.Env, DataDirVariables(filepath.Dir(m.Dir))...)
+	if len(o.CarrierPlan) > 0 {
+		err = m.startWithCarrier(ctx, rec, cfg, o)
 	} else {
-		err = m.startPlain(ctx, rec, cfg, o)
+		err = m.startWithoutCarrier(ctx, rec, cfg, o)
 	}
 	if err != nil {
 		return "", err
 	}
 
-	if relay != nil && m.Finished(relay.Session) && m.Ended != nil {
-		m.Ended() // the relay has ended during the start, so EndUntrusted may have missed this session
+	if relay != nil && m.IsOutputComplete(relay.Session) && m.OnOrderEnded != nil {
+		m.OnOrderEnded() // the relay has ended during the start, so EndUntrusted may have missed this session
 	}
 
-	m.Prepare()
+	m.PrestartHost()
 	m.Log.Info("session started", "session", id)
-	if m.Started != nil {
-		m.Started()
+	if m.OnStarted != nil {
+		m.OnStarted()
 	}
 
 	return id, nil
 }
 
-// startPlain starts a session without a carrier.
-func (m *Manager) startPlain(ctx context.Context, rec record, cfg *shim.Config, o Order) (err error) {
-	if o.Begin != nil {
-		if err := o.Begin(); err != nil {
+// startWithoutCarrier starts a session without a carrier.
+func (m *Manager) startWithoutCarrier(ctx context.Context, rec record, cfg *shim.Config, o Order) (err error) {
+	if o.BeforeCreate != nil {
+		if err := o.BeforeCreate(); err != nil {
 			return err
 		}
 	}
 
 	m.recordStart(ctx, rec)
 	defer func() {
-		m.noteStart(err)
+		m.recordStartResult(err)
 		m.recordFailedStart(rec.ID, err)
 	}()
 
@@ -146,31 +146,31 @@ func (m *Manager) startPlain(ctx context.Context, rec record, cfg *shim.Config, 
 		return err
 	}
 
-	err = m.startIn(ctx, cfg)
-	if lackedSpace(err) && !m.inReserve(cfg.Dir) { // the record may fit in the quota while the other files do not
+	err = m.startInDir(ctx, cfg)
+	if isOutOfSpace(err) && !m.inReserve(cfg.Dir) { // the record may fit in the quota while the other files do not
 		if dir, ok := m.makeDirInReserve(rec); ok {
 			cfg.Dir = dir
-			err = m.startIn(ctx, cfg)
+			err = m.startInDir(ctx, cfg)
 		}
 	}
 
 	return err
 }
 
-// noteStart remembers whether the most recent session has started: see Unusable.
-func (m *Manager) noteStart(err error) {
-	var now *failure
+// recordStartResult remembers whether the most recent session has started: see UnusableBlocker.
+func (m *Manager) recordStartResult(err error) {
+	var now *startFailure
 	if err != nil {
-		now = &failure{err, time.Now()}
+		now = &startFailure{err, time.Now()}
 	}
-	if old := m.failed.Swap(now); (old == nil) != (now == nil) && m.Changed != nil {
-		m.background.Go(m.Changed)
+	if old := m.lastStartFailure.Swap(now); (old == nil) != (now == nil) && m.OnUsabilityChange != nil {
+		m.background.Go(m.OnUsabilityChange)
 	}
 }
 
-// startIn starts a session in cfg.Dir. After any error but ErrUnclear, the command has not run and the directory
+// startInDir starts a session in cfg.Dir. After any error but ErrUnclear, the command has not run and the directory
 // is gone.
-func (m *Manager) startIn(ctx context.Context, cfg *shim.Config) error {
+func (m *Manager) startInDir(ctx context.Context, cfg *shim.Config) error {
 	cfg.Socket = m.socketOf(cfg.Dir)
 	if m.inReserve(cfg.Dir) {
 		cfg.Limit = min(cfg.Limit, reserveLimit)
@@ -184,23 +184,23 @@ func (m *Manager) startIn(ctx context.Context, cfg *shim.Config) error {
 	return err
 }
 
-// lackedSpace reports whether a session host failed because the disk or the quota is full. It compares the error's
+// isOutOfSpace reports whether a session host failed because the disk or the quota is full. It compares the error's
 // text, because a session host reports errors only as text.
-func lackedSpace(err error) bool {
+func isOutOfSpace(err error) bool {
 	return err != nil && (strings.HasSuffix(err.Error(), syscall.EDQUOT.Error()) || strings.HasSuffix(err.Error(), syscall.ENOSPC.Error()))
 }
 
 var errHostExited = errors.New("session host exited before it was ready")
 
-// MayLackTasks reports whether a limit on processes and threads can explain why a session did not start. A session host
+// MayBeTaskLimit reports whether a limit on processes and threads can explain why a session did not start. A session host
 // that gets a process but too few threads exits without giving a reason.
-func MayLackTasks(err error) bool {
+func MayBeTaskLimit(err error) bool {
 	return errors.Is(err, syscall.EAGAIN) || errors.Is(err, errHostExited)
 }
 
-// reserve marks the ID as starting and returns the IDs of the other starting sessions. It
+// reserveID marks the ID as starting and returns the IDs of the other starting sessions. It
 // returns false if the ID is already marked.
-func (m *Manager) reserve(id string) (others map[string]bool, free bool) {
+func (m *Manager) reserveID(id string) (others map[string]bool, free bool) {
 	m.mu.Lock()
 	defer m.mu.Unlock()
 
@@ -213,13 +213,13 @@ func (m *Manager) reserve(id string) (others map[string]bool, free bool) {
 
 	others = maps.Clone(m.starting)
 	m.starting[id] = true
-	m.findOpen()
+	m.loadEarlier()
 	m.maybeAlive[id] = struct{}{}
 	return others, true
 }
 
-// joinOther waits for another request that is creating the same session.
-func (m *Manager) joinOther(ctx context.Context, id string) (string, error) {
+// awaitConcurrentCreate waits for another request that is creating the same session.
+func (m *Manager) awaitConcurrentCreate(ctx context.Context, id string) (string, error) {
 	there, err := m.exists(ctx, id)
 	if err == nil && !there {
 		err = ErrUnclear
@@ -234,9 +234,9 @@ func (m *Manager) joinOther(ctx context.Context, id string) (string, error) {
 func (m *Manager) removeFailed(dir string) bool {
 	aside := dir + failedSuffix
 	if os.Rename(dir, aside) != nil {
-		return shim.StateOf(dir) == shim.Gone
+		return shim.StateOf(dir) == shim.StateGone
 	}
-	if shim.StateOf(aside) != shim.Gone && os.Rename(aside, dir) == nil {
+	if shim.StateOf(aside) != shim.StateGone && os.Rename(aside, dir) == nil {
 		return false
 	}
 	rmtree.Remove(aside)
@@ -282,9 +282,9 @@ func (m *Manager) spawn(ctx context.Context, cfg *shim.Config) error {
 	}
 
 	id, order := cfg.ID, cfg.Tied // the callback must not keep cfg, which contains secrets
-	ended := func() { m.sessionEnded(id, order) }
-	if h := m.spares.take(); h != nil {
-		err := m.startOn(ctx, h, b, ended)
+	ended := func() { m.onSessionEnded(id, order) }
+	if h := m.hosts.takeIdle(); h != nil {
+		err := m.startOnHost(ctx, h, b, ended)
 		// An idle session host can exit just before it gets the session. If no lock file exists, that host has not
 		// started anything, so a new session host can take the session.
 		if _, locked := os.Lstat(filepath.Join(cfg.Dir, shim.LockFile)); err == nil || ctx.Err() != nil || !errors.Is(locked, fs.ErrNotExist) {
@@ -297,17 +297,17 @@ func (m *Manager) spawn(ctx context.Context, cfg *shim.Config) error {
 		return err
 	}
 
-	return m.startOn(ctx, h, b, ended)
+	return m.startOnHost(ctx, h, b, ended)
 }
 
-// startOn gives the session to h and waits until h reports success or an error. After a success, `ended` is called
+// startOnHost gives the session to h and waits until h reports success or an error. After a success, `ended` is called
 // when the session is over.
-func (m *Manager) startOn(ctx context.Context, h *sessionHost, config []byte, ended func()) (err error) {
+func (m *Manager) startOnHost(ctx context.Context, h *sessionHost, config []byte, ended func()) (err error) {
 	defer func() {
 		if err != nil {
 			h.close()
 		} else {
-			m.spares.track(h, ended)
+			m.hosts.track(h, ended)
 		}
 	}()
 
@@ -316,7 +316,7 @@ func (m *Manager) startOn(ctx context.Context, h *sessionHost, config []byte, en
 		return err
 	}
 
-	ready := h.ready
+	ready := h.replyPipe
 	ready.SetReadDeadline(deadline)
 	stop := context.AfterFunc(ctx, func() { ready.SetReadDeadline(time.Unix(1, 0)) })
 	defer stop()
@@ -336,8 +336,8 @@ func (m *Manager) startOn(ctx context.Context, h *sessionHost, config []byte, en
 	}
 }
 
-// Variables returns the variables that name places in the data directory, as K=V.
-func Variables(data string) []string {
+// DataDirVariables returns the variables that name places in the data directory, as K=V.
+func DataDirVariables(data string) []string {
 	return []string{
 		"FLEET_AGENTD=" + filepath.Join(data, agentpath.CurrentLink, "agentd"),
 		"FLEET_FACTS=" + filepath.Join(data, agentpath.FactsDir),

@@ -31,23 +31,23 @@ const (
 
 // Dirs returns the directories of the installation.
 func (m *Manager) Dirs() agentpath.Dirs {
-	return agentpath.Dirs{Data: filepath.Dir(m.Dir), Runtime: m.Run}
+	return agentpath.Dirs{Data: filepath.Dir(m.Dir), Runtime: m.RuntimeDir}
 }
 
-func (m *Manager) fallback() string { return m.Dirs().Fallback(runtime.GOOS) }
+func (m *Manager) fallbackDir() string { return m.Dirs().Fallback(runtime.GOOS) }
 
-func (m *Manager) reserveDir() string { return filepath.Join(m.fallback(), "reserve") }
+func (m *Manager) reserveDir() string { return filepath.Join(m.fallbackDir(), "reserve") }
 
 // usesReserve reports whether there may be sessions in reserveDir, the fallback for a full or read-only disk.
 func (m *Manager) usesReserve() bool {
-	m.findReserve.Do(func() {
+	m.reserveOnce.Do(func() {
 		if _, err := os.Lstat(m.reserveDir()); err == nil {
 			m.hasReserve.Store(true)
 		}
 	})
 	// Check the owner each time: if a cleaner of temporary files removes the directory, another account can create it
 	// again.
-	return m.hasReserve.Load() && installation.CheckPrivate(m.fallback()) == nil
+	return m.hasReserve.Load() && installation.CheckPrivate(m.fallbackDir()) == nil
 }
 
 // dirOf returns the directory of a session.
@@ -66,9 +66,9 @@ func (m *Manager) inReserve(dir string) bool { return filepath.Dir(dir) == m.res
 
 // socketOf returns the path of the socket of the session in dir.
 func (m *Manager) socketOf(dir string) string {
-	parent := m.Run
+	parent := m.RuntimeDir
 	if m.inReserve(dir) {
-		parent = m.fallback()
+		parent = m.fallbackDir()
 	}
 	return filepath.Join(parent, filepath.Base(dir)+".sock")
 }
@@ -108,7 +108,7 @@ func (m *Manager) makeDir(r record) (string, error) {
 		m.Sweep(time.Now())
 	}
 
-	if !nearlyFull(filepath.Dir(m.Dir)) {
+	if !isNearlyFull(filepath.Dir(m.Dir)) {
 		if dir, err := m.makeDirIn(m.Dir, r); err == nil {
 			return dir, nil
 		}
@@ -127,7 +127,7 @@ func (m *Manager) makeDir(r record) (string, error) {
 }
 
 func (m *Manager) makeDirInReserve(r record) (dir string, ok bool) {
-	if fallback, err := installation.PrepareFallback(m.Dirs()); err != nil || nearlyFull(fallback) {
+	if fallback, err := installation.PrepareFallback(m.Dirs()); err != nil || isNearlyFull(fallback) {
 		return "", false
 	}
 	m.hasReserve.Store(true)
@@ -135,8 +135,8 @@ func (m *Manager) makeDirInReserve(r record) (dir string, ok bool) {
 	return dir, err == nil
 }
 
-// nearlyFull reports whether a file system has too little space for a session.
-func nearlyFull(dir string) bool {
+// isNearlyFull reports whether a file system has too little space for a session.
+func isNearlyFull(dir string) bool {
 	disk, _ := diskspace.Of(dir) // an unknown disk has no limit
 	return disk.HasFewerBytes(neededBytes) || disk.HasFewerInodes(neededInodes)
 }
@@ -156,9 +156,9 @@ func (m *Manager) makeDirIn(parent string, r record) (string, error) {
 		return "", err
 	}
 
-	// The record is not synced: a power failure ends the session anyway, unless shim.Save follows.
+	// The record is not synced: a power failure ends the session anyway, unless shim.SaveUnfinished follows.
 	err = os.WriteFile(filepath.Join(dir, recordFile), b, 0o600)
-	for name, content := range r.files {
+	for name, content := range r.extraFiles {
 		if err == nil && len(content) > 0 {
 			err = os.WriteFile(filepath.Join(dir, name), content, 0o600)
 		}

@@ -28,14 +28,14 @@ const pollInterval = 250 * time.Millisecond
 type Outcome struct {
 	State string // wire.SessionRunning, SessionExited, SessionGone or SessionUnclear
 	Exit  int    // the command's own exit code, if State is wire.SessionExited; it can be 0 after a cut-off
-	// CutOff is "", or a cause such as wire.OrderTimedOut. It can be set while the session still runs. For an order
+	// CutOffCause is "", or a cause such as wire.OrderTimedOut. It can be set while the session still runs. For an order
 	// with phases, it can also be a code such as wire.OrderUndone.
-	CutOff string
-	// Survivors means that the job was cut off, but SIGKILL has not ended all its processes. The session runs until
+	CutOffCause string
+	// HasSurvivors means that the job was cut off, but SIGKILL has not ended all its processes. The session runs until
 	// they are gone.
-	Survivors bool
-	Phase     string // see wire.OrderRecord.Phase
-	Download  wire.OrderDownload
+	HasSurvivors bool
+	Phase        string // see wire.OrderRecord.Phase
+	Download     wire.OrderDownload
 }
 
 // Outcome returns the outcome of a session. Unlike Get, it does not ask the session host.
@@ -44,30 +44,30 @@ func (m *Manager) Outcome(id string) Outcome {
 	starting := m.isStarting(id)
 	state := stateOf(dir)
 	exit, err := shim.ReadExit(dir)
-	o := Outcome{CutOff: shim.ReadCutOff(dir)} // read last, because it is written before the exit record
+	o := Outcome{CutOffCause: shim.ReadCutOff(dir)} // read last, because it is written before the exit record
 
 	result, carried := shim.ReadResult(filepath.Join(dir, shim.ResultFile))
 	switch {
-	case carried && (err == nil || state == shim.Gone): // the carrier's result counts, however its process has ended
-		return Outcome{State: wire.SessionExited, Exit: result.Exit, CutOff: result.Code, Phase: result.Phase}
+	case carried && (err == nil || state == shim.StateGone): // the carrier's result counts, however its process has ended
+		return Outcome{State: wire.SessionExited, Exit: result.Exit, CutOffCause: result.Code, Phase: result.Phase}
 	case err == nil:
 		o.State, o.Exit = wire.SessionExited, exit.Code
-		if o.CutOff == "" && exit.Signal != "" && shim.Marked(dir, shim.ShutdownFile) {
-			o.CutOff = wire.OrderShutDown
+		if o.CutOffCause == "" && exit.Signal != "" && shim.HasMarker(dir, shim.ShutdownFile) {
+			o.CutOffCause = wire.OrderShutDown
 		}
-	case starting || state == shim.Alive:
+	case starting || state == shim.StateAlive:
 		o.State = wire.SessionRunning
-		o.Survivors = shim.Marked(dir, shim.SurvivorsFile)
+		o.HasSurvivors = shim.HasMarker(dir, shim.SurvivorsFile)
 		o.Phase = shim.ReadPhase(dir)
 		if o.Phase == wire.PhaseDownload {
-			o.Download = shim.ReadDownload(dir, shim.ProgressFile)
+			o.Download = shim.ReadDownloadStatus(dir, shim.ProgressFile)
 		}
-	case state == shim.Unclear:
+	case state == shim.StateUnknown:
 		o.State = wire.SessionUnclear
-	case shim.Marked(dir, shim.ShutdownFile) && !m.isOfPerson(id): // the shutdown killed the session host together with the command
+	case shim.HasMarker(dir, shim.ShutdownFile) && !m.isUserSession(id): // the shutdown killed the session host together with the command
 		o.State, o.Exit = wire.SessionExited, exitKilled
-		if o.CutOff == "" {
-			o.CutOff = wire.OrderShutDown
+		if o.CutOffCause == "" {
+			o.CutOffCause = wire.OrderShutDown
 		}
 	default:
 		o.State = wire.SessionGone
@@ -76,21 +76,21 @@ func (m *Manager) Outcome(id string) Outcome {
 	return o
 }
 
-// isOfPerson reports whether a session is known to have no order. Only an order needs an exit code where none was recorded.
-func (m *Manager) isOfPerson(id string) bool {
+// isUserSession reports whether a session is known to have no order. Only an order needs an exit code where none was recorded.
+func (m *Manager) isUserSession(id string) bool {
 	r, err := m.load(id)
 	return err == nil && r.Order == ""
 }
 
-// Warning returns wire.OrderRecord.Warning for the session of an order that has ended.
-func (m *Manager) Warning(id string) string {
+// OrderWarning returns wire.OrderRecord.Warning for the session of an order that has ended.
+func (m *Manager) OrderWarning(id string) string {
 	result, _ := shim.ReadResult(filepath.Join(m.dirOf(id), shim.ResultFile))
 	return result.Warning
 }
 
 // Downloaded returns wire.OrderRecord.Downloaded for the session of an order that has ended.
 func (m *Manager) Downloaded(id string) *wire.OrderDownload {
-	if d := shim.ReadDownload(m.dirOf(id), shim.DownloadedFile); d.SizeBytes > 0 {
+	if d := shim.ReadDownloadStatus(m.dirOf(id), shim.DownloadedFile); d.SizeBytes > 0 {
 		return &d
 	}
 	return nil
@@ -107,11 +107,11 @@ func (m *Manager) Signal(ctx context.Context, id, name string) error {
 
 	switch {
 	case shim.EndsJob(name):
-		if asked, err := m.askToStop(id, wire.OrderKilled, time.Now()); asked {
+		if asked, err := m.requestCarrierStop(id, wire.OrderKilled, time.Now()); asked {
 			return err
 		}
 		return m.cutOff(ctx, r, wire.OrderKilled, name)
-	case shim.Unfinished(m.dirOf(id)):
+	case shim.IsUnfinished(m.dirOf(id)):
 		return fmt.Errorf("%w: a multi-phase order only accepts signals that terminate it", ErrBadSignal)
 	}
 
@@ -121,7 +121,7 @@ func (m *Manager) Signal(ctx context.Context, id, name string) error {
 // Stop carries out a request to stop an order. An unfinished session decides itself what that means, and counts the
 // requests by the times at which they were signed. Any other session is terminated.
 func (m *Manager) Stop(ctx context.Context, id string, signedAt time.Time) error {
-	if asked, err := m.askToStop(id, wire.OrderStopped, signedAt); asked {
+	if asked, err := m.requestCarrierStop(id, wire.OrderStopped, signedAt); asked {
 		return err
 	}
 	return m.Terminate(ctx, id)
@@ -139,7 +139,7 @@ func (m *Manager) Terminate(ctx context.Context, id string) error {
 	if _, underway := m.terminating.LoadOrStore(id, struct{}{}); underway {
 		return nil
 	}
-	if err := shim.Mark(m.dirOf(id), shim.StopFile); err != nil {
+	if err := shim.CreateMarker(m.dirOf(id), shim.StopFile); err != nil {
 		m.Log.Warn("cannot record that the session must end", "session", id, "error", err)
 	}
 
@@ -188,7 +188,7 @@ func (m *Manager) killLater(r *record) {
 		err := m.sendSignal(context.Background(), r, name) // each request has its own deadline
 		refused := errors.Is(err, ErrBadSignal)            // all processes belong to other accounts
 		if refused && name == "KILL" {
-			shim.Mark(m.dirOf(r.ID), shim.SurvivorsFile)
+			shim.CreateMarker(m.dirOf(r.ID), shim.SurvivorsFile)
 		}
 		return err == nil || refused
 	}
@@ -209,53 +209,53 @@ func (m *Manager) stillRuns(id string) bool {
 	return state == wire.SessionRunning || state == wire.SessionUnclear
 }
 
-// Resume takes care of the orders' sessions that an earlier agentd has left running: it completes an interrupted
-// Terminate, and calls m.Ended for each when it ends. Call it once, at the start.
-func (m *Manager) Resume() {
+// ResumeOrders takes care of the orders' sessions that an earlier agentd has left running: it completes an interrupted
+// Terminate, and calls m.OnOrderEnded for each when it ends. Call it once, at the start.
+func (m *Manager) ResumeOrders() {
 	m.background.Go(func() {
 		for _, r := range m.runningOrders() {
-			m.background.Go(func() { m.resume(r) })
+			m.background.Go(func() { m.resumeOrder(r) })
 		}
 	})
 }
 
-func (m *Manager) resume(r *record) {
-	if shim.Marked(m.dirOf(r.ID), shim.StopFile) {
+func (m *Manager) resumeOrder(r *record) {
+	if shim.HasMarker(m.dirOf(r.ID), shim.StopFile) {
 		if err := m.Terminate(context.Background(), r.ID); err != nil {
 			m.Log.Warn("cannot end session", "session", r.ID, "error", err)
 		}
 	}
 	for m.stillRuns(r.ID) {
 	}
-	m.sessionEnded(r.ID, true)
+	m.onSessionEnded(r.ID, true)
 }
 
-// sessionEnded is called when a session has ended, and for the running sessions when the Manager shuts down.
-func (m *Manager) sessionEnded(id string, order bool) {
+// onSessionEnded is called when a session has ended, and for the running sessions when the Manager shuts down.
+func (m *Manager) onSessionEnded(id string, order bool) {
 	m.recordEnd(id)
 	if order {
-		m.clearAbandoned(id)
+		m.cleanUpAbandoned(id)
 	}
-	if order && m.Ended != nil {
-		m.Ended()
+	if order && m.OnOrderEnded != nil {
+		m.OnOrderEnded()
 	}
 	m.SweepSoon()
 }
 
-// NoteShutdown prepares the running sessions for a shutdown, if underway() says that there is one. agentd must do this,
+// PrepareForShutdown prepares the running sessions for a shutdown, if underway() says that there is one. agentd must do this,
 // because systemd kills the session hosts of a user's service without warning. An order that is killed afterwards has the
 // cause wire.OrderShutDown. Under systemd, the other sessions are told to end, and Close waits shutdownGrace for them.
-func (m *Manager) NoteShutdown(underway func(now time.Time) bool) {
+func (m *Manager) PrepareForShutdown(underway func(now time.Time) bool) {
 	running := m.runningSessions()
 	if len(running) == 0 || !underway(time.Now()) {
 		return
 	}
 
 	for _, r := range running {
-		if r.Order == "" && !m.Delegated { // other systems send SIGTERM themselves, and their signs of a shutdown can be wrong
+		if r.Order == "" && !m.CgroupsDelegated { // other systems send SIGTERM themselves, and their signs of a shutdown can be wrong
 			continue
 		}
-		if err := shim.Mark(m.dirOf(r.ID), shim.ShutdownFile); err != nil {
+		if err := shim.CreateMarker(m.dirOf(r.ID), shim.ShutdownFile); err != nil {
 			m.Log.Warn("cannot record that the machine shuts down", "session", r.ID, "error", err)
 		}
 		if r.Order == "" {
@@ -292,7 +292,7 @@ func (m *Manager) runningSessions() (running []*record) {
 	}
 
 	for _, id := range ids {
-		if shim.StateOf(m.dirOf(id)) == shim.Gone {
+		if shim.StateOf(m.dirOf(id)) == shim.StateGone {
 			continue
 		}
 		if r, err := m.load(id); err == nil {

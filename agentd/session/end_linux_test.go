@@ -51,15 +51,15 @@ func newAgent(t *testing.T, shimDir string) *agent {
 }
 
 func (a *agent) boot(program string) {
-	m := &Manager{Dir: filepath.Join(a.home, "sessions"), Run: a.home, Shim: program, Getenv: os.Getenv,
-		Account: account.Account{Home: a.home}, Machine: func() string { return "" }, Log: hclog.NewNullLogger()}
-	m.Ended = func() {
+	m := &Manager{Dir: filepath.Join(a.home, "sessions"), RuntimeDir: a.home, ShimPath: program, Getenv: os.Getenv,
+		Account: account.Account{Home: a.home}, MachineID: func() string { return "" }, Log: hclog.NewNullLogger()}
+	m.OnOrderEnded = func() {
 		select {
 		case a.ended <- struct{}{}:
 		default:
 		}
 	}
-	m.Resume()
+	m.ResumeOrders()
 	a.Manager, a.stop = m, m.Close
 }
 
@@ -77,13 +77,13 @@ func (a *agent) start(o Order, argv ...string) string {
 func (a *agent) startUntilReady(script string) string {
 	a.t.Helper()
 	id := a.start(Order{}, "sh", "-c", script)
-	if !programs.Await(waitTimeout, func() bool { return shim.Marked(a.home, "ready") }) {
+	if !programs.Await(waitTimeout, func() bool { return shim.HasMarker(a.home, "ready") }) {
 		a.t.Fatal("the command does not get ready")
 	}
 	return id
 }
 
-// outcome returns the outcome of a session once Manager.Ended has announced it.
+// outcome returns the outcome of a session once Manager.OnOrderEnded has announced it.
 func (a *agent) outcome(id string) Outcome {
 	a.t.Helper()
 	for {
@@ -100,7 +100,7 @@ func (a *agent) outcome(id string) Outcome {
 
 func (a *agent) want(id string, exit int, cause string) {
 	a.t.Helper()
-	if got := a.outcome(id); got != (Outcome{State: wire.SessionExited, Exit: exit, CutOff: cause}) {
+	if got := a.outcome(id); got != (Outcome{State: wire.SessionExited, Exit: exit, CutOffCause: cause}) {
 		a.t.Errorf("got %+v, want the exit code %d and the cause %q", got, exit, cause)
 	}
 }
@@ -130,7 +130,7 @@ const trapsTerm = `trap "exit 0" TERM; (: >ready; exec sleep 1000) & wait`
 func TestTerminateReachesStoppedCommand(t *testing.T) {
 	withEachHost(t, func(t *testing.T, a *agent) {
 		id := a.startUntilReady(trapsTerm)
-		if err := a.Signal(t.Context(), id, "STOP"); err != nil || a.Outcome(id).CutOff != "" {
+		if err := a.Signal(t.Context(), id, "STOP"); err != nil || a.Outcome(id).CutOffCause != "" {
 			t.Fatalf(`Signal(id, "STOP"): got error %v, %v; want no error and a session that is not cut off`, err, a.Outcome(id))
 		}
 		a.terminate(id)
@@ -145,7 +145,7 @@ func TestTerminateKillsAfterRestart(t *testing.T) {
 		began := time.Now()
 		a.terminate(id)
 		a.stop()
-		a.boot(a.Shim)
+		a.boot(a.ShimPath)
 		a.want(id, exitKilled, wire.OrderStopped)
 		if took := time.Since(began); took < shim.KillAfter-time.Second {
 			t.Errorf("SIGKILL came after %v", took)
@@ -158,7 +158,7 @@ func TestEndedSessionIsNotCutOff(t *testing.T) {
 		id := a.start(Order{}, "true")
 		a.want(id, 0, "")
 		a.terminate(id)
-		if err := a.Signal(t.Context(), id, "TERM"); !errors.Is(err, ErrEnded) || a.Outcome(id).CutOff != "" {
+		if err := a.Signal(t.Context(), id, "TERM"); !errors.Is(err, ErrEnded) || a.Outcome(id).CutOffCause != "" {
 			t.Errorf(`Signal(id, "TERM"): got error %v, %v; want ErrEnded and a session that is not cut off`, err, a.Outcome(id))
 		}
 	})
@@ -184,9 +184,9 @@ func TestShutdownCutsOffCommand(t *testing.T) {
 
 	a = newAgent(t, programs.Dir(t, "agentd-shim"))
 	id = a.startUntilReady(trapsTerm)
-	a.NoteShutdown(func(time.Time) bool { return true })
+	a.PrepareForShutdown(func(time.Time) bool { return true })
 	kill(a, id, syscall.SIGKILL)
-	if !programs.Await(waitTimeout, func() bool { return a.Outcome(id).CutOff == wire.OrderShutDown }) {
+	if !programs.Await(waitTimeout, func() bool { return a.Outcome(id).CutOffCause == wire.OrderShutDown }) {
 		t.Errorf("outcome: got %+v, want cut off by the shutdown", a.Outcome(id))
 	}
 
@@ -195,7 +195,7 @@ func TestShutdownCutsOffCommand(t *testing.T) {
 	if err != nil {
 		t.Fatal(err)
 	}
-	if err := shim.Mark(a.dirOf(id), shim.ShutdownFile); err != nil {
+	if err := shim.CreateMarker(a.dirOf(id), shim.ShutdownFile); err != nil {
 		t.Fatal(err)
 	}
 	kill(a, id, syscall.SIGKILL)
@@ -210,7 +210,7 @@ func TestRepairStartsBesideAloneOrder(t *testing.T) {
 	a.start(Order{Alone: true}, "sleep", "1000")
 	a.want(a.start(Order{Repair: true, Alone: true}, "true"), 0, "")
 	_, err := a.Create(t.Context(), wire.SessionRequest{Argv: []string{"true"}})
-	if _, refused := errors.AsType[*AloneError](err); !refused {
+	if _, refused := errors.AsType[*ExclusiveOrderError](err); !refused {
 		t.Errorf("after the repair, another session starts beside the order: %v", err)
 	}
 }
@@ -238,7 +238,7 @@ func TestScriptRunsWithItsInterpreter(t *testing.T) {
 			if err != nil || !strings.Contains(s.Exit.Error, c.words) || strings.Join(s.Argv, " ") != "dir/up.sh one" {
 				t.Errorf("Get: got %+v, Exit %+v, error %v; want the script's own argv and the expected error", s, s.Exit, err)
 			}
-			if shim.Marked(a.dirOf(id), shim.ScriptDir) {
+			if shim.HasMarker(a.dirOf(id), shim.ScriptDir) {
 				t.Error("the script is still stored")
 			}
 		})

@@ -14,10 +14,10 @@ import (
 )
 
 // sessionHost is a reusable agentd-shim process that runs one session at a time. agentd writes each session's
-// configuration to the `in` pipe and reads replies from the `ready` pipe. When `in` is closed, the process
+// configuration to configPipe and reads replies from replyPipe. When configPipe is closed, the process
 // finishes its session and exits, so idle session hosts never outlive agentd.
 type sessionHost struct {
-	in, ready *os.File
+	configPipe, replyPipe *os.File
 }
 
 // launchHost starts a session host.
@@ -34,7 +34,7 @@ func (m *Manager) launchHost() (*sessionHost, error) {
 		return nil, err
 	}
 
-	cmd := &exec.Cmd{Path: m.Shim, Args: []string{"agentd-shim"}, Env: []string{}, Dir: "/",
+	cmd := &exec.Cmd{Path: m.ShimPath, Args: []string{"agentd-shim"}, Env: []string{}, Dir: "/",
 		Stdin: in, ExtraFiles: []*os.File{readyW}, SysProcAttr: &syscall.SysProcAttr{Setsid: true}}
 	err = cmd.Start()
 	in.Close()
@@ -54,8 +54,8 @@ func (m *Manager) launchHost() (*sessionHost, error) {
 // configure sends the configuration of a session to the session host. The session host starts
 // nothing unless it receives the whole configuration.
 func (h *sessionHost) configure(config []byte, deadline time.Time) error {
-	h.in.SetWriteDeadline(deadline)
-	if _, err := h.in.Write(append(config, '\n')); err != nil {
+	h.configPipe.SetWriteDeadline(deadline)
+	if _, err := h.configPipe.Write(append(config, '\n')); err != nil {
 		return fmt.Errorf("cannot configure session host: %w", err)
 	}
 	return nil
@@ -64,56 +64,56 @@ func (h *sessionHost) configure(config []byte, deadline time.Time) error {
 // waitIdle waits until the session host has finished its session. It returns false if the session host cannot
 // be reused.
 func (h *sessionHost) waitIdle() bool {
-	h.ready.SetReadDeadline(time.Time{})
+	h.replyPipe.SetReadDeadline(time.Time{})
 	said := make([]byte, 1)
-	n, err := h.ready.Read(said)
-	return err == nil && n == 1 && said[0] == shim.Idle
+	n, err := h.replyPipe.Read(said)
+	return err == nil && n == 1 && said[0] == shim.IdleMessage
 }
 
-func (h *sessionHost) close() error { return errors.Join(h.in.Close(), h.ready.Close()) }
+func (h *sessionHost) close() error { return errors.Join(h.configPipe.Close(), h.replyPipe.Close()) }
 
 // Commands often come in bursts, and a short command spends most of its time on process startup. After a
-// session has ended, agentd therefore keeps its session host for the next session. It keeps at most maxSpares
-// idle session hosts. They exit once no session has started or ended for the duration `spareFor`. If no session
-// host is idle, Prepare starts one in advance.
+// session has ended, agentd therefore keeps its session host for the next session. It keeps at most maxIdleHosts
+// idle session hosts. They exit once no session has started or ended for the duration `idleHostLifetime`. If no session
+// host is idle, PrestartHost starts one in advance.
 const (
-	spareFor  = time.Minute
-	maxSpares = 4
+	idleHostLifetime = time.Minute
+	maxIdleHosts     = 4
 )
 
-// spares is the pool of reusable session hosts. Those in `free` are idle. Each one in `busy` is running a
+// hostPool is the pool of reusable session hosts. Those in `idle` are idle. Each one in `busy` is running a
 // session, and a goroutine waits for that session to end.
-type spares struct {
-	mu       sync.Mutex
-	free     []*sessionHost
-	busy     map[*sessionHost]struct{}
-	starting bool // Prepare is starting a session host
-	closed   bool
-	expiry   *time.Timer
-	wg       sync.WaitGroup
+type hostPool struct {
+	mu        sync.Mutex
+	idle      []*sessionHost
+	busy      map[*sessionHost]struct{}
+	starting  bool // PrestartHost is starting a session host
+	closed    bool
+	idleTimer *time.Timer
+	wg        sync.WaitGroup
 }
 
-// take removes and returns the most recently used idle session host, or nil if none is idle.
-func (s *spares) take() *sessionHost {
+// takeIdle removes and returns the most recently used idle session host, or nil if none is idle.
+func (s *hostPool) takeIdle() *sessionHost {
 	s.mu.Lock()
 	defer s.mu.Unlock()
-	n := len(s.free) - 1
+	n := len(s.idle) - 1
 	if n < 0 {
 		return nil
 	}
-	h := s.free[n]
-	s.free = slices.Delete(s.free, n, n+1)
+	h := s.idle[n]
+	s.idle = slices.Delete(s.idle, n, n+1)
 	return h
 }
 
-// Prepare starts a session host in the background, unless one is already idle. Call it when a session is likely
+// PrestartHost starts a session host in the background, unless one is already idle. Call it when a session is likely
 // to be requested soon.
-func (m *Manager) Prepare() {
-	s := &m.spares
+func (m *Manager) PrestartHost() {
+	s := &m.hosts
 	s.mu.Lock()
 	defer s.mu.Unlock()
 
-	if s.closed || s.starting || len(s.free) > 0 {
+	if s.closed || s.starting || len(s.idle) > 0 {
 		return
 	}
 
@@ -129,7 +129,7 @@ func (m *Manager) Prepare() {
 		case s.closed:
 			h.close()
 		default:
-			s.free = append(s.free, h)
+			s.idle = append(s.idle, h)
 			s.postponeExpiry()
 		}
 	})
@@ -137,7 +137,7 @@ func (m *Manager) Prepare() {
 
 // track waits in the background until h's session has ended. Then it calls ended() and keeps h for the next
 // session.
-func (s *spares) track(h *sessionHost, ended func()) {
+func (s *hostPool) track(h *sessionHost, ended func()) {
 	s.mu.Lock()
 	defer s.mu.Unlock()
 
@@ -158,43 +158,43 @@ func (s *spares) track(h *sessionHost, ended func()) {
 		s.mu.Lock()
 		defer s.mu.Unlock()
 		delete(s.busy, h)
-		if !ok || s.closed || len(s.free) >= maxSpares {
+		if !ok || s.closed || len(s.idle) >= maxIdleHosts {
 			h.close()
 			return
 		}
-		s.free = append(s.free, h)
+		s.idle = append(s.idle, h)
 		s.postponeExpiry()
 	})
 }
 
 // postponeExpiry restarts the timer that shuts down idle session hosts. The caller holds the mutex.
-func (s *spares) postponeExpiry() {
-	if s.expiry == nil {
-		s.expiry = time.AfterFunc(spareFor, s.closeFree)
+func (s *hostPool) postponeExpiry() {
+	if s.idleTimer == nil {
+		s.idleTimer = time.AfterFunc(idleHostLifetime, s.closeIdle)
 	} else {
-		s.expiry.Reset(spareFor)
+		s.idleTimer.Reset(idleHostLifetime)
 	}
 }
 
-// closeFree ends all idle session hosts.
-func (s *spares) closeFree() {
-	for h := s.take(); h != nil; h = s.take() {
+// closeIdle ends all idle session hosts.
+func (s *hostPool) closeIdle() {
+	for h := s.takeIdle(); h != nil; h = s.takeIdle() {
 		h.close()
 	}
 }
 
 // close disconnects from all session hosts. Each of them finishes its session, if it has one, and
 // exits.
-func (s *spares) close() {
+func (s *hostPool) close() {
 	s.mu.Lock()
 	s.closed = true
-	if s.expiry != nil {
-		s.expiry.Stop()
+	if s.idleTimer != nil {
+		s.idleTimer.Stop()
 	}
 	for h := range s.busy {
 		h.close()
 	}
 	s.mu.Unlock()
-	s.closeFree()
+	s.closeIdle()
 	s.wg.Wait()
 }

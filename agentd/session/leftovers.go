@@ -15,11 +15,11 @@ func Leftovers(sessions string) (dirs []string) {
 	entries, _ := os.ReadDir(sessions) // Sweep logs this error
 	for _, entry := range entries {
 		dir := filepath.Join(sessions, entry.Name())
-		if !wire.IsSessionID(entry.Name()) || !shim.Marked(dir, shim.FilesDir) {
+		if !wire.IsSessionID(entry.Name()) || !shim.HasMarker(dir, shim.FilesDir) {
 			continue
 		}
 		// The exit record is written after the cleanup. Without a session record, Sweep has removed all that it could.
-		if shim.Marked(dir, shim.ExitFile) || !shim.Marked(dir, recordFile) {
+		if shim.HasMarker(dir, shim.ExitFile) || !shim.HasMarker(dir, recordFile) {
 			dirs = append(dirs, dir)
 		}
 	}

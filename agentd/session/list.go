@@ -15,11 +15,11 @@ import (
 // maxQueries is how many session hosts List queries concurrently.
 const maxQueries = 16
 
-// exited is the cached description of an ended session. It is valid as long as the session's exit file is
+// exitedEntry is the cached description of an ended session. It is valid as long as the session's exit file is
 // unchanged, because the session host writes that file last and only once.
-type exited struct {
-	session wire.Session
-	written time.Time // the modification time of the exit file
+type exitedEntry struct {
+	session         wire.Session
+	exitFileModTime time.Time // the modification time of the exit file
 }
 
 // List returns all sessions, newest first. It caches the entries for ended sessions, which no longer change.
@@ -29,15 +29,15 @@ func (m *Manager) List(ctx context.Context) ([]wire.Session, error) {
 		return nil, err
 	}
 
-	var before map[string]*exited
-	if p := m.exited.Load(); p != nil {
+	var before map[string]*exitedEntry
+	if p := m.exitedByID.Load(); p != nil {
 		before = *p
 	}
 
-	ended := make(map[string]*exited, len(ids))
+	ended := make(map[string]*exitedEntry, len(ids))
 	out := make([]wire.Session, len(ids))
-	machine := m.Machine()
-	caller := m.caller(ctx)
+	machine := m.MachineID()
+	caller := m.callerName(ctx)
 	var wg sync.WaitGroup
 
 	gate := make(chan struct{}, maxQueries)
@@ -45,7 +45,7 @@ func (m *Manager) List(ctx context.Context) ([]wire.Session, error) {
 		if e := m.describeExited(ctx, id, before[id]); e != nil {
 			ended[id], out[i] = e, e.session
 			out[i].Machine = machine // the cached machine ID is stale if the machine was admitted again
-			out[i].Own = isOwn(&e.session, caller)
+			out[i].Own = belongsTo(&e.session, caller)
 			out[i].Unread = e.session.Unread && m.isUnread(id)
 			continue
 		}
@@ -60,21 +60,21 @@ func (m *Manager) List(ctx context.Context) ([]wire.Session, error) {
 	}
 
 	wg.Wait()
-	m.exited.Store(&ended)
+	m.exitedByID.Store(&ended)
 	out = slices.DeleteFunc(out, func(s wire.Session) bool { return s.ID == "" })
 	slices.SortFunc(out, func(a, b wire.Session) int { return b.StartedAt.Compare(a.StartedAt.Time) })
-	shortenList(out)
+	truncateListedArgv(out)
 	return out, nil
 }
 
 // describeExited describes a session that has ended, and returns nil for any other session. `known` is the cached
 // result of an earlier call, or nil. It is reused if the session's exit file has not changed.
-func (m *Manager) describeExited(ctx context.Context, id string, known *exited) *exited {
+func (m *Manager) describeExited(ctx context.Context, id string, known *exitedEntry) *exitedEntry {
 	st, err := os.Lstat(filepath.Join(m.dirOf(id), shim.ExitFile))
 	if err != nil {
 		return nil
 	}
-	if known != nil && known.written.Equal(st.ModTime()) {
+	if known != nil && known.exitFileModTime.Equal(st.ModTime()) {
 		return known
 	}
 
@@ -83,5 +83,5 @@ func (m *Manager) describeExited(ctx context.Context, id string, known *exited) 
 		return nil
 	}
 
-	return &exited{*s, st.ModTime()}
+	return &exitedEntry{*s, st.ModTime()}
 }

@@ -15,7 +15,7 @@ import (
 
 func TestListShowsNoOutdatedSessions(t *testing.T) {
 	machine := "first"
-	m := &Manager{Dir: t.TempDir(), Machine: func() string { return machine }}
+	m := &Manager{Dir: t.TempDir(), MachineID: func() string { return machine }}
 	id := wire.NewSessionID()
 	dir := filepath.Join(m.Dir, id)
 
@@ -56,9 +56,9 @@ func TestListShowsNoOutdatedSessions(t *testing.T) {
 }
 
 func TestNameBelongsToOnePerson(t *testing.T) {
-	m := &Manager{Dir: t.TempDir(), Run: t.TempDir(), Machine: func() string { return "" }}
+	m := &Manager{Dir: t.TempDir(), RuntimeDir: t.TempDir(), MachineID: func() string { return "" }}
 	id := wire.NewSessionID()
-	m.reserve(id)
+	m.reserveID(id)
 	if _, err := m.makeDirIn(m.Dir, record{ID: id, Name: "api", By: wire.Actor{Name: "dana"}}); err != nil {
 		t.Fatal(err)
 	}

@@ -37,15 +37,15 @@ import (
 )
 
 const (
-	recordFile   = "record"
-	failedSuffix = ".failed"
-	startTimeout = 10 * time.Second
-	askTimeout   = 2 * time.Second
+	recordFile         = "record"
+	failedSuffix       = ".failed"
+	startTimeout       = 10 * time.Second
+	hostRequestTimeout = 2 * time.Second
 
-	// defaultLimit is the size limit of a session's output in bytes, if the request sets none.
-	defaultLimit = 64 << 20
-	maxLimit     = 4 << 30
-	maxRunning   = 256
+	// defaultOutputLimit is the size limit of a session's output in bytes, if the request sets none.
+	defaultOutputLimit = 64 << 20
+	maxOutputLimit     = 4 << 30
+	maxRunning         = 256
 
 	// Retention limits for ended sessions: count for each rank, age, and total size in bytes.
 	keepEnded = 100
@@ -55,53 +55,53 @@ const (
 
 // Manager manages the sessions in one data directory. It is safe for concurrent use.
 type Manager struct {
-	Dir     string // DATA/sessions
-	Run     string // the runtime directory, which contains the session hosts' sockets
-	Shim    string // absolute path of agentd-shim
-	Account account.Account
-	Getenv  func(string) string
-	Umask   int // umask of the account, which can differ from agentd's own
-	// Delegated means that agentd runs as a systemd service and may create cgroups below its own.
-	Delegated bool
-	Host      string
-	Machine   func() string
-	Log       hclog.Logger
-	Activity  *activitylog.Record // can be nil
-	Changed   func()              // called when the result of Unusable has changed
-	// Started, if it is not nil, is called after a session has started. It must not block.
-	Started func()
-	// Ended, if it is not nil, is called after the session of an order has ended. It must not block.
-	Ended func()
-	// Halted, if it is not nil, reports whether unfinished sessions must wait before they continue.
-	Halted func() bool
+	Dir        string // DATA/sessions
+	RuntimeDir string // the runtime directory, which contains the session hosts' sockets
+	ShimPath   string // absolute path of agentd-shim
+	Account    account.Account
+	Getenv     func(string) string
+	Umask      int // umask of the account, which can differ from agentd's own
+	// CgroupsDelegated means that agentd runs as a systemd service and may create cgroups below its own.
+	CgroupsDelegated  bool
+	Hostname          string
+	MachineID         func() string
+	Log               hclog.Logger
+	Activity          *activitylog.Record // can be nil
+	OnUsabilityChange func()              // called when the result of UnusableBlocker has changed
+	// OnStarted, if it is not nil, is called after a session has started. It must not block.
+	OnStarted func()
+	// OnOrderEnded, if it is not nil, is called after the session of an order has ended. It must not block.
+	OnOrderEnded func()
+	// MustDelayContinuation, if it is not nil, reports whether unfinished sessions must wait before they continue.
+	MustDelayContinuation func() bool
 
 	notices *notices // nil before the first CountNamed
 
-	mu         sync.Mutex
-	starting   map[string]bool
-	failed     atomic.Pointer[failure] // set if the most recent session failed to start
-	shimSeen   shimCheck
-	spares     spares
-	maybeAlive map[string]struct{} // the IDs of the sessions that may still be running
-	foundOpen  bool                // true once maybeAlive includes the sessions from before agentd started
-	alone      *alone              // the session of an order that excludes all other sessions, or nil
-	children   children
-	limits     login.Limits
-	exited     atomic.Pointer[map[string]*exited] // List's cache of ended sessions, by ID; copy-on-write
+	mu               sync.Mutex
+	starting         map[string]bool
+	lastStartFailure atomic.Pointer[startFailure] // set if the most recent session failed to start
+	shimCheck        shimCheck
+	hosts            hostPool
+	maybeAlive       map[string]struct{} // the IDs of the sessions that may still be running
+	loadedEarlier    bool                // true once maybeAlive includes the sessions from before agentd started
+	exclusive        *exclusiveOrder     // the session of an order that excludes all other sessions, or nil
+	children         childSet
+	limits           login.Limits
+	exitedByID       atomic.Pointer[map[string]*exitedEntry] // List's cache of ended sessions, by ID; copy-on-write
 
-	naming      sync.Mutex // held while a session with a name starts
-	terminating sync.Map   // its keys are the IDs of the sessions that Terminate is ending
+	namedStartMu sync.Mutex // held while a session with a name starts
+	terminating  sync.Map   // its keys are the IDs of the sessions that Terminate is ending
 
-	findCgroups sync.Once
-	cgroups     string // see cgroupParent
+	cgroupsOnce     sync.Once
+	cgroupParentDir string // see cgroupParent
 
-	findReserve sync.Once
+	reserveOnce sync.Once
 	hasReserve  atomic.Bool // see usesReserve
 
-	sweeping   atomic.Bool
-	lastSweep  atomic.Int64 // when the last sweep began, Unix nanoseconds
-	background sync.WaitGroup
-	closed     chan struct{} // see closedChan
+	sweeping    atomic.Bool
+	lastSweepAt atomic.Int64 // when the last sweep began, Unix nanoseconds
+	background  sync.WaitGroup
+	closed      chan struct{} // see closedChan
 }
 
 // record is the content of the file "record" in a session's directory. It never contains the
@@ -109,7 +109,7 @@ type Manager struct {
 type record struct {
 	ID              string     `json:"id"`
 	Argv0           string     `json:"argv0"`
-	Argv            []string   `json:"argv,omitempty"` // see shownArgv
+	Argv            []string   `json:"argv,omitempty"` // see truncateArgv
 	ArgvCut         bool       `json:"argv_cut,omitempty"`
 	Workspace       string     `json:"workspace,omitempty"`
 	StartedAt       wire.Time  `json:"started_at"`
@@ -123,9 +123,9 @@ type record struct {
 	By              wire.Actor `json:"by,omitzero"`
 	Name            string     `json:"name,omitempty"`
 	HangUp          bool       `json:"hang_up,omitempty"`
-	MarksRead       bool       `json:"marks_read,omitempty"` // the session host creates shim.ReadFile; older ones do not
+	MarksRead       bool       `json:"marks_read,omitempty"` // the session host creates shim.ReadMarkFile; older ones do not
 
-	files map[string][]byte // further files for the session's directory, by name; an empty one is not created
+	extraFiles map[string][]byte // further files for the session's directory, by name; an empty one is not created
 }
 
 // Manager's methods return these errors, possibly wrapped. The API maps them to error codes.
@@ -168,8 +168,8 @@ func (m *Manager) Get(ctx context.Context, id string) (*wire.Session, error) {
 	}
 	s := m.describe(ctx, r)
 	o := m.Outcome(id)
-	s.CutOff, s.Survivors = o.CutOff, o.Survivors && s.State == wire.SessionRunning
-	s.Own = isOwn(s, m.caller(ctx))
+	s.CutOff, s.Survivors = o.CutOffCause, o.HasSurvivors && s.State == wire.SessionRunning
+	s.Own = belongsTo(s, m.callerName(ctx))
 	hasEnded := s.State == wire.SessionExited || s.State == wire.SessionGone
 	s.Unread = r.MarksRead && hasEnded && s.CutOff != wire.OrderKilled && m.isUnread(id) // a killed session is no news to its user
 	return s, nil
@@ -177,7 +177,7 @@ func (m *Manager) Get(ctx context.Context, id string) (*wire.Session, error) {
 
 func (m *Manager) describe(ctx context.Context, r *record) *wire.Session {
 	dir := m.dirOf(r.ID)
-	s := &wire.Session{Schema: wire.SchemaSession, ID: r.ID, Machine: m.Machine(), Host: m.Host, Workspace: r.Workspace,
+	s := &wire.Session{Schema: wire.SchemaSession, ID: r.ID, Machine: m.MachineID(), Host: m.Hostname, Workspace: r.Workspace,
 		By: r.By, Order: r.Order, Argv0: r.Argv0, Argv: r.Argv, ArgvCut: r.ArgvCut, StartedAt: r.StartedAt, PTY: r.PTY, State: wire.SessionRunning}
 	s.Name = r.Name
 	s.HangUp = r.HangUp
@@ -194,13 +194,13 @@ func (m *Manager) describe(ctx context.Context, r *record) *wire.Session {
 	s.UptimeS = time.Since(r.StartedAt.Time).Seconds()
 	starting := m.isStarting(r.ID)
 	switch state := stateOf(dir); {
-	case state == shim.Alive:
-		if info, err := m.query(ctx, r); err == nil {
+	case state == shim.StateAlive:
+		if info, err := m.queryInfo(ctx, r); err == nil {
 			applyInfo(s, info)
 		}
 	case starting:
 		s.State = wire.SessionStarting
-	case state == shim.Gone:
+	case state == shim.StateGone:
 		if e, err := shim.ReadExit(dir); err == nil { // the session ended after the first ReadExit
 			s.State, s.Exit, s.LostBytes = wire.SessionExited, &e.SessionExit, e.Lost
 			break
@@ -226,14 +226,14 @@ func applyInfo(s *wire.Session, info *frame.InfoAnswer) {
 	}
 }
 
-// Running returns the number of sessions whose session host is or may be alive. It leaves out relays.
-func (m *Manager) Running() int { return m.countRunning(nil) }
+// RunningCount returns the number of sessions whose session host is or may be alive. It leaves out relays.
+func (m *Manager) RunningCount() int { return m.countRunning(nil) }
 
-// countRunning is like the Running method, but skips the IDs in `starting`. Once a session host has exited, its
+// countRunning is like the RunningCount method, but skips the IDs in `starting`. Once a session host has exited, its
 // session is not examined again, so old sessions do not slow down the count.
 func (m *Manager) countRunning(starting map[string]bool) int {
 	m.mu.Lock()
-	m.findOpen()
+	m.loadEarlier()
 	ids := slices.Collect(maps.Keys(m.maybeAlive))
 	m.mu.Unlock()
 
@@ -241,7 +241,7 @@ func (m *Manager) countRunning(starting map[string]bool) int {
 	for _, id := range ids {
 		switch {
 		case starting[id]:
-		case stateOf(m.dirOf(id)) != shim.Gone:
+		case stateOf(m.dirOf(id)) != shim.StateGone:
 			n++
 		default:
 			m.mu.Lock()
@@ -255,18 +255,18 @@ func (m *Manager) countRunning(starting map[string]bool) int {
 	return n
 }
 
-// findOpen adds the sessions from before agentd started to m.maybeAlive. If listing them fails, the next call
+// loadEarlier adds the sessions from before agentd started to m.maybeAlive. If listing them fails, the next call
 // tries again. The caller holds the mutex.
-func (m *Manager) findOpen() {
+func (m *Manager) loadEarlier() {
 	if m.maybeAlive == nil {
 		m.maybeAlive = map[string]struct{}{}
 	}
-	if m.foundOpen {
+	if m.loadedEarlier {
 		return
 	}
 
 	ids, err := m.ids()
-	m.foundOpen = err == nil
+	m.loadedEarlier = err == nil
 	for _, id := range ids {
 		m.maybeAlive[id] = struct{}{}
 		m.adoptEarlier(id)
@@ -287,6 +287,6 @@ func (m *Manager) closedChan() chan struct{} {
 // The caller must not start a session after Close.
 func (m *Manager) Close() {
 	close(m.closedChan())
-	m.spares.close()
+	m.hosts.close()
 	m.background.Wait()
 }

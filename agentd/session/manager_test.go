@@ -30,8 +30,8 @@ func newManager(t *testing.T, script string) *Manager {
 		t.Fatal(err)
 	}
 
-	m := &Manager{Dir: filepath.Join(dir, "sessions"), Run: dir, Shim: program, Getenv: func(string) string { return "" },
-		Account: account.Account{Home: "/"}, Machine: func() string { return "" }, Log: hclog.NewNullLogger()}
+	m := &Manager{Dir: filepath.Join(dir, "sessions"), RuntimeDir: dir, ShimPath: program, Getenv: func(string) string { return "" },
+		Account: account.Account{Home: "/"}, MachineID: func() string { return "" }, Log: hclog.NewNullLogger()}
 	ctx, cancel := context.WithCancel(context.Background())
 	done := make(chan struct{})
 	go func() { defer close(done); m.Reap(ctx) }()
@@ -47,7 +47,7 @@ func newManager(t *testing.T, script string) *Manager {
 // statfs(2) does not show a quota, so only the session host finds out that its files do not fit.
 func TestSessionMovesToReserveIfQuotaEndsDuringStart(t *testing.T) { // R34
 	m := newManager(t, `case $c in */reserve/*) printf + ;; *) printf '%s' '-cannot write lock: `+syscall.EDQUOT.Error()+`' ;; esac >&3`)
-	if err := os.Chmod(m.Run, 0o700); err != nil {
+	if err := os.Chmod(m.RuntimeDir, 0o700); err != nil {
 		t.Fatal(err)
 	}
 	id, err := m.Create(t.Context(), wire.SessionRequest{Argv: []string{"true"}})
@@ -56,14 +56,14 @@ func TestSessionMovesToReserveIfQuotaEndsDuringStart(t *testing.T) { // R34
 	}
 }
 
-// If the first attempt to list the sessions fails, a later call of Running lists them.
+// If the first attempt to list the sessions fails, a later call of RunningCount lists them.
 func TestRunningSessionsAreFoundAfterFailedListing(t *testing.T) { // R34
 	m := &Manager{Dir: filepath.Join(t.TempDir(), "sessions")}
 	if err := os.WriteFile(m.Dir, nil, 0o600); err != nil { // a file in place of the directory, so that listing fails
 		t.Fatal(err)
 	}
 
-	if n := m.Running(); n != 0 {
+	if n := m.RunningCount(); n != 0 {
 		t.Fatalf("Running: got %v, want 0", n)
 	}
 
@@ -81,7 +81,7 @@ func TestRunningSessionsAreFoundAfterFailedListing(t *testing.T) { // R34
 	if err := syscall.Flock(int(lock.Fd()), syscall.LOCK_EX); err != nil {
 		t.Fatal(err)
 	}
-	if n := m.Running(); n != 1 {
+	if n := m.RunningCount(); n != 1 {
 		t.Errorf("%d sessions are running, want 1", n)
 	}
 }
@@ -90,7 +90,7 @@ func TestRunningSessionsAreFoundAfterFailedListing(t *testing.T) { // R34
 func TestClientDisconnectDuringStartIsNoFailure(t *testing.T) { // R30
 	m := newManager(t, `echo >"${0%/*}/starting"; read -r x <"${0%/*}/continue"; printf + >&3`)
 	pipe := func(name string) *os.File {
-		path := filepath.Join(m.Run, name)
+		path := filepath.Join(m.RuntimeDir, name)
 		if err := syscall.Mkfifo(path, 0o600); err != nil {
 			t.Fatal(err)
 		}
@@ -114,7 +114,7 @@ func TestClientDisconnectDuringStartIsNoFailure(t *testing.T) { // R30
 	}()
 
 	id, err := m.Create(ctx, wire.SessionRequest{Argv: []string{"true"}})
-	if f := m.Unusable(); err != nil || f != nil || ctx.Err() == nil {
+	if f := m.UnusableBlocker(); err != nil || f != nil || ctx.Err() == nil {
 		t.Fatalf("Create: got error %v, %+v, %v; want a canceled context but no failure", err, f, ctx.Err())
 	}
 
@@ -143,7 +143,7 @@ func TestConcurrentRequestsForOneIDStartOneSession(t *testing.T) { // R34
 		}
 	}
 
-	if f := m.Unusable(); f != nil {
+	if f := m.UnusableBlocker(); f != nil {
 		t.Errorf("Unusable: got %+v, want nil", f)
 	}
 }
@@ -154,7 +154,7 @@ func TestFailedStartLeavesNoFiles(t *testing.T) { // R30
 	id := wire.NewSessionID()
 	for range 2 {
 		_, err := m.Create(t.Context(), wire.SessionRequest{ID: id, Argv: []string{"true"}})
-		if err == nil || errors.Is(err, ErrUnclear) || m.Unusable() == nil {
+		if err == nil || errors.Is(err, ErrUnclear) || m.UnusableBlocker() == nil {
 			t.Fatal("the session host reported an error:", err)
 		}
 		if left, err := os.ReadDir(m.Dir); len(left) > 0 || err != nil {
@@ -162,10 +162,10 @@ func TestFailedStartLeavesNoFiles(t *testing.T) { // R30
 		}
 	}
 
-	before := *m.failed.Load()
+	before := *m.lastStartFailure.Load()
 	before.at = before.at.Add(-failureExpiry)
-	m.failed.Store(&before)
-	if f := m.Unusable(); f != nil {
+	m.lastStartFailure.Store(&before)
+	if f := m.UnusableBlocker(); f != nil {
 		t.Errorf("an old failure still counts: %+v", f)
 	}
 }

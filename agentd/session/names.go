@@ -11,9 +11,9 @@ import (
 // A person has at most one running session with each name. Names keep colleagues on one account from mixing up their
 // sessions. They are not access control: everybody can reach any session by its ID.
 
-// caller returns the person who makes a request. At a relay, that is the name of the person's login, as it is over SSH, so
+// callerName returns the person who makes a request. At a relay, that is the name of the person's login, as it is over SSH, so
 // both paths find the same sessions.
-func (m *Manager) caller(ctx context.Context) string {
+func (m *Manager) callerName(ctx context.Context) string {
 	name := activitylog.ActorOf(ctx).Name
 	if r, err := m.load(RelayOf(ctx)); err == nil && r.Relay != nil {
 		return cmp.Or(r.Relay.Person, name)
@@ -21,7 +21,7 @@ func (m *Manager) caller(ctx context.Context) string {
 	return name
 }
 
-func isOwn(s *wire.Session, caller string) bool {
+func belongsTo(s *wire.Session, caller string) bool {
 	return s.Order == "" && cmp.Or(s.Person, s.By.Name) == caller
 }
 

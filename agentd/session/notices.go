@@ -13,9 +13,9 @@ import (
 )
 
 const (
-	// waitsAfter is how long an alert must stay unanswered before it counts. It exceeds the time between two readings of the
+	// alertThreshold is how long an alert must stay unanswered before it counts. It exceeds the time between two readings of the
 	// facts, so one reading falls between an answer and the next question, and both questions are counted.
-	waitsAfter = 35 * time.Second
+	alertThreshold = 35 * time.Second
 	// noticesFile is in the data directory.
 	noticesFile    = "session-notices.json"
 	maxNoticesFile = 64 << 10
@@ -37,7 +37,7 @@ func (m *Manager) CountNamed(ctx context.Context) (counts wire.SessionCounts, to
 		key := [2]string{cmp.Or(s.Person, s.By.Name), s.Name}
 		switch {
 		case s.Name == "", seen[key]:
-		case s.WaitingS > 0 && s.WaitingS < waitsAfter.Seconds():
+		case s.WaitingS > 0 && s.WaitingS < alertThreshold.Seconds():
 		case s.Alert != "":
 			counts.Waiting++
 			current = append(current, s.ID+" waiting")

@@ -25,41 +25,41 @@ type Order struct {
 	// Script, if it is not empty, is run with its #! line, or else with sh. The request's Argv then holds the script's
 	// name and its arguments. The script is stored in the session's directory until the session ends.
 	Script []byte
-	// Upload, if it is not empty, is stored as shim.UploadFile before the command starts.
-	Upload []byte
-	// Carry, if it is not empty, is stored as shim.CarryFile, and makes agentd's carrier start the command.
-	Carry []byte
-	// Phased means that the session must survive a boot, so it needs room in the data directory.
-	Phased bool
+	// UploadCheckpoint, if it is not empty, is stored as shim.UploadFile before the command starts.
+	UploadCheckpoint []byte
+	// CarrierPlan, if it is not empty, is stored as shim.CarryFile, and makes agentd's carrier start the command.
+	CarrierPlan []byte
+	// HasPhases means that the session must survive a boot, so it needs room in the data directory.
+	HasPhases bool
 	// Relay is set if the session holds a relay.
 	Relay *Relay
-	// Begin is called just before the session is created. If it returns an error, the session is not
+	// BeforeCreate is called just before the session is created. If it returns an error, the session is not
 	// created.
-	Begin func() error
+	BeforeCreate func() error
 }
 
-// AloneError means that a session cannot start because an order needs exclusive use of the machine. Either such
+// ExclusiveOrderError means that a session cannot start because an order needs exclusive use of the machine. Either such
 // an order is already running, or it is trying to start while other sessions run.
-type AloneError struct {
+type ExclusiveOrderError struct {
 	Order string // the order that must run alone
 }
 
-func (e *AloneError) Error() string {
+func (e *ExclusiveOrderError) Error() string {
 	return fmt.Sprintf("cannot start now: order %s needs exclusive use of this machine", e.Order)
 }
 
-// `alone` identifies an order that needs exclusive use of the machine, and that order's session.
-type alone struct{ session, order string }
+// exclusiveOrder identifies an order that needs exclusive use of the machine, and that order's session.
+type exclusiveOrder struct{ session, order string }
 
 // CreateForOrder is like Create, but starts the session of an order. If the order must run alone and other
-// sessions are running, it returns an AloneError.
+// sessions are running, it returns an ExclusiveOrderError.
 func (m *Manager) CreateForOrder(ctx context.Context, req wire.SessionRequest, o Order) error {
 	_, err := m.create(ctx, req, o)
 	return err
 }
 
-// admit returns an error if the new session `id` cannot start beside the running sessions and those in `starting`.
-func (m *Manager) admit(id string, o Order, besideOrder bool, starting map[string]bool) error {
+// admitSession returns an error if the new session `id` cannot start beside the running sessions and those in `starting`.
+func (m *Manager) admitSession(id string, o Order, besideOrder bool, starting map[string]bool) error {
 	if o.Repair {
 		return nil
 	}
@@ -69,32 +69,32 @@ func (m *Manager) admit(id string, o Order, besideOrder bool, starting map[strin
 	if besideOrder {
 		return nil
 	}
-	return m.enterAlone(id, o)
+	return m.checkExclusive(id, o)
 }
 
-// enterAlone returns an AloneError if the new session `id` cannot start because either it or a running session
+// checkExclusive returns an ExclusiveOrderError if the new session `id` cannot start because either it or a running session
 // must run alone. The caller has already added the new session to m.starting.
-func (m *Manager) enterAlone(id string, o Order) error {
+func (m *Manager) checkExclusive(id string, o Order) error {
 	m.mu.Lock()
 	defer m.mu.Unlock()
 
-	if a := m.alone; a != nil && a.session != id {
+	if a := m.exclusive; a != nil && a.session != id {
 		// The order stops excluding other sessions once its exit record exists, even if its session host is still
 		// alive, because from then on the order is reported as ended.
 		dir := m.dirOf(a.session)
-		if _, err := shim.ReadExit(dir); err != nil && (m.starting[a.session] || stateOf(dir) != shim.Gone) {
-			return &AloneError{a.order}
+		if _, err := shim.ReadExit(dir); err != nil && (m.starting[a.session] || stateOf(dir) != shim.StateGone) {
+			return &ExclusiveOrderError{a.order}
 		}
-		m.alone = nil
+		m.exclusive = nil
 	}
 
 	if !o.Alone {
 		return nil
 	}
 
-	// Set m.alone first, and then count the other sessions. A session that starts at the same time
-	// therefore either sees m.alone and gives up, or is counted here.
-	m.alone = &alone{id, o.ID}
+	// Set m.exclusive first, and then count the other sessions. A session that starts at the same time
+	// therefore either sees m.exclusive and gives up, or is counted here.
+	m.exclusive = &exclusiveOrder{id, o.ID}
 	others := maps.Clone(m.starting)
 	delete(others, id)
 	m.mu.Unlock()
@@ -102,60 +102,60 @@ func (m *Manager) enterAlone(id string, o Order) error {
 	running := len(others) + m.countRunning(others)
 	m.mu.Lock()
 	if running > 0 {
-		m.alone = nil
-		return &AloneError{o.ID}
+		m.exclusive = nil
+		return &ExclusiveOrderError{o.ID}
 	}
 
 	return nil
 }
 
-// adoptEarlier looks at a session that existed before this process started, and may still be running. It sets m.alone
+// adoptEarlier looks at a session that existed before this process started, and may still be running. It sets m.exclusive
 // if the session must run alone, and does not count a relay. The caller holds the mutex.
 func (m *Manager) adoptEarlier(id string) {
-	if stateOf(m.dirOf(id)) == shim.Gone {
+	if stateOf(m.dirOf(id)) == shim.StateGone {
 		return
 	}
 	switch r, err := m.load(id); {
 	case err != nil:
 	case r.Alone:
-		m.alone = &alone{id, r.Order}
+		m.exclusive = &exclusiveOrder{id, r.Order}
 	case r.holdsRelay():
 		delete(m.maybeAlive, id)
 	}
 }
 
-// Idle reports whether no session is running or starting.
-func (m *Manager) Idle() bool {
+// IsIdle reports whether no session is running or starting.
+func (m *Manager) IsIdle() bool {
 	m.mu.Lock()
 	starting := len(m.starting)
 	m.mu.Unlock()
-	return starting == 0 && m.Running() == 0
+	return starting == 0 && m.RunningCount() == 0
 }
 
-// Uploads returns the directories of the sessions that have a shim.UploadFile, by their IDs.
-func (m *Manager) Uploads() map[string]string {
+// UploadDirs returns the directories of the sessions that have a shim.UploadFile, by their IDs.
+func (m *Manager) UploadDirs() map[string]string {
 	ids, err := m.ids()
 	if err != nil {
 		m.Log.Warn("cannot find the output that waits for an upload", "error", err)
 	}
 	dirs := map[string]string{}
 	for _, id := range ids {
-		if dir := m.dirOf(id); !m.isStarting(id) && shim.Marked(dir, shim.UploadFile) {
+		if dir := m.dirOf(id); !m.isStarting(id) && shim.HasMarker(dir, shim.UploadFile) {
 			dirs[id] = dir
 		}
 	}
 	return dirs
 }
 
-// Finished reports whether a session's output is complete.
-func (m *Manager) Finished(id string) bool {
+// IsOutputComplete reports whether a session's output is complete.
+func (m *Manager) IsOutputComplete(id string) bool {
 	state := m.Outcome(id).State
 	return state == wire.SessionExited || state == wire.SessionGone
 }
 
 // OrderOutput returns the output of the latest session that has run an order with this ID, or ErrNotFound. It only
 // reads files, so it works beside a running agentd.
-func (m *Manager) OrderOutput(order string) (*outputspool.Stored, error) {
+func (m *Manager) OrderOutput(order string) (*outputspool.Reader, error) {
 	ids, err := m.ids()
 	if err != nil {
 		return nil, err

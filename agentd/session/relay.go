@@ -17,13 +17,13 @@ type Relay struct {
 
 type relayKey struct{}
 
-// InRelay returns a context with which Create starts sessions of the relay that the session `id` holds. If id is "",
+// WithRelay returns a context with which Create starts sessions of the relay that the session `id` holds. If id is "",
 // they belong to no relay.
-func InRelay(ctx context.Context, id string) context.Context {
+func WithRelay(ctx context.Context, id string) context.Context {
 	return context.WithValue(ctx, relayKey{}, id)
 }
 
-// RelayOf returns the ID that InRelay has stored, or "".
+// RelayOf returns the ID that WithRelay has stored, or "".
 func RelayOf(ctx context.Context) string {
 	id, _ := ctx.Value(relayKey{}).(string)
 	return id
@@ -36,7 +36,7 @@ func (m *Manager) relayFor(ctx context.Context, o Order) (*Relay, error) {
 		return o.Relay, nil
 	}
 	r, err := m.load(id)
-	if err != nil || !r.holdsRelay() || m.Finished(id) {
+	if err != nil || !r.holdsRelay() || m.IsOutputComplete(id) {
 		return nil, &RequestError{"the relayed connection was closed"}
 	}
 	return r.Relay, nil
@@ -51,22 +51,22 @@ func (m *Manager) EndUntrusted(trusted func(signer string) bool) {
 	m.background.Go(func() {
 		ids, _ := m.ids() // runningOrders reports an error
 		for _, id := range ids {
-			if stateOf(m.dirOf(id)) == shim.Gone {
+			if stateOf(m.dirOf(id)) == shim.StateGone {
 				continue
 			}
 			r, err := m.load(id)
-			if err != nil || r.Relay == nil || !m.Finished(r.Relay.Session) {
+			if err != nil || r.Relay == nil || !m.IsOutputComplete(r.Relay.Session) {
 				continue
 			}
-			if shim.Marked(m.dirOf(r.Relay.Session), shim.StopFile) || !trusted(r.Relay.Signer) {
-				m.hangUp(r)
+			if shim.HasMarker(m.dirOf(r.Relay.Session), shim.StopFile) || !trusted(r.Relay.Signer) {
+				m.terminateWithHangUp(r)
 			}
 		}
 	})
 }
 
-// hangUp terminates a session. It sends SIGHUP too, because an interactive shell ignores SIGTERM.
-func (m *Manager) hangUp(r *record) {
+// terminateWithHangUp terminates a session. It sends SIGHUP too, because an interactive shell ignores SIGTERM.
+func (m *Manager) terminateWithHangUp(r *record) {
 	ctx := context.Background() // each request has its own deadline
 	if err := m.Terminate(ctx, r.ID); err != nil && !errors.Is(err, ErrNotFound) {
 		m.Log.Warn("cannot end the session of a meeting", "session", r.ID, "error", err)

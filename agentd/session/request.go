@@ -18,15 +18,15 @@ const (
 	maxArgBytes = 1 << 20
 )
 
-// configure validates a request and converts it to a configuration for the session host. Create fills in the
-// ID, directory, socket and token later. configure does not access the disk, so a missing program or directory
+// buildConfig validates a request and converts it to a configuration for the session host. Create fills in the
+// ID, directory, socket and token later. buildConfig does not access the disk, so a missing program or directory
 // is reported only when the command fails to start.
-func (m *Manager) configure(ctx context.Context, req wire.SessionRequest) (*shim.Config, string, error) {
+func (m *Manager) buildConfig(ctx context.Context, req wire.SessionRequest) (*shim.Config, string, error) {
 	bad := func(format string, args ...any) (*shim.Config, string, error) {
 		return nil, "", &RequestError{fmt.Sprintf(format, args...)}
 	}
 	cfg := &shim.Config{Argv: req.Argv, Cwd: m.Account.Home, Umask: login.Umask(ctx, m.Umask), Stdin: req.Stdin || req.PTY != nil, PTY: req.PTY,
-		Limit: defaultLimit, Drop: !req.Attached, HangUp: req.HangUp, Limits: m.limits.Changes(ctx)}
+		Limit: defaultOutputLimit, Drop: !req.Attached, HangUp: req.HangUp, Limits: m.limits.Changes(ctx)}
 	hasPolicy := req.Spool != nil && req.Spool.Policy != ""
 	cfg.Attached = req.Attached
 	cfg.WhileFollowed = req.Attached && !req.HangUp && !hasPolicy
@@ -97,7 +97,7 @@ func (m *Manager) configure(ctx context.Context, req wire.SessionRequest) (*shim
 		if strings.ContainsRune(req.Dir, 0) {
 			return bad("the path of the working directory contains a NUL byte")
 		}
-		cfg.Cwd = m.Account.Expand(req.Dir)
+		cfg.Cwd = m.Account.ExpandHome(req.Dir)
 		if !filepath.IsAbs(cfg.Cwd) {
 			cfg.Cwd = filepath.Join(m.Account.Home, cfg.Cwd)
 		}
@@ -114,8 +114,8 @@ func (m *Manager) configure(ctx context.Context, req wire.SessionRequest) (*shim
 			return bad("invalid spool policy %q: use %s or %s", p.Policy, wire.SpoolBlock, wire.SpoolDropOldest)
 		}
 
-		if p.LimitBytes < 0 || p.LimitBytes > maxLimit {
-			return bad("invalid spool limit: use 0 to %d bytes", int64(maxLimit))
+		if p.LimitBytes < 0 || p.LimitBytes > maxOutputLimit {
+			return bad("invalid spool limit: use 0 to %d bytes", int64(maxOutputLimit))
 		}
 		if p.LimitBytes > 0 {
 			cfg.Limit = p.LimitBytes

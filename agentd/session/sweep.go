@@ -14,8 +14,8 @@ import (
 	"fleet.example/fleet/core/system/rmtree"
 )
 
-// keepShare limits the disk use of ended sessions to 1/keepShare of (free space + their own size).
-const keepShare = 4
+// diskShareDivisor limits the disk use of ended sessions to 1/diskShareDivisor of (free space + their own size).
+const diskShareDivisor = 4
 
 // Sweep deletes ended sessions, by rank and then by age, until the limits on number, age and size are met. The
 // size limit is lower if the file system is nearly full. A session is never deleted while its session host
@@ -38,7 +38,7 @@ func sizeLimit(taken, free, most int64) int64 {
 	if free < 0 {
 		return most
 	}
-	return min(most, (free+taken)/keepShare)
+	return min(most, (free+taken)/diskShareDivisor)
 }
 
 // A client may still reconnect to a session that has just ended. Such "fresh" sessions are therefore kept until
@@ -65,25 +65,25 @@ func (m *Manager) sweep(now time.Time, free int64) {
 
 	var all []endedSession
 	for _, id := range ids {
-		if !m.isStarting(id) && stateOf(m.dirOf(id)) == shim.Gone {
-			all = append(all, m.examine(id, now))
+		if !m.isStarting(id) && stateOf(m.dirOf(id)) == shim.StateGone {
+			all = append(all, m.examineEnded(id, now))
 		}
 	}
 
-	for _, e := range surplus(all, free) {
+	for _, e := range selectForDeletion(all, free) {
 		// Leftovers reports the files of an order, without the names that its command has chosen (R39).
-		if err := m.remove(e.id); err != nil && !shim.Marked(m.dirOf(e.id), shim.FilesDir) {
+		if err := m.remove(e.id); err != nil && !shim.HasMarker(m.dirOf(e.id), shim.FilesDir) {
 			m.Log.Warn("cannot remove session", "session", e.id, "error", err)
 		}
 	}
 }
 
-// rank orders ended sessions by their claim to disk space. Each rank has its own limit on the number of sessions, so
+// retentionRank orders ended sessions by their claim to disk space. Each rank has its own limit on the number of sessions, so
 // routine work cannot evict a job that nobody has looked at.
-type rank int
+type retentionRank int
 
 const (
-	awaitsUpload rank = iota
+	awaitsUpload retentionRank = iota
 	unread
 	partlyRead
 	unreadOrder
@@ -95,19 +95,19 @@ type endedSession struct {
 	id        string
 	age       time.Duration // since its end
 	size      int64
-	rank      rank
+	rank      retentionRank
 	inReserve bool
 }
 
 func (m *Manager) isUnread(id string) bool {
 	dir := m.dirOf(id)
-	return !shim.Marked(dir, shim.ReadFile) && !shim.Marked(dir, shim.TailFile)
+	return !shim.HasMarker(dir, shim.ReadMarkFile) && !shim.HasMarker(dir, shim.TailFile)
 }
 
-// examine describes a session whose session host is gone, and records its end.
-func (m *Manager) examine(id string, now time.Time) endedSession {
+// examineEnded describes a session whose session host is gone, and records its end.
+func (m *Manager) examineEnded(id string, now time.Time) endedSession {
 	dir := m.dirOf(id)
-	e := endedSession{id: id, size: usage(dir), inReserve: m.inReserve(dir)}
+	e := endedSession{id: id, size: diskUsage(dir), inReserve: m.inReserve(dir)}
 	r, damaged := m.load(id)
 	if exit, err := shim.ReadExit(dir); err == nil {
 		e.age = now.Sub(exit.At.Time)
@@ -121,20 +121,20 @@ func (m *Manager) examine(id string, now time.Time) endedSession {
 		if st, err := os.Stat(dated); err == nil {
 			e.age = now.Sub(st.ModTime())
 		}
-		m.clearAbandoned(id)
+		m.cleanUpAbandoned(id)
 	}
 
 	m.recordEnd(id)
 	switch {
-	case !e.inReserve && shim.Marked(dir, shim.UploadFile):
+	case !e.inReserve && shim.HasMarker(dir, shim.UploadFile):
 		e.rank = awaitsUpload
 	case damaged != nil, r.HangUp, r.holdsRelay():
 		e.rank = transfer
-	case shim.Marked(dir, shim.ReadFile):
+	case shim.HasMarker(dir, shim.ReadMarkFile):
 		e.rank = read
 	case r.Order != "":
 		e.rank = unreadOrder
-	case shim.Marked(dir, shim.TailFile):
+	case shim.HasMarker(dir, shim.TailFile):
 		e.rank = partlyRead
 	default:
 		e.rank = unread
@@ -143,8 +143,8 @@ func (m *Manager) examine(id string, now time.Time) endedSession {
 	return e
 }
 
-// surplus returns the sessions to delete. `free` is the result of freeBytes.
-func surplus(all []endedSession, free int64) (doomed []endedSession) {
+// selectForDeletion returns the sessions to delete. `free` is the result of freeBytes.
+func selectForDeletion(all []endedSession, free int64) (doomed []endedSession) {
 	if len(all) == 0 {
 		return nil
 	}
@@ -159,7 +159,7 @@ func surplus(all []endedSession, free int64) (doomed []endedSession) {
 	}
 
 	bound, freshBound := sizeLimit(taken, free, keepBytes), sizeLimit(taken, free, freshBytes)
-	kept := map[rank]int{}
+	kept := map[retentionRank]int{}
 	for _, e := range all {
 		number, size := kept[e.rank], onDisk+e.size
 		var keep bool
@@ -202,15 +202,15 @@ func (m *Manager) sweepFailed(parent string) {
 	}
 	for _, dir := range left {
 		id := strings.TrimSuffix(filepath.Base(dir), failedSuffix)
-		if !m.isStarting(id) && shim.StateOf(dir) == shim.Gone {
+		if !m.isStarting(id) && shim.StateOf(dir) == shim.StateGone {
 			rmtree.Remove(dir)
 		}
 	}
 }
 
-// usage returns the size of a session in bytes. An archive that waits for its upload does not count, because it alone can
+// diskUsage returns the size of a session in bytes. An archive that waits for its upload does not count, because it alone can
 // exceed all limits. Neither does what is left of the command's directories, where the machine's data may be mounted.
-func usage(dir string) (n int64) {
+func diskUsage(dir string) (n int64) {
 	filepath.WalkDir(dir, func(_ string, d fs.DirEntry, err error) error {
 		if err == nil && d.IsDir() && (d.Name() == shim.FilesDir || d.Name() == shim.ScriptDir) {
 			return fs.SkipDir
@@ -252,12 +252,12 @@ func (m *Manager) SweepSoon() {
 		}
 
 		select {
-		case <-time.After(time.Until(time.Unix(0, m.lastSweep.Load()).Add(minInterval))):
+		case <-time.After(time.Until(time.Unix(0, m.lastSweepAt.Load()).Add(minInterval))):
 		case <-m.closedChan():
 			return
 		}
 
-		m.lastSweep.Store(time.Now().UnixNano())
+		m.lastSweepAt.Store(time.Now().UnixNano())
 		m.Sweep(time.Now())
 	})
 }

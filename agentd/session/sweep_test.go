@@ -23,7 +23,7 @@ func TestSweepLeavesFreeSpace(t *testing.T) {
 		left int
 	}{{-1, 8}, {1 << 40, 8}, {24 * mib, 8}, {16 * mib, 6}, {8 * mib, 4}, {0, 2}} {
 		t.Run(fmt.Sprint(c.free/mib), func(t *testing.T) {
-			m := &Manager{Dir: t.TempDir(), Run: t.TempDir()}
+			m := &Manager{Dir: t.TempDir(), RuntimeDir: t.TempDir()}
 			var ids []string
 			for i := range 8 {
 				id := wire.NewSessionID()
@@ -63,7 +63,7 @@ func TestSweepLeavesFreeSpace(t *testing.T) {
 // The sweep keeps a session that has just ended, because its client can still reconnect.
 func TestSweepKeepsSessionsThatJustEnded(t *testing.T) { // R34
 	now := time.Now()
-	m := &Manager{Dir: t.TempDir(), Run: t.TempDir()}
+	m := &Manager{Dir: t.TempDir(), RuntimeDir: t.TempDir()}
 	kept := func(age time.Duration) (n int) {
 		os.RemoveAll(m.Dir)
 		for range keepEnded + 50 {
@@ -111,7 +111,7 @@ func TestEndOfSessionTriggersSweep(t *testing.T) {
 		t.Fatal(err)
 	}
 
-	m.spares.wg.Wait() // wait until the session is over
+	m.hosts.wg.Wait() // wait until the session is over
 	m.background.Wait()
 	if _, err := os.Stat(old); !os.IsNotExist(err) {
 		t.Errorf("an old session was not deleted: %v", err)
@@ -119,13 +119,13 @@ func TestEndOfSessionTriggersSweep(t *testing.T) {
 }
 
 func TestUnreadOutputGoesLast(t *testing.T) { // R34
-	for _, routine := range []rank{partlyRead, unreadOrder, read, transfer} {
-		for _, size := range []int64{1, defaultLimit} {
-			all := []endedSession{{id: "job", age: 24 * time.Hour, size: defaultLimit, rank: unread}}
+	for _, routine := range []retentionRank{partlyRead, unreadOrder, read, transfer} {
+		for _, size := range []int64{1, defaultOutputLimit} {
+			all := []endedSession{{id: "job", age: 24 * time.Hour, size: defaultOutputLimit, rank: unread}}
 			for i := range 2 * keepEnded {
 				all = append(all, endedSession{id: fmt.Sprint(i), age: time.Hour, size: size, rank: routine})
 			}
-			doomed := surplus(all, -1)
+			doomed := selectForDeletion(all, -1)
 			if len(doomed) < keepEnded || slices.ContainsFunc(doomed, func(e endedSession) bool { return e.id == "job" }) {
 				t.Errorf("rank %d, size %d: the sweep deletes %v", routine, size, doomed)
 			}
@@ -134,32 +134,32 @@ func TestUnreadOutputGoesLast(t *testing.T) { // R34
 }
 
 func TestSkippedOutputOutlastsReadOutput(t *testing.T) { // R34
-	m := &Manager{Dir: t.TempDir(), Run: t.TempDir()}
+	m := &Manager{Dir: t.TempDir(), RuntimeDir: t.TempDir()}
 	id := wire.NewSessionID()
 	dir, err := m.makeDirIn(m.Dir, record{ID: id})
 	if err != nil {
 		t.Fatal(err)
 	}
-	if got := m.examine(id, time.Now()).rank; got != unread {
+	if got := m.examineEnded(id, time.Now()).rank; got != unread {
 		t.Errorf("before any output is read, the rank is %d", got)
 	}
 
-	if err := shim.Mark(dir, shim.TailFile); err != nil {
+	if err := shim.CreateMarker(dir, shim.TailFile); err != nil {
 		t.Fatal(err)
 	}
-	if got := m.examine(id, time.Now()).rank; got <= unread || got >= read || m.isUnread(id) {
+	if got := m.examineEnded(id, time.Now()).rank; got <= unread || got >= read || m.isUnread(id) {
 		t.Errorf("after the tail, the rank is %d, and unread is %t", got, m.isUnread(id))
 	}
-	if err := shim.Mark(dir, shim.ReadFile); err != nil {
+	if err := shim.CreateMarker(dir, shim.ReadMarkFile); err != nil {
 		t.Fatal(err)
 	}
-	if got := m.examine(id, time.Now()).rank; got != read {
+	if got := m.examineEnded(id, time.Now()).rank; got != read {
 		t.Errorf("after all output, the rank is %d", got)
 	}
 }
 
 func TestAgeOfCrashedSessionCountsFromItsEnd(t *testing.T) { // R34
-	m := &Manager{Dir: t.TempDir(), Run: t.TempDir()}
+	m := &Manager{Dir: t.TempDir(), RuntimeDir: t.TempDir()}
 	dir, err := m.makeDirIn(m.Dir, record{ID: wire.NewSessionID()})
 	started := time.Now().Add(-2 * keepAge)
 	if err := errors.Join(err, os.Chtimes(dir, started, started)); err != nil {
@@ -167,7 +167,7 @@ func TestAgeOfCrashedSessionCountsFromItsEnd(t *testing.T) { // R34
 	}
 
 	m.sweep(time.Now(), -1)
-	if err := shim.Mark(dir, endRecordedFile); err != nil {
+	if err := shim.CreateMarker(dir, endRecordedFile); err != nil {
 		t.Fatalf("the first sweep has deleted the session: %v", err)
 	}
 
@@ -180,15 +180,15 @@ func TestAgeOfCrashedSessionCountsFromItsEnd(t *testing.T) { // R34
 func TestSweepKeepsOldSessionThatMayBeNeeded(t *testing.T) { // R34, R39
 	for name, prepare := range map[string]func(dir string) error{
 		"ended":           func(string) error { return nil },
-		"pending upload":  func(dir string) error { return shim.Mark(dir, shim.UploadFile) },
+		"pending upload":  func(dir string) error { return shim.CreateMarker(dir, shim.UploadFile) },
 		"unreadable lock": func(dir string) error { return os.Mkdir(filepath.Join(dir, shim.LockFile), 0o700) },
 	} {
-		m := &Manager{Dir: t.TempDir(), Run: t.TempDir()}
+		m := &Manager{Dir: t.TempDir(), RuntimeDir: t.TempDir()}
 		dir, err := m.makeDirIn(m.Dir, record{ID: wire.NewSessionID()})
 		if err != nil {
 			t.Fatal(err)
 		}
-		if err := errors.Join(shim.Mark(dir, endRecordedFile), prepare(dir)); err != nil {
+		if err := errors.Join(shim.CreateMarker(dir, endRecordedFile), prepare(dir)); err != nil {
 			t.Fatal(err)
 		}
 

@@ -20,11 +20,11 @@ import (
 
 // shimCheck remembers the original digest of the agentd-shim executable, to detect later changes to the file.
 type shimCheck struct {
-	mu    sync.Mutex
-	known bool
-	sum   [sha256.Size]byte
-	size  int64
-	mtime time.Time
+	mu     sync.Mutex
+	hasSum bool
+	sum    [sha256.Size]byte
+	size   int64
+	mtime  time.Time
 }
 
 // failureExpiry is how long a failed start marks the machine as unusable. After that, agentd reports the
@@ -32,9 +32,9 @@ type shimCheck struct {
 // blocker would never clear, because a blocked machine gets no new work.
 const failureExpiry = 2 * time.Minute
 
-// Unusable returns the blocker session_unusable if this machine cannot start a session, and
+// UnusableBlocker returns the blocker session_unusable if this machine cannot start a session, and
 // nil otherwise. It reads the disk.
-func (m *Manager) Unusable() *wire.Blocker {
+func (m *Manager) UnusableBlocker() *wire.Blocker {
 	f := &wire.Blocker{
 		Code:     wire.CodeSessionUnusable,
 		Severity: wire.SeverityBlock,
@@ -46,10 +46,10 @@ func (m *Manager) Unusable() *wire.Blocker {
 		return f
 	}
 
-	if e := m.failed.Load(); e != nil && time.Since(e.at) < failureExpiry {
-		f.Detail = e.why.Error()
+	if e := m.lastStartFailure.Load(); e != nil && time.Since(e.at) < failureExpiry {
+		f.Detail = e.err.Error()
 		f.Remedy = "check the agent's log and the account's process limit"
-		if MayLackTasks(e.why) {
+		if MayBeTaskLimit(e.err) {
 			f.Remedy = shim.TaskLimitHint
 		}
 		if fapolicyd.IsRunning() && fapolicyd.MayHaveCaused(f.Detail) {
@@ -62,11 +62,11 @@ func (m *Manager) Unusable() *wire.Blocker {
 }
 
 func (m *Manager) checkShim() error {
-	c := &m.shimSeen
+	c := &m.shimCheck
 	c.mu.Lock()
 	defer c.mu.Unlock()
 
-	st, err := os.Stat(m.Shim)
+	st, err := os.Stat(m.ShimPath)
 	switch {
 	case errors.Is(err, fs.ErrNotExist):
 		return errors.New("agentd-shim is missing")
@@ -74,15 +74,15 @@ func (m *Manager) checkShim() error {
 		return fmt.Errorf("cannot read agentd-shim: %w", err)
 	case !st.Mode().IsRegular():
 		return errors.New("agentd-shim is not a regular file")
-	case unix.Access(m.Shim, unix.X_OK) != nil:
+	case unix.Access(m.ShimPath, unix.X_OK) != nil:
 		return errors.New("agentd-shim is not executable")
 	}
 
-	if c.known && st.Size() == c.size && st.ModTime().Equal(c.mtime) {
+	if c.hasSum && st.Size() == c.size && st.ModTime().Equal(c.mtime) {
 		return nil
 	}
 
-	file, err := os.Open(m.Shim)
+	file, err := os.Open(m.ShimPath)
 	if err != nil {
 		return fmt.Errorf("cannot read agentd-shim: %w", err)
 	}
@@ -94,10 +94,10 @@ func (m *Manager) checkShim() error {
 	}
 
 	sum := [sha256.Size]byte(h.Sum(nil))
-	if c.known && sum != c.sum {
+	if c.hasSum && sum != c.sum {
 		return errors.New("agentd-shim was altered")
 	}
 
-	c.known, c.sum, c.size, c.mtime = true, sum, st.Size(), st.ModTime()
+	c.hasSum, c.sum, c.size, c.mtime = true, sum, st.Size(), st.ModTime()
 	return nil
 }

@@ -16,9 +16,9 @@ func (m *Manager) WorkspaceOf(id string) (string, error) {
 	return r.Workspace, nil
 }
 
-// RunningIn returns the number of running sessions for each workspace. A session is considered running
+// RunningByWorkspace returns the number of running sessions for each workspace. A session is considered running
 // unless it is known to have ended.
-func (m *Manager) RunningIn() (map[string]int, error) { return m.countByWorkspace(false) }
+func (m *Manager) RunningByWorkspace() (map[string]int, error) { return m.countByWorkspace(false) }
 
 // CountUsing returns the number of sessions that still use a workspace: the running sessions, and the
 // ended sessions whose session host is still sending output.
@@ -43,7 +43,7 @@ func (m *Manager) countByWorkspace(sending bool) (map[string]int, error) {
 			continue
 		}
 
-		if state := shim.StateOf(dir); state == shim.Gone && !m.isStarting(id) {
+		if state := shim.StateOf(dir); state == shim.StateGone && !m.isStarting(id) {
 			continue
 		}
 
@@ -66,8 +66,8 @@ func (m *Manager) isStarting(id string) bool {
 	return m.starting[id]
 }
 
-// Forget deletes the sessions of a workspace. Their session hosts must have exited.
-func (m *Manager) Forget(workspace string) error {
+// DeleteByWorkspace deletes the sessions of a workspace. Their session hosts must have exited.
+func (m *Manager) DeleteByWorkspace(workspace string) error {
 	ids, err := m.ids()
 	if err != nil {
 		return err

@@ -8,10 +8,10 @@ import (
 	"fleet.example/fleet/core/protocol/wire"
 )
 
-// If the record of a session cannot be read, the session could belong to any workspace. RunningIn must therefore
+// If the record of a session cannot be read, the session could belong to any workspace. RunningByWorkspace must therefore
 // return an error instead of a count.
 func TestUnreadableRecordFailsWorkspaceCount(t *testing.T) { // R34
-	m := &Manager{Dir: t.TempDir(), Run: t.TempDir()}
+	m := &Manager{Dir: t.TempDir(), RuntimeDir: t.TempDir()}
 	id := wire.NewSessionID()
 	dir := filepath.Join(m.Dir, id)
 	if err := os.Mkdir(dir, 0o700); err != nil {
@@ -23,19 +23,19 @@ func TestUnreadableRecordFailsWorkspaceCount(t *testing.T) { // R34
 	}
 
 	m.starting = map[string]bool{id: true}
-	if n, err := m.RunningIn(); err != nil || n["w"] != 1 || n["other"] != 0 {
+	if n, err := m.RunningByWorkspace(); err != nil || n["w"] != 1 || n["other"] != 0 {
 		t.Fatalf("RunningIn: got %v, error %v; want one session in w and none in other", n, err)
 	}
 
 	if err := os.WriteFile(filepath.Join(dir, recordFile), []byte("{"), 0o600); err != nil {
 		t.Fatal(err)
 	}
-	if n, err := m.RunningIn(); err == nil {
+	if n, err := m.RunningByWorkspace(); err == nil {
 		t.Error("got a count in spite of the unreadable record:", n)
 	}
 
 	m.starting = nil
-	if n, err := m.RunningIn(); err != nil || len(n) != 0 {
+	if n, err := m.RunningByWorkspace(); err != nil || len(n) != 0 {
 		t.Error("the session is over:", n, err)
 	}
 }

@@ -14,25 +14,25 @@ import (
 // slotSize is the size of one batch slot: a frame header plus a full record of output.
 const slotSize = frame.DataHeadroom + outputspool.MaxRecord
 
-// batch is a buffer that receives command output in one read and is sent to a client in one write. It is
+// outputBatch is a buffer that receives command output in one read and is sent to a client in one write. It is
 // divided into adjacent slots, one per frame. Each slot reserves frame.DataHeadroom bytes for the frame header.
 // Only the last used slot can be partly full, so there are no gaps between the frames.
-type batch struct {
-	buf  []byte
-	data [][]byte // the payload area of each slot
+type outputBatch struct {
+	buf      []byte
+	payloads [][]byte // the payload area of each slot
 }
 
-func newBatch(slots int) *batch {
-	b := &batch{buf: make([]byte, slots*slotSize)}
+func newOutputBatch(slots int) *outputBatch {
+	b := &outputBatch{buf: make([]byte, slots*slotSize)}
 	for at := 0; at < len(b.buf); at += slotSize {
-		b.data = append(b.data, b.buf[at+frame.DataHeadroom:at+slotSize])
+		b.payloads = append(b.payloads, b.buf[at+frame.DataHeadroom:at+slotSize])
 	}
 	return b
 }
 
 // read fills the batch from f and returns the used slots, which are valid until the next call. If no output is
-// available, it normally blocks; if `now` is true, it returns an error instead.
-func (b *batch) read(f *os.File, now bool) (framed []byte, err error) {
+// available, it normally blocks; if `nonBlocking` is true, it returns an error instead.
+func (b *outputBatch) read(f *os.File, nonBlocking bool) (framed []byte, err error) {
 	raw, err := f.SyscallConn()
 	if err != nil {
 		return nil, err
@@ -41,8 +41,8 @@ func (b *batch) read(f *os.File, now bool) (framed []byte, err error) {
 	n, failure := 0, error(nil)
 	err = raw.Read(func(fd uintptr) bool {
 		for {
-			if n, failure = unix.Readv(int(fd), b.data); failure != syscall.EINTR {
-				return now || failure != syscall.EAGAIN
+			if n, failure = unix.Readv(int(fd), b.payloads); failure != syscall.EINTR {
+				return nonBlocking || failure != syscall.EAGAIN
 			}
 		}
 	})

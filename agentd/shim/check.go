@@ -17,8 +17,8 @@ import (
 )
 
 const (
-	// checkArg is the flag that makes agentd-shim run a health check.
-	checkArg = "--check"
+	// healthCheckArg is the flag that makes agentd-shim run a health check.
+	healthCheckArg = "--check"
 	// exitFD is a pipe on which the process of a check writes its wire.SessionExit.
 	exitFD        = 4
 	maxExitRecord = 8 << 10
@@ -49,7 +49,7 @@ func (c HealthCheckJob) Run(ctx context.Context, cmd *exec.Cmd) (exit wire.Sessi
 	defer record.Close()
 
 	cmd.Path = c.Program
-	cmd.Args = append([]string{c.Program, checkArg, c.Cgroup}, cmd.Args...)
+	cmd.Args = append([]string{c.Program, healthCheckArg, c.Cgroup}, cmd.Args...)
 	cmd.ExtraFiles = []*os.File{theirStop, theirRecord}
 	cmd.SysProcAttr = &syscall.SysProcAttr{Setsid: true}
 	cmd.WaitDelay = CheckGrace // on macOS, a process can leave the job and keep its output
@@ -80,11 +80,11 @@ func (c HealthCheckJob) Run(ctx context.Context, cmd *exec.Cmd) (exit wire.Sessi
 	return exit, nil
 }
 
-// checkMain is the process of a check.
-func checkMain(cgroupDir string, argv []string) int {
+// healthCheckMain is the process of a check.
+func healthCheckMain(cgroupDir string, argv []string) int {
 	syscall.CloseOnExec(stopFD)
 	syscall.CloseOnExec(exitFD)
-	exit := superviseCheck(cgroupDir, argv)
+	exit := superviseHealthCheck(cgroupDir, argv)
 	if cgroupDir != "" {
 		cgroup.Remove(cgroupDir) // agentd may be gone
 	}
@@ -92,7 +92,7 @@ func checkMain(cgroupDir string, argv []string) int {
 	return 0
 }
 
-func superviseCheck(cgroupDir string, argv []string) wire.SessionExit {
+func superviseHealthCheck(cgroupDir string, argv []string) wire.SessionExit {
 	caught := catchSignals()
 	adoptOrphans()
 	j, err := startJob(argv, cgroupDir)
@@ -100,14 +100,14 @@ func superviseCheck(cgroupDir string, argv []string) wire.SessionExit {
 		err = &fs.PathError{Op: "open", Path: argv[0], Err: syscall.ENOENT}
 	}
 	if err != nil {
-		return startFailure(err)
+		return startFailureExit(err)
 	}
 
 	j.grace = CheckGrace
-	j.leavesNothing = true
-	defer tie(j.leader)()
+	j.endsWithCommand = true
+	defer killGroupOnExit(j.leaderPID)()
 
 	go terminateOnStop(j)
-	exit, _ := j.wait(caught, 0, func(progress) {})
+	exit, _ := j.wait(caught, 0, func(terminationState) {})
 	return exit
 }

@@ -10,11 +10,11 @@ import (
 )
 
 // readyFD is the file descriptor on which the session host reports to agentd. The session host writes '+' when the
-// session has started, or '-' and an error message if the start failed. It writes Idle when the session has ended and
+// session has started, or '-' and an error message if the start failed. It writes IdleMessage when the session has ended and
 // agentd can send the next one.
 const (
-	readyFD = 3
-	Idle    = '.'
+	readyFD     = 3
+	IdleMessage = '.'
 )
 
 // maxConfig is the maximum length of a configuration, in bytes.
@@ -22,7 +22,7 @@ const maxConfig = 4 << 20
 
 // Config describes one session. agentd writes it to the session host's standard input, as one line
 // of JSON. It is never in argv or the environment, because it contains the command's environment, which can
-// include secrets. It is in a file only while the session must survive a boot (see SavedFile).
+// include secrets. It is in a file only while the session must survive a boot (see SavedConfigFile).
 type Config struct {
 	ID     string      `json:"id"`
 	Dir    string      `json:"dir"`    // the session's directory
@@ -53,7 +53,7 @@ type Config struct {
 	Tied     bool    `json:"tied,omitempty"`      // kill the command's process group if the session host is killed
 
 	Runtime   string `json:"runtime,omitempty"`   // the directory of agentd's sockets, for the carrier
-	Continues bool   `json:"continues,omitempty"` // the session is Unfinished, and has lost its session host
+	Continues bool   `json:"continues,omitempty"` // the session is IsUnfinished, and has lost its session host
 }
 
 // byteStrings is a list of strings that are not always valid UTF-8. They are encoded in base64, because JSON

@@ -26,31 +26,31 @@ const (
 // conn is one connection to the session host. It carries either a single request from agentd or a client's
 // stream. Clients connect through agentd, which passes on their socket or relays their data.
 type conn struct {
-	s          *session
-	nc         net.Conn // replaced under session.mu when a client is handed over
-	attached   atomic.Bool
-	request    frame.AttachRequest // written once, under session.mu
-	writer     *writer             // likewise; nil if the client sends no input
-	inputFrom  int64               // how much of its input had arrived when it attached
-	size       windowSize          // of the client's terminal; only the receiving goroutine uses it
-	silent     atomic.Bool         // see setSilent
-	away       atomic.Bool         // see setAway
-	liveFrom   int64               // see noteAttached
-	dropped    atomic.Bool         // the session host has closed the connection, and not the client
-	clientLeft chan struct{}       // closed when the client has disconnected
-	acked      atomic.Int64        // the client has acknowledged the output below this offset
-	wake       chan struct{}
-	outbox     outbox
+	session             *session
+	nc                  net.Conn // replaced under session.mu when a client is handed over
+	attached            atomic.Bool
+	request             frame.AttachRequest // written once, under session.mu
+	writer              *inputWriter        // likewise; nil if the client sends no input
+	inputOffsetAtAttach int64               // how much of its input had arrived when it attached
+	size                windowSize          // of the client's terminal; only the receiving goroutine uses it
+	missedHeartbeat     atomic.Bool         // see setMissedHeartbeat
+	userAway            atomic.Bool         // see setUserAway
+	liveOutputStart     int64               // see recordAttach
+	closedByHost        atomic.Bool         // the session host has closed the connection, and not the client
+	clientLeft          chan struct{}       // closed when the client has disconnected
+	ackedOffset         atomic.Int64        // the client has acknowledged the output below this offset
+	wake                chan struct{}
+	outbox              outbox
 
-	mu        sync.Mutex
-	out       []byte // control frames to be sent
-	taken     int64  // how much of this client's input the command has read, in bytes
-	announced int64  // the last value of `taken` that was sent to the client
-	failure   *frame.ErrorDetail
+	mu             sync.Mutex
+	pendingControl []byte // control frames to be sent
+	inputConsumed  int64  // how much of this client's input the command has read, in bytes
+	inputAckSent   int64  // the last value of `inputConsumed` that was sent to the client
+	failure        *frame.ErrorDetail
 }
 
 func (s *session) serve(nc net.Conn) {
-	c := &conn{s: s, nc: nc, clientLeft: make(chan struct{}), wake: make(chan struct{}, 1), outbox: outbox{lock: make(chan struct{}, 1)}}
+	c := &conn{session: s, nc: nc, clientLeft: make(chan struct{}), wake: make(chan struct{}, 1), outbox: outbox{lock: make(chan struct{}, 1)}}
 	s.mu.Lock()
 	full := len(s.conns) >= maxConns
 	if !full {
@@ -70,7 +70,7 @@ func (s *session) serve(nc net.Conn) {
 			delete(s.conns, c)
 			if c.attached.Load() {
 				s.removeReader(c)
-				s.awaitClient(c.reconnectTimeout())
+				s.startHangUpTimer(c.reconnectTimeout())
 			}
 			s.updateFocus()
 			s.mu.Unlock()
@@ -79,7 +79,7 @@ func (s *session) serve(nc net.Conn) {
 			case s.connClosed <- struct{}{}:
 			default:
 			}
-			s.ack()
+			s.ackSpool()
 		}()
 
 		c.run()
@@ -94,13 +94,13 @@ func (c *conn) run() {
 	r := frame.NewReader(in)
 	c.nc.SetDeadline(time.Now().Add(helloTimeout))
 	t, p, err := r.Next()
-	if err != nil || t != frame.Hello || secret.Match(secret.Of(string(p)).Digest(), c.s.digest) < 0 {
+	if err != nil || t != frame.Hello || secret.Match(secret.Of(string(p)).Digest(), c.session.tokenDigest) < 0 {
 		return
 	}
 
 	t, p, err = r.Next()
 	if err == nil && t == frame.Take {
-		if r, err = c.takeOver(in, p); err == nil {
+		if r, err = c.acceptHandover(in, p); err == nil {
 			t, p, err = r.Next()
 		}
 	}
@@ -110,11 +110,11 @@ func (c *conn) run() {
 
 	switch t {
 	case frame.Query:
-		c.nc.Write(frame.AppendJSON(nil, frame.Info, c.s.status()))
+		c.nc.Write(frame.AppendJSON(nil, frame.Info, c.session.status()))
 	case frame.Signal:
-		if err := c.s.signal(string(p)); err != nil {
+		if err := c.session.signal(string(p)); err != nil {
 			code := wire.CodeBadRequest
-			if errors.Is(err, errEnded) {
+			if errors.Is(err, errJobEnded) {
 				code = wire.CodeConflict
 			}
 			c.nc.Write(frame.AppendJSON(nil, frame.Error, frame.ErrorDetail{Code: code, Message: err.Error()}))
@@ -128,7 +128,7 @@ func (c *conn) run() {
 			return
 		}
 		c.nc.SetDeadline(time.Time{})
-		c.follow(r, a)
+		c.serveAttached(r, a)
 	default:
 		c.refuse(wire.CodeBadRequest, frame.ErrMalformed)
 	}
@@ -144,7 +144,7 @@ var errTooManyClients = fmt.Errorf("too many clients on this session (limit %d)"
 // attach registers c under the name a.Client, and returns the spool's state at that moment and the offset at which c starts.
 // It closes any previous connection with that name, which may have died unnoticed and would stall the output until it timed out.
 func (c *conn) attach(a frame.AttachRequest) (st outputspool.State, from int64, _ error) {
-	s := c.s
+	s := c.session
 	s.mu.Lock()
 	defer s.mu.Unlock()
 
@@ -155,7 +155,7 @@ func (c *conn) attach(a frame.AttachRequest) (st outputspool.State, from int64, 
 		}
 	}
 
-	if s.attached() >= maxClients {
+	if s.attachedCountLocked() >= maxClients {
 		return st, 0, errTooManyClients
 	}
 
@@ -169,45 +169,45 @@ func (c *conn) attach(a frame.AttachRequest) (st outputspool.State, from int64, 
 		return st, 0, err
 	}
 
-	c.forgiveReplies(from, st.End) // the client strips the queries from missed output
-	s.stopAwaitingClient()
+	c.dropOwedReplies(from, st.End) // the client strips the queries from missed output
+	s.stopHangUpTimer()
 	c.request = a
-	c.outbox.tail = tailState{redraw: a.Redraw}
+	c.outbox.tail = tailState{needsRedraw: a.Redraw}
 	s.addReader(a)
-	c.acked.Store(from)
+	c.ackedOffset.Store(from)
 	c.attached.Store(true)
-	s.noteAttached(c, st.End)
+	s.recordAttach(c, st.End)
 	return st, from, nil
 }
 
 // claimInput sets c.writer. The caller holds session.mu.
 func (c *conn) claimInput(a frame.AttachRequest) (err error) {
-	if c.s.input == nil || a.Writer == "" {
+	if c.session.input == nil || a.Writer == "" {
 		return nil
 	}
-	c.writer, c.inputFrom, err = c.s.input.claim(a.Writer, c)
+	c.writer, c.inputOffsetAtAttach, err = c.session.input.claimWriter(a.Writer, c)
 	if err == nil && !a.Reconnect {
-		c.noteActive()
+		c.markActive()
 	}
 	return err
 }
 
-// follow serves one attached client. This goroutine sends, and another one receives.
-func (c *conn) follow(r *frame.Reader, a frame.AttachRequest) {
+// serveAttached serves one attached client. This goroutine sends, and another one receives.
+func (c *conn) serveAttached(r *frame.Reader, a frame.AttachRequest) {
 	st, from, err := c.attach(a)
 	if err != nil {
 		c.refuse(wire.CodeBusy, err)
 		return
 	}
 
-	c.s.ack()
+	c.session.ackSpool()
 	answer := frame.AttachedAnswer{
-		Session:  c.s.cfg.ID,
-		State:    c.s.info().State,
+		Session:  c.session.cfg.ID,
+		State:    c.session.info().State,
 		Oldest:   st.Oldest,
 		End:      st.End,
-		PTY:      c.s.cfg.PTY != nil,
-		AckEvery: c.s.spool.AckInterval(),
+		PTY:      c.session.cfg.PTY != nil,
+		AckEvery: c.session.spool.AckInterval(),
 	}
 
 	answer.Window = frame.MaxWindow
@@ -218,20 +218,20 @@ func (c *conn) follow(r *frame.Reader, a frame.AttachRequest) {
 		answer.AckEvery = frame.MaxData
 	}
 
-	answer.Input = c.s.input != nil && c.s.input.w != nil
-	answer.Stdin = c.inputFrom
+	answer.Input = c.session.input != nil && c.session.input.stdin != nil
+	answer.Stdin = c.inputOffsetAtAttach
 	if c.writer != nil {
-		defer c.s.input.release(c.writer, c)
+		defer c.session.input.releaseWriter(c.writer, c)
 	}
 
 	c.size = windowSize{a.Rows, a.Cols}
-	if !a.Reconnect || c.s.clients() == 1 {
-		c.s.terminal.resize(c.size)
+	if !a.Reconnect || c.session.attachedCount() == 1 {
+		c.session.terminal.resize(c.size)
 	}
 
 	socket.WidenBuffer(c.nc) // if a whole batch fits in the socket buffer, the command need not wait for the client
 	first, next := c.appendTranscript(frame.AppendJSON(nil, frame.Attached, answer), from, st.End)
-	c.outbox.open(first, c.s.spool.Cursor(next))
+	c.outbox.open(first, c.session.spool.Cursor(next))
 	received := make(chan struct{})
 
 	go func() { // this goroutine ends when the connection is closed below
@@ -244,15 +244,15 @@ func (c *conn) follow(r *frame.Reader, a frame.AttachRequest) {
 		}
 	}()
 
-	c.send()
+	c.sendLoop()
 	if t, ok := c.nc.(*net.TCPConn); ok && t.CloseWrite() == nil {
 		<-received // read to the end first: closing TCP with unread input would discard the data that is still being sent
 	}
 	if c.outbox.sentExit && a.Confirms {
-		<-received // session.drain limits this wait
+		<-received // session.drainClients limits this wait
 	}
-	if c.outbox.sentExit && !c.dropped.Load() { // Received can be lost when fleet exits, so the client's own close counts too
-		c.s.markRead(max(from, c.outbox.tail.missedEnd), st.Oldest)
+	if c.outbox.sentExit && !c.closedByHost.Load() { // Received can be lost when fleet exits, so the client's own close counts too
+		c.session.markRead(max(from, c.outbox.tail.unfilledGapEnd), st.Oldest)
 	}
 
 	c.nc.Close()
@@ -260,11 +260,11 @@ func (c *conn) follow(r *frame.Reader, a frame.AttachRequest) {
 }
 
 // receive processes the client's frames. It returns nil when the client has disconnected.
-func (c *conn) receive(r *frame.Reader, w *writer) error {
-	silence := time.AfterFunc(reconnectWindow, func() { c.setSilent(true) })
+func (c *conn) receive(r *frame.Reader, w *inputWriter) error {
+	silence := time.AfterFunc(reconnectWindow, func() { c.setMissedHeartbeat(true) })
 	defer silence.Stop()
 
-	absence := time.AfterFunc(awayAfter, func() { c.setAway(true) })
+	absence := time.AfterFunc(awayAfter, func() { c.setUserAway(true) })
 	defer absence.Stop()
 
 	lastReceivedAt := time.Now()
@@ -274,20 +274,20 @@ func (c *conn) receive(r *frame.Reader, w *writer) error {
 			if errors.Is(err, frame.ErrMalformed) {
 				return err
 			}
-			c.dropped.Store(errors.Is(err, net.ErrClosed))
+			c.closedByHost.Store(errors.Is(err, net.ErrClosed))
 			return nil
 		}
 
-		if c.sleptThroughOutput(lastReceivedAt) {
-			c.dropped.Store(true)
+		if c.wasGoneDuringOutput(lastReceivedAt) {
+			c.closedByHost.Store(true)
 			return nil // the client reconnects, and decides whether to resend its keys
 		}
 
 		lastReceivedAt = time.Now()
 		silence.Reset(reconnectWindow)
-		c.setSilent(false)
+		c.setMissedHeartbeat(false)
 		absence.Reset(awayAfter)
-		c.setAway(false)
+		c.setUserAway(false)
 
 		switch t {
 		case frame.Stdin, frame.StdinEOF:
@@ -297,21 +297,21 @@ func (c *conn) receive(r *frame.Reader, w *writer) error {
 			}
 
 			if w == nil {
-				if c.s.input == nil {
-					c.acknowledge(offset + int64(len(data))) // the command never started, so nobody will read the input
+				if c.session.input == nil {
+					c.acknowledgeInput(offset + int64(len(data))) // the command never started, so nobody will read the input
 					continue
 				}
 				return errors.New("cannot accept input: the client attached without a writer name")
 			}
 
-			c.s.terminal.noteInput(data, c.size)
-			c.s.noteFocusReport(data)
-			if err := c.s.input.offer(w, c, offset, data, t == frame.StdinEOF); err != nil {
+			c.session.terminal.recordInput(data, c.size)
+			c.session.recordFocusReport(data)
+			if err := c.session.input.enqueue(w, c, offset, data, t == frame.StdinEOF); err != nil {
 				return err
 			}
 		case frame.Signal:
-			if c.s.cmd != nil {
-				c.s.cmd.job.signal(string(p)) // an attached client gets no answer to a signal
+			if c.session.cmd != nil {
+				c.session.cmd.job.signal(string(p)) // an attached client gets no answer to a signal
 			}
 		case frame.Resize:
 			rows, cols, err := frame.ParseResize(p)
@@ -319,15 +319,15 @@ func (c *conn) receive(r *frame.Reader, w *writer) error {
 				return err
 			}
 			c.size = windowSize{rows, cols}
-			c.s.terminal.resize(c.size)
+			c.session.terminal.resize(c.size)
 		case frame.Ack:
 			offset, err := frame.ParseOffset(p)
 			if err != nil {
 				return err
 			}
-			c.recordAck(offset)
+			c.recordOutputAck(offset)
 		case frame.Received:
-			c.recordAck(c.s.spool.State().End)
+			c.recordOutputAck(c.session.spool.State().End)
 			return nil
 		case frame.Ping:
 			if len(p) <= 64 {
@@ -339,41 +339,41 @@ func (c *conn) receive(r *frame.Reader, w *writer) error {
 	}
 }
 
-// sleptThroughOutput reports whether a user's terminal has been gone for longer than any stall, while the program printed.
+// wasGoneDuringOutput reports whether a user's terminal has been gone for longer than any stall, while the program printed.
 // Keys from such a connection can arrive long after the client has given it up.
-func (c *conn) sleptThroughOutput(lastReceivedAt time.Time) bool {
-	isWindow := c.s.terminal != nil && c.request.Terminal && c.request.Writer != ""
+func (c *conn) wasGoneDuringOutput(lastReceivedAt time.Time) bool {
+	isWindow := c.session.terminal != nil && c.request.Terminal && c.request.Writer != ""
 	isOverdue := c.request.Confirms && time.Since(lastReceivedAt) > frame.Heartbeat+frame.MaxStall
-	return isWindow && isOverdue && c.s.lastOutput.Load() > lastReceivedAt.UnixNano() && !c.s.hasExited()
+	return isWindow && isOverdue && c.session.lastOutputAt.Load() > lastReceivedAt.UnixNano() && !c.session.hasExited()
 }
 
-// recordAck records that the client has the output below an offset.
-func (c *conn) recordAck(offset int64) {
-	if offset <= c.acked.Load() {
+// recordOutputAck records that the client has the output below an offset.
+func (c *conn) recordOutputAck(offset int64) {
+	if offset <= c.ackedOffset.Load() {
 		return
 	}
 
-	c.acked.Store(offset)
-	c.s.lastTaken.Store(time.Now().UnixNano())
-	c.s.ack()
+	c.ackedOffset.Store(offset)
+	c.session.lastDeliveryAt.Store(time.Now().UnixNano())
+	c.session.ackSpool()
 	if c.request.Tail {
 		c.wakeSender()
 	}
 	if c.request.Terminal && c.reconnectTimeout() == 0 {
-		c.s.terminal.noteLeaving()
+		c.session.terminal.recordUserLeft()
 	}
 }
 
-// takeControl appends the waiting control frames to b. If the client must be disconnected because
-// of an error, takeControl also returns that error.
-func (c *conn) takeControl(b []byte) ([]byte, *frame.ErrorDetail) {
+// appendPendingControl appends the waiting control frames to b. If the client must be disconnected because
+// of an error, appendPendingControl also returns that error.
+func (c *conn) appendPendingControl(b []byte) ([]byte, *frame.ErrorDetail) {
 	c.mu.Lock()
 	defer c.mu.Unlock()
-	b = append(b, c.out...)
-	c.out = c.out[:0]
-	if c.taken > c.announced {
-		b = frame.AppendOffset(b, frame.StdinAck, c.taken)
-		c.announced = c.taken
+	b = append(b, c.pendingControl...)
+	c.pendingControl = c.pendingControl[:0]
+	if c.inputConsumed > c.inputAckSent {
+		b = frame.AppendOffset(b, frame.StdinAck, c.inputConsumed)
+		c.inputAckSent = c.inputConsumed
 	}
 	return b, c.failure
 }
@@ -382,23 +382,23 @@ func (c *conn) takeControl(b []byte) ([]byte, *frame.ErrorDetail) {
 // sends pings but never reads.
 func (c *conn) queueControl(b []byte) {
 	c.mu.Lock()
-	if len(c.out) < 4<<10 {
-		c.out = append(c.out, b...)
+	if len(c.pendingControl) < 4<<10 {
+		c.pendingControl = append(c.pendingControl, b...)
 	}
 	c.mu.Unlock()
 	c.wakeSender()
 }
 
-// acknowledge records how many bytes of input the command has read. This number is sent to the
+// acknowledgeInput records how many bytes of input the command has read. This number is sent to the
 // client with the next frame, or at once if a quarter of the smallest window has been read since
 // the last report.
-func (c *conn) acknowledge(taken int64) {
+func (c *conn) acknowledgeInput(consumed int64) {
 	if c == nil {
 		return
 	}
 	c.mu.Lock()
-	c.taken = max(c.taken, taken)
-	due := c.taken-c.announced >= frame.Window/4
+	c.inputConsumed = max(c.inputConsumed, consumed)
+	due := c.inputConsumed-c.inputAckSent >= frame.Window/4
 	c.mu.Unlock()
 	if due {
 		c.wakeSender()

@@ -32,8 +32,8 @@ const (
 // KillAfter is how long a job that was told to end has until it gets SIGKILL.
 const KillAfter = 10 * time.Second
 
-// endingSignals are the signals with which a person asks a program to end.
-var endingSignals = []syscall.Signal{unix.SIGTERM, unix.SIGKILL, unix.SIGINT, unix.SIGQUIT, unix.SIGHUP}
+// terminationSignals are the signals with which a person asks a program to end.
+var terminationSignals = []syscall.Signal{unix.SIGTERM, unix.SIGKILL, unix.SIGINT, unix.SIGQUIT, unix.SIGHUP}
 
 // signalNumber returns the signal with this name, or 0. The "SIG" prefix is optional.
 func signalNumber(name string) syscall.Signal {
@@ -41,7 +41,7 @@ func signalNumber(name string) syscall.Signal {
 }
 
 // EndsJob reports whether a request to send the named signal cuts off the session's job.
-func EndsJob(name string) bool { return slices.Contains(endingSignals, signalNumber(name)) }
+func EndsJob(name string) bool { return slices.Contains(terminationSignals, signalNumber(name)) }
 
 // RecordCutOff records why the job of the session in dir is cut off. The first cause is kept, and `first` reports
 // whether it is this one.
@@ -66,7 +66,7 @@ const ShutdownFile = "shutdown"
 // endedByShutdown returns the value for exit.Shutdown. It needs ShutdownFile, because a stray SIGTERM to the session host must
 // not turn a success into a failure. `cause` counts only if none is recorded, because a session host takes agentd's signal for a kill.
 func endedByShutdown(dir, cause string, exit frame.ExitStatus) bool {
-	if !Marked(dir, ShutdownFile) {
+	if !HasMarker(dir, ShutdownFile) {
 		return false
 	}
 	if result, carried := ReadResult(filepath.Join(dir, ResultFile)); carried {
@@ -78,8 +78,8 @@ func endedByShutdown(dir, cause string, exit frame.ExitStatus) bool {
 	return exit.Gone || exit.Signal != ""
 }
 
-// Mark creates an empty file in a session's directory. An existing file keeps its modification time.
-func Mark(dir, name string) error {
+// CreateMarker creates an empty file in a session's directory. An existing file keeps its modification time.
+func CreateMarker(dir, name string) error {
 	f, err := os.OpenFile(filepath.Join(dir, name), os.O_WRONLY|os.O_CREATE, 0o600)
 	if err != nil {
 		return err
@@ -87,8 +87,8 @@ func Mark(dir, name string) error {
 	return f.Close()
 }
 
-// Marked reports whether Mark has created the file.
-func Marked(dir, name string) bool {
+// HasMarker reports whether CreateMarker has created the file.
+func HasMarker(dir, name string) bool {
 	_, err := os.Lstat(filepath.Join(dir, name))
 	return err == nil
 }
@@ -97,8 +97,8 @@ func Marked(dir, name string) bool {
 func (s *session) signal(name string) error {
 	switch sig := signalNumber(name); {
 	case s.cmd == nil:
-		return errEnded
-	case sig == unix.SIGTERM && !s.removed() && Marked(s.cfg.Dir, StopFile):
+		return errJobEnded
+	case sig == unix.SIGTERM && !s.isDirRemoved() && HasMarker(s.cfg.Dir, StopFile):
 		return s.cmd.job.terminate(wire.OrderStopped)
 	case EndsJob(name):
 		return s.cmd.job.kill(sig)
@@ -106,18 +106,18 @@ func (s *session) signal(name string) error {
 	return s.cmd.job.signal(name)
 }
 
-// recordProgress tells agentd how far the end of the job has come.
-func (s *session) recordProgress(p progress) {
-	if p.cause == "" || s.removed() {
+// recordTermination tells agentd how far the end of the job has come.
+func (s *session) recordTermination(p terminationState) {
+	if p.cause == "" || s.isDirRemoved() {
 		return
 	}
 	RecordCutOff(s.cfg.Dir, p.cause)
-	markSurvivors(s.cfg.Dir, p.survivors)
+	markSurvivors(s.cfg.Dir, p.hasSurvivors)
 }
 
 func markSurvivors(dir string, survivors bool) {
 	if survivors {
-		Mark(dir, SurvivorsFile)
+		CreateMarker(dir, SurvivorsFile)
 	} else {
 		os.Remove(filepath.Join(dir, SurvivorsFile))
 	}

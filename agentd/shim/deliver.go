@@ -14,7 +14,7 @@ import (
 // If the client lags behind, the client's own goroutine sends the contents of the spool until the
 // client has caught up (send).
 //
-// outbox.next is the only record of the client's position. outbox.lock must be held to write to the
+// outbox.cursor is the only record of the client's position. outbox.lock must be held to write to the
 // client and to change the position. Each byte is therefore sent once and in order.
 
 // deliverTimeout is how long the command waits for clients to accept one output record. All clients share this time.
@@ -32,7 +32,7 @@ const writeSize = 2 * frame.MaxData
 type outbox struct {
 	lock chan struct{} // a mutex with a timeout; the channel is full while the lock is held
 
-	next     *outputspool.Cursor // nil before the client is attached and after it has disconnected
+	cursor   *outputspool.Cursor // nil before the client is attached and after it has disconnected
 	unsent   []byte              // the rest of a frame that was sent only in part
 	tail     tailState
 	sentExit bool
@@ -43,14 +43,14 @@ type outbox struct {
 // open sets the frames to send first, and the cursor for the output that follows.
 func (o *outbox) open(first []byte, from *outputspool.Cursor) {
 	o.lock <- struct{}{}
-	o.unsent, o.next = first, from
+	o.unsent, o.cursor = first, from
 	<-o.lock
 }
 
 func (o *outbox) close() {
 	o.lock <- struct{}{}
-	o.next.Close()
-	o.next = nil
+	o.cursor.Close()
+	o.cursor = nil
 	<-o.lock
 }
 
@@ -66,18 +66,18 @@ func (s *session) writeOutput(stream byte, framed []byte) error {
 
 		// If the spool fills up, Record stores only some of the records. Deliver those before calling Record
 		// again, because the next call blocks until a client acknowledges output.
-		n, end, err := s.spool.Record(stream, recs...)
+		n, end, err := s.spool.Append(stream, recs...)
 		if err != nil {
 			return err
 		}
 
-		s.lastOutput.Store(time.Now().UnixNano())
+		s.lastOutputAt.Store(time.Now().UnixNano())
 		for _, rec := range recs[:n] {
 			if stream == outputspool.Stdout {
 				s.stdoutBytes.Add(int64(len(rec) - outputspool.Headroom))
 			}
 			for _, q := range s.terminal.scan(rec[outputspool.Headroom:]) {
-				s.answer(q)
+				s.answerQuery(q)
 			}
 		}
 
@@ -110,7 +110,7 @@ func (s *session) deliver(stream byte, framed []byte, end outputspool.Position) 
 	records := (len(framed) + slotSize - 1) / slotSize
 	from := end.Offset - int64(len(framed)-records*frame.DataHeadroom)
 	for i := range records {
-		frame.PutData(framed[i*slotSize:min((i+1)*slotSize, len(framed))], frameOf(stream), max(from, 0)+int64(i)*outputspool.MaxRecord)
+		frame.PutData(framed[i*slotSize:min((i+1)*slotSize, len(framed))], frameTypeOf(stream), max(from, 0)+int64(i)*outputspool.MaxRecord)
 	}
 
 	until := time.Now().Add(deliverTimeout)
@@ -121,7 +121,7 @@ func (s *session) deliver(stream byte, framed []byte, end outputspool.Position) 
 
 // deliver sends `framed`, which contains the output from offset `at` to `end`, directly to this client. The
 // client must accept at least one record before the deadline `until`. Each time it does, the deadline is
-// extended. If the client is too slow, or has not received all earlier output, deliver wakes send(), which
+// extended. If the client is too slow, or has not received all earlier output, deliver wakes sendLoop(), which
 // reads the output from the spool. deliver returns the deadline for the next client.
 func (c *conn) deliver(framed []byte, at int64, end outputspool.Position, until time.Time) time.Time {
 	o := &c.outbox
@@ -147,16 +147,16 @@ func (c *conn) deliver(framed []byte, at int64, end outputspool.Position, until 
 	defer func() { <-o.lock }()
 
 	switch {
-	case o.next != nil && end.Offset >= 0 && o.next.At() >= end.Offset: // send() has already read this output from the spool
+	case o.cursor != nil && end.Offset >= 0 && o.cursor.Offset() >= end.Offset: // sendLoop() has already read this output from the spool
 		return until
-	case o.next == nil || o.next.At() != at || len(o.unsent) > 0 || end.Offset < 0 || c.windowIsFull():
+	case o.cursor == nil || o.cursor.Offset() != at || len(o.unsent) > 0 || end.Offset < 0 || c.windowIsFull():
 		c.wakeSender()
 		return until
 	}
 
 	for {
 		c.nc.SetWriteDeadline(until)
-		n, _ := c.nc.Write(framed) // ignore an error, because send() will get the same error
+		n, _ := c.nc.Write(framed) // ignore an error, because sendLoop() will get the same error
 		framed = framed[n:]
 		if len(framed) == 0 || n < slotSize {
 			break
@@ -164,8 +164,8 @@ func (c *conn) deliver(framed []byte, at int64, end outputspool.Position, until 
 		until = time.Now().Add(deliverTimeout)
 	}
 
-	o.next.SkipTo(end)
-	c.s.lastTaken.Store(time.Now().UnixNano())
+	o.cursor.SkipTo(end)
+	c.session.lastDeliveryAt.Store(time.Now().UnixNano())
 	if len(framed) > 0 {
 		o.unsent = append(o.unsent, framed...)
 		c.wakeSender()
@@ -174,9 +174,9 @@ func (c *conn) deliver(framed []byte, at int64, end outputspool.Position, until 
 	return until
 }
 
-// send sends the output that deliver has not sent. It returns when the client has disconnected, or
+// sendLoop sends the output that deliver has not sent. It returns when the client has disconnected, or
 // has received all output and the exit status.
-func (c *conn) send() {
+func (c *conn) sendLoop() {
 	defer c.outbox.close()
 	var buf []byte
 	for {
@@ -196,7 +196,7 @@ func (c *conn) send() {
 
 		select {
 		case <-c.wake:
-		case <-c.s.exited:
+		case <-c.session.exited:
 		case <-c.clientLeft:
 			return
 		}
@@ -207,7 +207,7 @@ func (c *conn) send() {
 // there may be more to send, and over=true if nothing more will follow. The caller holds the outbox lock.
 func (c *conn) catchUp(buf *[]byte) (again, over bool) {
 	o := &c.outbox
-	b, failure := c.takeControl(append((*buf)[:0], o.unsent...))
+	b, failure := c.appendPendingControl(append((*buf)[:0], o.unsent...))
 	o.unsent = o.unsent[:0]
 	defer func() { *buf = b }()
 
@@ -219,7 +219,7 @@ func (c *conn) catchUp(buf *[]byte) (again, over bool) {
 
 	b = c.skipIfBehind(b)
 	for len(b) < writeSize && !c.windowIsFull() { // collect several records for one write
-		chunk, ok, err := o.next.Next(frame.MaxData)
+		chunk, ok, err := o.cursor.Next(frame.MaxData)
 		if err != nil {
 			c.nc.Write(frame.AppendJSON(b, frame.Error, frame.ErrorDetail{
 				Code:    wire.CodeInternal,
@@ -241,27 +241,27 @@ func (c *conn) catchUp(buf *[]byte) (again, over bool) {
 		if _, err := c.nc.Write(b); err != nil {
 			return false, true
 		}
-		c.s.lastTaken.Store(time.Now().UnixNano())
+		c.session.lastDeliveryAt.Store(time.Now().UnixNano())
 		return true, false
 	}
 
-	if !c.s.hasExited() {
+	if !c.session.hasExited() {
 		o.laggedAt.Store(0)
 		c.redrawIfCaughtUp()
 		return false, false
 	}
 
-	if o.next.At() < c.s.spool.State().End {
+	if o.cursor.Offset() < c.session.spool.State().End {
 		return true, false
 	}
 
-	b, _ = c.takeControl(b)
-	_, err := c.nc.Write(frame.AppendJSON(b, frame.Exit, *c.s.exit))
+	b, _ = c.appendPendingControl(b)
+	_, err := c.nc.Write(frame.AppendJSON(b, frame.Exit, *c.session.exit))
 	o.sentExit = err == nil
 	return false, true
 }
 
-func frameOf(stream byte) frame.Type {
+func frameTypeOf(stream byte) frame.Type {
 	if stream == outputspool.Stderr {
 		return frame.Stderr
 	}
@@ -272,5 +272,5 @@ func appendChunk(b []byte, chunk outputspool.Chunk) []byte {
 	if chunk.Data == nil {
 		return frame.AppendLost(b, chunk.Offset, chunk.To)
 	}
-	return frame.AppendData(b, frameOf(chunk.Stream), chunk.Offset, chunk.Data)
+	return frame.AppendData(b, frameTypeOf(chunk.Stream), chunk.Offset, chunk.Data)
 }

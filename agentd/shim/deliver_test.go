@@ -19,7 +19,7 @@ import (
 // newTestSession returns a session without a command. Its output is what the test passes to
 // writeOutput.
 func newTestSession(sp *outputspool.Spool) *session {
-	return &session{cfg: &Config{ID: "s_1"}, digest: secret.Of("fx_t").Digest(), spool: sp,
+	return &session{cfg: &Config{ID: "s_1"}, tokenDigest: secret.Of("fx_t").Digest(), spool: sp,
 		conns: map[*conn]struct{}{}, connClosed: make(chan struct{}, 1), exited: make(chan struct{})}
 }
 
@@ -142,19 +142,19 @@ func TestClientGetsStoredOutputWhileCommandWaits(t *testing.T) { // R34
 		}()
 
 		synctest.Wait()
-		if end := s.spool.State().End; !s.spool.Waiting() || end%batch == 0 || got.Load() != end {
-			t.Errorf("the command waits: %v; the client has %d of %d bytes", s.spool.Waiting(), got.Load(), end)
+		if end := s.spool.State().End; !s.spool.IsBlocked() || end%batch == 0 || got.Load() != end {
+			t.Errorf("the command waits: %v; the client has %d of %d bytes", s.spool.IsBlocked(), got.Load(), end)
 		}
 
-		s.spool.Drop()
+		s.spool.AllowDropping()
 		if err := <-done; err != nil {
 			t.Error(err)
 		}
 	})
 }
 
-// The session keeps the output that its first client, the starter, has not acknowledged. It deletes
-// this output only after the starter has disconnected for good, or has not reconnected in time.
+// The session keeps the output that its first reader has not acknowledged. It deletes
+// this output only after that reader has disconnected for good, or has not reconnected in time.
 func TestOtherClientsDoNotAcknowledgeForStarter(t *testing.T) { // R34
 	for name, x := range map[string]struct {
 		leave func(t *testing.T, s *session, starter net.Conn)
@@ -274,7 +274,7 @@ func (s *session) sentAll() bool {
 	defer s.mu.Unlock()
 	for c := range s.conns {
 		c.outbox.lock <- struct{}{}
-		over := c.outbox.next == nil
+		over := c.outbox.cursor == nil
 		<-c.outbox.lock
 		if !over {
 			return false

@@ -116,9 +116,9 @@ func (c *scenario) run(dir string) error {
 
 	h := &machine{session: newTestSession(sp), listener: &pipeListener{come: make(chan net.Conn), closed: make(chan struct{})}}
 	s := h.session
-	s.cfg.Dir, s.listen, s.accepted = dir, h.listener, make(chan struct{})
+	s.cfg.Dir, s.listener, s.acceptDone = dir, h.listener, make(chan struct{})
 	s.wg.Go(func() {
-		defer close(s.accepted)
+		defer close(s.acceptDone)
 		s.accept(h.listener)
 	})
 

@@ -22,12 +22,12 @@ import (
 
 // Files in a session's directory.
 const (
-	LockFile   = "lock"
-	ExitFile   = "exit"
-	ReadFile   = "read" // exists after a client has received all output and the end of the session
-	TailFile   = "tail" // exists after a client has received the end, but only the last part of the output
-	SpoolDir   = "spool"
-	StderrFile = "shim.err" // output of a panic in the session host
+	LockFile     = "lock"
+	ExitFile     = "exit"
+	ReadMarkFile = "read" // exists after a client has received all output and the end of the session
+	TailFile     = "tail" // exists after a client has received the end, but only the last part of the output
+	SpoolDir     = "spool"
+	StderrFile   = "shim.err" // output of a panic in the session host
 
 	TranscriptFile = "transcript" // the saved screen of a session with a terminal
 )
@@ -52,7 +52,7 @@ func RemoveWorkFiles(dir string) error {
 }
 
 // PID returns the ID of the process that holds the session lock in dir. The ID is valid only while StateOf
-// returns Alive.
+// returns StateAlive.
 func PID(dir string) (int, error) {
 	b, err := durable.ReadPrivate(filepath.Join(dir, LockFile), 64)
 	if err != nil {
@@ -87,11 +87,11 @@ func ReadExit(dir string) (*Exit, error) {
 type State int
 
 // The states of a session host. Unclear means that the state cannot be determined. agentd may reuse or delete a
-// session's files only in the state Gone.
+// session's files only in the state StateGone.
 const (
-	Unclear State = iota
-	Alive
-	Gone
+	StateUnknown State = iota
+	StateAlive
+	StateGone
 )
 
 // StateOf reports whether the session host of the session in dir is alive.
@@ -101,25 +101,25 @@ func StateOf(dir string) State {
 		f, err = os.Open(filepath.Join(dir, LockFile))
 	}
 	if errors.Is(err, fs.ErrNotExist) {
-		return Gone // no session host has ever taken the lock
+		return StateGone // no session host has ever taken the lock
 	}
 	if err != nil {
-		return Unclear
+		return StateUnknown
 	}
 	defer f.Close()
 
 	switch err := filelock.TryShared(f); {
 	case err == nil:
-		return Gone
+		return StateGone
 	case errors.Is(err, filelock.ErrHeld):
-		return Alive
+		return StateAlive
 	default:
-		return Unclear
+		return StateUnknown
 	}
 }
 
-// takeLock locks the session's lock file until the session ends. It retries if the lock is busy, because
+// lockSession locks the session's lock file until the session ends. It retries if the lock is busy, because
 // StateOf briefly takes a shared lock.
-func takeLock(f *os.File) error {
+func lockSession(f *os.File) error {
 	return filelock.Wait(context.Background(), f, 500*time.Millisecond, 5*time.Millisecond)
 }

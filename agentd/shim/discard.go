@@ -6,10 +6,10 @@ import (
 	"syscall"
 )
 
-// Discard starts a process that reads a pipe until its last writer closes it, and discards the data. Without a reader,
+// StartDiscarder starts a process that reads a pipe until its last writer closes it, and discards the data. Without a reader,
 // a background process that has inherited the pipe would die of SIGPIPE at its next write. The reader is cat(1), which
 // is small and outlives this program and its updates. The caller closes its own end of the pipe, and reaps the process.
-func Discard(pipe *os.File) (*os.Process, error) {
+func StartDiscarder(pipe *os.File) (*os.Process, error) {
 	cat, err := lookPath("cat", "/", []string{"PATH=/bin:/usr/bin:" + os.Getenv("PATH")})
 	if err != nil {
 		return nil, err
@@ -27,8 +27,8 @@ func (c *command) discardOutputs() {
 	if c.tty != nil {
 		return
 	}
-	for _, pipe := range c.outs {
-		if reader, err := Discard(pipe); err == nil { // an error must not change the command's result
+	for _, pipe := range c.outputs {
+		if reader, err := StartDiscarder(pipe); err == nil { // an error must not change the command's result
 			reader.Release() // Main reaps the process, or exits
 		}
 	}

@@ -17,8 +17,8 @@ const (
 	DownloadedFile = "downloaded"
 )
 
-// WriteDownload writes one of these files in a session's directory.
-func WriteDownload(dir, name string, d wire.OrderDownload) error {
+// WriteDownloadStatus writes one of these files in a session's directory.
+func WriteDownloadStatus(dir, name string, d wire.OrderDownload) error {
 	path := filepath.Join(dir, name)
 	text, _ := json.Marshal(d) // never fails: it has only numbers and a string
 	if err := os.WriteFile(path+".new", text, 0o600); err != nil {
@@ -27,8 +27,8 @@ func WriteDownload(dir, name string, d wire.OrderDownload) error {
 	return os.Rename(path+".new", path)
 }
 
-// ReadDownload returns what WriteDownload has recorded, or the zero value.
-func ReadDownload(dir, name string) wire.OrderDownload {
+// ReadDownloadStatus returns what WriteDownloadStatus has recorded, or the zero value.
+func ReadDownloadStatus(dir, name string) wire.OrderDownload {
 	var d wire.OrderDownload
 	text, err := durable.ReadPrivate(filepath.Join(dir, name), 1<<10)
 	if err != nil || json.Unmarshal(text, &d) != nil {

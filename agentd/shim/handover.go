@@ -17,7 +17,7 @@ import (
 // Read would discard the descriptor.
 type fdConn struct {
 	net.Conn
-	file *os.File
+	receivedFile *os.File
 }
 
 func (p *fdConn) Read(b []byte) (int, error) {
@@ -29,7 +29,7 @@ func (p *fdConn) Read(b []byte) (int, error) {
 	oob := make([]byte, unix.CmsgSpace(4))
 	n, m, _, _, err := u.ReadMsgUnix(b, oob)
 	if m > 0 {
-		p.keepFile(oob[:m])
+		p.saveReceivedFile(oob[:m])
 	}
 	if n == 0 && err == nil && len(b) > 0 {
 		err = io.EOF
@@ -38,8 +38,8 @@ func (p *fdConn) Read(b []byte) (int, error) {
 	return max(n, 0), err
 }
 
-// keepFile saves the first file descriptor received in a control message (oob) and closes any others.
-func (p *fdConn) keepFile(oob []byte) {
+// saveReceivedFile saves the first file descriptor received in a control message (oob) and closes any others.
+func (p *fdConn) saveReceivedFile(oob []byte) {
 	messages, err := unix.ParseSocketControlMessage(oob)
 	if err != nil {
 		return
@@ -48,32 +48,32 @@ func (p *fdConn) keepFile(oob []byte) {
 	for _, m := range messages {
 		fds, _ := unix.ParseUnixRights(&m)
 		for _, fd := range fds {
-			if p.file != nil {
+			if p.receivedFile != nil {
 				unix.Close(fd)
 				continue
 			}
-			p.file = os.NewFile(uintptr(fd), "client")
+			p.receivedFile = os.NewFile(uintptr(fd), "client")
 		}
 	}
 }
 
 func (p *fdConn) closeFile() {
-	if p.file != nil {
-		p.file.Close()
-		p.file = nil
+	if p.receivedFile != nil {
+		p.receivedFile.Close()
+		p.receivedFile = nil
 	}
 }
 
 var errNoClient = errors.New("the frame from agentd is missing the client connection")
 
-// takeOver makes c use the client connection that agentd has handed over, and confirms this to
+// acceptHandover makes c use the client connection that agentd has handed over, and confirms this to
 // agentd. `read` contains the bytes that agentd has already read from the client.
-func (c *conn) takeOver(in *fdConn, read []byte) (*frame.Reader, error) {
-	if in.file == nil {
+func (c *conn) acceptHandover(in *fdConn, read []byte) (*frame.Reader, error) {
+	if in.receivedFile == nil {
 		return nil, errNoClient
 	}
 
-	nc, err := net.FileConn(in.file)
+	nc, err := net.FileConn(in.receivedFile)
 	in.closeFile()
 	if err != nil {
 		return nil, err
@@ -82,10 +82,10 @@ func (c *conn) takeOver(in *fdConn, read []byte) (*frame.Reader, error) {
 	read = bytes.Clone(read)
 	nc.SetDeadline(time.Now().Add(helloTimeout))
 
-	c.s.mu.Lock()
+	c.session.mu.Lock()
 	from := c.nc
 	c.nc = nc
-	c.s.mu.Unlock()
+	c.session.mu.Unlock()
 	defer from.Close()
 
 	if _, err := from.Write(frame.Append(nil, frame.Done, nil)); err != nil {

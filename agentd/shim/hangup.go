@@ -9,25 +9,25 @@ import (
 // good, the session host does what sshd does after a lost connection: it closes the command's input and output. The
 // client is gone for good if it says so when it leaves, or if no client has been attached for reconnectWindow.
 
-// awaitClient starts the time in which a client must attach. The caller holds the mutex.
-func (s *session) awaitClient(timeout time.Duration) {
-	s.stopAwaitingClient()
-	if s.cfg.HangUp && s.cmd != nil && s.exit == nil && s.attached() == 0 {
+// startHangUpTimer starts the time in which a client must attach. The caller holds the mutex.
+func (s *session) startHangUpTimer(timeout time.Duration) {
+	s.stopHangUpTimer()
+	if s.cfg.HangUp && s.cmd != nil && s.exit == nil && s.attachedCountLocked() == 0 {
 		s.hangUpTimer = time.AfterFunc(timeout, s.hangUp)
 	}
 }
 
-// stopAwaitingClient cancels the hang-up. The caller holds the mutex.
-func (s *session) stopAwaitingClient() {
+// stopHangUpTimer cancels the hang-up. The caller holds the mutex.
+func (s *session) stopHangUpTimer() {
 	if s.hangUpTimer != nil {
 		s.hangUpTimer.Stop()
 	}
 }
 
-// reconnectTimeout says how long the client of a closed connection may take to reconnect. See starter for its last
+// reconnectTimeout says how long the client of a closed connection may take to reconnect. See firstReader for its last
 // acknowledgement.
 func (c *conn) reconnectTimeout() time.Duration {
-	if c.acked.Load() == math.MaxInt64 {
+	if c.ackedOffset.Load() == math.MaxInt64 {
 		return 0
 	}
 	return reconnectWindow
@@ -35,7 +35,7 @@ func (c *conn) reconnectTimeout() time.Duration {
 
 func (s *session) hangUp() {
 	s.mu.Lock()
-	wanted := s.exit == nil && s.attached() == 0
+	wanted := s.exit == nil && s.attachedCountLocked() == 0
 	s.hungUp = s.hungUp || wanted
 	s.mu.Unlock()
 	if !wanted {
@@ -43,7 +43,7 @@ func (s *session) hangUp() {
 	}
 	s.input.close()
 	s.cmd.closeOutputs()
-	s.spool.Drop() // a pump may be waiting for room
+	s.spool.AllowDropping() // a pump may be waiting for room
 }
 
 // releaseOutputs closes the command's outputs. `inherited` says that a background process may still write to them.

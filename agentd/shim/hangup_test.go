@@ -57,7 +57,7 @@ func TestSessionHangsUpThreeMinutesAfterItsLastClient(t *testing.T) {
 				defer stdout.Close()
 				s := newLimitedTestSession(t, dir)
 				s.cfg.HangUp = c.hangUp
-				s.adopt(&command{job: &job{}, stdin: stdin, outs: []*os.File{stdout}})
+				s.adoptCommand(&command{job: &job{}, stdin: stdin, outputs: []*os.File{stdout}})
 				c.client(t, s)
 
 				time.Sleep(c.after - time.Second)

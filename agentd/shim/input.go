@@ -12,44 +12,44 @@ import (
 )
 
 // maxWriters limits how many writers (clients that send input) a session tracks. At the limit, the session
-// evicts a writer that has no unread input and has been disconnected for at least `forgetAfter`. By then, that
+// evicts a writer that has no unread input and has been disconnected for at least `evictWriterAfter`. By then, that
 // client has stopped trying to reconnect.
 const (
-	maxWriters  = 512
-	forgetAfter = reconnectWindow
+	maxWriters       = 512
+	evictWriterAfter = reconnectWindow
 )
 
 // input passes the clients' input to the command, in the order in which it arrives. It
 // remembers how much each writer has sent. A writer that reconnects therefore neither loses
 // nor repeats a byte.
 type input struct {
-	w   io.WriteCloser // nil if the command reads /dev/null
-	tty bool
+	stdin      io.WriteCloser // nil if the command reads /dev/null
+	isTerminal bool
 
 	mu      sync.Mutex
 	wake    chan struct{}
-	writers map[string]*writer
+	writers map[string]*inputWriter
 	queue   []inputItem
 	closed  bool
 	done    chan struct{}
 }
 
-type writer struct {
-	received       int64
-	taken          int64
-	ended          bool      // the end of this writer's input has been received
+type inputWriter struct {
+	receivedBytes  int64
+	consumedBytes  int64
+	receivedEOF    bool      // the end of this writer's input has been received
 	conn           *conn     // nil while the writer is disconnected
 	disconnectedAt time.Time // when the last connection was closed
 	replies        replyFilter
 }
 
 type inputItem struct {
-	from *writer
+	from *inputWriter
 	data []byte
 	size int // how many of the writer's bytes this item stands for
 	eof  bool
 
-	bulk *bulkBuffer // holds the data if it is from bulkBuffers
+	pooledBuffer *bulkBuffer // holds the data if it is from bulkBuffers
 }
 
 // A bulkBuffer collects several frames of piped input for one write. Reusing it avoids a garbage collection every few frames.
@@ -58,17 +58,17 @@ type bulkBuffer [4 * frame.MaxData]byte
 var bulkBuffers = sync.Pool{New: func() any { return new(bulkBuffer) }}
 
 func newInput(w io.WriteCloser, tty bool) *input {
-	return &input{w: w, tty: tty, wake: make(chan struct{}, 1), done: make(chan struct{}), writers: map[string]*writer{}}
+	return &input{stdin: w, isTerminal: tty, wake: make(chan struct{}, 1), done: make(chan struct{}), writers: map[string]*inputWriter{}}
 }
 
 var (
 	errWriterName     = errors.New("writer name is longer than 32 characters")
-	errTooManyWriters = fmt.Errorf("too many clients have sent input to this session (limit %d): attach read-only, or try again in %v", maxWriters, forgetAfter)
+	errTooManyWriters = fmt.Errorf("too many clients have sent input to this session (limit %d): attach read-only, or try again in %v", maxWriters, evictWriterAfter)
 )
 
-// claim makes c the connection of the named writer and closes its previous connection. It
+// claimWriter makes c the connection of the named writer and closes its previous connection. It
 // returns how many bytes of the writer's input have been received.
-func (in *input) claim(name string, c *conn) (*writer, int64, error) {
+func (in *input) claimWriter(name string, c *conn) (*inputWriter, int64, error) {
 	if len(name) > 32 {
 		return nil, 0, errWriterName
 	}
@@ -78,10 +78,10 @@ func (in *input) claim(name string, c *conn) (*writer, int64, error) {
 
 	w := in.writers[name]
 	if w == nil {
-		if len(in.writers) >= maxWriters && !in.forget() {
+		if len(in.writers) >= maxWriters && !in.evictWriter() {
 			return nil, 0, errTooManyWriters
 		}
-		w = &writer{}
+		w = &inputWriter{}
 		in.writers[name] = w
 	}
 
@@ -90,28 +90,28 @@ func (in *input) claim(name string, c *conn) (*writer, int64, error) {
 	}
 
 	w.conn = c
-	c.acknowledge(w.taken) // repeat the acknowledgement, which may have been lost with the previous connection
-	return w, w.received, nil
+	c.acknowledgeInput(w.consumedBytes) // repeat the acknowledgement, which may have been lost with the previous connection
+	return w, w.receivedBytes, nil
 }
 
-// forget evicts one long-disconnected writer that has no unread input, and reports whether it found one. The
+// evictWriter evicts one long-disconnected writer that has no unread input, and reports whether it found one. The
 // caller holds the mutex.
-func (in *input) forget() bool {
+func (in *input) evictWriter() bool {
 	oldest := ""
 	for name, w := range in.writers {
-		if w.conn == nil && w.taken == w.received && (oldest == "" || w.disconnectedAt.Before(in.writers[oldest].disconnectedAt)) {
+		if w.conn == nil && w.consumedBytes == w.receivedBytes && (oldest == "" || w.disconnectedAt.Before(in.writers[oldest].disconnectedAt)) {
 			oldest = name
 		}
 	}
-	if oldest == "" || time.Since(in.writers[oldest].disconnectedAt) < forgetAfter {
+	if oldest == "" || time.Since(in.writers[oldest].disconnectedAt) < evictWriterAfter {
 		return false
 	}
 	delete(in.writers, oldest)
 	return true
 }
 
-// release records that a writer's connection is closed.
-func (in *input) release(w *writer, c *conn) {
+// releaseWriter records that a writer's connection is closed.
+func (in *input) releaseWriter(w *inputWriter, c *conn) {
 	in.mu.Lock()
 	defer in.mu.Unlock()
 	if w.conn == c {
@@ -119,46 +119,46 @@ func (in *input) release(w *writer, c *conn) {
 	}
 }
 
-// offer queues a writer's bytes, which start at offset. It skips bytes that were received
+// enqueue queues a writer's bytes, which start at offset. It skips bytes that were received
 // before.
-func (in *input) offer(w *writer, c *conn, offset int64, data []byte, eof bool) error {
+func (in *input) enqueue(w *inputWriter, c *conn, offset int64, data []byte, eof bool) error {
 	in.mu.Lock()
 	defer in.mu.Unlock()
 
 	if w.conn != c {
 		return errors.New("cannot accept input: the client has opened a newer connection")
 	}
-	if offset > w.received {
-		return fmt.Errorf("%w: input starts at offset %d instead of %d", frame.ErrMalformed, offset, w.received)
+	if offset > w.receivedBytes {
+		return fmt.Errorf("%w: input starts at offset %d instead of %d", frame.ErrMalformed, offset, w.receivedBytes)
 	}
 
-	if skip := w.received - offset; skip >= int64(len(data)) {
+	if skip := w.receivedBytes - offset; skip >= int64(len(data)) {
 		data = nil
 	} else {
 		data = data[skip:]
 	}
 
-	if w.received+int64(len(data))-w.taken > frame.MaxWindow {
+	if w.receivedBytes+int64(len(data))-w.consumedBytes > frame.MaxWindow {
 		return fmt.Errorf("%w: more than %d bytes of unread input", frame.ErrMalformed, frame.MaxWindow)
 	}
 
-	w.received += int64(len(data))
-	if in.closed || in.w == nil {
-		w.taken = w.received
-		w.conn.acknowledge(w.taken)
+	w.receivedBytes += int64(len(data))
+	if in.closed || in.stdin == nil {
+		w.consumedBytes = w.receivedBytes
+		w.conn.acknowledgeInput(w.consumedBytes)
 		return nil
 	}
 
 	switch {
 	case len(data) == 0:
-	case in.tty:
+	case in.isTerminal:
 		in.queue = append(in.queue, inputItem{from: w, data: w.replies.filter(data), size: len(data)})
 	default:
 		in.queuePiped(w, data)
 	}
 
-	if eof && !w.ended { // queue EOF only once, although a client that reconnects sends it again
-		w.ended = true
+	if eof && !w.receivedEOF { // queue EOF only once, although a client that reconnects sends it again
+		w.receivedEOF = true
 		in.queue = append(in.queue, inputItem{from: w, eof: true})
 	}
 
@@ -171,7 +171,7 @@ func (in *input) offer(w *writer, c *conn, offset int64, data []byte, eof bool) 
 }
 
 // queuePiped queues a copy of input for a command without a terminal. The caller holds the mutex.
-func (in *input) queuePiped(w *writer, data []byte) {
+func (in *input) queuePiped(w *inputWriter, data []byte) {
 	if n := len(in.queue); n > 0 {
 		if last := &in.queue[n-1]; last.from == w && len(data) <= cap(last.data)-len(last.data) {
 			last.data = append(last.data, data...)
@@ -182,21 +182,21 @@ func (in *input) queuePiped(w *writer, data []byte) {
 
 	item := inputItem{from: w, size: len(data)}
 	if len(data) >= frame.MaxData/4 {
-		item.bulk = bulkBuffers.Get().(*bulkBuffer)
-		item.data = item.bulk[:0]
+		item.pooledBuffer = bulkBuffers.Get().(*bulkBuffer)
+		item.data = item.pooledBuffer[:0]
 	}
 	item.data = append(item.data, data...)
 	in.queue = append(in.queue, item)
 }
 
 // inject queues input of the session host itself, unless too much of it is unread.
-func (in *input) inject(from *writer, text string) {
+func (in *input) inject(from *inputWriter, text string) {
 	in.mu.Lock()
 	defer in.mu.Unlock()
-	if in.closed || text == "" || from.received-from.taken > maxUnreadReports {
+	if in.closed || text == "" || from.receivedBytes-from.consumedBytes > maxUnreadReports {
 		return
 	}
-	from.received += int64(len(text))
+	from.receivedBytes += int64(len(text))
 	in.queue = append(in.queue, inputItem{from: from, data: []byte(text), size: len(text)})
 	select {
 	case in.wake <- struct{}{}:
@@ -207,7 +207,7 @@ func (in *input) inject(from *writer, text string) {
 // run writes the queued input to the command until close() is called.
 func (in *input) run() {
 	enlarge := sync.OnceFunc(func() {
-		if pipe, ok := in.w.(*os.File); ok {
+		if pipe, ok := in.stdin.(*os.File); ok {
 			enlargePipe(pipe, 2*len(bulkBuffer{}))
 		}
 	})
@@ -232,23 +232,23 @@ func (in *input) run() {
 		}
 
 		if next.eof {
-			if in.tty {
-				in.w.Write([]byte{4}) // VEOF (Ctrl-D) ends the input of a terminal
+			if in.isTerminal {
+				in.stdin.Write([]byte{4}) // VEOF (Ctrl-D) ends the input of a terminal
 				continue
 			}
 			in.close()
 			return
 		}
 
-		_, err := in.w.Write(next.data)
-		if next.bulk != nil {
-			bulkBuffers.Put(next.bulk)
+		_, err := in.stdin.Write(next.data)
+		if next.pooledBuffer != nil {
+			bulkBuffers.Put(next.pooledBuffer)
 			enlarge()
 		}
 
 		in.mu.Lock()
-		next.from.taken += int64(next.size)
-		next.from.conn.acknowledge(next.from.taken)
+		next.from.consumedBytes += int64(next.size)
+		next.from.conn.acknowledgeInput(next.from.consumedBytes)
 		in.mu.Unlock()
 		if err != nil { // the command has closed its input
 			in.close()
@@ -270,12 +270,12 @@ func (in *input) close() {
 	in.closed = true
 	close(in.done)
 	in.queue = nil
-	if in.w != nil && !in.tty {
-		in.w.Close()
+	if in.stdin != nil && !in.isTerminal {
+		in.stdin.Close()
 	}
 
 	for _, w := range in.writers {
-		w.taken = w.received
-		w.conn.acknowledge(w.taken)
+		w.consumedBytes = w.receivedBytes
+		w.conn.acknowledgeInput(w.consumedBytes)
 	}
 }

@@ -45,29 +45,29 @@ func TestReconnectDoesNotRepeatEndOfInput(t *testing.T) {
 
 	for range 3 {
 		c := newTestConn()
-		wr, at, err := in.claim("one", c)
+		wr, at, err := in.claimWriter("one", c)
 		if err != nil {
 			t.Fatal(err)
 		}
 		if at == 0 {
-			err = in.offer(wr, c, 0, []byte("words"), false)
+			err = in.enqueue(wr, c, 0, []byte("words"), false)
 		}
 		if err == nil {
-			err = in.offer(wr, c, 5, nil, true)
+			err = in.enqueue(wr, c, 5, nil, true)
 		}
 		if err != nil {
 			t.Fatal(err)
 		}
 
-		in.release(wr, c)
+		in.releaseWriter(wr, c)
 	}
 
 	// Send "." from a second writer. The command gets it after all earlier input, so its arrival shows that the
 	// earlier input is complete.
 	c := newTestConn()
-	wr, _, err := in.claim("two", c)
+	wr, _, err := in.claimWriter("two", c)
 	if err == nil {
-		err = in.offer(wr, c, 0, []byte("."), false)
+		err = in.enqueue(wr, c, 0, []byte("."), false)
 	}
 	if err != nil {
 		t.Fatal(err)
@@ -86,21 +86,21 @@ func TestReconnectDoesNotRepeatEndOfInput(t *testing.T) {
 func TestReconnectedWriterLearnsWhatWasRead(t *testing.T) { // R34
 	in := newInput(&recordingWriter{}, false)
 	before := newTestConn()
-	w, _, err := in.claim("one", before)
+	w, _, err := in.claimWriter("one", before)
 	if err != nil {
 		t.Fatal(err)
 	}
 
-	w.received, w.taken = frame.Window, frame.Window-1 // the writer does not know yet what was read
-	in.release(w, before)
+	w.receivedBytes, w.consumedBytes = frame.Window, frame.Window-1 // the writer does not know yet what was read
+	in.releaseWriter(w, before)
 	c := newTestConn()
-	if _, at, err := in.claim("one", c); err != nil || at != frame.Window {
+	if _, at, err := in.claimWriter("one", c); err != nil || at != frame.Window {
 		t.Fatalf(`claim("one", c): got %v, error %v; want at frame.Window and no error`, at, err)
 	}
 
 	for _, taken := range []int64{frame.Window - 1, frame.Window} {
-		c.acknowledge(taken)
-		if b, _ := c.takeControl(nil); !bytes.Equal(b, frame.AppendOffset(nil, frame.StdinAck, taken)) {
+		c.acknowledgeInput(taken)
+		if b, _ := c.appendPendingControl(nil); !bytes.Equal(b, frame.AppendOffset(nil, frame.StdinAck, taken)) {
 			t.Errorf("got %q, want an acknowledgement of %d bytes", b, taken)
 		}
 	}
@@ -114,23 +114,23 @@ func TestOldWritersAreForgottenForNewOnes(t *testing.T) {
 
 	for i := range maxWriters {
 		c := newTestConn()
-		w, _, err := in.claim(name(i), c)
+		w, _, err := in.claimWriter(name(i), c)
 		if err != nil {
 			t.Fatal(err)
 		}
-		in.release(w, c)
+		in.releaseWriter(w, c)
 	}
 
 	// Writers that have just disconnected can still reconnect and send their input again. None of them may be
 	// forgotten to make room for a new writer.
-	if _, _, err := in.claim("new", newTestConn()); err == nil {
+	if _, _, err := in.claimWriter("new", newTestConn()); err == nil {
 		t.Fatal("a writer that may reconnect was forgotten")
 	}
 
-	in.writers[name(7)].disconnectedAt = time.Now().Add(-forgetAfter)
-	in.writers[name(9)].disconnectedAt = time.Now().Add(-forgetAfter)
-	in.writers[name(9)].received = 1 // the command has not read all input of this writer, so the writer must be kept
-	if _, _, err := in.claim("new", newTestConn()); err != nil {
+	in.writers[name(7)].disconnectedAt = time.Now().Add(-evictWriterAfter)
+	in.writers[name(9)].disconnectedAt = time.Now().Add(-evictWriterAfter)
+	in.writers[name(9)].receivedBytes = 1 // the command has not read all input of this writer, so the writer must be kept
+	if _, _, err := in.claimWriter("new", newTestConn()); err != nil {
 		t.Fatal(err)
 	}
 	if in.writers[name(7)] != nil || in.writers[name(9)] == nil {
@@ -146,9 +146,9 @@ func TestPipedInputKeepsOrderAndOwner(t *testing.T) {
 		c := newTestConn()
 		data := bytes.Repeat([]byte{byte(len(want) % 251)}, size)
 		want = append(want, data...)
-		from, at, err := in.claim(name, c)
+		from, at, err := in.claimWriter(name, c)
 		if err == nil {
-			err = in.offer(from, c, at, data, eof)
+			err = in.enqueue(from, c, at, data, eof)
 		}
 		if err != nil {
 			t.Fatal(err)
@@ -163,13 +163,13 @@ func TestPipedInputKeepsOrderAndOwner(t *testing.T) {
 	}
 	send("one", 1, true)
 
-	queued := map[*writer]int64{}
+	queued := map[*inputWriter]int64{}
 	for _, item := range in.queue {
 		queued[item.from] += int64(item.size)
 	}
 	for name, from := range in.writers {
-		if queued[from] != from.received {
-			t.Errorf("%s: %d bytes would be acknowledged, want %d", name, queued[from], from.received)
+		if queued[from] != from.receivedBytes {
+			t.Errorf("%s: %d bytes would be acknowledged, want %d", name, queued[from], from.receivedBytes)
 		}
 	}
 

@@ -16,17 +16,17 @@ import (
 )
 
 const (
-	// survivorsAfter is how long a process may take to die after SIGKILL before it counts as a survivor.
-	survivorsAfter = 2 * time.Second
-	// SIGKILL is repeated, because a process can fork while it is looked for. The delay grows from firstRepeat to
-	// lastRepeat.
-	firstRepeat = 20 * time.Millisecond
-	lastRepeat  = 5 * time.Second
-	// shutdownTakes is how long systemd waits by default between SIGTERM and SIGKILL when the machine shuts down.
-	shutdownTakes = 90 * time.Second
+	// survivorTimeout is how long a process may take to die after SIGKILL before it counts as a survivor.
+	survivorTimeout = 2 * time.Second
+	// SIGKILL is repeated, because a process can fork while it is looked for. The delay grows from firstKillInterval to
+	// maxKillInterval.
+	firstKillInterval = 20 * time.Millisecond
+	maxKillInterval   = 5 * time.Second
+	// shutdownGrace is how long systemd waits by default between SIGTERM and SIGKILL when the machine shuts down.
+	shutdownGrace = 90 * time.Second
 )
 
-var errEnded = errors.New("the command has already exited")
+var errJobEnded = errors.New("the command has already exited")
 
 // job is a session's command together with every process that descends from it.
 //
@@ -36,26 +36,26 @@ var errEnded = errors.New("the command has already exited")
 // Only job.wait reaps children, and it holds the mutex to do so. While `exit` is nil, the command's PID therefore
 // cannot be reused, and signalling its process group is safe. See signalOthers for the remaining processes.
 type job struct {
-	leader int    // the command's PID, which is also the ID of its process group
-	cgroup string // the directory of the job's cgroup, or ""
-	wake   chan struct{}
-	// unfinished is nil unless the command is a carrier. The job's time limit then begins with beginSignal.
-	unfinished func() bool
+	leaderPID int    // the command's PID, which is also the ID of its process group
+	cgroup    string // the directory of the job's cgroup, or ""
+	wake      chan struct{}
+	// isUnfinished is nil unless the command is a carrier. The job's time limit then begins with beginSignal.
+	isUnfinished func() bool
 	// grace is the time between SIGTERM and SIGKILL.
 	grace time.Duration
-	// leavesNothing means that the end of the command cuts off the job.
-	leavesNothing bool
+	// endsWithCommand means that the end of the command cuts off the job.
+	endsWithCommand bool
 
-	mu         sync.Mutex
-	exit       *wire.SessionExit // how the command ended; nil until it is reaped
-	over       bool              // the job has ended and accepts no more signals
-	cause      string            // why the job is cut off, or ""
-	terminated bool              // the job has received SIGTERM
-	killAt     time.Time         // when the job gets SIGKILL, or zero
+	mu          sync.Mutex
+	exit        *wire.SessionExit // how the command ended; nil until it is reaped
+	ended       bool              // the job has ended and accepts no more signals
+	cutOffCause string            // why the job is cut off, or ""
+	sentSIGTERM bool              // the job has received SIGTERM
+	killAt      time.Time         // when the job gets SIGKILL, or zero
 }
 
 func newJob(leader int, cgroup string) *job {
-	return &job{leader: leader, cgroup: cgroup, grace: KillAfter, wake: make(chan struct{}, 1)}
+	return &job{leaderPID: leader, cgroup: cgroup, grace: KillAfter, wake: make(chan struct{}, 1)}
 }
 
 // signal sends a signal to the command's process group, as a terminal does. It does not cut off the job.
@@ -72,11 +72,11 @@ func (j *job) signal(name string) error {
 // signalGroup signals the command's process group. The caller holds the mutex.
 func (j *job) signalGroup(sig syscall.Signal) error {
 	if j.exit != nil {
-		return errEnded
+		return errJobEnded
 	}
-	err := unix.Kill(-j.leader, sig)
+	err := unix.Kill(-j.leaderPID, sig)
 	if errors.Is(err, unix.ESRCH) { // right after the start, the group may not exist yet
-		err = unix.Kill(j.leader, sig)
+		err = unix.Kill(j.leaderPID, sig)
 	}
 	return err
 }
@@ -88,19 +88,19 @@ func (j *job) signalAll(sig syscall.Signal) error {
 	err := j.signalGroup(sig)
 	if err == nil {
 		j.signalGroup(unix.SIGCONT)
-		signalled = j.leader
+		signalled = j.leaderPID
 	}
 
-	reached := signalOthers(j.leader, signalled, sig)
+	reached := signalOthers(j.leaderPID, signalled, sig)
 	if sig == unix.SIGKILL && j.cgroup != "" && cgroup.Kill(j.cgroup) == nil {
 		reached = true
 	}
 
-	j.terminated = j.terminated || sig == unix.SIGTERM
+	j.sentSIGTERM = j.sentSIGTERM || sig == unix.SIGTERM
 	switch {
 	case reached:
 		return nil
-	case errors.Is(err, errEnded): // only processes of other accounts are left
+	case errors.Is(err, errJobEnded): // only processes of other accounts are left
 		return unix.EPERM
 	}
 
@@ -112,8 +112,8 @@ func (j *job) kill(sig syscall.Signal) error {
 	j.mu.Lock()
 	defer j.mu.Unlock()
 
-	if j.over {
-		return errEnded
+	if j.ended {
+		return errJobEnded
 	}
 	if err := j.signalAll(sig); err != nil {
 		return err
@@ -121,7 +121,7 @@ func (j *job) kill(sig syscall.Signal) error {
 
 	j.cutOff(wire.OrderKilled)
 	if sig == unix.SIGKILL {
-		j.killIn(0)
+		j.scheduleKill(0)
 	}
 
 	return nil
@@ -131,21 +131,21 @@ func (j *job) kill(sig syscall.Signal) error {
 func (j *job) terminate(cause string) error {
 	j.mu.Lock()
 	defer j.mu.Unlock()
-	if j.over {
-		return errEnded
+	if j.ended {
+		return errJobEnded
 	}
 	if j.killAt.IsZero() {
 		j.signalAll(unix.SIGTERM) // processes that refuse it become survivors
 		j.cutOff(cause)
-		j.killIn(j.grace)
+		j.scheduleKill(j.grace)
 	}
 	return nil
 }
 
 // cutOff keeps the first cause, and makes job.wait look at the job again. The caller holds the mutex.
 func (j *job) cutOff(cause string) {
-	if j.cause == "" {
-		j.cause = cause
+	if j.cutOffCause == "" {
+		j.cutOffCause = cause
 	}
 	select {
 	case j.wake <- struct{}{}:
@@ -153,33 +153,33 @@ func (j *job) cutOff(cause string) {
 	}
 }
 
-// killIn makes sure that the job gets SIGKILL within d. The caller holds the mutex.
-func (j *job) killIn(d time.Duration) {
+// scheduleKill makes sure that the job gets SIGKILL within d. The caller holds the mutex.
+func (j *job) scheduleKill(d time.Duration) {
 	if at := time.Now().Add(d); j.killAt.IsZero() || at.Before(j.killAt) {
 		j.killAt = at
 	}
 }
 
-// progress says how far the end of a job has come.
-type progress struct {
-	cause     string // why the job is cut off, or ""
-	survivors bool
+// terminationState says how far the end of a job has come.
+type terminationState struct {
+	cause        string // why the job is cut off, or ""
+	hasSurvivors bool
 }
 
 // wait waits until the job has ended, and returns how its command ended and why it was cut off, if it was. It
 // terminates the job after `limit`, unless that is 0; this time pauses while the machine is suspended. wait calls
-// report() whenever the progress has changed.
-func (j *job) wait(from signals, limit time.Duration, report func(progress)) (_ wire.SessionExit, cause string) {
+// terminalReport() whenever the progress has changed.
+func (j *job) wait(from signals, limit time.Duration, report func(terminationState)) (_ wire.SessionExit, cause string) {
 	var timeout, again <-chan time.Time
-	if limit > 0 && j.unfinished == nil {
+	if limit > 0 && j.isUnfinished == nil {
 		timeout = time.After(limit)
 	}
 
-	var reported progress
+	var reported terminationState
 	var warned time.Time // when the session host itself got SIGTERM
 	for {
-		now, delay, over := j.advance()
-		if over && now.cause == "" && (len(from.terms) > 0 || time.Since(warned) < shutdownTakes) {
+		now, delay, over := j.reapAndSignal()
+		if over && now.cause == "" && (len(from.sigterms) > 0 || time.Since(warned) < shutdownGrace) {
 			now.cause = wire.OrderShutDown
 		}
 
@@ -196,10 +196,10 @@ func (j *job) wait(from signals, limit time.Duration, report func(progress)) (_ 
 		}
 
 		select {
-		case <-from.children:
-		case <-from.terms:
+		case <-from.childExits:
+		case <-from.sigterms:
 			warned = time.Now()
-		case <-from.begun:
+		case <-from.commandBegan:
 			if limit > 0 && timeout == nil {
 				timeout = time.After(limit)
 			}
@@ -211,33 +211,33 @@ func (j *job) wait(from signals, limit time.Duration, report func(progress)) (_ 
 	}
 }
 
-// advance reaps the processes that have ended, and sends the signals that are due. If `delay` is not 0, it must be
+// reapAndSignal reaps the processes that have ended, and sends the signals that are due. If `delay` is not 0, it must be
 // called again after that time.
-func (j *job) advance() (_ progress, delay time.Duration, over bool) {
+func (j *job) reapAndSignal() (_ terminationState, delay time.Duration, over bool) {
 	j.mu.Lock()
 	defer j.mu.Unlock()
 
 	hasChildren := reap(func(pid int, exit wire.SessionExit) {
-		if pid == j.leader && j.exit == nil {
+		if pid == j.leaderPID && j.exit == nil {
 			j.exit = &exit
 		}
 	})
 
-	if j.exit != nil && j.cause == "" && (j.leavesNothing || (j.unfinished != nil && j.unfinished())) {
-		j.cause = abandoned
+	if j.exit != nil && j.cutOffCause == "" && (j.endsWithCommand || (j.isUnfinished != nil && j.isUnfinished())) {
+		j.cutOffCause = causeAbandoned
 	}
 
-	now := progress{cause: j.cause}
+	now := terminationState{cause: j.cutOffCause}
 	if j.exit != nil {
-		if j.cause == "" || !anyLeft(j.leader, hasChildren) {
-			j.over = true
+		if j.cutOffCause == "" || !hasProcessesLeft(j.leaderPID, hasChildren) {
+			j.ended = true
 			j.exit.At = wire.Time{Time: time.Now()}
 			return now, 0, true
 		}
-		if !j.terminated { // a shell's background processes ignore SIGINT and SIGQUIT
+		if !j.sentSIGTERM { // a shell's background processes ignore SIGINT and SIGQUIT
 			j.signalAll(unix.SIGTERM)
 		}
-		j.killIn(j.grace)
+		j.scheduleKill(j.grace)
 	}
 
 	if j.killAt.IsZero() {
@@ -250,8 +250,8 @@ func (j *job) advance() (_ progress, delay time.Duration, over bool) {
 	}
 
 	j.signalAll(unix.SIGKILL)
-	now.survivors = overdue >= survivorsAfter
-	return now, min(max(overdue/2, firstRepeat), lastRepeat), false
+	now.hasSurvivors = overdue >= survivorTimeout
+	return now, min(max(overdue/2, firstKillInterval), maxKillInterval), false
 }
 
 // reap calls ended() for each child of this process that has ended, and reports whether any child is left.

@@ -44,5 +44,5 @@ func execLimited(text, program string, argv []string) (exit int) {
 	}
 
 	fmt.Fprintf(os.Stderr, "cannot start the command: %v\n", err)
-	return startFailure(err).Code
+	return startFailureExit(err).Code
 }

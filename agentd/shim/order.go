@@ -7,14 +7,14 @@ import (
 
 // This file applies only to sessions that run orders. Such a session gets its input from the order, not from a
 // client, and may have a time limit. The session host handles both (see job.wait), so they work even while agentd is down.
-// The command is also killed if the session host dies (see tie). Otherwise it could exceed its time limit, and run at
+// The command is also killed if the session host dies (see killGroupOnExit). Otherwise it could exceed its time limit, and run at
 // the same time as orders that must wait for it to end.
 
-// feed queues data for the command's standard input, followed by EOF.
-func (in *input) feed(data []byte) {
+// queueWithEOF queues data for the command's standard input, followed by EOF.
+func (in *input) queueWithEOF(data []byte) {
 	in.mu.Lock()
 	defer in.mu.Unlock()
-	from := &writer{received: int64(len(data)), ended: true}
+	from := &inputWriter{receivedBytes: int64(len(data)), receivedEOF: true}
 	in.queue = append(in.queue, inputItem{from: from, data: data}, inputItem{from: from, eof: true})
 	select {
 	case in.wake <- struct{}{}:

@@ -39,7 +39,7 @@ type launchPlan struct {
 }
 
 // startPlaceholder starts the process of a command whose lookup is still pending.
-func startPlaceholder(c *Config, pending <-chan lookup) (*command, error) {
+func startPlaceholder(c *Config, pending <-chan programLookup) (*command, error) {
 	self, err := os.Executable()
 	if err != nil {
 		return nil, err
@@ -63,7 +63,7 @@ func startPlaceholder(c *Config, pending <-chan lookup) (*command, error) {
 		ours.Close()
 		return nil, err
 	}
-	cmd.wasDelayed = true
+	cmd.usedPlaceholder = true
 
 	go func(c Config) { // if this hangs, the session host exits after the session
 		defer ours.Close()
@@ -72,13 +72,13 @@ func startPlaceholder(c *Config, pending <-chan lookup) (*command, error) {
 	return cmd, nil
 }
 
-func awaitPlan(c *Config, pending <-chan lookup) launchPlan {
+func awaitPlan(c *Config, pending <-chan programLookup) launchPlan {
 	if c.Carrier == "" {
-		return planOf(c, <-pending)
+		return launchPlanFor(c, <-pending)
 	}
 
 	found, cause := awaitForCarrier(c, pending)
-	plan := planOf(c, found)
+	plan := launchPlanFor(c, found)
 	if cause != "" {
 		plan.Failure.Code = ExitBeforeStart(cause)
 	}
@@ -88,9 +88,9 @@ func awaitPlan(c *Config, pending <-chan lookup) launchPlan {
 	return plan
 }
 
-func planOf(c *Config, found lookup) launchPlan {
+func launchPlanFor(c *Config, found programLookup) launchPlan {
 	if found.err != nil {
-		return launchPlan{Failure: new(startFailure(found.err))}
+		return launchPlan{Failure: new(startFailureExit(found.err))}
 	}
 	return launchPlan{Dir: wire.Exact(c.Cwd), Path: wire.Exact(found.path), Argv: found.argv}
 }
@@ -108,8 +108,8 @@ func ExitBeforeStart(cause string) int {
 }
 
 // awaitForCarrier applies the order's time limit and stop requests, as the carrier will once it runs: a carrier's job gets
-// neither (see Unfinished). If one of them ends the wait, awaitForCarrier returns ErrNoResponse and the cause.
-func awaitForCarrier(c *Config, pending <-chan lookup) (_ lookup, cause string) {
+// neither (see IsUnfinished). If one of them ends the wait, awaitForCarrier returns ErrNoResponse and the cause.
+func awaitForCarrier(c *Config, pending <-chan programLookup) (_ programLookup, cause string) {
 	var limit <-chan time.Time
 	if c.TimeoutS > 0 {
 		limit = time.After(time.Duration(c.TimeoutS * float64(time.Second)))
@@ -120,11 +120,11 @@ func awaitForCarrier(c *Config, pending <-chan lookup) (_ lookup, cause string) 
 		case found := <-pending:
 			return found, ""
 		case <-limit:
-			return lookup{err: ErrNoResponse}, wire.OrderTimedOut
+			return programLookup{err: ErrNoResponse}, wire.OrderTimedOut
 		case <-time.After(stopPollInterval):
 		}
 		if stops := ReadStops(c.Dir); len(stops) > 0 {
-			return lookup{err: ErrNoResponse}, stops[0]
+			return programLookup{err: ErrNoResponse}, stops[0]
 		}
 	}
 }
@@ -143,9 +143,9 @@ func placeholderMain(args []string) (exit int) {
 
 	switch {
 	case err != nil:
-		plan.Failure = new(startFailure(fmt.Errorf("the session host exited before the command could start: %w", err)))
+		plan.Failure = new(startFailureExit(fmt.Errorf("the session host exited before the command could start: %w", err)))
 	case plan.Failure == nil:
-		plan.Failure = new(startFailure(plan.execute()))
+		plan.Failure = new(startFailureExit(plan.execute()))
 	}
 
 	fmt.Fprintln(os.Stderr, "fleet:", plan.Failure.Error)

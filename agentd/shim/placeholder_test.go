@@ -37,8 +37,8 @@ func TestOrderThatWaitsForItsDirectoryCanEnd(t *testing.T) { // R43
 
 			var plan launchPlan
 			synctest.Test(t, func(t *testing.T) {
-				pending := make(chan lookup, 1)
-				defer time.AfterFunc(time.Hour, func() { pending <- lookup{path: "agentd", err: c.err} }).Stop()
+				pending := make(chan programLookup, 1)
+				defer time.AfterFunc(time.Hour, func() { pending <- programLookup{path: "agentd", err: c.err} }).Stop()
 				plan = awaitPlan(config, pending)
 			})
 

@@ -35,8 +35,8 @@ func TestUnfinishedSessionIsFlushed(t *testing.T) { // R47
 			t.Fatal(err)
 		}
 
-		disk.RequireBefore(filepath.Join(dir, shim.SavedFile), plan)
-		if err := shim.Save(dir, &shim.Config{}); err != nil {
+		disk.RequireBefore(filepath.Join(dir, shim.SavedConfigFile), plan)
+		if err := shim.SaveUnfinished(dir, &shim.Config{}); err != nil {
 			t.Fatal(err)
 		}
 		disk.Require(dir)
@@ -58,7 +58,7 @@ func startCarrier(t *testing.T, disk *flushtest.Disk, script string) *sessionHos
 	return startSession(t, func(c *shim.Config) {
 		c.Tied = true
 		c.Carrier = filepath.Join(disk.Watch(c.Dir), "carrier")
-		if err := errors.Join(os.WriteFile(c.Carrier, []byte("#!/bin/sh\n"+script), 0o700), shim.Save(c.Dir, c)); err != nil {
+		if err := errors.Join(os.WriteFile(c.Carrier, []byte("#!/bin/sh\n"+script), 0o700), shim.SaveUnfinished(c.Dir, c)); err != nil {
 			t.Fatal(err)
 		}
 	}, "true")

@@ -106,7 +106,7 @@ func startSession(t *testing.T, change func(*shim.Config), argv ...string) *sess
 // waitUntilIdle waits until the session host has finished its session.
 func (h *sessionHost) waitUntilIdle() {
 	h.t.Helper()
-	if c, err := h.ready.ReadByte(); err != nil && !errors.Is(err, io.EOF) || err == nil && c != shim.Idle {
+	if c, err := h.ready.ReadByte(); err != nil && !errors.Is(err, io.EOF) || err == nil && c != shim.IdleMessage {
 		h.t.Fatalf("the session host does not finish its session: %q, %v", c, err)
 	}
 }

@@ -18,8 +18,8 @@ const maxPollInterval = 50 * time.Millisecond
 // adoptOrphans does nothing.
 func adoptOrphans() {}
 
-// groups returns the process groups in the command's POSIX session.
-func groups(leader int) (found []int) {
+// processGroups returns the process groups in the command's POSIX session.
+func processGroups(leader int) (found []int) {
 	all, _ := unix.SysctlKinfoProcSlice("kern.proc.all")
 	for i := range all {
 		group := int(all[i].Eproc.Pgid)
@@ -34,7 +34,7 @@ func groups(leader int) (found []int) {
 // signalOthers signals and continues the job's processes outside the process group `except`. It reports whether it
 // reached any.
 func signalOthers(leader, except int, sig syscall.Signal) (reached bool) {
-	for _, group := range groups(leader) {
+	for _, group := range processGroups(leader) {
 		if group != except && unix.Kill(-group, sig) == nil {
 			unix.Kill(-group, unix.SIGCONT)
 			reached = true
@@ -43,5 +43,5 @@ func signalOthers(leader, except int, sig syscall.Signal) (reached bool) {
 	return reached
 }
 
-// anyLeft reports whether a job has a process after its command was reaped.
-func anyLeft(leader int, _ bool) bool { return len(groups(leader)) > 0 }
+// hasProcessesLeft reports whether a job has a process after its command was reaped.
+func hasProcessesLeft(leader int, _ bool) bool { return len(processGroups(leader)) > 0 }

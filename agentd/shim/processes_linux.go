@@ -26,7 +26,7 @@ type process struct {
 	pid, parent    int
 	group, session int
 	name           string
-	started        uint64 // clock ticks since the boot; with the PID, it identifies the process
+	startTicks     uint64 // clock ticks since the boot; with the PID, it identifies the process
 }
 
 func readProcess(pid int) (p process, ok bool) {
@@ -52,7 +52,7 @@ func parseStat(stat []byte) (p process, ok bool) {
 	p.group, _ = strconv.Atoi(fields[2])
 	p.session, _ = strconv.Atoi(fields[3])
 	started, err := strconv.ParseUint(fields[19], 10, 64)
-	p.started = started
+	p.startTicks = started
 	return p, err == nil
 }
 
@@ -68,7 +68,7 @@ func descendants(root process, all []process, skip func(process) bool) []process
 		parent := found[i]
 		for _, child := range children[parent.pid] {
 			// A child that is older than its parent belongs to an earlier process with the parent's PID.
-			if child.started >= parent.started && !skip(child) {
+			if child.startTicks >= parent.startTicks && !skip(child) {
 				found = append(found, child)
 			}
 		}
@@ -100,7 +100,7 @@ func jobProcesses(leader int) (job []process, skippedAgent bool) {
 
 	agents := map[int]bool{} // the POSIX sessions of agentd, which include its supervisor, and of session hosts
 	for _, p := range all {
-		if p.session != leader && p.servesAgent() {
+		if p.session != leader && p.isAgentOrHost() {
 			agents[p.session] = true
 		}
 	}
@@ -113,8 +113,8 @@ func jobProcesses(leader int) (job []process, skippedAgent bool) {
 	return job, skippedAgent
 }
 
-// servesAgent reports whether p is a running agent or a session host of the installation that this program belongs to.
-func (p process) servesAgent() bool {
+// isAgentOrHost reports whether p is a running agent or a session host of the installation that this program belongs to.
+func (p process) isAgentOrHost() bool {
 	if p.name != "agentd" && p.name != "agentd-shim" {
 		return false
 	}
@@ -141,7 +141,7 @@ func (p process) signal(sig syscall.Signal) bool {
 		return false
 	}
 	defer handle.Release()
-	if now, ok := readProcess(p.pid); !ok || now.started != p.started || handle.Signal(sig) != nil {
+	if now, ok := readProcess(p.pid); !ok || now.startTicks != p.startTicks || handle.Signal(sig) != nil {
 		return false
 	}
 	handle.Signal(unix.SIGCONT)
@@ -160,9 +160,9 @@ func signalOthers(leader, except int, sig syscall.Signal) (reached bool) {
 	return reached
 }
 
-// anyLeft reports whether a job has a process after its command was reaped. It relies on hasChildren, because /proc
+// hasProcessesLeft reports whether a job has a process after its command was reaped. It relies on hasChildren, because /proc
 // can hide the processes of other accounts.
-func anyLeft(leader int, hasChildren bool) bool {
+func hasProcessesLeft(leader int, hasChildren bool) bool {
 	if !hasChildren {
 		return false
 	}

@@ -16,11 +16,11 @@ const (
 	elfMagic = "\x7fELF"
 )
 
-// StartLikeShell starts a program by calling start(), and handles a refusal of execve(2) as a shell does. /bin/sh runs
+// StartLikeShell starts a program by calling startSessionCommand(), and handles a refusal of execve(2) as a shell does. /bin/sh runs
 // a text file that has no #! line. For other files, the error names the cause, and wraps the system's error.
 func StartLikeShell(path string, argv []string, start func(path string, argv []string) error) error {
 	err := start(path, argv)
-	errno, refused := execError(err)
+	errno, refused := execErrno(err)
 	if !refused {
 		return err
 	}
@@ -28,7 +28,7 @@ func StartLikeShell(path string, argv []string, start func(path string, argv []s
 	if errno == syscall.ENOEXEC && isShellScript(head) {
 		return start("/bin/sh", append([]string{"sh", path}, argv[1:]...))
 	}
-	return &startError{text: path + ": " + whyRefused(errno, head), errno: errno}
+	return &startError{text: path + ": " + explainExecError(errno, head), errno: errno}
 }
 
 // startError explains why the kernel has not started a program.
@@ -40,8 +40,8 @@ type startError struct {
 func (e *startError) Error() string { return e.text }
 func (e *startError) Unwrap() error { return e.errno }
 
-// execError returns the error number if err comes from syscall.Exec or os.StartProcess.
-func execError(err error) (syscall.Errno, bool) {
+// execErrno returns the error number if err comes from syscall.Exec or os.StartProcess.
+func execErrno(err error) (syscall.Errno, bool) {
 	if e := new(fs.PathError); errors.As(err, &e) && e.Op == "fork/exec" {
 		err = e.Err
 	}
@@ -78,9 +78,9 @@ func isShellScript(head []byte) bool {
 	return err == nil && named[0] == "/bin/sh"
 }
 
-// whyRefused explains an error of execve(2) from the start of the file. The kernel reports a missing interpreter as if
+// explainExecError explains an error of execve(2) from the start of the file. The kernel reports a missing interpreter as if
 // the file itself were missing.
-func whyRefused(errno syscall.Errno, head []byte) string {
+func explainExecError(errno syscall.Errno, head []byte) string {
 	switch {
 	case errno == syscall.EAGAIN:
 		return errno.Error() + "; " + TaskLimitHint
@@ -115,8 +115,8 @@ func loaderOf(head []byte) string {
 	return "a dynamic loader"
 }
 
-// whyDenied returns the error for a file that the account may not execute.
-func whyDenied(name string, mode fs.FileMode) error {
+// permissionError returns the error for a file that the account may not execute.
+func permissionError(name string, mode fs.FileMode) error {
 	switch mode & 0o111 {
 	case 0:
 		return fmt.Errorf("%s: %w: the file is not executable (chmod +x)", name, fs.ErrPermission)

@@ -25,14 +25,14 @@ const (
 // no more output is available. The time that a write takes does not count as idle time, because the command may
 // produce more output meanwhile.
 type pumps struct {
-	outs  []*os.File
-	to    outputWriter
-	ended chan struct{} // closed when all pumps have ended
+	outputs []*os.File
+	sink    outputWriter
+	allDone chan struct{} // closed when all pumps have ended
 
-	mu       sync.Mutex
-	waiting  []time.Time // when each pump began to wait for output; zero while it is writing
-	done     []bool
-	stopping bool
+	mu           sync.Mutex
+	waitingSince []time.Time // when each pump began to wait for output; zero while it is writing
+	done         []bool
+	stopping     bool
 }
 
 // outputWriter stores output. `framed` holds the used slots of a batch. writeOutput may overwrite the header
@@ -41,15 +41,15 @@ type outputWriter interface {
 	writeOutput(stream byte, framed []byte) error
 }
 
-// pump starts copying the command's output.
-func (c *command) pump(s outputWriter) *pumps {
-	p := &pumps{outs: c.outs, to: s, ended: make(chan struct{}), waiting: make([]time.Time, len(c.outs)), done: make([]bool, len(c.outs))}
+// startPumps starts copying the command's output.
+func (c *command) startPumps(s outputWriter) *pumps {
+	p := &pumps{outputs: c.outputs, sink: s, allDone: make(chan struct{}), waitingSince: make([]time.Time, len(c.outputs)), done: make([]bool, len(c.outputs))}
 	var wg sync.WaitGroup
-	for i := range c.outs {
+	for i := range c.outputs {
 		wg.Go(func() { p.run(i) })
 	}
 	go func() { // this goroutine ends when all pumps have ended; the caller stops them
-		defer close(p.ended)
+		defer close(p.allDone)
 		wg.Wait()
 	}()
 	return p
@@ -57,9 +57,9 @@ func (c *command) pump(s outputWriter) *pumps {
 
 func (p *pumps) run(i int) {
 	defer p.markDone(i)
-	f, b := p.outs[i], newBatch(1)
+	f, b := p.outputs[i], newOutputBatch(1)
 	take := func(framed []byte) bool {
-		return len(framed) == 0 || p.to.writeOutput(outputspool.Stdout+byte(i), framed) == nil
+		return len(framed) == 0 || p.sink.writeOutput(outputspool.Stdout+byte(i), framed) == nil
 	}
 
 	for p.startWaiting(i) {
@@ -68,8 +68,8 @@ func (p *pumps) run(i int) {
 		if !take(framed) || (err != nil && !os.IsTimeout(err)) {
 			return
 		}
-		if len(framed) == slotSize && len(b.data) == 1 { // the command probably has much more output
-			b = newBatch(maxBatch)
+		if len(framed) == slotSize && len(b.payloads) == 1 { // the command probably has much more output
+			b = newOutputBatch(maxBatch)
 			enlargePipe(f, pipeSize)
 		}
 	}
@@ -89,7 +89,7 @@ func (p *pumps) startWaiting(i int) bool {
 	p.mu.Lock()
 	defer p.mu.Unlock()
 	if !p.stopping {
-		p.waiting[i] = time.Now()
+		p.waitingSince[i] = time.Now()
 	}
 	return !p.stopping
 }
@@ -97,7 +97,7 @@ func (p *pumps) startWaiting(i int) bool {
 func (p *pumps) stopWaiting(i int) {
 	p.mu.Lock()
 	defer p.mu.Unlock()
-	p.waiting[i] = time.Time{}
+	p.waitingSince[i] = time.Time{}
 }
 
 func (p *pumps) markDone(i int) {
@@ -106,11 +106,11 @@ func (p *pumps) markDone(i int) {
 	p.done[i] = true
 }
 
-// idleFor reports whether every pump has ended or has waited for output for at least d.
-func (p *pumps) idleFor(d time.Duration) bool {
+// isIdleFor reports whether every pump has ended or has waited for output for at least d.
+func (p *pumps) isIdleFor(d time.Duration) bool {
 	p.mu.Lock()
 	defer p.mu.Unlock()
-	for i, since := range p.waiting {
+	for i, since := range p.waitingSince {
 		if !p.done[i] && (since.IsZero() || time.Since(since) < d) {
 			return false
 		}
@@ -123,7 +123,7 @@ func (p *pumps) stop() {
 	p.mu.Lock()
 	defer p.mu.Unlock() // without the lock, a pump could clear its read deadline before the code below sets it
 	p.stopping = true
-	for _, f := range p.outs {
+	for _, f := range p.outputs {
 		f.SetReadDeadline(time.Unix(1, 0))
 	}
 }

@@ -47,9 +47,9 @@ func TestSlowDiskLosesNoOutput(t *testing.T) { // R34
 	}
 
 	sink := &blockingWriter{started: make(chan struct{}), proceed: make(chan struct{})}
-	p := (&command{outs: []*os.File{r}}).pump(sink)
+	p := (&command{outputs: []*os.File{r}}).startPumps(sink)
 	<-sink.started
-	if p.idleFor(0) {
+	if p.isIdleFor(0) {
 		t.Error("a pump that is writing counts as idle")
 	}
 
@@ -58,7 +58,7 @@ func TestSlowDiskLosesNoOutput(t *testing.T) { // R34
 		select {
 		case sink.proceed <- struct{}{}:
 		case <-sink.started:
-		case <-p.ended:
+		case <-p.allDone:
 			ended = true
 		}
 	}
@@ -66,7 +66,7 @@ func TestSlowDiskLosesNoOutput(t *testing.T) { // R34
 	if !bytes.Equal(sink.b, want) {
 		t.Fatalf("got %d bytes of %d", len(sink.b), len(want))
 	}
-	if !p.idleFor(time.Hour) {
+	if !p.isIdleFor(time.Hour) {
 		t.Error("pumps that have ended do not count as idle")
 	}
 }
@@ -94,7 +94,7 @@ func TestStopLeavesNothingInFullPipe(t *testing.T) { // R34
 
 	sink := &blockingWriter{started: make(chan struct{}), proceed: make(chan struct{})}
 	write(outputspool.MaxRecord) // a full record, so that the pump makes the pipe larger
-	p := (&command{outs: []*os.File{r}}).pump(sink)
+	p := (&command{outputs: []*os.File{r}}).startPumps(sink)
 	<-sink.started
 	sink.proceed <- struct{}{}
 	write(1)
@@ -106,7 +106,7 @@ func TestStopLeavesNothingInFullPipe(t *testing.T) { // R34
 		select {
 		case sink.proceed <- struct{}{}:
 		case <-sink.started:
-		case <-p.ended:
+		case <-p.allDone:
 			ended = true
 		}
 	}
@@ -130,17 +130,17 @@ func TestStopEndsIdlePump(t *testing.T) {
 		t.Fatal(err)
 	}
 
-	p := (&command{outs: []*os.File{r}}).pump(&session{spool: s})
-	for !p.idleFor(time.Millisecond) {
+	p := (&command{outputs: []*os.File{r}}).startPumps(&session{spool: s})
+	for !p.isIdleFor(time.Millisecond) {
 		select {
-		case <-p.ended:
+		case <-p.allDone:
 			t.Fatal("it ended by itself")
 		case <-time.After(time.Millisecond):
 		}
 	}
 
 	p.stop()
-	<-p.ended
+	<-p.allDone
 }
 
 // The output is written faster than it is read, so a pump that tries to read all of it would never
@@ -166,9 +166,9 @@ func TestStopEndsPumpOfEndlessOutput(t *testing.T) {
 		t.Fatal(err)
 	}
 
-	p := (&command{outs: []*os.File{r}}).pump(&session{spool: s})
+	p := (&command{outputs: []*os.File{r}}).startPumps(&session{spool: s})
 	p.stop()
-	<-p.ended
+	<-p.allDone
 	r.Close()
 	<-flooding
 	w.Close()

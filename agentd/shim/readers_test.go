@@ -23,7 +23,7 @@ import (
 func newFollowedSession(t *testing.T, dir string) *session {
 	s := newLimitedTestSession(t, dir)
 	s.cfg.WhileFollowed = true
-	s.adopt(&command{job: &job{}})
+	s.adoptCommand(&command{job: &job{}})
 	s.terminal = newTerminal(nil, windowSize{24, 80})
 	return s
 }
@@ -143,7 +143,7 @@ func TestTerminalGetsModesAndTail(t *testing.T) { // R34
 				}
 
 				synctest.Wait()
-				if !s.terminal.shrunk {
+				if !s.terminal.shrunkForRedraw {
 					t.Error("the program is not asked to redraw")
 				}
 			})
@@ -167,7 +167,7 @@ func TestDeliveredOutputOfRshIsDeleted(t *testing.T) {
 
 		go keepUp(nc, r)
 		synctest.Wait()
-		if st := s.spool.State(); st.Oldest != st.End || st.Lost != 0 {
+		if st := s.spool.State(); st.Oldest != st.End || st.LostBytes != 0 {
 			t.Errorf("got %+v, want an empty spool", st)
 		}
 	})
@@ -210,7 +210,7 @@ func TestEndOverSilentLinkStaysUnread(t *testing.T) { // R34
 		}
 
 		s.wg.Wait()
-		if Marked(dir, ReadFile) != arrives {
+		if HasMarker(dir, ReadMarkFile) != arrives {
 			t.Errorf("the end arrives: %t; the mark says otherwise", arrives)
 		}
 	}
@@ -270,7 +270,7 @@ func TestTailDoesNotCountAsAllOutput(t *testing.T) { // R34
 			s := newEndingSession(t, c.size)
 			s.finish(wire.SessionExit{}, "")
 			receive(t, s, frame.AppendJSON(nil, frame.Attach, c.request))
-			if read, tail := Marked(s.cfg.Dir, ReadFile), Marked(s.cfg.Dir, TailFile); read != c.whole || tail == c.whole {
+			if read, tail := HasMarker(s.cfg.Dir, ReadMarkFile), HasMarker(s.cfg.Dir, TailFile); read != c.whole || tail == c.whole {
 				t.Errorf("%s, %s: marked as read: %t; as partly read: %t", name, way, read, tail)
 			}
 		}
@@ -292,9 +292,9 @@ func TestClientLearnsOfShutdown(t *testing.T) {
 		for way, receive := range clientsOfEnd {
 			s := newEndingSession(t, 1)
 			if c.underway {
-				Mark(s.cfg.Dir, ShutdownFile)
+				CreateMarker(s.cfg.Dir, ShutdownFile)
 			}
-			s.recordProgress(progress{cause: c.recorded})
+			s.recordTermination(terminationState{cause: c.recorded})
 			s.finish(wire.SessionExit{Signal: c.signal}, c.cause)
 			got := receive(t, s, frame.AppendJSON(nil, frame.Attach, frame.AttachRequest{}))
 			if bytes.Contains(got, []byte(`"shutdown":true`)) != c.want {

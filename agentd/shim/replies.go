@@ -14,43 +14,43 @@ import (
 // like a cursor report, so it is a key at any other time.
 
 const (
-	// maxOwed limits the replies that one window owes, because terminals ignore unknown queries. It covers a whole palette.
-	maxOwed = 512
-	// maxCutReply limits the start of a reply that waits for its end, in bytes.
-	maxCutReply = 64 << 10
+	// maxOwedReplies limits the replies that one window owes, because terminals ignore unknown queries. It covers a whole palette.
+	maxOwedReplies = 512
+	// maxPartialReply limits the start of a reply that waits for its end, in bytes.
+	maxPartialReply = 64 << 10
 	// replyTimeout is how long the chosen window can lag behind another window's reply.
 	replyTimeout = time.Second
 )
 
 // sharedQuery is a query that several windows received. input.mu guards it.
 type sharedQuery struct {
-	query
-	s        *session
-	answerer *replyFilter // nil once the program needs no reply
-	spare    string       // another window's reply
+	terminalQuery
+	session       *session
+	answerer      *replyFilter // nil once the program needs no reply
+	fallbackReply string       // another window's reply
 }
 
 // replyFilter removes one writer's surplus replies. It outlives a connection, as unsent replies do. input.mu guards it.
 type replyFilter struct {
-	activeAt  time.Time // when the user last typed or attached
-	owed      []*sharedQuery
-	chosenFor []*sharedQuery // in order, including those that it has answered or missed
-	cut       []byte
+	activeAt     time.Time // when the user last typed or attached
+	unanswered   []*sharedQuery
+	chosenFor    []*sharedQuery // in order, including those that it has answered or missed
+	partialReply []byte
 }
 
 // chooseAnswerer decides whose reply to a query reaches the program. The caller holds session.mu.
-func (s *session) chooseAnswerer(q query) {
+func (s *session) chooseAnswerer(q terminalQuery) {
 	s.input.mu.Lock()
 	defer s.input.mu.Unlock()
 
 	var windows []*conn
 	var answerer *conn
 	for c := range s.conns {
-		if !c.isInteractive() || c.liveFrom >= q.end {
+		if !c.isInteractive() || c.liveOutputStart >= q.endOffset {
 			continue
 		}
 		windows = append(windows, c)
-		canAnswer := c.request.Terminal && c.request.Rows > 0 && !c.away.Load() // neither its output nor its input is a pipe
+		canAnswer := c.request.Terminal && c.request.Rows > 0 && !c.userAway.Load() // neither its output nor its input is a pipe
 		if canAnswer && (answerer == nil || c.writer.replies.activeAt.After(answerer.writer.replies.activeAt)) {
 			answerer = c
 		}
@@ -60,21 +60,21 @@ func (s *session) chooseAnswerer(q query) {
 		return
 	}
 
-	shared := &sharedQuery{query: q, s: s, answerer: &answerer.writer.replies}
+	shared := &sharedQuery{terminalQuery: q, session: s, answerer: &answerer.writer.replies}
 	shared.addTo(&shared.answerer.chosenFor)
 	for _, c := range windows {
-		shared.addTo(&c.writer.replies.owed)
+		shared.addTo(&c.writer.replies.unanswered)
 	}
 }
 
 func (q *sharedQuery) addTo(list *[]*sharedQuery) {
-	*list = append((*list)[max(len(*list)+1-maxOwed, 0):], q)
+	*list = append((*list)[max(len(*list)+1-maxOwedReplies, 0):], q)
 }
 
-// useSpare replaces the chosen window if it has not answered q. It resolves the earlier queries too, to keep the replies in order.
-func (q *sharedQuery) useSpare() {
-	q.s.input.mu.Lock()
-	defer q.s.input.mu.Unlock()
+// useFallbackReply replaces the chosen window if it has not answered q. It resolves the earlier queries too, to keep the replies in order.
+func (q *sharedQuery) useFallbackReply() {
+	q.session.input.mu.Lock()
+	defer q.session.input.mu.Unlock()
 
 	late := q.answerer
 	if late == nil {
@@ -83,36 +83,36 @@ func (q *sharedQuery) useSpare() {
 
 	late.activeAt = time.Time{}
 	for _, earlier := range late.chosenFor[:slices.Index(late.chosenFor, q)+1] {
-		if earlier.answerer != nil && earlier.spare != "" {
-			q.s.standIn.send(report{text: earlier.spare})
+		if earlier.answerer != nil && earlier.fallbackReply != "" {
+			q.session.standIn.send(terminalReport{text: earlier.fallbackReply})
 		}
 		earlier.answerer = nil
 	}
 }
 
-// noteActive makes c the window that answers.
-func (c *conn) noteActive() {
-	c.s.input.mu.Lock()
-	defer c.s.input.mu.Unlock()
+// markActive makes c the window that answers.
+func (c *conn) markActive() {
+	c.session.input.mu.Lock()
+	defer c.session.input.mu.Unlock()
 	c.writer.replies.activeAt = time.Now()
 }
 
-// forgiveReplies forgets the queries between two offsets, which the client's terminal never gets.
-func (c *conn) forgiveReplies(from, to int64) {
+// dropOwedReplies forgets the queries between two offsets, which the client's terminal never gets.
+func (c *conn) dropOwedReplies(from, to int64) {
 	if c.writer == nil {
 		return
 	}
-	c.s.input.mu.Lock()
-	defer c.s.input.mu.Unlock()
+	c.session.input.mu.Lock()
+	defer c.session.input.mu.Unlock()
 	f := &c.writer.replies
-	f.owed = slices.DeleteFunc(f.owed, func(q *sharedQuery) bool { return q.end > from && q.end <= to })
+	f.unanswered = slices.DeleteFunc(f.unanswered, func(q *sharedQuery) bool { return q.endOffset > from && q.endOffset <= to })
 }
 
 // filter returns the input for the program, in a new slice.
 func (f *replyFilter) filter(input []byte) []byte {
-	input = append(f.cut, input...)
-	f.cut = nil
-	for at := 0; at < len(input) && len(f.owed) > 0; {
+	input = append(f.partialReply, input...)
+	f.partialReply = nil
+	for at := 0; at < len(input) && len(f.unanswered) > 0; {
 		q, size, isCut := f.takeReply(input[at:])
 		switch {
 		case size > 0 && q.answerer == f:
@@ -120,12 +120,12 @@ func (f *replyFilter) filter(input []byte) []byte {
 			at += size
 		case size > 0:
 			if q.isUniversal() { // the chosen terminal may ignore any other query
-				q.spare = string(input[at : at+size])
-				time.AfterFunc(replyTimeout, q.useSpare)
+				q.fallbackReply = string(input[at : at+size])
+				time.AfterFunc(replyTimeout, q.useFallbackReply)
 			}
 			input = slices.Delete(input, at, at+size)
-		case isCut && len(input)-at <= maxCutReply:
-			f.cut = slices.Clone(input[at:])
+		case isCut && len(input)-at <= maxPartialReply:
+			f.partialReply = slices.Clone(input[at:])
 			input = input[:at]
 		default:
 			at++
@@ -145,10 +145,10 @@ func (f *replyFilter) takeReply(input []byte) (_ *sharedQuery, size int, isCut b
 		return nil, 0, false
 	}
 
-	for i, q := range f.owed {
+	for i, q := range f.unanswered {
 		size, mayBe := q.kind.Reply(input)
 		if size > 0 {
-			f.owed = slices.Delete(f.owed, i, i+1)
+			f.unanswered = slices.Delete(f.unanswered, i, i+1)
 			return q, size, false
 		}
 		isCut = isCut || mayBe

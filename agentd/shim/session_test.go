@@ -19,7 +19,7 @@ func TestOnlyUnexplainedKillIsBlamedOnMemory(t *testing.T) {
 		{0, "", true, false},
 		{1, "", true, false},
 	} {
-		if got := memoryRemark(wire.SessionExit{Code: c.code}, c.cause, c.kernelHasKilled); (got != nil) != c.want {
+		if got := oomMessage(wire.SessionExit{Code: c.code}, c.cause, c.kernelHasKilled); (got != nil) != c.want {
 			t.Errorf("%+v: got %q", c, got)
 		}
 	}

@@ -14,7 +14,7 @@ import (
 // While no user is attached, the session host stands in for the terminal: it reports that the window lost focus, and answers
 // the queries that programs wait for.
 //
-// The invariant: no query is answered twice. A client's terminal gets only the queries after conn.liveFrom, because the client
+// The invariant: no query is answered twice. A client's terminal gets only the queries after conn.liveOutputStart, because the client
 // strips them from older output. That offset and the session host's decision are both taken under session.mu.
 
 const (
@@ -26,32 +26,34 @@ const (
 	maxUnreadReports = 4 << 10
 )
 
-// query is a request in the program's output that ends at an offset.
-type query struct {
-	kind ansi.Query
-	end  int64
+// terminalQuery is a request in the program's output that ends at an offset.
+type terminalQuery struct {
+	kind      ansi.Query
+	endOffset int64
 }
 
 // isUniversal reports whether every terminal answers q, so that programs wait for the reply.
-func (q query) isUniversal() bool { return q.kind == ansi.CursorQuery || q.kind.FixedAnswer() != "" }
-
-// report is input for the program: `text`, or else the cursor's position after the output up to `at`.
-type report struct {
-	text string
-	at   int64
+func (q terminalQuery) isUniversal() bool {
+	return q.kind == ansi.CursorQuery || q.kind.FixedAnswer() != ""
 }
 
-// standIn is guarded by session.mu. Its channel is nil if the session has no terminal.
-type standIn struct {
-	reports       chan report
+// terminalReport is input for the program: `text`, or else the cursor's position after the output up to `cursorOffset`.
+type terminalReport struct {
+	text         string
+	cursorOffset int64
+}
+
+// terminalStandIn is guarded by session.mu. Its channel is nil if the session has no terminal.
+type terminalStandIn struct {
+	reports       chan terminalReport
 	expectsClient bool // the client that started the session has not attached yet
-	isAttended    bool // a user is attached, or expected
+	hasUser       bool // a user is attached, or expected
 	lostFocus     bool // the user's window last reported that it lost focus
 }
 
 func (s *session) adoptTerminal(t *terminal) {
 	s.terminal = t
-	s.standIn = standIn{reports: make(chan report, maxReports), expectsClient: s.cfg.Attached, isAttended: s.cfg.Attached}
+	s.standIn = terminalStandIn{reports: make(chan terminalReport, maxReports), expectsClient: s.cfg.Attached, hasUser: s.cfg.Attached}
 }
 
 // isInteractive reports whether a client may have a terminal. `fleet attach --detach` sends input, but shows no output.
@@ -59,11 +61,11 @@ func (c *conn) isInteractive() bool {
 	return c.attached.Load() && c.request.Writer != "" && (c.request.Rows > 0 || c.request.From >= 0)
 }
 
-// noteAttached records where a new client's live output begins. The caller holds session.mu.
-func (s *session) noteAttached(c *conn, end int64) {
-	c.liveFrom = end
+// recordAttach records where a new client's live output begins. The caller holds session.mu.
+func (s *session) recordAttach(c *conn, end int64) {
+	c.liveOutputStart = end
 	if s.standIn.expectsClient && !c.request.Reconnect { // it strips no queries
-		c.liveFrom = 0
+		c.liveOutputStart = 0
 	}
 	s.standIn.expectsClient = false
 	if c.isInteractive() && !c.request.Reconnect {
@@ -72,17 +74,17 @@ func (s *session) noteAttached(c *conn, end int64) {
 	s.updateFocus()
 }
 
-// setAway records whether a client's heartbeat is overdue.
-func (c *conn) setAway(away bool) {
-	if c.request.Confirms && c.away.Swap(away) != away {
-		c.s.mu.Lock()
-		defer c.s.mu.Unlock()
-		c.s.updateFocus()
+// setUserAway records whether a client's heartbeat is overdue.
+func (c *conn) setUserAway(away bool) {
+	if c.request.Confirms && c.userAway.Swap(away) != away {
+		c.session.mu.Lock()
+		defer c.session.mu.Unlock()
+		c.session.updateFocus()
 	}
 }
 
-// noteFocusReport remembers a window's own report, so that a reconnect does not claim the focus for a background window.
-func (s *session) noteFocusReport(input []byte) {
+// recordFocusReport remembers a window's own report, so that a reconnect does not claim the focus for a background window.
+func (s *session) recordFocusReport(input []byte) {
 	if s.terminal == nil {
 		return
 	}
@@ -98,55 +100,55 @@ func (s *session) noteFocusReport(input []byte) {
 // updateFocus tells the program if the first user arrived or the last one left. The caller holds session.mu.
 func (s *session) updateFocus() {
 	st := &s.standIn
-	isAttended := st.expectsClient || s.hasUserBefore(math.MaxInt64)
-	if s.terminal == nil || isAttended == st.isAttended {
+	isAttended := st.expectsClient || s.hasLiveUserBefore(math.MaxInt64)
+	if s.terminal == nil || isAttended == st.hasUser {
 		return
 	}
 
-	st.isAttended = isAttended
+	st.hasUser = isAttended
 	switch {
 	case !s.terminal.modes().ReportsFocus():
 	case isAttended && !st.lostFocus:
-		st.send(report{text: ansi.FocusIn})
+		st.send(terminalReport{text: ansi.FocusIn})
 	default:
-		st.send(report{text: ansi.FocusOut})
+		st.send(terminalReport{text: ansi.FocusOut})
 	}
 }
 
-// hasUserBefore reports whether a user's terminal gets live output from before an offset. The caller holds session.mu.
-func (s *session) hasUserBefore(offset int64) bool {
+// hasLiveUserBefore reports whether a user's terminal gets live output from before an offset. The caller holds session.mu.
+func (s *session) hasLiveUserBefore(offset int64) bool {
 	for c := range s.conns {
-		if c.isInteractive() && !c.away.Load() && c.liveFrom < offset {
+		if c.isInteractive() && !c.userAway.Load() && c.liveOutputStart < offset {
 			return true
 		}
 	}
 	return false
 }
 
-// answer answers a query, unless a user's terminal will.
-func (s *session) answer(q query) {
+// answerQuery answers a query, unless a user's terminal will.
+func (s *session) answerQuery(q terminalQuery) {
 	s.mu.Lock()
 	defer s.mu.Unlock()
 
 	st := &s.standIn
 	switch {
 	case q.kind == ansi.FocusQuery:
-		if !st.isAttended {
-			st.send(report{text: ansi.FocusOut})
+		if !st.hasUser {
+			st.send(terminalReport{text: ansi.FocusOut})
 		}
-	case st.expectsClient || s.hasUserBefore(q.end):
+	case st.expectsClient || s.hasLiveUserBefore(q.endOffset):
 		s.chooseAnswerer(q)
 	case q.isUniversal():
 		for c := range s.conns {
-			if c.isInteractive() && c.away.Load() { // if it returns, it reconnects and strips the query
+			if c.isInteractive() && c.userAway.Load() { // if it returns, it reconnects and strips the query
 				c.nc.Close()
 			}
 		}
-		st.send(report{q.kind.FixedAnswer(), q.end})
+		st.send(terminalReport{q.kind.FixedAnswer(), q.endOffset})
 	}
 }
 
-func (st *standIn) send(r report) {
+func (st *terminalStandIn) send(r terminalReport) {
 	select {
 	case st.reports <- r:
 	default:
@@ -155,7 +157,7 @@ func (st *standIn) send(r report) {
 
 // sendReports types the reports in order, until the command has exited. Live output does not wait for it.
 func (s *session) sendReports() {
-	from := new(writer)
+	from := new(inputWriter)
 	firstClient := time.NewTimer(awayAfter)
 	defer firstClient.Stop()
 
@@ -170,7 +172,7 @@ func (s *session) sendReports() {
 			s.mu.Unlock()
 		case r := <-s.standIn.reports:
 			if r.text == "" {
-				r.text = s.cursorReport(r.at)
+				r.text = s.cursorReport(r.cursorOffset)
 			}
 			s.input.inject(from, r.text)
 		}
@@ -178,9 +180,9 @@ func (s *session) sendReports() {
 }
 
 func (s *session) cursorReport(offset int64) string {
-	defer surviveEmulator()
-	s.transcribing.Lock()
-	defer s.transcribing.Unlock()
+	defer recoverEmulatorPanic()
+	s.transcriptMu.Lock()
+	defer s.transcriptMu.Unlock()
 	marks, _ := s.terminal.recentMarks()
 	if later := slices.IndexFunc(marks, func(mark checkpoint) bool { return mark.offset > offset }); later > 0 {
 		marks = marks[:later]

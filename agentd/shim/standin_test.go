@@ -139,8 +139,8 @@ func TestReattachResizesOnlyIfTranscriptMayFallShort(t *testing.T) {
 			c.request.Redraw = true
 			c.request.Transcript = true
 			x.window(c.request)
-			if x.terminal.shrunk != c.want {
-				x.t.Errorf("%s: resized: %t, want %t", name, x.terminal.shrunk, c.want)
+			if x.terminal.shrunkForRedraw != c.want {
+				x.t.Errorf("%s: resized: %t, want %t", name, x.terminal.shrunkForRedraw, c.want)
 			}
 		})
 	}

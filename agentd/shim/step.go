@@ -43,13 +43,13 @@ func (s Step) resultPath() string { return filepath.Join(s.Dir, PhasesDir, s.Nam
 // can kill the carrier a moment later.
 func (s Step) Result() (r Result, found bool) { return ReadResult(s.resultPath()) }
 
-// Forget removes the result of the last run.
-func (s Step) Forget() { os.Remove(s.resultPath()) }
+// RemoveResult removes the result of the last run.
+func (s Step) RemoveResult() { os.Remove(s.resultPath()) }
 
 // Run runs the command that cmd describes with its Args, Dir, Env and standard files. `program` is the path of
 // agentd-shim. The end of the context terminates the step, and Run returns when its job has ended.
 func (s Step) Run(ctx context.Context, program string, cmd *exec.Cmd) Result {
-	s.Forget()
+	s.RemoveResult()
 	if s.Cgroup != "" { // a new one each time, because an earlier run may have left processes
 		s.Cgroup = filepath.Join(s.Cgroup, s.Name+"-"+strconv.FormatInt(time.Now().UnixNano(), 36))
 		defer cgroup.Remove(s.Cgroup)
@@ -85,7 +85,7 @@ func (s Step) Run(ctx context.Context, program string, cmd *exec.Cmd) Result {
 		cgroup.Kill(s.Cgroup)
 	}
 
-	return Result{Exit: wire.ExitCutOff, Code: abandoned}
+	return Result{Exit: wire.ExitCutOff, Code: causeAbandoned}
 }
 
 // startWithPipes starts a process with stopFD and resultFD, and returns their other ends.
@@ -135,12 +135,12 @@ func (s Step) supervise(argv []string) Result {
 	j, err := startJob(argv, s.Cgroup)
 	if err != nil {
 		fmt.Fprintf(os.Stderr, "agentd: cannot start %s: %v\n", argv[0], err)
-		return Result{Exit: startFailure(err).Code, Unstarted: true}
+		return Result{Exit: startFailureExit(err).Code, Unstarted: true}
 	}
-	defer tie(j.leader)()
+	defer killGroupOnExit(j.leaderPID)()
 
 	go terminateOnStop(j)
-	exit, cause := j.wait(caught, s.Timeout, func(p progress) { markSurvivors(s.Dir, p.survivors) })
+	exit, cause := j.wait(caught, s.Timeout, func(p terminationState) { markSurvivors(s.Dir, p.hasSurvivors) })
 	if cause != "" && exit.Code == 0 {
 		exit.Code = wire.ExitCutOff
 	}

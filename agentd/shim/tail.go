@@ -19,70 +19,70 @@ const (
 
 // tailState is guarded by outbox.lock, which the callers of the methods below hold.
 type tailState struct {
-	begun     bool  // skipIfBehind has run
-	skipEnd   int64 // the end of the last gap
-	missedEnd int64 // the end of the last gap that no transcript has filled
-	redraw    bool  // the program must redraw when the client has caught up
+	lagChecked     bool  // skipIfBehind has run
+	lastGapEnd     int64 // the end of the last gap
+	unfilledGapEnd int64 // the end of the last gap that no transcript has filled
+	needsRedraw    bool  // the program must redraw when the client has caught up
 }
 
 // windowIsFull reports whether the client must acknowledge output before it gets more.
 func (c *conn) windowIsFull() bool {
 	o := &c.outbox
-	return c.request.Tail && o.next.At()-max(c.acked.Load(), o.tail.skipEnd) >= tailWindow && !c.s.hasExited()
+	return c.request.Tail && o.cursor.Offset()-max(c.ackedOffset.Load(), o.tail.lastGapEnd) >= tailWindow && !c.session.hasExited()
 }
 
 // skipIfBehind moves a client that is far behind to the tail, and then appends a Skip frame to b.
 func (c *conn) skipIfBehind(b []byte) []byte {
 	o := &c.outbox
-	gapInFlight := c.acked.Load() < o.tail.skipEnd && !c.s.hasExited()
+	gapInFlight := c.ackedOffset.Load() < o.tail.lastGapEnd && !c.session.hasExited()
 	if !c.request.Tail || gapInFlight || c.windowIsFull() {
 		return b
 	}
 
 	allowed := int64(maxLag)
-	if !o.tail.begun && c.request.Redraw { // the person returns
+	if !o.tail.lagChecked && c.request.Redraw { // the person returns
 		allowed = tailSize
 	}
 
-	o.tail.begun = true
-	end := c.s.spool.State().End
-	skip := frame.Skipped{From: o.next.At()}
+	o.tail.lagChecked = true
+	end := c.session.spool.State().End
+	skip := frame.Skipped{From: o.cursor.Offset()}
 	if end-skip.From <= allowed {
 		return b
 	}
 
-	if c.s.terminal != nil {
-		start := c.s.terminal.tailStart()
+	if c.session.terminal != nil {
+		start := c.session.terminal.tailStart()
 		skip.To = start.offset
 		skip.Modes = string(start.modes.Set())
 	} else {
-		skip.To = nextBoundary(c.s.spool.Cursor(end - tailSize))
+		skip.To = nextBoundary(c.session.spool.Cursor(end - tailSize))
 	}
 
 	if skip.To <= skip.From {
 		return b
 	}
 
-	o.next.Close()
-	o.next = c.s.spool.Cursor(skip.To)
-	c.forgiveReplies(skip.From, skip.To)
-	o.tail.skipEnd = skip.To
-	o.tail.missedEnd = skip.To
-	o.tail.redraw = true
+	o.cursor.Close()
+	o.cursor = c.session.spool.Cursor(skip.To)
+	c.dropOwedReplies(skip.From, skip.To)
+	o.tail.lastGapEnd = skip.To
+	o.tail.unfilledGapEnd = skip.To
+	o.tail.needsRedraw = true
 	return frame.AppendJSON(b, frame.Skip, skip)
 }
 
 func (c *conn) redrawIfCaughtUp() {
-	if c.outbox.tail.redraw && !c.windowIsFull() {
-		c.outbox.tail.redraw = false
-		c.s.terminal.redraw()
+	if c.outbox.tail.needsRedraw && !c.windowIsFull() {
+		c.outbox.tail.needsRedraw = false
+		c.session.terminal.redraw()
 	}
 }
 
 // nextBoundary returns the offset of the boundary in a cursor's next record, and closes the cursor.
 func nextBoundary(cursor *outputspool.Cursor) int64 {
 	defer cursor.Close()
-	at := cursor.At()
+	at := cursor.Offset()
 	chunk, _, _ := cursor.Next(frame.MaxData) // the cursor that sends the output reports an error
 	return at + int64(ansi.Boundary(chunk.Data))
 }

@@ -21,7 +21,7 @@ const (
 	redrawDelay = 100 * time.Millisecond
 	// alertSeenWindow is how long after a keystroke an alert counts as seen, such as the bell of a failed completion.
 	alertSeenWindow = time.Second
-	// maxMarks limits terminal.marks while a window is being dragged to another size.
+	// maxMarks limits terminal.transcriptMarks while a window is being dragged to another size.
 	maxMarks = 128
 )
 
@@ -37,31 +37,31 @@ type checkpoint struct {
 // terminal has what the session host knows about a session's pseudo-terminal. It is safe for concurrent use. A session
 // without one has a nil terminal, which ignores all events.
 type terminal struct {
-	master *os.File
-	marked chan struct{} // has a value while the saved screen is outdated
+	master        *os.File
+	saveRequested chan struct{} // has a value while the saved screen is outdated
 
-	mu          sync.Mutex
-	output      ansi.Tracker
-	scanned     int64        // the offset after the output so far
-	checkpoints []checkpoint // those in the last tailSize bytes, and at least one
-	marks       []checkpoint // for transcripts: one for each markInterval bytes and each new size, back to maxScan
-	asked       []query      // in the record that scan is reading
-	titleGroup  int          // the foreground process group when the title last changed
-	typedAt     time.Time
-	alertedAt   time.Time // when the current alert began
-	size        windowSize
-	shrunk      bool // see redraw
+	mu                sync.Mutex
+	tracker           ansi.Tracker
+	scannedOffset     int64           // the offset after the output so far
+	checkpoints       []checkpoint    // those in the last tailSize bytes, and at least one
+	transcriptMarks   []checkpoint    // for transcripts: one for each markInterval bytes and each new size, back to maxTranscriptScan
+	scannedQueries    []terminalQuery // in the record that scan is reading
+	titleProcessGroup int             // the foreground process group when the title last changed
+	typedAt           time.Time
+	alertedAt         time.Time // when the current alert began
+	size              windowSize
+	shrunkForRedraw   bool // see redraw
 }
 
 func newTerminal(master *os.File, size windowSize) *terminal {
-	t := &terminal{master: master, marked: make(chan struct{}, 1), size: size, checkpoints: []checkpoint{{}}}
-	t.output.OnQuery = t.noteQuery
+	t := &terminal{master: master, saveRequested: make(chan struct{}, 1), size: size, checkpoints: []checkpoint{{}}}
+	t.tracker.OnQuery = t.recordQuery
 	t.addMark(checkpoint{size: size})
 	return t
 }
 
 // scan reads the next record of the output, and returns the queries in it.
-func (t *terminal) scan(record []byte) []query {
+func (t *terminal) scan(record []byte) []terminalQuery {
 	if t == nil {
 		return nil
 	}
@@ -69,49 +69,49 @@ func (t *terminal) scan(record []byte) []query {
 	t.mu.Lock()
 	defer t.mu.Unlock()
 
-	title := t.output.Title
-	if t.output.Alert == "" {
+	title := t.tracker.Title
+	if t.tracker.Alert == "" {
 		t.alertedAt = time.Now()
 	}
 
 	cut := 0
-	if since := t.scanned - t.checkpoints[len(t.checkpoints)-1].offset; since >= checkpointInterval {
+	if since := t.scannedOffset - t.checkpoints[len(t.checkpoints)-1].offset; since >= checkpointInterval {
 		cut = ansi.Boundary(record)
 		t.advance(record[:cut])
-		if !t.output.InSequence() || since >= tailSize/2 { // a sequence may never end
-			here := checkpoint{t.scanned, t.output.Modes, t.size}
+		if !t.tracker.InSequence() || since >= tailSize/2 { // a sequence may never end
+			here := checkpoint{t.scannedOffset, t.tracker.Modes, t.size}
 			t.checkpoints = append(t.checkpoints, here)
-			if here.offset-t.marks[len(t.marks)-1].offset >= markInterval {
+			if here.offset-t.transcriptMarks[len(t.transcriptMarks)-1].offset >= markInterval {
 				t.addMark(here)
 			}
 		}
 	}
 
 	t.advance(record[cut:])
-	for len(t.checkpoints) > 1 && t.scanned-t.checkpoints[0].offset > tailSize {
+	for len(t.checkpoints) > 1 && t.scannedOffset-t.checkpoints[0].offset > tailSize {
 		t.checkpoints = slices.Delete(t.checkpoints, 0, 1)
 	}
 
-	if t.output.Title != title {
-		t.titleGroup = t.foreground()
+	if t.tracker.Title != title {
+		t.titleProcessGroup = t.foregroundGroup()
 	}
 	if time.Since(t.typedAt) < alertSeenWindow {
-		t.output.Alert = ""
+		t.tracker.Alert = ""
 	}
 
-	asked := t.asked
-	t.asked = nil
+	asked := t.scannedQueries
+	t.scannedQueries = nil
 	return asked
 }
 
 func (t *terminal) advance(output []byte) {
-	t.output.Scan(output)
-	t.scanned += int64(len(output))
+	t.tracker.Scan(output)
+	t.scannedOffset += int64(len(output))
 }
 
-func (t *terminal) noteQuery(kind ansi.Query, end int) {
-	if len(t.asked) < maxOwed {
-		t.asked = append(t.asked, query{kind, t.scanned + int64(end)})
+func (t *terminal) recordQuery(kind ansi.Query, end int) {
+	if len(t.scannedQueries) < maxOwedReplies {
+		t.scannedQueries = append(t.scannedQueries, terminalQuery{kind, t.scannedOffset + int64(end)})
 	}
 }
 
@@ -119,16 +119,16 @@ func (t *terminal) noteQuery(kind ansi.Query, end int) {
 func (t *terminal) modes() *ansi.Modes {
 	t.mu.Lock()
 	defer t.mu.Unlock()
-	modes := t.output.Modes
+	modes := t.tracker.Modes
 	return &modes
 }
 
 // addMark replaces a mark at the same offset. The caller holds the mutex.
 func (t *terminal) addMark(mark checkpoint) {
-	t.marks = slices.DeleteFunc(t.marks, func(old checkpoint) bool {
-		return old.offset == mark.offset || mark.offset-old.offset > maxScan-markInterval
+	t.transcriptMarks = slices.DeleteFunc(t.transcriptMarks, func(old checkpoint) bool {
+		return old.offset == mark.offset || mark.offset-old.offset > maxTranscriptScan-markInterval
 	})
-	t.marks = append(t.marks[max(len(t.marks)+1-maxMarks, 0):], mark)
+	t.transcriptMarks = append(t.transcriptMarks[max(len(t.transcriptMarks)+1-maxMarks, 0):], mark)
 	t.requestSave()
 }
 
@@ -137,7 +137,7 @@ func (t *terminal) requestSave() {
 		return
 	}
 	select {
-	case t.marked <- struct{}{}:
+	case t.saveRequested <- struct{}{}:
 	default:
 	}
 }
@@ -146,7 +146,7 @@ func (t *terminal) requestSave() {
 func (t *terminal) recentMarks() (marks []checkpoint, end int64) {
 	t.mu.Lock()
 	defer t.mu.Unlock()
-	return slices.Clone(t.marks), t.scanned
+	return slices.Clone(t.transcriptMarks), t.scannedOffset
 }
 
 func (t *terminal) tailStart() checkpoint {
@@ -155,21 +155,21 @@ func (t *terminal) tailStart() checkpoint {
 	return t.checkpoints[0]
 }
 
-// noteInput gives the terminal the size of the window in which a person types. Answers to queries do not count: all windows
+// recordInput gives the terminal the size of the window in which a person types. Answers to queries do not count: all windows
 // send them, and a program may ask again after each change of the size.
-func (t *terminal) noteInput(input []byte, window windowSize) {
+func (t *terminal) recordInput(input []byte, window windowSize) {
 	if t == nil || !ansi.IsTyped(input) {
 		return
 	}
 	t.resize(window)
 	t.mu.Lock()
 	defer t.mu.Unlock()
-	t.output.Alert = ""
+	t.tracker.Alert = ""
 	t.typedAt = time.Now()
 }
 
-// noteLeaving records that the user has left, and so misses an alert that follows the last key.
-func (t *terminal) noteLeaving() {
+// recordUserLeft records that the user has left, and so misses an alert that follows the last key.
+func (t *terminal) recordUserLeft() {
 	if t == nil {
 		return
 	}
@@ -186,9 +186,9 @@ func (t *terminal) resize(size windowSize) {
 	defer t.mu.Unlock()
 	if size != t.size {
 		t.size = size
-		t.shrunk = false
+		t.shrunkForRedraw = false
 		t.setSize(size)
-		t.addMark(checkpoint{t.scanned, t.output.Modes, size})
+		t.addMark(checkpoint{t.scannedOffset, t.tracker.Modes, size})
 	}
 }
 
@@ -202,16 +202,16 @@ func (t *terminal) redraw() {
 	t.mu.Lock()
 	defer t.mu.Unlock()
 
-	if t.shrunk || t.size.rows < 2 {
+	if t.shrunkForRedraw || t.size.rows < 2 {
 		return
 	}
 
-	t.shrunk = true
+	t.shrunkForRedraw = true
 	t.setSize(windowSize{t.size.rows - 1, t.size.cols})
 	time.AfterFunc(redrawDelay, func() { // after the session's end, the file is closed and nothing happens
 		t.mu.Lock()
 		defer t.mu.Unlock()
-		t.shrunk = false
+		t.shrunkForRedraw = false
 		t.setSize(t.size)
 	})
 }
@@ -221,7 +221,7 @@ func (t *terminal) status() (status wire.SessionStatus) {
 		return status
 	}
 
-	group := t.foreground()
+	group := t.foregroundGroup()
 	if group > 0 {
 		status.Program = processName(group)
 	}
@@ -229,29 +229,29 @@ func (t *terminal) status() (status wire.SessionStatus) {
 	t.mu.Lock()
 	defer t.mu.Unlock()
 
-	status.Alert = t.output.Alert
+	status.Alert = t.tracker.Alert
 	if status.Alert != "" {
 		status.WaitingS = time.Since(t.alertedAt).Seconds()
 	}
-	if group == t.titleGroup { // the title of a shell's prompt does not describe the command that runs now
-		status.Title = t.output.Title
+	if group == t.titleProcessGroup { // the title of a shell's prompt does not describe the command that runs now
+		status.Title = t.tracker.Title
 	}
 
 	return status
 }
 
 func (t *terminal) setSize(size windowSize) {
-	t.control(func(fd int) { unix.IoctlSetWinsize(fd, unix.TIOCSWINSZ, &unix.Winsize{Row: size.rows, Col: size.cols}) })
+	t.withFD(func(fd int) { unix.IoctlSetWinsize(fd, unix.TIOCSWINSZ, &unix.Winsize{Row: size.rows, Col: size.cols}) })
 }
 
-// foreground returns the foreground process group, or 0.
-func (t *terminal) foreground() (group int) {
-	t.control(func(fd int) { group, _ = unix.IoctlGetInt(fd, unix.TIOCGPGRP) })
+// foregroundGroup returns the foreground process group, or 0.
+func (t *terminal) foregroundGroup() (group int) {
+	t.withFD(func(fd int) { group, _ = unix.IoctlGetInt(fd, unix.TIOCGPGRP) })
 	return group
 }
 
-// control calls use() unless the terminal is closed. It avoids File.Fd, which would make the file blocking.
-func (t *terminal) control(use func(fd int)) {
+// withFD calls use() unless the terminal is closed. It avoids File.Fd, which would make the file blocking.
+func (t *terminal) withFD(use func(fd int)) {
 	if raw, err := t.master.SyscallConn(); err == nil {
 		raw.Control(func(fd uintptr) { use(int(fd)) })
 	}

@@ -37,13 +37,13 @@ func (r *recording) print(output string, saves bool) {
 	for len(output) > 0 {
 		n := min(len(output), 4093) // a prime, so that records end inside sequences and characters
 		record := append(make([]byte, outputspool.Headroom), output[:n]...)
-		if _, _, err := r.spool.Record(outputspool.Stdout, record); err != nil {
+		if _, _, err := r.spool.Append(outputspool.Stdout, record); err != nil {
 			r.t.Fatal(err)
 		}
 		r.terminal.scan([]byte(output[:n]))
 		output = output[n:]
-		if saves && len(r.terminal.marked) > 0 {
-			<-r.terminal.marked
+		if saves && len(r.terminal.saveRequested) > 0 {
+			<-r.terminal.saveRequested
 			r.transcript().save(r.dir)
 		}
 	}
@@ -74,7 +74,7 @@ func TestTranscriptOutlivesDeletedOutput(t *testing.T) {
 func TestTranscriptOfFloodStartsAtMark(t *testing.T) {
 	r := newRecording(t)
 	r.print("first\r\n\x1b[?1049h", true)
-	r.print("\x1b[?1049l"+strings.Repeat("noise\r\n", maxScan/7+1)+"last", false)
+	r.print("\x1b[?1049l"+strings.Repeat("noise\r\n", maxTranscriptScan/7+1)+"last", false)
 	got := r.transcript()
 	if !strings.HasSuffix(string(got.Repaint()), "noise\r\nlast") || !got.isTruncated() {
 		t.Errorf("truncated %t, repaint of %d bytes", got.isTruncated(), len(got.Repaint()))
@@ -111,11 +111,11 @@ func FuzzSavedScreen(f *testing.F) {
 // BenchmarkLongestTranscript measures the most work that a return to a session can cause.
 func BenchmarkLongestTranscript(b *testing.B) {
 	var log strings.Builder
-	for n := 0; log.Len() < maxScan-markInterval; n++ {
+	for n := 0; log.Len() < maxTranscriptScan-markInterval; n++ {
 		fmt.Fprintf(&log, "\x1b[32mok\x1b[0m compiled package %d of the project in 0.%03d seconds\r\n", n, n%1000)
 	}
 
-	for name, output := range map[string]string{"spinner": spinner(maxScan - markInterval), "log": log.String()} {
+	for name, output := range map[string]string{"spinner": spinner(maxTranscriptScan - markInterval), "log": log.String()} {
 		b.Run(name, func(b *testing.B) {
 			r := newRecording(b)
 			r.print(output, false)
@@ -138,7 +138,7 @@ func TestLongTranscriptIsCompressedForClientsThatAsk(t *testing.T) {
 		asks, deflated bool
 	}{
 		{"long", listing, true, true},
-		{"short", listing[:minDeflated], true, false},
+		{"short", listing[:minDeflateSize], true, false},
 		{"older client", listing, false, false},
 	} {
 		t.Run(c.name, func(t *testing.T) {

@@ -16,15 +16,15 @@ import (
 	"fleet.example/fleet/core/system/durable"
 )
 
-// A session with Config.Carrier can outlive its session host: see Unfinished, and package orderrun for the whole argument.
+// A session with Config.Carrier can outlive its session host: see IsUnfinished, and package orderrun for the whole argument.
 
 // Files in the directory of such a session.
 const (
 	// PhasesDir is below ScriptDir, because every version of agentd removes that directory when it gives a session up.
 	// An order that an agent without phases has ended therefore never continues.
 	PhasesDir = ScriptDir + "/.phases"
-	// SavedFile has the session's Config. The session is unfinished only while this file exists.
-	SavedFile = PhasesDir + "/session"
+	// SavedConfigFile has the session's Config. The session is unfinished only while this file exists.
+	SavedConfigFile = PhasesDir + "/session"
 	// StopsDir has a symbolic link for each request to stop. Its target is the cause, such as wire.OrderStopped.
 	StopsDir = PhasesDir + "/stops"
 	// PhaseFile is the carrier's state: a JSON object with the member "phase". It exists before anything is changed.
@@ -33,15 +33,15 @@ const (
 	ResultFile = "result"
 )
 
-// Unfinished reports whether the session in dir must get another session host if its current one is gone. The session
+// IsUnfinished reports whether the session in dir must get another session host if its current one is gone. The session
 // host of such a session writes no exit record, and keeps all files.
-func Unfinished(dir string) bool {
-	return Marked(dir, SavedFile) && !Marked(dir, ResultFile) && !Marked(dir, ExitFile)
+func IsUnfinished(dir string) bool {
+	return HasMarker(dir, SavedConfigFile) && !HasMarker(dir, ResultFile) && !HasMarker(dir, ExitFile)
 }
 
-// ReadSaved returns the content of SavedFile.
-func ReadSaved(dir string) (*Config, error) {
-	b, err := durable.ReadPrivate(filepath.Join(dir, SavedFile), maxConfig)
+// ReadSavedConfig returns the content of SavedConfigFile.
+func ReadSavedConfig(dir string) (*Config, error) {
+	b, err := durable.ReadPrivate(filepath.Join(dir, SavedConfigFile), maxConfig)
 	if err != nil {
 		return nil, err
 	}
@@ -52,8 +52,8 @@ func ReadSaved(dir string) (*Config, error) {
 	return &c, nil
 }
 
-// Save flushes the files of a new session, and then makes it Unfinished.
-func Save(dir string, c *Config) error {
+// SaveUnfinished flushes the files of a new session, and then makes it IsUnfinished.
+func SaveUnfinished(dir string, c *Config) error {
 	b, err := json.Marshal(c)
 	if err != nil {
 		return err
@@ -68,7 +68,7 @@ func Save(dir string, c *Config) error {
 		return err
 	}
 
-	return durable.WriteFile(filepath.Join(dir, SavedFile), b, 0o600)
+	return durable.WriteFile(filepath.Join(dir, SavedConfigFile), b, 0o600)
 }
 
 // FlushTree writes the files and directories at and below a path to disk.
@@ -157,7 +157,7 @@ const beginSignal = syscall.SIGUSR1
 // BeginCommand makes an unfinished session an ordinary one, which ends with its command and never continues. The
 // carrier calls it right before it starts the command.
 func BeginCommand(dir string) error {
-	if err := durable.Remove(filepath.Join(dir, SavedFile)); err != nil {
+	if err := durable.Remove(filepath.Join(dir, SavedConfigFile)); err != nil {
 		return err
 	}
 	return syscall.Kill(os.Getppid(), beginSignal)
@@ -170,7 +170,7 @@ func openSpool(c *Config) (*outputspool.Spool, error) {
 	if !c.Continues {
 		return outputspool.Create(dir, c.Limit, c.Drop)
 	}
-	if !Unfinished(c.Dir) {
+	if !IsUnfinished(c.Dir) {
 		return nil, errors.New("the session has ended")
 	}
 
@@ -178,7 +178,7 @@ func openSpool(c *Config) (*outputspool.Spool, error) {
 		os.Remove(filepath.Join(c.Dir, name))
 	}
 
-	for deadline := time.Now().Add(survivorsAfter); c.Cgroup != "" && time.Now().Before(deadline); time.Sleep(firstRepeat) {
+	for deadline := time.Now().Add(survivorTimeout); c.Cgroup != "" && time.Now().Before(deadline); time.Sleep(firstKillInterval) {
 		cgroup.Remove(c.Cgroup)
 		if cgroup.Kill(c.Cgroup) != nil { // it is gone, or this kernel cannot kill it
 			break
@@ -188,16 +188,16 @@ func openSpool(c *Config) (*outputspool.Spool, error) {
 	return outputspool.Reopen(dir, c.Limit, c.Drop)
 }
 
-// unfinished reports whether another session host will continue the session after this one.
-func (s *session) unfinished() bool { return s.cfg.Carrier != "" && Unfinished(s.cfg.Dir) }
+// isUnfinished reports whether another session host will continue the session after this one.
+func (s *session) isUnfinished() bool { return s.cfg.Carrier != "" && IsUnfinished(s.cfg.Dir) }
 
 // flushInterval is how much output of an unfinished session a power cut can take.
 const flushInterval = time.Second
 
-// keepOutput flushes new output of an unfinished session until the channel is closed.
-func (s *session) keepOutput(ended <-chan struct{}) {
+// flushOutputLoop flushes new output of an unfinished session until the channel is closed.
+func (s *session) flushOutputLoop(ended <-chan struct{}) {
 	var flushed int64 // the command is already running, so the spool may contain unflushed output
-	for s.unfinished() {
+	for s.isUnfinished() {
 		select {
 		case <-ended:
 			return
@@ -217,6 +217,6 @@ func (s *session) pause() {
 	FlushOutput(s.cfg.Dir)
 }
 
-// abandoned is the cause of a job whose carrier has ended without a result. The job is cut off, so that none of its
+// causeAbandoned is the cause of a job whose carrier has ended without a result. The job is cut off, so that none of its
 // processes runs beside the next carrier.
-const abandoned = wire.OrderInterrupted
+const causeAbandoned = wire.OrderInterrupted

@@ -17,7 +17,7 @@ func TestEarlyAndLaterOutputIsFlushedWithinASecond(t *testing.T) { // R47
 
 			s.cfg.Dir = dir
 			s.cfg.Carrier = "carrier"
-			if err := Save(dir, &Config{}); err != nil {
+			if err := SaveUnfinished(dir, &Config{}); err != nil {
 				t.Fatal(err)
 			}
 
@@ -30,7 +30,7 @@ func TestEarlyAndLaterOutputIsFlushedWithinASecond(t *testing.T) { // R47
 			}
 
 			s.print(t, "early")
-			go s.keepOutput(t.Context().Done())
+			go s.flushOutputLoop(t.Context().Done())
 			wantFlushed("early")
 
 			s.print(t, "later")

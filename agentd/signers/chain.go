@@ -20,9 +20,9 @@ import (
 // A change writes the record of the list's number, then the signers, and then the chain. After a crash, the machine
 // therefore refuses an earlier list, confirms none that it has not applied, and still knows which keys must go.
 
-// Chain returns the team's lists that the machine holds, or nil. A damaged file counts as none, so that a full signer
+// ReadChain returns the team's lists that the machine holds, or nil. A damaged file counts as none, so that a full signer
 // can replace it.
-func Chain(data string) *teamlist.InForce {
+func ReadChain(data string) *teamlist.InForce {
 	text, err := durable.ReadPrivate(filepath.Join(data, agentpath.TeamChainFile), teamlist.MaxUpdate)
 	if err != nil {
 		return nil
@@ -32,9 +32,9 @@ func Chain(data string) *teamlist.InForce {
 }
 
 // chainStoredAfter reports whether the machine has stored its lists after the order with this number was signed.
-func chainStoredAfter(data string, number Number) bool {
+func chainStoredAfter(data string, number ChangeNumber) bool {
 	info, err := os.Stat(filepath.Join(data, agentpath.TeamChainFile))
-	return err == nil && Number(info.ModTime().UnixMilli()) > number
+	return err == nil && ChangeNumber(info.ModTime().UnixMilli()) > number
 }
 
 // stagedLists returns the lists that steps have brought, or nil.
@@ -62,7 +62,7 @@ func stageStep(ctx context.Context, data string, step teamlist.Update) error {
 		return err
 	}
 	defer unlock()
-	inForce := Chain(data)
+	inForce := ReadChain(data)
 	if inForce == nil {
 		return nil
 	}
@@ -92,17 +92,17 @@ func storeChain(data string, before, inForce *teamlist.InForce) (err error) {
 // Delivery is the update that has come with an order.
 type Delivery struct {
 	teamlist.Update
-	// ByFullSigner reports whether a full signer of the machine has signed the order.
-	ByFullSigner func() bool
-	// Logins changes authorized_keys.
-	Logins func(signerfile.TeamList) error
+	// IsFromFullSigner reports whether a full signer of the machine has signed the order.
+	IsFromFullSigner func() bool
+	// UpdateLogins changes authorized_keys.
+	UpdateLogins func(signerfile.TeamList) error
 }
 
-// Follow applies what is new in a delivery, and reports whether there was anything (R49). The error is teamlist.ErrGap if
+// ApplyDelivery applies what is new in a delivery, and reports whether there was anything (R49). The error is teamlist.ErrGap if
 // the machine cannot reach the list that the order names. An earlier list, another side and another team change nothing.
 //
 // Unlike a sync, it leaves alone the keys whose rights the update does not change.
-func Follow(ctx context.Context, data string, d Delivery) (changed bool, err error) {
+func ApplyDelivery(ctx context.Context, data string, d Delivery) (changed bool, err error) {
 	if d.StepTo != "" {
 		return false, stageStep(ctx, data, d.Update)
 	}
@@ -122,11 +122,11 @@ func Follow(ctx context.Context, data string, d Delivery) (changed bool, err err
 	}
 
 	have, err := List(data)
-	if err != nil || !followsAdmins(have, before, got.InForce) {
+	if err != nil || !trustsListAdmins(have, before, got.InForce) {
 		return false, err
 	}
 
-	unrecorded := errors.Join(recordNumber(data, got.List), dateRemovals(data, got.InForce.Head.Former))
+	unrecorded := errors.Join(recordListNumber(data, got.List), recordFutureRemovals(data, got.InForce.Head.Former))
 	change := changeOf(data, before, *got)
 	news := change.TeamList
 	news.Keys = changedKeys(have, before, got.InForce)
@@ -139,18 +139,18 @@ func Follow(ctx context.Context, data string, d Delivery) (changed bool, err err
 		return true, err
 	}
 
-	logins.Keys = slices.DeleteFunc(slices.Clone(logins.Keys), func(key wire.Signer) bool { return !hasFull(have, key.Fingerprint) })
-	return true, errors.Join(d.Logins(logins), unrecorded, storeChain(data, before, got.InForce))
+	logins.Keys = slices.DeleteFunc(slices.Clone(logins.Keys), func(key wire.Signer) bool { return !hasFullSigner(have, key.Fingerprint) })
+	return true, errors.Join(d.UpdateLogins(logins), unrecorded, storeChain(data, before, got.InForce))
 }
 
 // nextInForce returns what the machine holds, and what it would hold. The latter is nil if the delivery changes nothing.
 func (d Delivery) nextInForce(data string) (before *teamlist.InForce, got *teamlist.Received, err error) {
-	records := readRecords(data)
+	records := readTeamRecords(data)
 	var next *teamlist.InForce
-	switch before = Chain(data); {
+	switch before = ReadChain(data); {
 	case before != nil:
 		next, err = before.Apply(d.Update, stagedLists(data))
-	case len(records) > 0 && d.ByFullSigner():
+	case len(records) > 0 && d.IsFromFullSigner():
 		next, _ = teamlist.Begin(d.Update) // without its first list, the chain may be another team's
 	}
 	if errors.Is(err, teamlist.ErrGap) {
@@ -177,20 +177,20 @@ func (d Delivery) nextInForce(data string) (before *teamlist.InForce, got *teaml
 
 func sameKey(a, b teamlist.Key) bool { return a.Fingerprint == b.Fingerprint && a.SameRights(b.Signer) }
 
-func hasFull(keys []wire.Signer, fingerprint string) bool {
+func hasFullSigner(keys []wire.Signer, fingerprint string) bool {
 	key, found := signerfile.Find(keys, fingerprint)
 	return found && key.Kind() == wire.SignerFull
 }
 
-// followsAdmins returns false if a new list comes from an administrator whom somebody has taken off this machine. That
+// trustsListAdmins returns false if a new list comes from an administrator whom somebody has taken off this machine. That
 // administrator must not come back with a list of her own.
-func followsAdmins(have []wire.Signer, before, next *teamlist.InForce) bool {
-	if before == nil || hasFull(have, next.Head.Signer) {
+func trustsListAdmins(have []wire.Signer, before, next *teamlist.InForce) bool {
+	if before == nil || hasFullSigner(have, next.Head.Signer) {
 		return true
 	}
 	return !slices.ContainsFunc(next.SignersSince(before), func(signer string) bool {
 		was, known := teamlist.FindKey(before.Keys, signer)
-		return known && was.Kind() == wire.SignerFull && !hasFull(have, signer)
+		return known && was.Kind() == wire.SignerFull && !hasFullSigner(have, signer)
 	})
 }
 

@@ -120,8 +120,8 @@ func (m *teamMachine) syncs(list signerfile.TeamList, want error) {
 
 func (m *teamMachine) gets(u teamlist.Update, byFullSigner bool, want error) {
 	m.t.Helper()
-	d := Delivery{Update: u, ByFullSigner: func() bool { return byFullSigner }, Logins: func(signerfile.TeamList) error { return nil }}
-	if _, err := Follow(m.t.Context(), m.data, d); !errors.Is(err, want) {
+	d := Delivery{Update: u, IsFromFullSigner: func() bool { return byFullSigner }, UpdateLogins: func(signerfile.TeamList) error { return nil }}
+	if _, err := ApplyDelivery(m.t.Context(), m.data, d); !errors.Is(err, want) {
 		m.t.Fatalf("want %v, got %v", want, err)
 	}
 }
@@ -129,7 +129,7 @@ func (m *teamMachine) gets(u teamlist.Update, byFullSigner bool, want error) {
 func (m *teamMachine) hasFull(want ...person) {
 	m.t.Helper()
 	have := must(List(m.data))
-	got := slices.DeleteFunc([]person{dana, ada, mo, thief, zed}, func(p person) bool { return !hasFull(have, p.key().Fingerprint) })
+	got := slices.DeleteFunc([]person{dana, ada, mo, thief, zed}, func(p person) bool { return !hasFullSigner(have, p.key().Fingerprint) })
 	if !slices.Equal(got, want) {
 		m.t.Errorf("want the full signers %v, got %v", want, got)
 	}
@@ -159,10 +159,10 @@ func TestSyncThatLaterListOvertookKeepsThatList(t *testing.T) { // R49
 	m := newChainMachine(t, first)
 	m.gets(later.inForce().Update(""), true, nil)
 
-	if err := m.sync(waiting.list(), false, Number(time.Now().Add(time.Hour).UnixMilli())); !errors.Is(err, signerfile.ErrOlderList) {
+	if err := m.sync(waiting.list(), false, ChangeNumber(time.Now().Add(time.Hour).UnixMilli())); !errors.Is(err, signerfile.ErrOlderList) {
 		t.Errorf("an order from an outdated checkout: %v", err)
 	}
-	signed := Number(time.Now().Add(-time.Hour).UnixMilli())
+	signed := ChangeNumber(time.Now().Add(-time.Hour).UnixMilli())
 	if err := m.sync(first.edit(ada, adding(thief)).list(), false, signed); !errors.Is(err, teamlist.ErrFork) {
 		t.Errorf("an order from another side: %v", err)
 	}
@@ -170,7 +170,7 @@ func TestSyncThatLaterListOvertookKeepsThatList(t *testing.T) { // R49
 		t.Errorf("an order that was current when it was signed: %v", err)
 	}
 	m.hasFull(dana, ada, mo, zed)
-	if got := Chain(m.data).Head.Digest; got != later.head().Digest {
+	if got := ReadChain(m.data).Head.Digest; got != later.head().Digest {
 		t.Errorf("the machine has gone back to the list %s", got)
 	}
 }
@@ -248,7 +248,7 @@ func TestSlowClockLetsNoDelayedOrderUndoRemoval(t *testing.T) { // R37, R49
 
 	m.gets(c.inForce().ForNewParty(), true, nil)
 	m.hasFull(dana, ada)
-	delayed := Number(removedAt.Add(-time.Hour).UnixMilli())
+	delayed := ChangeNumber(removedAt.Add(-time.Hour).UnixMilli())
 	if _, err := Set(m.data, []wire.Signer{mo.key()}, delayed); !errors.Is(err, ErrRemovedSince) {
 		t.Errorf("want the addition refused, got %v", err)
 	}

@@ -15,7 +15,7 @@ import (
 // Set gives each of the keys exactly the rights that it names, whatever rights the key had. It returns the keys that
 // are new or have other rights than before. It changes nothing if one of the keys was removed, or was given other
 // rights, at the number or later.
-func Set(data string, keys []wire.Signer, number Number) (changed []wire.Signer, err error) {
+func Set(data string, keys []wire.Signer, number ChangeNumber) (changed []wire.Signer, err error) {
 	unlock, err := credential.Dir(data).Lock()
 	if err != nil {
 		return nil, err
@@ -55,7 +55,7 @@ func Set(data string, keys []wire.Signer, number Number) (changed []wire.Signer,
 		}
 	}
 
-	if err := store(data, all); err != nil {
+	if err := storeKeys(data, all); err != nil {
 		return nil, err
 	}
 
@@ -71,31 +71,31 @@ func Replace(data string, keys []wire.Signer) (dropped []wire.Signer, err error)
 	}
 	defer unlock()
 
-	for _, l := range lists {
+	for _, l := range signersFiles {
 		have, _ := l.read(data)
 		for _, s := range have {
-			if !has(keys, s.Fingerprint) && !has(dropped, s.Fingerprint) {
+			if !hasKey(keys, s.Fingerprint) && !hasKey(dropped, s.Fingerprint) {
 				dropped = append(dropped, s)
 			}
 		}
 	}
 
-	if err := store(data, keys); err != nil {
+	if err := storeKeys(data, keys); err != nil {
 		return dropped, err
 	}
 
-	for _, l := range lists { // a list that is lost and has no keys to get is not written
-		err = errors.Join(err, statebackup.Forget(filepath.Join(data, l.name)))
+	for _, l := range signersFiles { // a list that is lost and has no keys to get is not written
+		err = errors.Join(err, statebackup.DeleteCopy(filepath.Join(data, l.name)))
 	}
 
 	return dropped, err
 }
 
-// store puts each key into the file of its kind. It writes the file with the widest rights last, so that a full disk
+// storeKeys puts each key into the file of its kind. It writes the file with the widest rights last, so that a full disk
 // cannot take the rights from a key that is being narrowed. The caller holds the lock.
-func store(data string, keys []wire.Signer) error {
-	texts := map[list][]byte{}
-	for _, l := range lists {
+func storeKeys(data string, keys []wire.Signer) error {
+	texts := map[signersFile][]byte{}
+	for _, l := range signersFiles {
 		want := signerfile.OfKind(keys, l.kind)
 		have, err := l.read(data)
 		same := func(a, b wire.Signer) bool { return a.Key == b.Key && a.Comment == b.Comment && a.SameRights(b) }
@@ -107,7 +107,7 @@ func store(data string, keys []wire.Signer) error {
 		}
 	}
 
-	for _, l := range slices.Backward(lists) {
+	for _, l := range slices.Backward(signersFiles) {
 		text, differs := texts[l]
 		if !differs {
 			continue
@@ -122,7 +122,7 @@ func store(data string, keys []wire.Signer) error {
 
 // Remove deletes the keys with these fingerprints, of all kinds. It returns the fingerprints that it did not find. A
 // file that it cannot read or write causes an error, but does not keep the keys in the other files.
-func Remove(data string, fingerprints []string, number Number) (missing []string, err error) {
+func Remove(data string, fingerprints []string, number ChangeNumber) (missing []string, err error) {
 	unlock, err := credential.Dir(data).Lock()
 	if err != nil {
 		return nil, err
@@ -135,10 +135,10 @@ func Remove(data string, fingerprints []string, number Number) (missing []string
 
 	fingerprints = slices.Clone(missing)
 	failures := []error{recordRemoval(data, fingerprints, number)} // the keys go even without the record
-	for _, l := range lists {
+	for _, l := range signersFiles {
 		have, err := l.remove(data, fingerprints)
 		failures = append(failures, err)
-		missing = slices.DeleteFunc(missing, func(f string) bool { return has(have, f) })
+		missing = slices.DeleteFunc(missing, func(f string) bool { return hasKey(have, f) })
 	}
 
 	if err := errors.Join(failures...); err != nil {
@@ -149,7 +149,7 @@ func Remove(data string, fingerprints []string, number Number) (missing []string
 }
 
 // remove deletes keys from one file, and returns the keys that the file had before.
-func (l list) remove(data string, fingerprints []string) ([]wire.Signer, error) {
+func (l signersFile) remove(data string, fingerprints []string) ([]wire.Signer, error) {
 	have, err := l.read(data)
 	if err != nil {
 		return nil, err
@@ -168,7 +168,7 @@ func (l list) remove(data string, fingerprints []string) ([]wire.Signer, error) 
 	return have, l.write(data, text)
 }
 
-func has(keys []wire.Signer, fingerprint string) bool {
+func hasKey(keys []wire.Signer, fingerprint string) bool {
 	_, found := signerfile.Find(keys, fingerprint)
 	return found
 }

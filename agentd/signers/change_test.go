@@ -16,7 +16,7 @@ import (
 
 // filesWith returns the names of the lists that contain a key.
 func filesWith(data, line string) (names []string) {
-	for _, l := range lists {
+	for _, l := range signersFiles {
 		text, _ := os.ReadFile(filepath.Join(data, l.name))
 		if strings.Contains(string(text), line) {
 			names = append(names, l.name)

@@ -19,23 +19,23 @@ import (
 	"fleet.example/fleet/core/system/durable"
 )
 
-// Number says where a change of the signers stands among all changes. It is the time at which a person asked for
+// ChangeNumber says where a change of the signers stands among all changes. It is the time at which a person asked for
 // the change, in milliseconds since 1970.
 //
 // The plane decides when an order arrives, so an order that adds a key can arrive after the key was removed. The
 // machine therefore records the number of each removal, and refuses an addition with a lower one (R37). The record
 // is written before the key is removed, and also if the machine does not have the key yet. Both happen under the
 // lock of the signers.
-type Number int64
+type ChangeNumber int64
 
 // Now is the number of an addition that a person makes on the machine or over SSH. No removal is later.
-const Now Number = 1<<63 - 1
+const Now ChangeNumber = 1<<63 - 1
 
 // justBefore returns the number at which a change ends the rights that a key had before. The change itself can then be
 // repeated.
-func (n Number) justBefore() Number {
+func (n ChangeNumber) justBefore() ChangeNumber {
 	if n == Now {
-		return Number(time.Now().UnixMilli()) - 1
+		return ChangeNumber(time.Now().UnixMilli()) - 1
 	}
 	return n - 1
 }
@@ -44,7 +44,7 @@ func (n Number) justBefore() Number {
 var ErrRemovedSince = errors.New("the key was removed or modified after this change was signed")
 
 // removals holds the number of the latest removal of each key, by fingerprint.
-type removals map[string]Number
+type removals map[string]ChangeNumber
 
 func readRemovals(data string) (removals, error) {
 	file := filepath.Join(data, agentpath.RemovedSignersFile)
@@ -64,7 +64,7 @@ func readRemovals(data string) (removals, error) {
 }
 
 // checkNotRemoved returns an error if one of the keys was removed at the number or later.
-func checkNotRemoved(data string, keys []wire.Signer, number Number) error {
+func checkNotRemoved(data string, keys []wire.Signer, number ChangeNumber) error {
 	if number == Now {
 		return nil
 	}
@@ -83,9 +83,9 @@ func checkNotRemoved(data string, keys []wire.Signer, number Number) error {
 	return nil
 }
 
-// dateRemovals records a team's removals that lie in the future by the machine's clock, with the dates in the signed list. A
+// recordFutureRemovals records a team's removals that lie in the future by the machine's clock, with the dates in the signed list. A
 // clock that is behind would date them too early, and so let a delayed order add the keys again.
-func dateRemovals(data string, former []teamlist.Former) error {
+func recordFutureRemovals(data string, former []teamlist.Former) error {
 	var fingerprints []string
 	latest := time.Time{}
 	for _, key := range former {
@@ -106,11 +106,11 @@ func dateRemovals(data string, former []teamlist.Former) error {
 		return err
 	}
 	defer unlock()
-	return recordRemoval(data, fingerprints, Number(latest.UnixMilli()).justBefore())
+	return recordRemoval(data, fingerprints, ChangeNumber(latest.UnixMilli()).justBefore())
 }
 
 // recordRemoval keeps the latest maxKeys removals. It replaces a damaged record, which must not prevent a removal.
-func recordRemoval(data string, fingerprints []string, number Number) error {
+func recordRemoval(data string, fingerprints []string, number ChangeNumber) error {
 	removed, _ := readRemovals(data)
 	if removed == nil {
 		removed = removals{}

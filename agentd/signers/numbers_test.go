@@ -14,13 +14,13 @@ import (
 func TestOlderAdditionDoesNotUndoRemoval(t *testing.T) { // R37
 	data := t.TempDir()
 	line, k := key(t, "a")
-	for _, number := range []Number{20, 5} { // the machine does not have the key yet, and an older removal arrives too
+	for _, number := range []ChangeNumber{20, 5} { // the machine does not have the key yet, and an older removal arrives too
 		if _, err := Remove(data, []string{ssh.FingerprintSHA256(k)}, number); err != nil {
 			t.Fatal(err)
 		}
 	}
 
-	for _, number := range []Number{10, 20} {
+	for _, number := range []ChangeNumber{10, 20} {
 		if _, err := add(data, []byte(line), false, number); !errors.Is(err, ErrRemovedSince) {
 			t.Errorf("addition %d: %v", number, err)
 		}

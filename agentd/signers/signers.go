@@ -39,21 +39,21 @@ const (
 	maxKeys = 4096 // limit for each signers file
 )
 
-// list is one of the three files.
-type list struct {
+// signersFile is one of the three files.
+type signersFile struct {
 	name string
 	kind wire.SignerKind
 }
 
-// lists has the widest rights first.
-var lists = []list{
+// signersFiles has the widest rights first.
+var signersFiles = []signersFile{
 	{agentpath.SignersFile, wire.SignerFull},
 	{agentpath.OrderSignersFile, wire.SignerOrdersOnly},
 	{agentpath.LimitedSignersFile, wire.SignerLimited},
 }
 
 // read returns the keys in the file. A line that a person has added can narrow its key further than the file does.
-func (l list) read(data string) ([]wire.Signer, error) {
+func (l signersFile) read(data string) ([]wire.Signer, error) {
 	file := filepath.Join(data, l.name)
 	b, err := durable.ReadPrivate(file, maxFile)
 	if errors.Is(err, fs.ErrNotExist) {
@@ -62,7 +62,7 @@ func (l list) read(data string) ([]wire.Signer, error) {
 	if err != nil {
 		return nil, fmt.Errorf("cannot read the signers: %w", err)
 	}
-	if l.kind == wire.SignerLimited && statebackup.Flipped(file) { // the bit could widen a limit
+	if l.kind == wire.SignerLimited && statebackup.HasBitFlip(file) { // the bit could widen a limit
 		return nil, fmt.Errorf("cannot read the signers: %s is damaged", file)
 	}
 
@@ -82,7 +82,7 @@ func (l list) read(data string) ([]wire.Signer, error) {
 }
 
 // format returns the content of the file for these keys.
-func (l list) format(keys []wire.Signer) ([]byte, error) {
+func (l signersFile) format(keys []wire.Signer) ([]byte, error) {
 	var text []byte
 	for _, s := range keys {
 		format := signerfile.Format
@@ -102,7 +102,7 @@ func (l list) format(keys []wire.Signer) ([]byte, error) {
 	return text, nil
 }
 
-func (l list) write(data string, text []byte) error {
+func (l signersFile) write(data string, text []byte) error {
 	if err := reserve.WriteFile(filepath.Join(data, l.name), text); err != nil {
 		return fmt.Errorf("cannot write the signers: %w", err)
 	}
@@ -111,25 +111,25 @@ func (l list) write(data string, text []byte) error {
 
 // List returns every key that the machine accepts, once. It includes the keys whose time has run out.
 func List(data string) ([]wire.Signer, error) {
-	keys, err := Readable(data)
+	keys, err := ListReadable(data)
 	if err != nil {
 		return nil, err
 	}
 	return keys, nil
 }
 
-// Readable is like List, but returns the keys of the other files along with the error about one. These keys have at most
+// ListReadable is like List, but returns the keys of the other files along with the error about one. These keys have at most
 // the rights that List would give them.
-func Readable(data string) (distinct []wire.Signer, failure error) {
+func ListReadable(data string) (distinct []wire.Signer, failure error) {
 	var all []wire.Signer
-	for _, l := range lists {
+	for _, l := range signersFiles {
 		keys, err := l.read(data)
 		failure = cmp.Or(failure, err)
 		all = append(all, keys...)
 	}
 
 	seen := map[string]bool{}
-	for _, l := range lists {
+	for _, l := range signersFiles {
 		for _, s := range signerfile.OfKind(all, l.kind) {
 			if !seen[s.Fingerprint] {
 				distinct = append(distinct, s)
@@ -141,9 +141,9 @@ func Readable(data string) (distinct []wire.Signer, failure error) {
 	return distinct, failure
 }
 
-// Unreadable returns the names of the files that make List fail.
-func Unreadable(data string) (names []string) {
-	for _, l := range lists {
+// UnreadableFiles returns the names of the files that make List fail.
+func UnreadableFiles(data string) (names []string) {
+	for _, l := range signersFiles {
 		if _, err := l.read(data); err != nil {
 			names = append(names, l.name)
 		}

@@ -109,7 +109,7 @@ func TestListNeverGrowsBeyondWhatCanBeRead(t *testing.T) {
 }
 
 // add gives the keys of a list their rights.
-func add(data string, text []byte, ordersOnly bool, number Number) ([]wire.Signer, error) {
+func add(data string, text []byte, ordersOnly bool, number ChangeNumber) ([]wire.Signer, error) {
 	keys, _, err := signerfile.Read(text)
 	if err != nil {
 		return nil, err

@@ -26,34 +26,34 @@ const teamLockTimeout = time.Minute
 type Change struct {
 	// TeamList is derived from the chain, if there is one. Its former keys then include all keys that no longer count.
 	signerfile.TeamList
-	kept []string
+	keptLogins []string
 }
 
 // Logins returns the list for authorized_keys, where an administrator can keep a former key.
 func (c Change) Logins() signerfile.TeamList {
 	list := c.TeamList
-	list.Former = slices.DeleteFunc(slices.Clone(list.Former), func(f string) bool { return slices.Contains(c.kept, f) })
+	list.Former = slices.DeleteFunc(slices.Clone(list.Former), func(f string) bool { return slices.Contains(c.keptLogins, f) })
 	return list
 }
 
 func changeOf(data string, before *teamlist.InForce, got teamlist.Received) Change {
 	c := Change{TeamList: got.List}
 	if got.InForce != nil {
-		c.kept = got.InForce.Head.Kept
+		c.keptLogins = got.InForce.Head.Kept
 	}
 	if before == nil {
 		return c
 	}
 
 	for _, key := range before.Keys {
-		if !has(c.Keys, key.Fingerprint) && !slices.Contains(c.Former, key.Fingerprint) {
+		if !hasKey(c.Keys, key.Fingerprint) && !slices.Contains(c.Former, key.Fingerprint) {
 			c.Former = append(c.Former, key.Fingerprint)
 		}
 	}
 
-	have, _ := Readable(data) // Sync reports the error
+	have, _ := ListReadable(data) // Sync reports the error
 	for _, fingerprint := range before.Lapsed {
-		if !has(c.Keys, fingerprint) && !hasFull(have, fingerprint) {
+		if !hasKey(c.Keys, fingerprint) && !hasFullSigner(have, fingerprint) {
 			c.Former = append(c.Former, fingerprint)
 		}
 	}
@@ -61,20 +61,20 @@ func changeOf(data string, before *teamlist.InForce, got teamlist.Received) Chan
 	return c
 }
 
-// UnderList runs change() if the machine accepts a list that a full signer has sent (R46, R49). "number" is that
+// WithTeamList runs change() if the machine accepts a list that a full signer has sent (R46, R49). "number" is that
 // of the order, or Now. For a step, it only stores the lists.
 //
 // A later list can arrive while the order waits, because each order brings its lists at once. The change then gets the list that
 // the machine holds. An earlier list is refused only if its sender could have known the later one.
-func UnderList(ctx context.Context, data string, sent signerfile.TeamList, number Number, change func(Change) error) error {
+func WithTeamList(ctx context.Context, data string, sent signerfile.TeamList, number ChangeNumber, change func(Change) error) error {
 	unlock, err := lockTeam(ctx, data)
 	if err != nil {
 		return err
 	}
 	defer unlock()
 
-	before := Chain(data)
-	last := readRecords(data)[sent.Team]
+	before := ReadChain(data)
+	last := readTeamRecords(data)[sent.Team]
 	got, err := teamlist.Receive(before, stagedLists(data), last, sent)
 	if errors.Is(err, signerfile.ErrOlderList) && before != nil && chainStoredAfter(data, number) {
 		inForce := before.Flat(before.Update(before.Head.Digest))
@@ -89,14 +89,14 @@ func UnderList(ctx context.Context, data string, sent signerfile.TeamList, numbe
 		return storeStaged(data, got.Staged)
 	}
 
-	unrecorded := recordNumber(data, got.List) // the keys change even without the record
+	unrecorded := recordListNumber(data, got.List) // the keys change even without the record
 	return errors.Join(change(changeOf(data, before, got)), unrecorded, storeChain(data, before, got.InForce))
 }
 
 // lockTeam keeps apart two orders that arrive together.
 func lockTeam(ctx context.Context, data string) (unlock func() error, err error) {
 	var lock *os.File
-	err = reserve.Retry(data, func() (err error) {
+	err = reserve.RetryFreeingSlots(data, func() (err error) {
 		lock, err = os.OpenFile(filepath.Join(data, agentpath.TeamListFile+".lock"), os.O_RDWR|os.O_CREATE, 0o600)
 		return err
 	})
@@ -112,17 +112,17 @@ func lockTeam(ctx context.Context, data string) (unlock func() error, err error)
 	return lock.Close, nil
 }
 
-// readRecords returns the record of each team, by its ID. A damaged file counts as empty, because it must not prevent a
+// readTeamRecords returns the record of each team, by its ID. A damaged file counts as empty, because it must not prevent a
 // removal. The record of removals still refuses a delayed order.
-func readRecords(data string) (records map[string]signerfile.TeamRecord) {
+func readTeamRecords(data string) (records map[string]signerfile.TeamRecord) {
 	if durable.ReadJSON(filepath.Join(data, agentpath.TeamListFile), &records) != nil || records == nil {
 		return map[string]signerfile.TeamRecord{}
 	}
 	return records
 }
 
-func recordNumber(data string, list signerfile.TeamList) error {
-	records := readRecords(data)
+func recordListNumber(data string, list signerfile.TeamList) error {
+	records := readTeamRecords(data)
 	records[list.Team] = list.Record()
 	text, err := json.Marshal(records)
 	if err != nil {
@@ -135,7 +135,7 @@ func recordNumber(data string, list signerfile.TeamList) error {
 //
 // It adds before it removes, and removes nothing unless a full signer remains. A key that cannot be added does not
 // prevent a removal.
-func Sync(data string, list signerfile.TeamList, exact bool, number Number) (added, removed []wire.Signer, err error) {
+func Sync(data string, list signerfile.TeamList, exact bool, number ChangeNumber) (added, removed []wire.Signer, err error) {
 	have, err := List(data)
 	if err != nil {
 		return nil, nil, err
@@ -161,7 +161,7 @@ func Sync(data string, list signerfile.TeamList, exact bool, number Number) (add
 		switch {
 		case slices.Contains(list.Former, s.Fingerprint):
 			removed = append(removed, s)
-		case exact && !has(list.Keys, s.Fingerprint):
+		case exact && !hasKey(list.Keys, s.Fingerprint):
 			removed = append(removed, s)
 			unwanted = append(unwanted, s.Fingerprint)
 		case s.Kind() == wire.SignerFull:

@@ -35,8 +35,8 @@ func (m *teamMachine) withoutIra(number int64) signerfile.TeamList {
 	return signerfile.TeamList{Team: "T", Number: number, Keys: []wire.Signer{m.dana}, Former: []string{m.ira.Fingerprint}}
 }
 
-func (m *teamMachine) sync(list signerfile.TeamList, exact bool, number Number) error {
-	return UnderList(m.t.Context(), m.data, list, number, func(c Change) error {
+func (m *teamMachine) sync(list signerfile.TeamList, exact bool, number ChangeNumber) error {
+	return WithTeamList(m.t.Context(), m.data, list, number, func(c Change) error {
 		_, _, err := Sync(m.data, c.TeamList, exact, number)
 		return err
 	})

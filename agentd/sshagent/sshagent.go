@@ -22,8 +22,8 @@ const (
 	// answerTimeout is the timeout for one request. It leaves time for a person to confirm the request or
 	// touch a hardware key.
 	answerTimeout = 2 * time.Minute
-	// maxPrograms limits the number of open connections to one socket.
-	maxPrograms = 256
+	// maxConns limits the number of open connections to one socket.
+	maxConns = 256
 )
 
 // Sockets holds the sockets of all sessions. The zero value is ready to use.
@@ -41,8 +41,8 @@ type listener struct {
 
 // Lender is a client that forwards ("lends") its ssh-agent to a session.
 type Lender struct {
-	requests chan request
-	gone     chan struct{}
+	requests     chan request
+	disconnected chan struct{}
 }
 
 type request struct {
@@ -70,18 +70,18 @@ func (s *Sockets) Open(path string) (_ *Lender, leave func(), err error) {
 		l.wg.Go(func() { s.accept(ctx, l) })
 	}
 
-	lender := &Lender{requests: make(chan request), gone: make(chan struct{})}
+	lender := &Lender{requests: make(chan request), disconnected: make(chan struct{})}
 	l.lenders = append(l.lenders, lender)
 	return lender, func() {
-		close(lender.gone)
-		if s.remove(path, lender) {
+		close(lender.disconnected)
+		if s.removeLender(path, lender) {
 			l.wg.Wait()
 		}
 	}, nil
 }
 
-// remove removes a lender. If no lender is left, it closes the socket and returns true.
-func (s *Sockets) remove(path string, lender *Lender) (last bool) {
+// removeLender removes a lender. If no lender is left, it closes the socket and returns true.
+func (s *Sockets) removeLender(path string, lender *Lender) (last bool) {
 	s.mu.Lock()
 	defer s.mu.Unlock()
 	l := s.byPath[path]
@@ -95,7 +95,7 @@ func (s *Sockets) remove(path string, lender *Lender) (last bool) {
 }
 
 func (s *Sockets) accept(ctx context.Context, l *listener) {
-	slots := make(chan struct{}, maxPrograms)
+	slots := make(chan struct{}, maxConns)
 	for {
 		slots <- struct{}{}
 		c, ok := socket.Accept(l)
@@ -111,14 +111,14 @@ func (s *Sockets) accept(ctx context.Context, l *listener) {
 				if err != nil {
 					return
 				}
-				c.Write(s.ask(l, m)) // a write error makes the next read fail
+				c.Write(s.forwardRequest(l, m)) // a write error makes the next read fail
 			}
 		})
 	}
 }
 
-// ask sends a request to the lenders, newest first, and returns the first answer.
-func (s *Sockets) ask(l *listener, message []byte) []byte {
+// forwardRequest sends a request to the lenders, newest first, and returns the first answer.
+func (s *Sockets) forwardRequest(l *listener, message []byte) []byte {
 	s.mu.Lock()
 	lenders := slices.Clone(l.lenders)
 	s.mu.Unlock()
@@ -130,7 +130,7 @@ func (s *Sockets) ask(l *listener, message []byte) []byte {
 			if answer := <-r.answer; answer != nil {
 				return answer
 			}
-		case <-lender.gone:
+		case <-lender.disconnected:
 		}
 	}
 

@@ -2,5 +2,5 @@
 
 package statebackup
 
-// born returns 0. The file system of a Mac does not reuse inode numbers, so these are enough.
-func born(string) int64 { return 0 }
+// birthTime returns 0. The file system of a Mac does not reuse inode numbers, so these are enough.
+func birthTime(string) int64 { return 0 }

@@ -22,8 +22,8 @@ const Suffix = ".copy"
 // maxFile limits an original, in bytes.
 const maxFile = 1 << 20
 
-// version is one state of a file. A copy holds it as a line of JSON, after a line with the digest of that line.
-type version struct {
+// fileState is one state of a file. A copy holds it as a line of JSON, after a line with the digest of that line.
+type fileState struct {
 	Content   []byte `json:"content"`
 	Inode     uint64 `json:"inode"`
 	Born      int64  `json:"born"`      // tells apart two files that got the same inode number
@@ -36,15 +36,15 @@ func digest(b []byte) string {
 	return hex.EncodeToString(sum[:])
 }
 
-func (v *version) encode() []byte {
+func (v *fileState) encode() []byte {
 	line, _ := json.Marshal(v) // cannot fail for these types
 	return fmt.Appendf(nil, "%s\n%s", digest(line), line)
 }
 
 // decode returns nil for a damaged copy.
-func decode(b []byte) *version {
+func decode(b []byte) *fileState {
 	sum, line, _ := bytes.Cut(b, []byte("\n"))
-	v := new(version)
+	v := new(fileState)
 	if string(sum) != digest(line) || json.Unmarshal(line, v) != nil {
 		return nil
 	}
@@ -52,7 +52,7 @@ func decode(b []byte) *version {
 }
 
 // readCopy returns nil if the file has no usable copy.
-func readCopy(file string) *version {
+func readCopy(file string) *fileState {
 	b, err := durable.ReadPrivate(file+Suffix, 2*maxFile)
 	if err != nil {
 		return nil
@@ -61,7 +61,7 @@ func readCopy(file string) *version {
 }
 
 // readOriginal returns nil if the file is missing.
-func readOriginal(file string) (*version, error) {
+func readOriginal(file string) (*fileState, error) {
 	info, err := os.Stat(file)
 	if errors.Is(err, fs.ErrNotExist) {
 		return nil, nil
@@ -70,7 +70,7 @@ func readOriginal(file string) (*version, error) {
 		return nil, err
 	}
 
-	v := &version{Born: born(file), Changed: info.ModTime().UnixNano()}
+	v := &fileState{Born: birthTime(file), Changed: info.ModTime().UnixNano()}
 	v.Content, err = durable.ReadPrivate(file, maxFile)
 	if errors.Is(err, syscall.EIO) || errors.Is(err, syscall.EBADMSG) { // a bad block, or the file system's own checksum
 		v.Content, err = nil, nil
@@ -101,12 +101,12 @@ func digestOfFiles(data string, names []string) (string, error) {
 	return digest(sums), nil
 }
 
-func (v *version) sameFile(o *version) bool {
+func (v *fileState) sameFile(o *fileState) bool {
 	return (v.Inode == o.Inode && v.Born == o.Born) || v.Changed == o.Changed
 }
 
-// flippedFrom reports whether v is the same file as `good`, and differs from it in exactly one bit.
-func (v *version) flippedFrom(good *version) bool {
+// isBitFlipOf reports whether v is the same file as `good`, and differs from it in exactly one bit.
+func (v *fileState) isBitFlipOf(good *fileState) bool {
 	if !v.sameFile(good) || len(v.Content) != len(good.Content) {
 		return false
 	}
@@ -117,8 +117,8 @@ func (v *version) flippedFrom(good *version) bool {
 	return flipped == 1
 }
 
-// cutFrom reports whether v is the same file as `good`, and lacks more of its end than white space.
-func (v *version) cutFrom(good *version) bool {
+// isTruncationOf reports whether v is the same file as `good`, and lacks more of its end than white space.
+func (v *fileState) isTruncationOf(good *fileState) bool {
 	rest, begins := bytes.CutPrefix(good.Content, v.Content)
 	return v.sameFile(good) && begins && len(bytes.TrimSpace(rest)) > 0
 }

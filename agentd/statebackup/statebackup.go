@@ -11,8 +11,8 @@ import (
 
 // File describes a file that has a copy.
 type File struct {
-	Name  string
-	Valid func(content []byte) bool
+	Name    string
+	IsValid func(content []byte) bool
 	// Witnesses are the files of which one changes whenever a program replaces or removes this file.
 	Witnesses []string
 	// ReportOnly means that the copy only shows damage, and never replaces the file.
@@ -22,7 +22,7 @@ type File struct {
 	Optional bool
 }
 
-// Result names the files that Keep has found damaged.
+// Result names the files that RepairAndRefresh has found damaged.
 type Result struct {
 	Repaired []string
 	Damaged  []string // files with ReportOnly; they stay in this list until a program replaces them
@@ -31,27 +31,27 @@ type Result struct {
 type action int
 
 const (
-	leave action = iota
-	refresh
-	forget
-	repair
-	report
+	actionNone action = iota
+	actionRefresh
+	actionDeleteCopy
+	actionRepair
+	actionReport
 )
 
-// finding is what Keep does about one file.
+// finding is what RepairAndRefresh does about one file.
 type finding struct {
 	File
 	action         action
-	original, copy *version
+	original, copy *fileState
 }
 
-// Keep repairs the damaged files in the directory `data`, and updates the copies of the others. It calls lock() only if
+// RepairAndRefresh repairs the damaged files in the directory `data`, and updates the copies of the others. It calls lock() only if
 // it must write. That lock must exclude the programs that change a file together with its witness. An error about one file
 // does not keep it from the others.
-func Keep(data string, files []File, lock func() (unlock func(), err error)) (Result, error) {
+func RepairAndRefresh(data string, files []File, lock func() (unlock func(), err error)) (Result, error) {
 	findings, err := examineAll(data, files)
 	for _, f := range findings {
-		if f.action == leave || f.action == report {
+		if f.action == actionNone || f.action == actionReport {
 			continue
 		}
 		unlock, lockErr := lock()
@@ -65,13 +65,13 @@ func Keep(data string, files []File, lock func() (unlock func(), err error)) (Re
 
 	var result Result
 	for _, f := range findings {
-		failure := f.carryOut(filepath.Join(data, f.Name))
+		failure := f.apply(filepath.Join(data, f.Name))
 		switch {
 		case failure != nil:
 			err = errors.Join(err, fmt.Errorf("%s: %w", f.Name, failure))
-		case f.action == repair:
+		case f.action == actionRepair:
 			result.Repaired = append(result.Repaired, f.Name)
-		case f.action == report:
+		case f.action == actionReport:
 			result.Damaged = append(result.Damaged, f.Name)
 		}
 	}
@@ -95,7 +95,7 @@ func examineAll(data string, files []File) (findings []finding, failures error) 
 
 	if len(missing) > 1 {
 		for _, i := range missing {
-			findings[i].action = forget
+			findings[i].action = actionDeleteCopy
 		}
 	}
 
@@ -119,37 +119,37 @@ func examine(data string, file File) (f finding, err error) {
 	}
 
 	now, was := f.original, f.copy
-	valid := now != nil && file.Valid(now.Content)
-	corrupted := valid && was != nil && (now.flippedFrom(was) || now.cutFrom(was))
+	valid := now != nil && file.IsValid(now.Content)
+	corrupted := valid && was != nil && (now.isBitFlipOf(was) || now.isTruncationOf(was))
 	intact := valid && !corrupted
 	switch {
 	case intact:
 		now.Witnesses = witnesses
 		sameFile := was != nil && now.Inode == was.Inode && now.Born == was.Born
 		if !sameFile || !bytes.Equal(now.Content, was.Content) || now.Witnesses != was.Witnesses {
-			f.action = refresh
+			f.action = actionRefresh
 		}
 	case was == nil:
 	case file.ReportOnly && len(bytes.TrimSpace(was.Content)) == 0 && now == nil:
-		f.action = forget // nothing was lost
+		f.action = actionDeleteCopy // nothing was lost
 	case file.ReportOnly:
-		f.action = report
+		f.action = actionReport
 	case was.Witnesses != witnesses, file.Optional && (now == nil || !now.sameFile(was)):
-		f.action = forget
+		f.action = actionDeleteCopy
 	default:
-		f.action = repair
+		f.action = actionRepair
 	}
 
 	return f, nil
 }
 
-func (f finding) carryOut(path string) error {
+func (f finding) apply(path string) error {
 	switch f.action {
-	case refresh:
+	case actionRefresh:
 		return durable.WriteFile(path+Suffix, f.original.encode(), 0o600)
-	case forget:
+	case actionDeleteCopy:
 		return durable.Remove(path + Suffix)
-	case repair:
+	case actionRepair:
 		if err := durable.WriteFile(path, f.copy.Content, 0o600); err != nil {
 			return err
 		}
@@ -164,12 +164,12 @@ func (f finding) carryOut(path string) error {
 	return nil
 }
 
-// Flipped reports whether a bit of the file has flipped since its copy was made.
-func Flipped(file string) bool {
+// HasBitFlip reports whether a bit of the file has flipped since its copy was made.
+func HasBitFlip(file string) bool {
 	now, err := readOriginal(file)
 	was := readCopy(file)
-	return err == nil && now != nil && was != nil && now.flippedFrom(was)
+	return err == nil && now != nil && was != nil && now.isBitFlipOf(was)
 }
 
-// Forget deletes the copy of a file, so that its present state counts as intact.
-func Forget(file string) error { return durable.Remove(file + Suffix) }
+// DeleteCopy deletes the copy of a file, so that its present state counts as intact.
+func DeleteCopy(file string) error { return durable.Remove(file + Suffix) }

@@ -19,10 +19,10 @@ type directory struct {
 const first = `{"port":3128}`
 
 var files = []File{
-	{Name: "a", Valid: json.Valid, Witnesses: []string{"a.previous"}},
-	{Name: "b", Valid: json.Valid},
-	{Name: "list", Valid: func([]byte) bool { return true }, ReportOnly: true},
-	{Name: "setting", Valid: json.Valid, Optional: true},
+	{Name: "a", IsValid: json.Valid, Witnesses: []string{"a.previous"}},
+	{Name: "b", IsValid: json.Valid},
+	{Name: "list", IsValid: func([]byte) bool { return true }, ReportOnly: true},
+	{Name: "setting", IsValid: json.Valid, Optional: true},
 }
 
 func newDirectory(t *testing.T) directory {
@@ -57,7 +57,7 @@ func (d directory) read(name string) string {
 }
 
 func (d directory) keep() Result {
-	result, err := Keep(d.path, files, func() (func(), error) { return func() {}, nil })
+	result, err := RepairAndRefresh(d.path, files, func() (func(), error) { return func() {}, nil })
 	d.check(err)
 	return result
 }
@@ -141,7 +141,7 @@ func TestOptionalFileIsRepairedButNeverBroughtBack(t *testing.T) {
 }
 
 func FuzzDamagedCopyIsNotUsed(f *testing.F) {
-	good := (&version{Content: []byte(first)}).encode()
+	good := (&fileState{Content: []byte(first)}).encode()
 	f.Add(good)
 	f.Add(good[:len(good)/2])
 	f.Add(bytes.Replace(good, []byte("eyJ"), []byte("eyK"), 1))

@@ -12,7 +12,7 @@ import (
 func TestLatchIsFlushed(t *testing.T) { // R29
 	flushtest.Run(t, func(disk *flushtest.Disk) {
 		dir := disk.Watch(t.TempDir())
-		latch := Latch{permanentPath: dir + "/latch", temporary: t.TempDir() + "/latch"}
+		latch := Latch{permanentPath: dir + "/latch", fallbackPath: t.TempDir() + "/latch"}
 		if err := latch.Set(); err != nil {
 			t.Fatal(err)
 		}

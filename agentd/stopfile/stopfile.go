@@ -23,18 +23,18 @@ import (
 
 // Latch is a flag that is on while its file exists in either the data directory or the fallback directory.
 type Latch struct {
-	dirs                           agentpath.Dirs
-	permanentPath, temporary, word string
+	dirs                                   agentpath.Dirs
+	permanentPath, fallbackPath, stateName string
 }
 
 // Stop returns the latch that keeps the agent stopped.
-func Stop(d agentpath.Dirs) Latch { return at(d, agentpath.LatchFile, "stopped") }
+func Stop(d agentpath.Dirs) Latch { return newLatch(d, agentpath.LatchFile, "stopped") }
 
 // Drain returns the latch that keeps the agent from starting sessions.
-func Drain(d agentpath.Dirs) Latch { return at(d, agentpath.DrainFile, "drained") }
+func Drain(d agentpath.Dirs) Latch { return newLatch(d, agentpath.DrainFile, "drained") }
 
-func at(d agentpath.Dirs, name, word string) Latch {
-	return Latch{d, filepath.Join(d.Data, name), filepath.Join(d.Fallback(runtime.GOOS), name), word}
+func newLatch(d agentpath.Dirs, name, stateName string) Latch {
+	return Latch{d, filepath.Join(d.Data, name), filepath.Join(d.Fallback(runtime.GOOS), name), stateName}
 }
 
 // Set turns the latch on.
@@ -43,14 +43,14 @@ func (l Latch) Set() error {
 	if err == nil || exists(l.permanentPath) {
 		return nil
 	}
-	if _, unusable := installation.PrepareFallback(l.dirs); unusable != nil || l.write(l.temporary) != nil {
-		return fmt.Errorf("cannot record that the agent is %s: %w", l.word, err)
+	if _, unusable := installation.PrepareFallback(l.dirs); unusable != nil || l.write(l.fallbackPath) != nil {
+		return fmt.Errorf("cannot record that the agent is %s: %w", l.stateName, err)
 	}
 	return nil
 }
 
 func (l Latch) write(path string) error {
-	err := durable.WriteFile(path, []byte(l.word+" by a person at "+time.Now().UTC().Format(time.RFC3339)+"\n"), 0o600)
+	err := durable.WriteFile(path, []byte(l.stateName+" by a person at "+time.Now().UTC().Format(time.RFC3339)+"\n"), 0o600)
 	if err != nil && os.WriteFile(path, nil, 0o600) == nil { // an empty file needs no disk block
 		durable.SyncDir(filepath.Dir(path))
 		return nil
@@ -61,19 +61,19 @@ func (l Latch) write(path string) error {
 // Clear turns the latch off.
 func (l Latch) Clear() error {
 	// Remove the temporary file first. A concurrent Persist then finds it missing and undoes its own write.
-	for _, path := range []string{l.temporary, l.permanentPath} {
-		if path == l.temporary && installation.CheckPrivate(filepath.Dir(path)) != nil {
+	for _, path := range []string{l.fallbackPath, l.permanentPath} {
+		if path == l.fallbackPath && installation.CheckPrivate(filepath.Dir(path)) != nil {
 			continue // a file in a directory that is not private is not a latch, and must not prevent a start
 		}
 		if err := durable.Remove(path); err != nil && exists(path) {
-			return fmt.Errorf("cannot record that the agent is no longer %s: %w; log in with ssh, and make the directory writable first", l.word, err)
+			return fmt.Errorf("cannot record that the agent is no longer %s: %w; log in with ssh, and make the directory writable first", l.stateName, err)
 		}
 	}
 	return nil
 }
 
-// Present reports whether the latch is on. If the directories cannot be read, it assumes that the latch is off.
-func (l Latch) Present() bool { return l.inFallback() || exists(l.permanentPath) }
+// IsSet reports whether the latch is on. If the directories cannot be read, it assumes that the latch is off.
+func (l Latch) IsSet() bool { return l.inFallback() || exists(l.permanentPath) }
 
 // Temporary reports whether the latch exists only in the fallback directory, which a reboot empties.
 // The service manager does not see such a latch.
@@ -82,13 +82,13 @@ func (l Latch) Temporary() bool { return l.inFallback() && !exists(l.permanentPa
 // inFallback reports whether the latch file exists in the fallback directory. It ignores a file owned by another
 // account, because the directory may be under /tmp, where anyone can create files.
 func (l Latch) inFallback() bool {
-	_, err := durable.ReadPrivate(l.temporary, 256)
-	return err == nil && installation.CheckPrivate(filepath.Dir(l.temporary)) == nil
+	_, err := durable.ReadPrivate(l.fallbackPath, 256)
+	return err == nil && installation.CheckPrivate(filepath.Dir(l.fallbackPath)) == nil
 }
 
 // Persist moves a temporary latch to the data directory if that directory has become writable.
 func (l Latch) Persist() {
-	if l.Temporary() && l.write(l.permanentPath) == nil && os.IsNotExist(os.Remove(l.temporary)) {
+	if l.Temporary() && l.write(l.permanentPath) == nil && os.IsNotExist(os.Remove(l.fallbackPath)) {
 		durable.Remove(l.permanentPath) // the temporary file is gone, so a person has cleared the latch meanwhile: undo the write
 	}
 }

@@ -14,8 +14,8 @@ func TestTemporaryLatchMovesToRepairedDisk(t *testing.T) { // R29
 	l := Stop(d)
 	expect := func(when string, err error, present, temporary bool) {
 		t.Helper()
-		if l.Persist(); err != nil || l.Present() != present || l.Temporary() != temporary {
-			t.Errorf("%s: present %v, temporary %v, error %v", when, l.Present(), l.Temporary(), err)
+		if l.Persist(); err != nil || l.IsSet() != present || l.Temporary() != temporary {
+			t.Errorf("%s: present %v, temporary %v, error %v", when, l.IsSet(), l.Temporary(), err)
 		}
 	}
 
@@ -46,7 +46,7 @@ func TestLatchInOpenFallbackDirectoryDoesNotCount(t *testing.T) { // R29
 	if err := os.Chmod(dir, 0o777); err != nil {
 		t.Fatal(err)
 	}
-	if l.Present() || l.Set() == nil {
+	if l.IsSet() || l.Set() == nil {
 		t.Error("a directory that other accounts can write is used")
 	}
 }

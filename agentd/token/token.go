@@ -25,22 +25,22 @@ const maxTokens = 512
 
 // Set is the set of valid tokens. It is safe for concurrent use.
 type Set struct {
-	mu   sync.Mutex
-	list []entry
+	mu      sync.Mutex
+	entries []entry
 }
 
 type entry struct {
-	digest secret.Digest
-	until  time.Time
+	digest    secret.Digest
+	expiresAt time.Time
 	Grant
 }
 
 // Grant holds the scope and the login environment of a token.
 type Grant struct {
-	Scope string         // the workspace to which the token is limited, or "" for no limit
-	Login *wire.SSHLogin // may be nil; read-only
-	Relay string         // the session of the relay over which the token was created, or ""
-	By    wire.Actor
+	Scope        string         // the workspace to which the token is limited, or "" for no limit
+	Login        *wire.SSHLogin // may be nil; read-only
+	RelaySession string         // the session of the relay over which the token was created, or ""
+	By           wire.Actor
 }
 
 // Mint creates a token with the given lifetime. If `lifetime` is 0, it uses defaultLifetime.
@@ -57,33 +57,33 @@ func (s *Set) Mint(lifetime time.Duration, g Grant) (secret.Text, time.Time) {
 	defer s.mu.Unlock()
 
 	s.prune(now)
-	if len(s.list) >= maxTokens {
+	if len(s.entries) >= maxTokens {
 		first := 0
-		for i := range s.list {
-			if s.list[i].until.Before(s.list[first].until) {
+		for i := range s.entries {
+			if s.entries[i].expiresAt.Before(s.entries[first].expiresAt) {
 				first = i
 			}
 		}
-		s.list = append(s.list[:first], s.list[first+1:]...)
+		s.entries = append(s.entries[:first], s.entries[first+1:]...)
 	}
 
-	if i := slices.IndexFunc(s.list, func(o entry) bool { return reflect.DeepEqual(o.Login, e.Login) }); i >= 0 {
-		e.Login = s.list[i].Login // most tokens have identical login environments, so share one copy
+	if i := slices.IndexFunc(s.entries, func(o entry) bool { return reflect.DeepEqual(o.Login, e.Login) }); i >= 0 {
+		e.Login = s.entries[i].Login // most tokens have identical login environments, so share one copy
 	}
 
-	s.list = append(s.list, e)
-	return t, e.until
+	s.entries = append(s.entries, e)
+	return t, e.expiresAt
 }
 
 func (s *Set) prune(now time.Time) {
-	kept := s.list[:0]
-	for _, e := range s.list {
-		if now.Before(e.until) {
+	kept := s.entries[:0]
+	for _, e := range s.entries {
+		if now.Before(e.expiresAt) {
 			kept = append(kept, e)
 		}
 	}
-	clear(s.list[len(kept):])
-	s.list = kept
+	clear(s.entries[len(kept):])
+	s.entries = kept
 }
 
 // Check reports whether the token is valid, and returns its grant. It always compares all stored digests, so
@@ -94,31 +94,31 @@ func (s *Set) Check(t secret.Text) (g Grant, valid bool) {
 	defer s.mu.Unlock()
 
 	s.prune(time.Now())
-	digests := make([]secret.Digest, len(s.list))
-	for i := range s.list {
-		digests[i] = s.list[i].digest
+	digests := make([]secret.Digest, len(s.entries))
+	for i := range s.entries {
+		digests[i] = s.entries[i].digest
 	}
 
 	if i := secret.Match(d, digests...); i >= 0 && !t.Empty() {
-		return s.list[i].Grant, true
+		return s.entries[i].Grant, true
 	}
 
 	return Grant{}, false
 }
 
-// Revoke revokes all tokens that are limited to the workspace `scope`.
-func (s *Set) Revoke(scope string) {
+// RevokeScope revokes all tokens that are limited to the workspace `scope`.
+func (s *Set) RevokeScope(scope string) {
 	s.mu.Lock()
 	defer s.mu.Unlock()
-	s.list = slices.DeleteFunc(s.list, func(e entry) bool { return e.Scope == scope })
+	s.entries = slices.DeleteFunc(s.entries, func(e entry) bool { return e.Scope == scope })
 }
 
 // RevokeAll revokes all tokens and returns how many there were.
 func (s *Set) RevokeAll() int {
 	s.mu.Lock()
 	defer s.mu.Unlock()
-	n := len(s.list)
-	clear(s.list)
-	s.list = nil
+	n := len(s.entries)
+	clear(s.entries)
+	s.entries = nil
 	return n
 }

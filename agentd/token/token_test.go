@@ -46,7 +46,7 @@ func TestTokenKeepsItsGrantUntilRevoked(t *testing.T) { // R31, R33
 	expect("workspace token", site, "site", true)
 	expect("token of another run", foreign, "", false)
 	expect("empty token", secret.Of(""), "", false)
-	s.Revoke("site")
+	s.RevokeScope("site")
 	expect("revoked workspace token", site, "", false)
 	expect("full token", full, "", true)
 	s.RevokeAll()

@@ -2,8 +2,8 @@
 
 package watch
 
-// begin starts a scan by watching the target's directory.
-func begin(t *Target) (scan, error) {
+// startScan starts a scan by watching the target's directory.
+func startScan(t *Target) (scan, error) {
 	l, err := newNameScan(t)
 	if err != nil {
 		return nil, err

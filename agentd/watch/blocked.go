@@ -12,36 +12,38 @@ import (
 // it cannot open, such as the dangling symbolic link that Emacs uses as a lock, and reports nothing about the names
 // after it. Such a directory is "blocked". A nameScan lists blocked directories itself, every existsInterval.
 
-// blocks reports whether fsnotify stops at this entry.
-func blocks(at string) bool { return unix.Access(at, unix.R_OK) != nil }
+// stopsFsnotify reports whether fsnotify stops at this entry.
+func stopsFsnotify(at string) bool { return unix.Access(at, unix.R_OK) != nil }
 
-// remember records that the client knows of an entry.
-func (l *nameScan) remember(at string) {
+// markReported records that the client knows of an entry.
+func (l *nameScan) markReported(at string) {
 	dir := filepath.Dir(at)
-	if l.entries[dir] == nil {
-		l.entries[dir] = map[string]bool{}
+	if l.namesByDir[dir] == nil {
+		l.namesByDir[dir] = map[string]bool{}
 	}
-	l.entries[dir][filepath.Base(at)] = true
-	if blocks(at) {
-		l.blocked[dir] = true
+	l.namesByDir[dir][filepath.Base(at)] = true
+	if stopsFsnotify(at) {
+		l.blockedDirs[dir] = true
 	}
 }
 
-// knows reports whether the client knows of an entry.
-func (l *nameScan) knows(at string) bool { return l.entries[filepath.Dir(at)][filepath.Base(at)] }
+// wasReported reports whether the client knows of an entry.
+func (l *nameScan) wasReported(at string) bool {
+	return l.namesByDir[filepath.Dir(at)][filepath.Base(at)]
+}
 
-// listBlocked reports the entries that have come and gone in blocked directories.
-func (l *nameScan) listBlocked() error {
-	for dir := range l.blocked {
-		if err := l.listAgain(dir); err != nil {
+// rescanBlocked reports the entries that have come and gone in blocked directories.
+func (l *nameScan) rescanBlocked() error {
+	for dir := range l.blockedDirs {
+		if err := l.rescanDir(dir); err != nil {
 			return err
 		}
 	}
 	return nil
 }
 
-func (l *nameScan) listAgain(dir string) error {
-	delete(l.blocked, dir)
+func (l *nameScan) rescanDir(dir string) error {
+	delete(l.blockedDirs, dir)
 	entries, err := os.ReadDir(dir)
 	if err != nil {
 		return nil // the watch of the parent directory reports the change
@@ -51,20 +53,20 @@ func (l *nameScan) listAgain(dir string) error {
 	for _, e := range entries {
 		present[e.Name()] = true
 		at := filepath.Join(dir, e.Name())
-		if l.knows(at) {
-			l.remember(at)
+		if l.wasReported(at) {
+			l.markReported(at)
 			continue
 		}
 
 		if e.Type().IsRegular() {
-			l.notify.Add(at) // fsnotify has not opened the file; if that fails, only its later changes are missed
+			l.watcher.Add(at) // fsnotify has not opened the file; if that fails, only its later changes are missed
 		}
-		if err := l.found(at, e.IsDir()); err != nil {
+		if err := l.handleListedEntry(at, e.IsDir()); err != nil {
 			return err
 		}
 	}
 
-	for name := range l.entries[dir] {
+	for name := range l.namesByDir[dir] {
 		if present[name] {
 			continue
 		}

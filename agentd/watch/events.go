@@ -11,63 +11,63 @@ import (
 )
 
 const (
-	// maxUnsent limits the events that are waiting to be sent. maxKept limits the events that are kept after
-	// sending, in case the reader reconnects. maxKept exceeds the data that can be in flight on a connection.
+	// maxUnsent limits the events that are waiting to be sent. maxRetained limits the events that are kept after
+	// sending, in case the reader reconnects. maxRetained exceeds the data that can be in flight on a connection.
 	// Both limits are in bytes of encoded events.
-	maxUnsent = 2 << 20
-	maxKept   = 4 << 20
-	// lineCost is the memory overhead per stored event, in bytes.
-	lineCost = 32
+	maxUnsent   = 2 << 20
+	maxRetained = 4 << 20
+	// eventOverhead is the memory overhead per stored event, in bytes.
+	eventOverhead = 32
 )
 
-// errReplaced is returned to a reader that was disconnected, usually because another reader has
+// errReaderReplaced is returned to a reader that was disconnected, usually because another reader has
 // replaced it.
-var errReplaced = errors.New("this connection no longer receives events from the watch")
+var errReaderReplaced = errors.New("this connection no longer receives events from the watch")
 
-// events is the queue between a watch and its reader. It holds encoded events, whose numbers start at 1. The
+// eventQueue is the queue between a watch and its reader. It holds encoded events, whose numbers start at 1. The
 // append method waits for the reader when the queue is full, so no event is dropped before it was sent.
-type events struct {
-	id string
+type eventQueue struct {
+	watchID string
 
-	mu      sync.Mutex
-	lines   [][]byte // the stored events, the oldest first
-	first   uint64
-	next    uint64 // number of the next event for the reader
-	unsent  int
-	kept    int
-	last    key // key of the last event
-	reader  int // number of the current reader
-	ended   bool
-	changed chan struct{} // closed and replaced at every change
+	mu            sync.Mutex
+	lines         [][]byte // the stored events, the oldest first
+	firstSeq      uint64
+	nextSeq       uint64 // number of the next event for the reader
+	unsentBytes   int
+	retainedBytes int
+	lastKey       eventKey // key of the last event
+	readerID      int      // number of the current reader
+	ended         bool
+	changed       chan struct{} // closed and replaced at every change
 }
 
-// key is used to detect duplicates: consecutive events with equal keys report the same change.
-type key struct {
+// eventKey is used to detect duplicates: consecutive events with equal keys report the same change.
+type eventKey struct {
 	event string
 	path  wire.Bytes
 }
 
-func newEvents(id string) *events {
-	return &events{id: id, first: 1, next: 1, changed: make(chan struct{})}
+func newEventQueue(id string) *eventQueue {
+	return &eventQueue{watchID: id, firstSeq: 1, nextSeq: 1, changed: make(chan struct{})}
 }
 
-func (e *events) notify() {
+func (e *eventQueue) notify() {
 	close(e.changed)
 	e.changed = make(chan struct{})
 }
 
 // append adds an event. If the queue is full, it blocks until there is space and returns waited=true. It skips
 // a duplicate of the previous event if that event is still unsent.
-func (e *events) append(ctx context.Context, ev wire.WatchEvent) (waited bool, err error) {
-	k := key{ev.Event, ev.Path}
+func (e *eventQueue) append(ctx context.Context, ev wire.WatchEvent) (waited bool, err error) {
+	k := eventKey{ev.Event, ev.Path}
 	repeats := ev.Event == wire.WatchModified || ev.Event == wire.WatchAttributes
 	for {
 		e.mu.Lock()
-		if repeats && k == e.last && e.next < e.first+uint64(len(e.lines)) {
+		if repeats && k == e.lastKey && e.nextSeq < e.firstSeq+uint64(len(e.lines)) {
 			e.mu.Unlock()
 			return waited, nil
 		}
-		if e.unsent < maxUnsent {
+		if e.unsentBytes < maxUnsent {
 			break
 		}
 		changed := e.changed
@@ -82,21 +82,21 @@ func (e *events) append(ctx context.Context, ev wire.WatchEvent) (waited bool, e
 	}
 	defer e.mu.Unlock()
 
-	ev.Token = e.id + "." + strconv.FormatUint(e.first+uint64(len(e.lines)), 10)
+	ev.Token = e.watchID + "." + strconv.FormatUint(e.firstSeq+uint64(len(e.lines)), 10)
 	line, err := json.Marshal(ev)
 	if err != nil {
 		return waited, err
 	}
 
 	e.lines = append(e.lines, append(line, '\n'))
-	e.unsent += len(line) + lineCost
-	e.last = k
+	e.unsentBytes += len(line) + eventOverhead
+	e.lastKey = k
 	e.notify()
 	return waited, nil
 }
 
 // end marks the end of the event stream and wakes a waiting reader.
-func (e *events) end() {
+func (e *eventQueue) end() {
 	e.mu.Lock()
 	defer e.mu.Unlock()
 	e.ended = true
@@ -105,49 +105,49 @@ func (e *events) end() {
 
 // attach registers the caller as the queue's only reader. `after` is the number of the last event that the
 // caller has received. If the following events are no longer available, attach returns false.
-func (e *events) attach(after uint64) (reader int, ok bool) {
+func (e *eventQueue) attach(after uint64) (reader int, ok bool) {
 	e.mu.Lock()
 	defer e.mu.Unlock()
 
-	end := e.first + uint64(len(e.lines))
-	if after+1 < e.first || after+1 > end || after+1 > e.next {
+	end := e.firstSeq + uint64(len(e.lines))
+	if after+1 < e.firstSeq || after+1 > end || after+1 > e.nextSeq {
 		return 0, false
 	}
 
-	for n := after + 1; n < e.next; n++ {
-		size := len(e.lines[n-e.first]) - 1 + lineCost
-		e.unsent, e.kept = e.unsent+size, e.kept-size
+	for n := after + 1; n < e.nextSeq; n++ {
+		size := len(e.lines[n-e.firstSeq]) - 1 + eventOverhead
+		e.unsentBytes, e.retainedBytes = e.unsentBytes+size, e.retainedBytes-size
 	}
 
-	e.next = after + 1
-	e.reader++
+	e.nextSeq = after + 1
+	e.readerID++
 	e.notify()
-	return e.reader, true
+	return e.readerID, true
 }
 
 // detach removes the reader, unless another one has replaced it.
-func (e *events) detach(reader int) bool {
+func (e *eventQueue) detach(reader int) bool {
 	e.mu.Lock()
 	defer e.mu.Unlock()
-	if e.reader != reader {
+	if e.readerID != reader {
 		return false
 	}
-	e.reader++
+	e.readerID++
 	e.notify()
 	return true
 }
 
 // take waits for events and appends roughly `max` bytes of them to buf. Once the stream has ended and every
 // event has been taken, it returns buf unchanged.
-func (e *events) take(ctx context.Context, reader int, buf []byte, max int) ([]byte, error) {
+func (e *eventQueue) take(ctx context.Context, reader int, buf []byte, max int) ([]byte, error) {
 	for {
 		e.mu.Lock()
-		if e.reader != reader {
+		if e.readerID != reader {
 			e.mu.Unlock()
-			return buf, errReplaced
+			return buf, errReaderReplaced
 		}
-		end := e.first + uint64(len(e.lines))
-		if e.next < end {
+		end := e.firstSeq + uint64(len(e.lines))
+		if e.nextSeq < end {
 			break
 		}
 		over, changed := e.ended, e.changed
@@ -165,21 +165,21 @@ func (e *events) take(ctx context.Context, reader int, buf []byte, max int) ([]b
 	}
 	defer e.mu.Unlock()
 
-	for end := e.first + uint64(len(e.lines)); e.next < end && len(buf) < max; e.next++ {
-		line := e.lines[e.next-e.first]
+	for end := e.firstSeq + uint64(len(e.lines)); e.nextSeq < end && len(buf) < max; e.nextSeq++ {
+		line := e.lines[e.nextSeq-e.firstSeq]
 		buf = append(buf, line...)
-		size := len(line) - 1 + lineCost
-		e.unsent, e.kept = e.unsent-size, e.kept+size
+		size := len(line) - 1 + eventOverhead
+		e.unsentBytes, e.retainedBytes = e.unsentBytes-size, e.retainedBytes+size
 	}
 
 	drop := 0
-	for ; e.kept > maxKept; drop++ {
-		e.kept -= len(e.lines[drop]) - 1 + lineCost
+	for ; e.retainedBytes > maxRetained; drop++ {
+		e.retainedBytes -= len(e.lines[drop]) - 1 + eventOverhead
 		e.lines[drop] = nil
 	}
 
 	if drop > 0 {
-		e.lines, e.first = e.lines[drop:], e.first+uint64(drop)
+		e.lines, e.firstSeq = e.lines[drop:], e.firstSeq+uint64(drop)
 	}
 
 	e.notify()

@@ -16,7 +16,7 @@ import (
 // startWatch opens a watch and reads events until it is ready.
 func startWatch(t *testing.T, s *Set, target Target) *follower {
 	t.Helper()
-	target.Dir, target.Real = open(t, target.Path), true
+	target.Dir, target.MayOpenByPath = open(t, target.Path), true
 	r, err := s.Open(target, "")
 	if err != nil {
 		t.Fatal(err)
@@ -143,15 +143,15 @@ func FuzzNotices(f *testing.F) {
 	f.Add([]byte{1, 0, 0, 0, 0, 0, 0, 0, 0, 0, 0, 0, 0xff, 0xff, 0xff, 0x7f})
 
 	f.Fuzz(func(t *testing.T, b []byte) {
-		q := &queue{bindings: map[binding]int{}}
+		q := &inotifyQueue{dirChangesByEntry: map[dirEntryKey]int{}}
 		q.parse(b)
 		bytes := 0
-		for _, n := range q.list {
-			bytes += noticeCost + len(n.name)
+		for _, n := range q.notices {
+			bytes += noticeOverhead + len(n.name)
 		}
 
-		if bytes != q.bytes || len(q.list)*unix.SizeofInotifyEvent > len(b) {
-			t.Fatalf("%d bytes were parsed as %d bytes in %d notices", len(b), q.bytes, len(q.list))
+		if bytes != q.bytes || len(q.notices)*unix.SizeofInotifyEvent > len(b) {
+			t.Fatalf("%d bytes were parsed as %d bytes in %d notices", len(b), q.bytes, len(q.notices))
 		}
 
 		for {
@@ -159,14 +159,14 @@ func FuzzNotices(f *testing.F) {
 			if !ok {
 				break
 			}
-			if n.structural() && q.hasStructural(n.wd, n.name) &&
-				!slices.ContainsFunc(q.list[q.head:], func(m notice) bool { return m.wd == n.wd && m.name == n.name }) {
+			if n.changesDirTree() && q.hasDirChange(n.wd, n.name) &&
+				!slices.ContainsFunc(q.notices[q.head:], func(m inotifyNotice) bool { return m.wd == n.wd && m.name == n.name }) {
 				t.Fatalf("%+v is counted but not in the queue", n)
 			}
 		}
 
-		if q.bytes != 0 || len(q.bindings) != 0 {
-			t.Fatalf("%d bytes and %v remain", q.bytes, q.bindings)
+		if q.bytes != 0 || len(q.dirChangesByEntry) != 0 {
+			t.Fatalf("%d bytes and %v remain", q.bytes, q.dirChangesByEntry)
 		}
 
 		for rest := b; len(rest) > 0; {

@@ -115,7 +115,7 @@ func TestApplyingEventsReproducesTree(t *testing.T) { // R35
 		s := &Set{}
 		defer s.Close()
 
-		r, err := s.Open(Target{Dir: open(t, dir), Path: dir, Initial: true, testHook: func(step string) {
+		r, err := s.Open(Target{Dir: open(t, dir), Path: dir, ReportExisting: true, testHook: func(step string) {
 			mu.Lock()
 			defer mu.Unlock()
 			if len(meanwhile) > 0 {

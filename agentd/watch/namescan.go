@@ -21,19 +21,19 @@ import (
 // nameScan watches a tree by name, for systems without inotify. It can miss a directory that is
 // renamed while it is being opened, and it reports a rename as a removal and a creation.
 type nameScan struct {
-	target *Target
-	notify *fsnotify.Watcher
-	dirs   map[string]bool // watched directories by absolute path
-	report func(wire.WatchEvent) error
-	kind   string
+	target       *Target
+	watcher      *fsnotify.Watcher
+	watchedDirs  map[string]bool // watched directories by absolute path
+	report       func(wire.WatchEvent) error
+	listingEvent string
 
-	changes <-chan fsnotify.Event      // notify.Events, except in tests
-	entries map[string]map[string]bool // the names in each watched directory
-	blocked map[string]bool            // see blocks
+	changes     <-chan fsnotify.Event      // notify.Events, except in tests
+	namesByDir  map[string]map[string]bool // the names in each watched directory
+	blockedDirs map[string]bool            // see stopsFsnotify
 }
 
 func newNameScan(t *Target) (*nameScan, error) {
-	if !t.Real {
+	if !t.MayOpenByPath {
 		return nil, &wire.Refusal{
 			Code: wire.CodeForbidden,
 			Msg:  "cannot watch " + t.Path + " with a workspace token: on this system, the watch could follow a symlink out of the workspace",
@@ -50,8 +50,8 @@ func newNameScan(t *Target) (*nameScan, error) {
 		return nil, nameScanError(err, t.Path)
 	}
 
-	return &nameScan{target: t, notify: n, dirs: map[string]bool{t.Path: true}, kind: wire.WatchExists,
-		changes: n.Events, entries: map[string]map[string]bool{}, blocked: map[string]bool{}}, nil
+	return &nameScan{target: t, watcher: n, watchedDirs: map[string]bool{t.Path: true}, listingEvent: wire.WatchExists,
+		changes: n.Events, namesByDir: map[string]map[string]bool{}, blockedDirs: map[string]bool{}}, nil
 }
 
 func nameScanError(err error, path string) error {
@@ -70,13 +70,13 @@ func nameScanError(err error, path string) error {
 	return &wire.Refusal{Code: wire.CodeInternal, Msg: fmt.Sprintf("cannot watch %s: %v", path, err)}
 }
 
-func (l *nameScan) close() { l.notify.Close() }
+func (l *nameScan) close() { l.watcher.Close() }
 
 func (l *nameScan) run(ctx context.Context, t *reporter) error {
 	l.report = t.reportChange
 	err := l.list(l.target.Path)
 	if err == nil {
-		l.kind = wire.WatchCreated
+		l.listingEvent = wire.WatchCreated
 		err = t.reportReady()
 	}
 
@@ -89,19 +89,19 @@ func (l *nameScan) run(ctx context.Context, t *reporter) error {
 			err = ctx.Err()
 		case <-pollTicker.C:
 			if err = l.target.checkExists(); err == nil {
-				err = l.listBlocked()
+				err = l.rescanBlocked()
 			}
 		case ev, ok := <-l.changes:
 			if !ok {
 				return errors.New("the operating system stopped the watch")
 			}
 			err = l.process(ev)
-		case failed := <-l.notify.Errors:
+		case failed := <-l.watcher.Errors:
 			if errors.Is(failed, fs.ErrNotExist) {
 				continue // fsnotify could not open an entry, such as a dangling symbolic link
 			}
 			if errors.Is(failed, fsnotify.ErrEventOverflow) {
-				err = overflow{wire.OverflowKernel}
+				err = overflowError{wire.OverflowKernel}
 			} else if err = nameScanError(failed, l.target.Path); failed == nil {
 				return errors.New("the operating system stopped the watch")
 			}
@@ -123,7 +123,7 @@ func (l *nameScan) list(dir string) error {
 	}
 
 	for _, e := range entries {
-		if err := l.found(filepath.Join(dir, e.Name()), e.IsDir()); err != nil {
+		if err := l.handleListedEntry(filepath.Join(dir, e.Name()), e.IsDir()); err != nil {
 			return err
 		}
 	}
@@ -131,34 +131,34 @@ func (l *nameScan) list(dir string) error {
 	return nil
 }
 
-// found emits an event for a directory entry. If the entry is a subdirectory, found also watches it.
-func (l *nameScan) found(at string, dir bool) error {
-	l.remember(at)
-	if l.kind != wire.WatchExists || l.target.Initial {
-		if err := l.reportEntry(l.kind, at, dir); err != nil {
+// handleListedEntry emits an event for a directory entry. If the entry is a subdirectory, it also watches it.
+func (l *nameScan) handleListedEntry(at string, dir bool) error {
+	l.markReported(at)
+	if l.listingEvent != wire.WatchExists || l.target.ReportExisting {
+		if err := l.reportEntry(l.listingEvent, at, dir); err != nil {
 			return err
 		}
 	}
 
-	if !dir || !l.target.recursive() || l.dirs[at] {
+	if !dir || !l.target.recursive() || l.watchedDirs[at] {
 		return nil
 	}
 
-	err := l.notify.Add(at)
+	err := l.watcher.Add(at)
 	switch {
 	case errors.Is(err, fs.ErrNotExist), errors.Is(err, syscall.ENOTDIR):
 		return nil
 	case errors.Is(err, fs.ErrPermission):
-		return l.report(wire.WatchEvent{Event: wire.WatchUnwatched, Path: l.relative(at), Directory: true, Reason: wire.UnwatchedForbidden})
+		return l.report(wire.WatchEvent{Event: wire.WatchUnwatched, Path: l.relativePath(at), Directory: true, Reason: wire.UnwatchedForbidden})
 	case err != nil:
 		return nameScanError(err, at)
 	}
 
-	l.dirs[at] = true
+	l.watchedDirs[at] = true
 	return l.list(at)
 }
 
-func (l *nameScan) relative(at string) wire.Bytes {
+func (l *nameScan) relativePath(at string) wire.Bytes {
 	return wire.Bytes(strings.TrimPrefix(strings.TrimPrefix(at, l.target.Path), "/"))
 }
 
@@ -166,7 +166,7 @@ func (l *nameScan) reportEntry(event, at string, dir bool) error {
 	if filepath.Dir(at) == l.target.Path && !l.target.includes(filepath.Base(at)) {
 		return nil
 	}
-	return l.report(wire.WatchEvent{Event: event, Path: l.relative(at), Directory: dir})
+	return l.report(wire.WatchEvent{Event: event, Path: l.relativePath(at), Directory: dir})
 }
 
 func (l *nameScan) process(ev fsnotify.Event) error {
@@ -183,30 +183,30 @@ func (l *nameScan) process(ev fsnotify.Event) error {
 
 	switch {
 	case ev.Has(fsnotify.Create):
-		if l.knows(at) && blocks(at) {
+		if l.wasReported(at) && stopsFsnotify(at) {
 			return nil // fsnotify reports such an entry again at each change of its directory
 		}
 		st, err := os.Lstat(at)
-		return l.found(at, err == nil && st.IsDir())
+		return l.handleListedEntry(at, err == nil && st.IsDir())
 	case ev.Has(fsnotify.Remove), ev.Has(fsnotify.Rename):
-		dir := l.dirs[at]
-		delete(l.entries[filepath.Dir(at)], filepath.Base(at))
-		for d := range l.dirs {
+		dir := l.watchedDirs[at]
+		delete(l.namesByDir[filepath.Dir(at)], filepath.Base(at))
+		for d := range l.watchedDirs {
 			if d == at || strings.HasPrefix(d, at+"/") {
-				l.notify.Remove(d) // Remove fails if the watch has already ended
-				delete(l.dirs, d)
-				delete(l.entries, d)
-				delete(l.blocked, d)
+				l.watcher.Remove(d) // Remove fails if the watch has already ended
+				delete(l.watchedDirs, d)
+				delete(l.namesByDir, d)
+				delete(l.blockedDirs, d)
 			}
 		}
 		return l.reportEntry(wire.WatchRemoved, at, dir)
 	case ev.Has(fsnotify.Write):
-		if l.dirs[at] {
+		if l.watchedDirs[at] {
 			return nil // the changes inside the directory have their own events
 		}
 		return l.reportEntry(wire.WatchModified, at, false)
 	case ev.Has(fsnotify.Chmod):
-		return l.reportEntry(wire.WatchAttributes, at, l.dirs[at])
+		return l.reportEntry(wire.WatchAttributes, at, l.watchedDirs[at])
 	}
 
 	return nil

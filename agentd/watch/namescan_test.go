@@ -22,7 +22,7 @@ func TestNameScanReportsChangesAndEnd(t *testing.T) { // R35
 	}
 
 	do(os.MkdirAll(dir+"/a/b", 0o700))
-	target := Target{Dir: open(t, dir), Path: dir, Real: true, Initial: true}
+	target := Target{Dir: open(t, dir), Path: dir, MayOpenByPath: true, ReportExisting: true}
 	defer target.Dir.Close()
 
 	l, err := newNameScan(&target)
@@ -30,7 +30,7 @@ func TestNameScanReportsChangesAndEnd(t *testing.T) { // R35
 		t.Fatal(err)
 	}
 
-	w := &watch{target: target, events: newEvents("x")}
+	w := &watch{target: target, events: newEventQueue("x")}
 	ctx, cancel := context.WithCancel(t.Context())
 	ended := make(chan struct{})
 	go func() {
@@ -40,7 +40,7 @@ func TestNameScanReportsChangesAndEnd(t *testing.T) { // R35
 	defer func() { cancel(); <-ended }()
 
 	n, _ := w.events.attach(0)
-	f := &follower{t: t, r: &Reader{watch: w, number: n}}
+	f := &follower{t: t, r: &Reader{watch: w, readerID: n}}
 	known := &replica{entries: map[string]bool{}}
 	f.sync(known, dir)
 	do(os.MkdirAll(dir+"/x/y/z", 0o700), os.WriteFile(dir+"/x/y/f", []byte("f"), 0o600), os.Rename(dir+"/a", dir+"/x/a"), os.Remove(dir+"/x/y/z"))

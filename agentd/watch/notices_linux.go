@@ -12,13 +12,13 @@ import (
 	"fleet.example/fleet/core/protocol/wire"
 )
 
-// pairWait is how long to wait for IN_MOVED_TO after IN_MOVED_FROM. The kernel queues both during one rename
+// movedToTimeout is how long to wait for IN_MOVED_TO after IN_MOVED_FROM. The kernel queues both during one rename
 // call, so a missing IN_MOVED_TO means that the entry was moved out of the tree.
-const pairWait = 2 * time.Millisecond
+const movedToTimeout = 2 * time.Millisecond
 
 func (l *treeScan) run(ctx context.Context, t *reporter) error {
 	l.report = t.reportChange
-	fd, err := unix.Openat(l.fd, ".", unix.O_RDONLY|unix.O_DIRECTORY|unix.O_CLOEXEC, 0)
+	fd, err := unix.Openat(l.rootFd, ".", unix.O_RDONLY|unix.O_DIRECTORY|unix.O_CLOEXEC, 0)
 	if err != nil {
 		return watchError(err, l.target.Path)
 	}
@@ -29,7 +29,7 @@ func (l *treeScan) run(ctx context.Context, t *reporter) error {
 		err = l.watchMissing(l.root)
 	}
 	if err == nil {
-		l.kind = wire.WatchCreated
+		l.listingEvent = wire.WatchCreated
 		err = t.reportReady()
 	}
 
@@ -47,7 +47,7 @@ func (l *treeScan) run(ctx context.Context, t *reporter) error {
 			break
 		}
 
-		l.release()
+		l.closeLastDir()
 		select {
 		case <-ctx.Done():
 			err = ctx.Err()
@@ -61,9 +61,9 @@ func (l *treeScan) run(ctx context.Context, t *reporter) error {
 }
 
 // process applies an inotify event to the in-memory tree and reports the change to the client.
-func (l *treeScan) process(ctx context.Context, x notice) error {
+func (l *treeScan) process(ctx context.Context, x inotifyNotice) error {
 	if x.mask&unix.IN_Q_OVERFLOW != 0 {
-		return overflow{wire.OverflowKernel}
+		return overflowError{wire.OverflowKernel}
 	}
 
 	n := l.byWd[x.wd]
@@ -73,11 +73,11 @@ func (l *treeScan) process(ctx context.Context, x notice) error {
 
 	switch {
 	case x.mask&unix.IN_UNMOUNT != 0 && n != l.root:
-		return overflow{wire.OverflowChanged}
+		return overflowError{wire.OverflowChanged}
 	case x.mask&unix.IN_IGNORED != 0 && n != l.root:
 		delete(l.byWd, n.wd)
 		n.wd = -1
-		l.unwatched++
+		l.unwatchedCount++
 		return nil
 	case x.mask&(unix.IN_IGNORED|unix.IN_UNMOUNT|unix.IN_DELETE_SELF|unix.IN_MOVE_SELF) != 0:
 		if n == l.root {
@@ -92,22 +92,22 @@ func (l *treeScan) process(ctx context.Context, x notice) error {
 	}
 
 	dir := x.mask&unix.IN_ISDIR != 0
-	came := n.came
+	movedIn := n.lastMovedIn
 	if x.mask&(unix.IN_CREATE|unix.IN_MOVED_TO|unix.IN_DELETE|unix.IN_MOVED_FROM) != 0 {
-		n.came = arrival{}
+		n.lastMovedIn = movedInEntry{}
 	}
 
 	switch {
 	case x.mask&unix.IN_CREATE != 0:
-		return l.added(n, x.name, dir, n.wasListed(x.name, l.queue.lastTaken()))
+		return l.handleAdded(n, x.name, dir, n.wasListed(x.name, l.queue.lastDequeuedSeq()))
 	case x.mask&unix.IN_MOVED_TO != 0:
 		n.wasListed(x.name, 0)
-		n.came = arrival{name: x.name, dir: dir}
-		return l.added(n, x.name, dir, false)
+		n.lastMovedIn = movedInEntry{name: x.name, isDir: dir}
+		return l.handleAdded(n, x.name, dir, false)
 	case x.mask&unix.IN_DELETE != 0:
-		return l.removed(n, x.name, dir)
+		return l.handleRemoved(n, x.name, dir)
 	case x.mask&unix.IN_MOVED_FROM != 0:
-		return l.moved(ctx, n, x, came)
+		return l.handleMovedFrom(ctx, n, x, movedIn)
 	case x.mask&unix.IN_MODIFY != 0:
 		return l.reportEntry(wire.WatchModified, n, x.name, dir)
 	case x.mask&unix.IN_CLOSE_WRITE != 0:
@@ -131,16 +131,16 @@ func (l *treeScan) reportEntry(event string, n *node, name string, dir bool) err
 	return l.report(wire.WatchEvent{Event: event, Path: wire.Bytes(n.join(name)), Directory: dir})
 }
 
-// added reports a new entry of a directory, unless a listing has already reported it (`known`). In
+// handleAdded reports a new entry of a directory, unless a listing has already reported it (`known`). In
 // a recursive watch, it also watches a new directory.
-func (l *treeScan) added(n *node, name string, dir, known bool) error {
+func (l *treeScan) handleAdded(n *node, name string, dir, known bool) error {
 	c := n.children[name]
 	switch {
 	case c != nil && c.wd >= 0 && dir:
 		// The name now belongs to a new directory, but inotify never reported the removal of the old one.
-		return overflow{wire.OverflowChanged}
+		return overflowError{wire.OverflowChanged}
 	case c != nil && !dir:
-		l.drop(c)
+		l.removeSubtree(c)
 	}
 
 	if !known {
@@ -155,71 +155,71 @@ func (l *treeScan) added(n *node, name string, dir, known bool) error {
 
 	if c = n.children[name]; c == nil {
 		c = n.child(name)
-		l.unwatched++
+		l.unwatchedCount++
 	}
 
 	return l.watchMissing(c)
 }
 
-// removed reports an entry that is gone, and removes it from the tree.
-func (l *treeScan) removed(n *node, name string, dir bool) error {
+// handleRemoved reports an entry that is gone, and removes it from the tree.
+func (l *treeScan) handleRemoved(n *node, name string, dir bool) error {
 	n.wasListed(name, 0)
 	if c := n.children[name]; c != nil && dir {
-		l.drop(c)
+		l.removeSubtree(c)
 	}
 	return l.reportEntry(wire.WatchRemoved, n, name, dir)
 }
 
-// moved handles the first half of a rename (IN_MOVED_FROM). If another entry was moved to this name just
+// handleMovedFrom handles the first half of a rename (IN_MOVED_FROM). If another entry was moved to this name just
 // before, one system call may have exchanged the two entries. In that case, both names still exist.
-func (l *treeScan) moved(ctx context.Context, n *node, x notice, came arrival) error {
+func (l *treeScan) handleMovedFrom(ctx context.Context, n *node, x inotifyNotice, movedIn movedInEntry) error {
 	dir := x.mask&unix.IN_ISDIR != 0
-	to, paired := l.pair(ctx, x.cookie)
+	to, paired := l.awaitMovedTo(ctx, x.cookie)
 	target := l.byWd[to.wd]
 	paired = paired && target != nil
 	var there, thereDir bool
 
-	back := paired && came.from == (binding{to.wd, to.name})
+	back := paired && movedIn.from == (dirEntryKey{to.wd, to.name})
 	switch {
-	case came.name != x.name, paired && !back && came.from.wd > 0:
+	case movedIn.name != x.name, paired && !back && movedIn.from.wd > 0:
 		// The names of the two renames do not match, so the entries were not exchanged.
-	case back && (dir || came.dir):
+	case back && (dir || movedIn.isDir):
 		// Either an entry was renamed and then renamed back, or two entries were exchanged. The
 		// notices do not tell which directory has which name now.
-		return overflow{wire.OverflowChanged}
+		return overflowError{wire.OverflowChanged}
 	default:
 		var err error
 		there, thereDir, err = l.exists(n, x.name)
 		reappeared := paired && !back && there
 		if err != nil || (reappeared && (dir || thereDir)) {
-			return overflow{wire.OverflowChanged}
+			return overflowError{wire.OverflowChanged}
 		}
 	}
 
 	var err error
 	if paired {
-		target.came = arrival{to.name, dir, binding{n.wd, x.name}}
-		err = l.renamed(n, x.name, target, to.name, dir)
+		target.lastMovedIn = movedInEntry{to.name, dir, dirEntryKey{n.wd, x.name}}
+		err = l.handleRenamed(n, x.name, target, to.name, dir)
 	} else {
-		err = l.removed(n, x.name, dir)
+		err = l.handleRemoved(n, x.name, dir)
 	}
 	if err != nil || !there {
 		return err
 	}
 
-	return l.added(n, x.name, thereDir, false)
+	return l.handleAdded(n, x.name, thereDir, false)
 }
 
-// pair waits for the IN_MOVED_TO event that completes the rename with the given cookie.
-func (l *treeScan) pair(ctx context.Context, cookie uint32) (notice, bool) {
-	deadline := time.NewTimer(pairWait)
+// awaitMovedTo waits for the IN_MOVED_TO event that completes the rename with the given cookie.
+func (l *treeScan) awaitMovedTo(ctx context.Context, cookie uint32) (inotifyNotice, bool) {
+	deadline := time.NewTimer(movedToTimeout)
 	defer deadline.Stop()
 
 	for over := false; ; {
 		if _, err := l.queue.drain(); err != nil {
-			return notice{}, false // queue.next() returns this error later, which ends the scan
+			return inotifyNotice{}, false // queue.next() returns this error later, which ends the scan
 		}
-		if to, ok := l.queue.pair(cookie); ok || over {
+		if to, ok := l.queue.takeMovedTo(cookie); ok || over {
 			return to, ok
 		}
 
@@ -233,18 +233,18 @@ func (l *treeScan) pair(ctx context.Context, cookie uint32) (notice, bool) {
 	}
 }
 
-// renamed reports an entry that was moved within the tree, and moves its node.
-func (l *treeScan) renamed(n *node, name string, to *node, toName string, dir bool) error {
+// handleRenamed reports an entry that was moved within the tree, and moves its node.
+func (l *treeScan) handleRenamed(n *node, name string, to *node, toName string, dir bool) error {
 	n.wasListed(name, 0)
 	to.wasListed(toName, 0)
 	c, there := n.children[name], to.children[toName]
 	switch {
 	case there != nil && there.wd >= 0 && dir: // two directories were exchanged
-		return overflow{wire.OverflowChanged}
+		return overflowError{wire.OverflowChanged}
 	case there != nil:
-		l.drop(there)
+		l.removeSubtree(there)
 	case c != nil && !dir:
-		l.drop(c)
+		l.removeSubtree(c)
 	}
 
 	seen, seenTo := n != l.root || l.target.includes(name), to != l.root || l.target.includes(toName)
@@ -267,7 +267,7 @@ func (l *treeScan) renamed(n *node, name string, to *node, toName string, dir bo
 
 	if c == nil {
 		c = to.child(toName)
-		l.unwatched++
+		l.unwatchedCount++
 	} else {
 		delete(n.children, name)
 		c.parent, c.name = to, toName

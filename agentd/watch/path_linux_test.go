@@ -39,7 +39,7 @@ func (f *follower) wantGone() {
 func TestNameScanFindsFilesAfterADanglingLink(t *testing.T) { // R35
 	dir := t.TempDir()
 	must(t, os.Symlink("dana@box.1234", dir+"/.#lock"))
-	w := &watch{target: Target{Dir: open(t, dir), Path: dir, Real: true}, events: newEvents("x")}
+	w := &watch{target: Target{Dir: open(t, dir), Path: dir, MayOpenByPath: true}, events: newEventQueue("x")}
 	defer w.target.Dir.Close()
 
 	l, err := newNameScan(&w.target)
@@ -54,7 +54,7 @@ func TestNameScanFindsFilesAfterADanglingLink(t *testing.T) { // R35
 	defer func() { cancel(); <-ended }()
 
 	reader, _ := w.events.attach(0)
-	f := &follower{t: t, r: &Reader{watch: w, number: reader}}
+	f := &follower{t: t, r: &Reader{watch: w, readerID: reader}}
 	if ev := f.next(); ev.Event != wire.WatchReady {
 		t.Fatalf("next: got %v, want ev.Event = wire.WatchReady", describe(ev))
 	}

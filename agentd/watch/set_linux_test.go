@@ -24,7 +24,7 @@ func TestStalledReaderGetsOverflow(t *testing.T) { // R35
 	dir := t.TempDir()
 	must(t, os.WriteFile(dir+"/a", nil, 0o600), os.WriteFile(dir+"/b", nil, 0o600))
 	s := newSet(t)
-	f := startWatch(t, s, Target{Path: dir, Initial: true})
+	f := startWatch(t, s, Target{Path: dir, ReportExisting: true})
 	w := f.r.watch
 
 	// First fill the reader's queue, in steps that fit into the kernel's queue. If the kernel's queue overflowed
@@ -39,23 +39,23 @@ func TestStalledReaderGetsOverflow(t *testing.T) { // R35
 		if !programs.Await(waitTimeout, func() bool {
 			w.events.mu.Lock()
 			defer w.events.mu.Unlock()
-			full = w.events.unsent >= maxUnsent
+			full = w.events.unsentBytes >= maxUnsent
 			return full || len(w.events.lines) >= sent
 		}) {
 			t.Fatal("the changes are not reported")
 		}
 	}
 
-	const more = maxQueue/noticeCost + 1<<15 // more changes than fit into all queues
-	for range more / 2 {                     // alternate between two files, because the kernel merges repeated changes of one file
+	const more = maxQueue/noticeOverhead + 1<<15 // more changes than fit into all queues
+	for range more / 2 {                         // alternate between two files, because the kernel merges repeated changes of one file
 		must(t, os.Chmod(dir+"/a", 0o600), os.Chmod(dir+"/b", 0o600))
 	}
 
 	w.events.mu.Lock()
-	held := w.events.unsent + w.events.kept
+	held := w.events.unsentBytes + w.events.retainedBytes
 	w.events.mu.Unlock()
 
-	if held > maxUnsent+maxKept+64<<10 {
+	if held > maxUnsent+maxRetained+64<<10 {
 		t.Errorf("%d bytes of events are in use", held)
 	}
 
@@ -116,14 +116,14 @@ func TestReaderResumesWatch(t *testing.T) { // R35
 	// A client can reconnect before agentd notices the loss of the old connection. The new reader
 	// replaces the old one.
 	three := again(Target{Path: dir}, token)
-	if _, err := two.r.Next(t.Context(), nil, 1); !errors.Is(err, errReplaced) {
+	if _, err := two.r.Next(t.Context(), nil, 1); !errors.Is(err, errReaderReplaced) {
 		t.Errorf("Next(nil, 1): got %v, want errReplaced", err)
 	}
 
 	two.r.Close()
 	three.want("created b/", "created c/", "created d/")
 	s.DisconnectReaders() // as agentd does when it exits
-	if _, err := three.r.Next(t.Context(), nil, 1); !errors.Is(err, errReplaced) {
+	if _, err := three.r.Next(t.Context(), nil, 1); !errors.Is(err, errReaderReplaced) {
 		t.Errorf("Next(nil, 1): got %v, want errReplaced", err)
 	}
 
@@ -137,7 +137,7 @@ func TestReaderResumesWatch(t *testing.T) { // R35
 		again(other, token).want("overflow resume", "ready")
 	}
 
-	all := again(Target{Path: dir, Initial: true}, token)
+	all := again(Target{Path: dir, ReportExisting: true}, token)
 	all.want("overflow resume")
 	known := &replica{entries: map[string]bool{}}
 	for ev := all.next(); ev.Event != wire.WatchReady; ev = all.next() {
@@ -152,10 +152,10 @@ func TestReaderResumesWatch(t *testing.T) { // R35
 // The queue discards the oldest sent events. A client that tries to resume before a discarded event cannot attach,
 // and so gets an overflow event.
 func TestOldSentEventsAreDeleted(t *testing.T) {
-	e := newEvents("x")
+	e := newEventQueue("x")
 	reader, _ := e.attach(0)
 	name := strings.Repeat("n", 1000)
-	for i := range 3 * maxKept / len(name) {
+	for i := range 3 * maxRetained / len(name) {
 		if _, err := e.append(t.Context(), wire.WatchEvent{Event: wire.WatchCreated, Path: wire.Bytes(name)}); err != nil {
 			t.Fatal(err)
 		}
@@ -164,14 +164,14 @@ func TestOldSentEventsAreDeleted(t *testing.T) {
 		}
 	}
 
-	if e.kept > maxKept || e.unsent != 0 || len(e.lines)*len(name) > maxKept {
-		t.Errorf("%d bytes and %d lines are kept, %d unsent", e.kept, len(e.lines), e.unsent)
+	if e.retainedBytes > maxRetained || e.unsentBytes != 0 || len(e.lines)*len(name) > maxRetained {
+		t.Errorf("%d bytes and %d lines are kept, %d unsent", e.retainedBytes, len(e.lines), e.unsentBytes)
 	}
 	if _, ok := e.attach(1); ok {
 		t.Error("the second event was not deleted")
 	}
 
-	last := e.next - 1
+	last := e.nextSeq - 1
 	if _, ok := e.attach(last - 10); !ok {
 		t.Error("the last ten events were deleted")
 	}
@@ -182,7 +182,7 @@ func TestOldSentEventsAreDeleted(t *testing.T) {
 }
 
 func TestRepeatedUnsentChangesAreMerged(t *testing.T) {
-	e := newEvents("x")
+	e := newEventQueue("x")
 	say := func(event, path string) {
 		e.append(t.Context(), wire.WatchEvent{Event: event, Path: wire.Bytes(path)})
 	}
@@ -257,7 +257,7 @@ func TestSymlinksAreNotFollowed(t *testing.T) { // R33, R35
 	must(t, os.Symlink(out, dir+"/l"), os.Mkdir(out+"/secret", 0o700))
 	swaps := 0
 
-	f := startWatch(t, newSet(t), Target{Path: dir, Initial: true, testHook: func(string) {
+	f := startWatch(t, newSet(t), Target{Path: dir, ReportExisting: true, testHook: func(string) {
 		if swaps++; swaps%2 == 1 { // replace what is being opened with a symlink, and then with a new directory
 			os.Remove(dir + "/n")
 			os.Symlink(out, dir+"/n")
@@ -314,7 +314,7 @@ func TestNumberOfWatchesIsLimited(t *testing.T) {
 			ctx, cancel := context.WithTimeout(t.Context(), waitTimeout)
 			b, err := f.r.Next(ctx, nil, 1)
 			cancel()
-			if err != nil && !errors.Is(err, errReplaced) {
+			if err != nil && !errors.Is(err, errReaderReplaced) {
 				t.Fatalf("watch: got %v, want no error or errReplaced", err)
 			}
 			if len(b) == 0 {

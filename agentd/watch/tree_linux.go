@@ -19,27 +19,27 @@ import (
 
 // node represents one directory in the watched tree.
 type node struct {
-	parent   *node
-	name     string
-	wd       int // inotify watch descriptor; -1 if the directory is not watched
-	dev, ino uint64
-	refused  bool // the client was told that this directory cannot be watched
-	children map[string]*node
-	// `listed` holds the names that were reported when this directory was listed. Queued notices about these
-	// names are duplicates and are skipped. `until` is the sequence number of the last possible duplicate.
-	listed map[string]bool
-	until  uint64
-	// `came` is the last entry that was moved into the directory. It is cleared when another entry of the
+	parent              *node
+	name                string
+	wd                  int // inotify watch descriptor; -1 if the directory is not watched
+	dev, ino            uint64
+	reportedUnwatchable bool // the client was told that this directory cannot be watched
+	children            map[string]*node
+	// `listedNames` holds the names that were reported when this directory was listed. Queued notices about these
+	// names are duplicates and are skipped. `listedUntilSeq` is the sequence number of the last possible duplicate.
+	listedNames    map[string]bool
+	listedUntilSeq uint64
+	// `lastMovedIn` is the last entry that was moved into the directory. It is cleared when another entry of the
 	// directory is created, moved or deleted.
-	came arrival
+	lastMovedIn movedInEntry
 }
 
-// arrival is an entry that was moved into a directory. `from` is its previous location, or the zero value if it
+// movedInEntry is an entry that was moved into a directory. `from` is its previous location, or the zero value if it
 // came from an unwatched directory.
-type arrival struct {
-	name string
-	dir  bool
-	from binding
+type movedInEntry struct {
+	name  string
+	isDir bool
+	from  dirEntryKey
 }
 
 func (n *node) path() string {
@@ -73,25 +73,25 @@ func (n *node) child(name string) *node {
 // wasListed reports whether the name was in the directory's listing, and then forgets the name. `now` is the
 // sequence number of the current notice.
 func (n *node) wasListed(name string, now uint64) bool {
-	if now > n.until {
-		n.listed = nil
+	if now > n.listedUntilSeq {
+		n.listedNames = nil
 	}
-	known := n.listed[name]
-	delete(n.listed, name)
+	known := n.listedNames[name]
+	delete(n.listedNames, name)
 	return known
 }
 
 // treeScan watches a directory tree with inotify. If events are lost, a new treeScan replaces it.
 type treeScan struct {
-	target    *Target
-	fd        int // file descriptor of the tree's root
-	root      *node
-	byWd      map[int]*node
-	queue     *queue
-	report    func(wire.WatchEvent) error
-	kind      string // event type for entries found by listing: "exists" in the initial scan, then "created"
-	unwatched int    // number of nodes that are not watched
-	buf       []byte
+	target         *Target
+	rootFd         int // file descriptor of the tree's root
+	root           *node
+	byWd           map[int]*node
+	queue          *inotifyQueue
+	report         func(wire.WatchEvent) error
+	listingEvent   string // event type for entries found by listing: "exists" in the initial scan, then "created"
+	unwatchedCount int    // number of nodes that are not watched
+	buf            []byte
 
 	// The directory that was opened last stays open, because its children are usually opened
 	// next.
@@ -106,23 +106,23 @@ func (l *treeScan) testHook(step string) {
 	}
 }
 
-// interest is the inotify event mask. Only directories are watched, and they report changes to their entries.
+// inotifyMask is the inotify event mask. Only directories are watched, and they report changes to their entries.
 // Changes to files that were deleted but are still open are excluded.
-const interest = unix.IN_CREATE | unix.IN_DELETE | unix.IN_MOVED_FROM | unix.IN_MOVED_TO | unix.IN_MODIFY | unix.IN_CLOSE_WRITE |
+const inotifyMask = unix.IN_CREATE | unix.IN_DELETE | unix.IN_MOVED_FROM | unix.IN_MOVED_TO | unix.IN_MODIFY | unix.IN_CLOSE_WRITE |
 	unix.IN_ATTRIB | unix.IN_DELETE_SELF | unix.IN_MOVE_SELF | unix.IN_ONLYDIR | unix.IN_EXCL_UNLINK
 
 func newTreeScan(t *Target) (*treeScan, error) {
-	q, err := newQueue()
+	q, err := newInotifyQueue()
 	if err != nil {
 		return nil, watchError(err, t.Path)
 	}
 
-	l := &treeScan{target: t, fd: int(t.Dir.Fd()), root: &node{wd: -1}, byWd: map[int]*node{}, queue: q, kind: wire.WatchExists,
+	l := &treeScan{target: t, rootFd: int(t.Dir.Fd()), root: &node{wd: -1}, byWd: map[int]*node{}, queue: q, listingEvent: wire.WatchExists,
 		buf: make([]byte, 32<<10), lastFd: -1}
 	var st unix.Stat_t
-	if err = unix.Fstat(l.fd, &st); err == nil {
+	if err = unix.Fstat(l.rootFd, &st); err == nil {
 		l.root.dev, l.root.ino = uint64(st.Dev), st.Ino
-		l.root.wd, err = add(q.fd, l.fd)
+		l.root.wd, err = addWatch(q.fd, l.rootFd)
 	}
 	if err != nil {
 		q.close()
@@ -133,17 +133,17 @@ func newTreeScan(t *Target) (*treeScan, error) {
 	return l, nil
 }
 
-// add adds an inotify watch by file descriptor, so it works even if the directory was renamed after it was opened.
-func add(inotify, fd int) (int, error) {
-	return unix.InotifyAddWatch(inotify, fmt.Sprintf("/proc/self/fd/%d", fd), interest)
+// addWatch adds an inotify watch by file descriptor, so it works even if the directory was renamed after it was opened.
+func addWatch(inotify, fd int) (int, error) {
+	return unix.InotifyAddWatch(inotify, fmt.Sprintf("/proc/self/fd/%d", fd), inotifyMask)
 }
 
 func (l *treeScan) close() {
-	l.release()
+	l.closeLastDir()
 	l.queue.close()
 }
 
-func (l *treeScan) release() {
+func (l *treeScan) closeLastDir() {
 	if l.lastFd >= 0 {
 		unix.Close(l.lastFd)
 	}
@@ -161,13 +161,13 @@ func (l *treeScan) open(n *node) (int, error) {
 		return l.lastFd, nil
 	}
 
-	l.release()
+	l.closeLastDir()
 	var steps []*node
 	for x := n; x.parent != nil; x = x.parent {
 		steps = append(steps, x)
 	}
 
-	fd, err := unix.Openat(l.fd, ".", unix.O_PATH|unix.O_DIRECTORY|unix.O_CLOEXEC, 0)
+	fd, err := unix.Openat(l.rootFd, ".", unix.O_PATH|unix.O_DIRECTORY|unix.O_CLOEXEC, 0)
 	if err != nil {
 		return -1, err
 	}
@@ -190,12 +190,12 @@ func (l *treeScan) open(n *node) (int, error) {
 	return fd, nil
 }
 
-// attach watches a directory, lists it, and adds nodes for its subdirectories. If the directory is
-// being moved, attach does nothing, because a later notice reports the new path.
-func (l *treeScan) attach(n *node) error {
+// watchAndList watches a directory, lists it, and adds nodes for its subdirectories. If the directory is
+// being moved, it does nothing, because a later notice reports the new path.
+func (l *treeScan) watchAndList(n *node) error {
 	fd, err := l.openAndWatch(n)
 	if err != nil {
-		return l.notAttached(n, err)
+		return l.handleWatchError(n, err)
 	}
 	defer unix.Close(fd)
 	l.testHook("list")
@@ -222,7 +222,7 @@ func (l *treeScan) openAndWatch(n *node) (int, error) {
 	var st unix.Stat_t
 	wd := -1
 	if err = unix.Fstat(fd, &st); err == nil {
-		wd, err = add(l.queue.fd, fd)
+		wd, err = addWatch(l.queue.fd, fd)
 	}
 	if err == nil {
 		l.testHook("drain")
@@ -230,13 +230,13 @@ func (l *treeScan) openAndWatch(n *node) (int, error) {
 		_, err = l.queue.drain()
 		switch {
 		case err != nil:
-		case l.queue.hasStructural(n.parent.wd, n.name):
+		case l.queue.hasDirChange(n.parent.wd, n.name):
 			if owner == nil {
 				unix.InotifyRmWatch(l.queue.fd, uint32(wd))
 			}
 			err = errMoving
 		case owner != nil:
-			err = l.takeOver(owner)
+			err = l.takeOverWatch(owner)
 		}
 	}
 	if err != nil {
@@ -246,34 +246,34 @@ func (l *treeScan) openAndWatch(n *node) (int, error) {
 
 	n.wd, n.dev, n.ino = wd, uint64(st.Dev), st.Ino
 	l.byWd[wd] = n
-	l.unwatched--
-	n.refused = false
+	l.unwatchedCount--
+	n.reportedUnwatchable = false
 	return fd, nil
 }
 
 // errTwoPaths means that a directory is already watched under another path.
 var errTwoPaths = errors.New("the directory is already watched under another path")
 
-// takeOver handles a directory that is already watched under another path, by the node `owner`. If that path is
-// stale, the directory was moved and the notice is still queued. takeOver then marks `owner` as unwatched, so that
-// the caller can use its inotify watch for the new path. If both paths are valid, one is a bind mount, and takeOver
+// takeOverWatch handles a directory that is already watched under another path, by the node `owner`. If that path is
+// stale, the directory was moved and the notice is still queued. takeOverWatch then marks `owner` as unwatched, so that
+// the caller can use its inotify watch for the new path. If both paths are valid, one is a bind mount, and takeOverWatch
 // returns errTwoPaths.
-func (l *treeScan) takeOver(owner *node) error {
+func (l *treeScan) takeOverWatch(owner *node) error {
 	if owner == l.lastDir {
-		l.release()
+		l.closeLastDir()
 	}
 	if _, err := l.open(owner); err == nil {
 		return errTwoPaths
 	}
 	delete(l.byWd, owner.wd)
 	owner.wd = -1
-	l.unwatched++
+	l.unwatchedCount++
 	return nil
 }
 
-// notAttached handles a failure to watch a directory. A moved or deleted directory is ignored. A directory that is
+// handleWatchError handles a failure to watch a directory. A moved or deleted directory is ignored. A directory that is
 // unreadable or has two paths is reported to the client once. Any other error is returned and ends the scan.
-func (l *treeScan) notAttached(n *node, err error) error {
+func (l *treeScan) handleWatchError(n *node, err error) error {
 	var reason string
 	switch {
 	case errors.Is(err, errMoving), errors.Is(err, unix.ENOENT), errors.Is(err, unix.ENOTDIR), errors.Is(err, unix.ELOOP), errors.Is(err, unix.ESTALE):
@@ -282,21 +282,21 @@ func (l *treeScan) notAttached(n *node, err error) error {
 		reason = wire.UnwatchedTwice
 	case errors.Is(err, unix.EACCES), errors.Is(err, unix.EPERM):
 		reason = wire.UnwatchedForbidden
-	case errors.As(err, new(overflow)):
+	case errors.As(err, new(overflowError)):
 		return err
 	default:
 		return watchError(err, l.target.Path+"/"+n.path())
 	}
 
-	if n.refused {
+	if n.reportedUnwatchable {
 		return nil
 	}
 
-	n.refused = true
+	n.reportedUnwatchable = true
 	return l.report(wire.WatchEvent{Event: wire.WatchUnwatched, Path: wire.Bytes(n.path()), Directory: true, Reason: reason})
 }
 
-// maxListed limits how many names from one directory listing are kept in node.listed.
+// maxListed limits how many names from one directory listing are kept in node.listedNames.
 const maxListed = 1 << 16
 
 // list reports the entries of a directory that is already watched.
@@ -320,15 +320,15 @@ func (l *treeScan) list(n *node, fd int) error {
 				continue
 			}
 
-			if e.unknown {
+			if e.typeUnknown {
 				var st unix.Stat_t
 				if unix.Fstatat(fd, e.name, &st, unix.AT_SYMLINK_NOFOLLOW) != nil {
 					continue
 				}
-				e.dir = st.Mode&unix.S_IFMT == unix.S_IFDIR
+				e.isDir = st.Mode&unix.S_IFMT == unix.S_IFDIR
 			}
 
-			if err := l.found(n, e); err != nil {
+			if err := l.handleListedEntry(n, e); err != nil {
 				return err
 			}
 			if len(names) < maxListed {
@@ -340,34 +340,34 @@ func (l *treeScan) list(n *node, fd int) error {
 	if _, err := l.queue.drain(); err != nil {
 		return err
 	}
-	if n.until = l.queue.lastQueued(); n.until == 0 || (l.kind == wire.WatchExists && !l.target.Initial) {
+	if n.listedUntilSeq = l.queue.lastQueuedSeq(); n.listedUntilSeq == 0 || (l.listingEvent == wire.WatchExists && !l.target.ReportExisting) {
 		return nil
 	}
 
-	n.listed = make(map[string]bool, len(names))
+	n.listedNames = make(map[string]bool, len(names))
 	for _, name := range names {
-		n.listed[name] = true
+		n.listedNames[name] = true
 	}
 
 	return nil
 }
 
-// found emits an event for a directory entry. In a recursive watch, it also adds subdirectories to the tree.
-func (l *treeScan) found(n *node, e entry) error {
-	if e.dir && l.target.recursive() && n.children[e.name] == nil {
+// handleListedEntry emits an event for a directory entry. In a recursive watch, it also adds subdirectories to the tree.
+func (l *treeScan) handleListedEntry(n *node, e entry) error {
+	if e.isDir && l.target.recursive() && n.children[e.name] == nil {
 		n.child(e.name)
-		l.unwatched++
+		l.unwatchedCount++
 	}
-	if (l.kind == wire.WatchExists && !l.target.Initial) || (n == l.root && !l.target.includes(e.name)) {
+	if (l.listingEvent == wire.WatchExists && !l.target.ReportExisting) || (n == l.root && !l.target.includes(e.name)) {
 		return nil
 	}
-	return l.report(wire.WatchEvent{Event: l.kind, Path: wire.Bytes(n.join(e.name)), Directory: e.dir})
+	return l.report(wire.WatchEvent{Event: l.listingEvent, Path: wire.Bytes(n.join(e.name)), Directory: e.isDir})
 }
 
 // entry is a directory entry, as returned by getdents64(2).
 type entry struct {
-	name         string
-	dir, unknown bool
+	name               string
+	isDir, typeUnknown bool
 }
 
 func parseEntry(b []byte) (entry, []byte) {
@@ -380,12 +380,12 @@ func parseEntry(b []byte) (entry, []byte) {
 		return entry{}, nil
 	}
 	name, _, _ := strings.Cut(string(b[head:size]), "\x00")
-	return entry{name: name, dir: b[18] == unix.DT_DIR, unknown: b[18] == unix.DT_UNKNOWN}, b[size:]
+	return entry{name: name, isDir: b[18] == unix.DT_DIR, typeUnknown: b[18] == unix.DT_UNKNOWN}, b[size:]
 }
 
 // watchMissing watches n and all directories below it, unless they are watched already.
 func (l *treeScan) watchMissing(n *node) error {
-	if l.unwatched == 0 {
+	if l.unwatchedCount == 0 {
 		return nil
 	}
 
@@ -393,7 +393,7 @@ func (l *treeScan) watchMissing(n *node) error {
 		x := todo[0]
 		todo = todo[1:]
 		if x.wd < 0 {
-			if err := l.attach(x); err != nil {
+			if err := l.watchAndList(x); err != nil {
 				return err
 			}
 		}
@@ -405,21 +405,21 @@ func (l *treeScan) watchMissing(n *node) error {
 	return nil
 }
 
-// drop removes a directory and everything below it from the tree.
-func (l *treeScan) drop(n *node) {
+// removeSubtree removes a directory and everything below it from the tree.
+func (l *treeScan) removeSubtree(n *node) {
 	if n == l.lastDir {
-		l.release()
+		l.closeLastDir()
 	}
 
 	if n.wd >= 0 {
 		delete(l.byWd, n.wd)
 		unix.InotifyRmWatch(l.queue.fd, uint32(n.wd)) // the call fails if the watch has already ended
 	} else {
-		l.unwatched--
+		l.unwatchedCount--
 	}
 
 	for _, c := range n.children {
-		l.drop(c)
+		l.removeSubtree(c)
 	}
 
 	if n.parent != nil && n.parent.children[n.name] == n {
@@ -431,11 +431,11 @@ func (l *treeScan) drop(n *node) {
 func watchError(err error, path string) error {
 	switch {
 	case errors.Is(err, unix.ENOSPC):
-		return limitReached(path, "watches")
+		return limitError(path, "watches")
 	case errors.Is(err, unix.EMFILE):
 		if fd, err := unix.Open("/", unix.O_PATH|unix.O_CLOEXEC, 0); err == nil { // open works, so EMFILE came from the inotify instance limit
 			unix.Close(fd)
-			return limitReached(path, "instances")
+			return limitError(path, "instances")
 		}
 	case errors.Is(err, unix.EACCES), errors.Is(err, unix.EPERM):
 		return &wire.Refusal{Code: wire.CodeForbidden, Msg: fmt.Sprintf("the account does not have permission to read %s", path)}
@@ -444,9 +444,9 @@ func watchError(err error, path string) error {
 	return &wire.Refusal{Code: wire.CodeInternal, Msg: fmt.Sprintf("cannot watch %s: %v", path, err)}
 }
 
-// limitReached returns the error for an exhausted inotify limit. `kind` is "watches" or "instances". Both
+// limitError returns the error for an exhausted inotify limit. `kind` is "watches" or "instances". Both
 // the system and the user namespace set a limit, and the error names the lower one.
-func limitReached(path, kind string) *wire.Refusal {
+func limitError(path, kind string) *wire.Refusal {
 	const hint = "raise the limit on that machine with `sysctl %s=NUMBER` (to keep the new limit after a reboot, set it in /etc/sysctl.d too), or watch fewer directories, for example with --shallow"
 	name, lowest, value := "fs.inotify.max_user_"+kind, math.MaxInt, ""
 	for _, limit := range []string{name, "user.max_inotify_" + kind} {

@@ -31,28 +31,28 @@ const (
 
 // Target describes what to watch.
 type Target struct {
-	Dir   *os.File // the open directory; the watch closes it
-	Path  string   // absolute path of Dir, for display
-	Name  string   // watch only this entry; "" means the directory and everything below
-	Real  bool     // true if Path may be opened by name, i.e. the client is not confined to a workspace
-	Scope string   // the workspace of the client's token; only a client with the same scope can resume the watch
+	Dir           *os.File // the open directory; the watch closes it
+	Path          string   // absolute path of Dir, for display
+	Name          string   // watch only this entry; "" means the directory and everything below
+	MayOpenByPath bool     // true if Path may be opened by name, i.e. the client is not confined to a workspace
+	Scope         string   // the workspace of the client's token; only a client with the same scope can resume the watch
 
-	Shallow bool // watch only the directory's own entries
-	Initial bool // report existing entries first
+	Shallow        bool // watch only the directory's own entries
+	ReportExisting bool // report existing entries first
 
 	testHook func(step string) // called at points where tests change the tree
 }
 
-// same reports whether a client that requests the target o is allowed to resume a watch of t.
-func (t *Target) same(o *Target) bool {
+// matches reports whether a client that requests the target o is allowed to resume a watch of t.
+func (t *Target) matches(o *Target) bool {
 	samePath := t.Scope == o.Scope && t.Path == o.Path && t.Name == o.Name
-	return samePath && t.Shallow == o.Shallow && t.Initial == o.Initial
+	return samePath && t.Shallow == o.Shallow && t.ReportExisting == o.ReportExisting
 }
 
-// overflow is the error that ends a scan because changes may have been lost. A new scan follows.
-type overflow struct{ reason string }
+// overflowError is the error that ends a scan because changes may have been lost. A new scan follows.
+type overflowError struct{ reason string }
 
-func (o overflow) Error() string { return "changes were lost: " + o.reason }
+func (o overflowError) Error() string { return "changes were lost: " + o.reason }
 
 // Set holds the watches of an agent. It is safe for concurrent use.
 type Set struct {
@@ -64,11 +64,11 @@ type Set struct {
 
 // watch is one running watch. Its goroutine appends each change to the `events` queue.
 type watch struct {
-	target      Target
-	events      *events
-	stop        context.CancelFunc
-	unreadSince time.Time // when the reader disconnected; zero while a reader is connected
-	expire      *time.Timer
+	target         Target
+	events         *eventQueue
+	stop           context.CancelFunc
+	disconnectedAt time.Time // when the reader disconnected; zero while a reader is connected
+	expiryTimer    *time.Timer
 }
 
 // Open starts a watch. If `from` is an event token from an earlier watch, Open resumes that watch just after
@@ -96,8 +96,8 @@ func (s *Set) Open(t Target, from string) (*Reader, error) {
 	id := make([]byte, 12)
 	rand.Read(id)
 	ctx, cancel := context.WithCancel(context.Background())
-	w := &watch{target: t, events: newEvents(hex.EncodeToString(id)), stop: cancel}
-	first, err := begin(&w.target)
+	w := &watch{target: t, events: newEventQueue(hex.EncodeToString(id)), stop: cancel}
+	first, err := startScan(&w.target)
 	if err != nil {
 		cancel()
 		t.Dir.Close()
@@ -108,7 +108,7 @@ func (s *Set) Open(t Target, from string) (*Reader, error) {
 		s.watches = map[string]*watch{}
 	}
 
-	s.watches[w.events.id] = w
+	s.watches[w.events.watchID] = w
 	s.running.Go(func() {
 		defer t.Dir.Close()
 		defer w.events.end()
@@ -116,7 +116,7 @@ func (s *Set) Open(t Target, from string) (*Reader, error) {
 	})
 
 	reader, _ := w.events.attach(0)
-	return &Reader{set: s, watch: w, number: reader}, nil
+	return &Reader{set: s, watch: w, readerID: reader}, nil
 }
 
 // resume returns a reader for the watch to which the token belongs, or nil.
@@ -124,7 +124,7 @@ func (s *Set) resume(t *Target, token string) *Reader {
 	id, number, _ := strings.Cut(token, ".")
 	w := s.watches[id]
 	after, err := strconv.ParseUint(number, 10, 62)
-	if w == nil || err != nil || !w.target.same(t) {
+	if w == nil || err != nil || !w.target.matches(t) {
 		return nil
 	}
 
@@ -133,12 +133,12 @@ func (s *Set) resume(t *Target, token string) *Reader {
 		return nil
 	}
 
-	w.unreadSince = time.Time{}
-	if w.expire != nil {
-		w.expire.Stop()
+	w.disconnectedAt = time.Time{}
+	if w.expiryTimer != nil {
+		w.expiryTimer.Stop()
 	}
 
-	return &Reader{set: s, watch: w, number: reader}
+	return &Reader{set: s, watch: w, readerID: reader}
 }
 
 // makeRoom frees a slot if maxWatches is reached. It ends the watch that has gone longest without a reader.
@@ -149,7 +149,7 @@ func (s *Set) makeRoom() error {
 
 	var oldest *watch
 	for _, w := range s.watches {
-		if !w.unreadSince.IsZero() && (oldest == nil || w.unreadSince.Before(oldest.unreadSince)) {
+		if !w.disconnectedAt.IsZero() && (oldest == nil || w.disconnectedAt.Before(oldest.disconnectedAt)) {
 			oldest = w
 		}
 	}
@@ -164,10 +164,10 @@ func (s *Set) makeRoom() error {
 
 func (s *Set) drop(w *watch) {
 	w.stop()
-	if w.expire != nil {
-		w.expire.Stop()
+	if w.expiryTimer != nil {
+		w.expiryTimer.Stop()
 	}
-	delete(s.watches, w.events.id)
+	delete(s.watches, w.events.watchID)
 }
 
 // DisconnectReaders disconnects all readers. The watches continue, so that clients can reconnect.
@@ -176,21 +176,21 @@ func (s *Set) DisconnectReaders() {
 	defer s.mu.Unlock()
 	for _, w := range s.watches {
 		w.events.mu.Lock()
-		w.events.reader++
+		w.events.readerID++
 		w.events.notify()
 		w.events.mu.Unlock()
-		s.keep(w)
+		s.startExpiryTimer(w)
 	}
 }
 
-// keep lets w run for another resumeTimeout after its reader has disconnected, and then ends it.
-func (s *Set) keep(w *watch) {
-	w.unreadSince = time.Now()
-	since := w.unreadSince
-	w.expire = time.AfterFunc(resumeTimeout, func() {
+// startExpiryTimer lets w run for another resumeTimeout after its reader has disconnected, and then ends it.
+func (s *Set) startExpiryTimer(w *watch) {
+	w.disconnectedAt = time.Now()
+	since := w.disconnectedAt
+	w.expiryTimer = time.AfterFunc(resumeTimeout, func() {
 		s.mu.Lock()
 		defer s.mu.Unlock()
-		if w.unreadSince.Equal(since) {
+		if w.disconnectedAt.Equal(since) {
 			s.drop(w)
 		}
 	})
@@ -209,15 +209,15 @@ func (s *Set) Close() {
 
 // Reader reads the events of a watch.
 type Reader struct {
-	set    *Set
-	watch  *watch
-	number int
+	set      *Set
+	watch    *watch
+	readerID int
 }
 
 // Next waits for events and appends roughly `max` bytes of them to buf, as JSON lines. Once the watch has ended
 // and every event has been read, Next returns buf unchanged. It fails if another reader has replaced this one.
 func (r *Reader) Next(ctx context.Context, buf []byte, max int) ([]byte, error) {
-	return r.watch.events.take(ctx, r.number, buf, max)
+	return r.watch.events.take(ctx, r.readerID, buf, max)
 }
 
 // Close disconnects the reader. The watch continues for a while, so that the client can
@@ -225,8 +225,8 @@ func (r *Reader) Next(ctx context.Context, buf []byte, max int) ([]byte, error) 
 func (r *Reader) Close() {
 	r.set.mu.Lock()
 	defer r.set.mu.Unlock()
-	if r.set.watches[r.watch.events.id] == r.watch && r.watch.events.detach(r.number) {
-		r.set.keep(r.watch)
+	if r.set.watches[r.watch.events.watchID] == r.watch && r.watch.events.detach(r.readerID) {
+		r.set.startExpiryTimer(r.watch)
 	}
 }
 
@@ -242,26 +242,26 @@ func (w *watch) run(ctx context.Context, first scan, lost bool) {
 	for {
 		var err error
 		if l == nil {
-			l, err = begin(&w.target)
+			l, err = startScan(&w.target)
 		}
 		if err == nil {
-			t.ready = false
+			t.sentReady = false
 			err = l.run(ctx, t)
 			l.close()
 			l = nil
 		}
 
-		var o overflow
+		var o overflowError
 		switch {
 		case ctx.Err() != nil:
 			return
 		case errors.As(err, &o):
-			if t.waited && o.reason == wire.OverflowKernel {
+			if t.wasBlocked && o.reason == wire.OverflowKernel {
 				o.reason = wire.OverflowReader
 			}
-			t.waited = false
+			t.wasBlocked = false
 			t.report(wire.WatchEvent{Event: wire.WatchOverflow, Reason: o.reason})
-			if !t.ready {
+			if !t.sentReady {
 				select {
 				case <-ctx.Done():
 				case <-time.After(restartDelay):
@@ -280,7 +280,7 @@ func (w *watch) run(ctx context.Context, first scan, lost bool) {
 
 // scan is one uninterrupted period of watching a tree. If events are lost, a new scan replaces it.
 type scan interface {
-	// run reports changes until the context ends. It returns an `overflow` error if events were lost and a new
+	// run reports changes until the context ends. It returns an overflowError if events were lost and a new
 	// scan is needed. Any other error ends the watch.
 	run(ctx context.Context, t *reporter) error
 	close()
@@ -288,16 +288,16 @@ type scan interface {
 
 // reporter adds the events of a scan to the queue of the watch.
 type reporter struct {
-	ctx    context.Context
-	events *events
-	target *Target
-	ready  bool
-	waited bool // true if a slow reader has blocked the queue since the last overflow
+	ctx        context.Context
+	events     *eventQueue
+	target     *Target
+	sentReady  bool
+	wasBlocked bool // true if a slow reader has blocked the queue since the last overflow
 }
 
 // reportChange is like report, but fails if the change has happened in a directory that has lost its path.
 func (t *reporter) reportChange(ev wire.WatchEvent) error {
-	if t.ready {
+	if t.sentReady {
 		if err := t.target.checkPath(); err != nil {
 			return err
 		}
@@ -307,13 +307,13 @@ func (t *reporter) reportChange(ev wire.WatchEvent) error {
 
 func (t *reporter) report(ev wire.WatchEvent) error {
 	waited, err := t.events.append(t.ctx, ev)
-	t.waited = t.waited || waited
+	t.wasBlocked = t.wasBlocked || waited
 	return err
 }
 
 // reportReady tells the client that it will get all changes from now on.
 func (t *reporter) reportReady() error {
-	t.ready = true
+	t.sentReady = true
 	return t.report(wire.WatchEvent{Event: wire.WatchReady, Root: wire.Bytes(t.target.Path)})
 }
 

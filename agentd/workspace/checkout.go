@@ -52,33 +52,33 @@ func (m *Manager) ensureCheckouts(ctx context.Context, r *record, env map[string
 		return nil, nil
 	}
 
-	g, err := m.git(ctx, r, env)
+	g, err := m.newGit(ctx, r, env)
 	if err != nil {
 		return nil, err
 	}
 
 	g.hostKeys = keys
 	for i, p := range r.Repos {
-		if err := g.checkout(ctx, p, filepath.Join(r.Path, p.Dir)); err != nil {
+		if err := g.ensureCheckout(ctx, p, filepath.Join(r.Path, p.Dir)); err != nil {
 			return nil, err
 		}
 		if i > 0 {
-			hide(r.Path, p.Dir)
+			excludeFromGit(r.Path, p.Dir)
 		}
 	}
 
 	return g.notes, nil
 }
 
-// followOrigins returns the repositories of r. Each gets its wanted URL, if the person has made that the origin of its checkout.
-func (m *Manager) followOrigins(ctx context.Context, r *record, wanted []wire.WorkspaceRepo) []wire.WorkspaceRepo {
+// adoptOriginURLs returns the repositories of r. Each gets its wanted URL, if the person has made that the origin of its checkout.
+func (m *Manager) adoptOriginURLs(ctx context.Context, r *record, wanted []wire.WorkspaceRepo) []wire.WorkspaceRepo {
 	repos := slices.Clone(r.Repos)
-	g, err := m.git(ctx, r, nil)
+	g, err := m.newGit(ctx, r, nil)
 	if err != nil || len(wanted) != len(repos) {
 		return repos
 	}
 	for i, p := range repos {
-		if withoutUser(p.URL) != wanted[i].URL && g.sameOrigin(ctx, wanted[i], filepath.Join(r.Path, p.Dir)) == nil {
+		if withoutUser(p.URL) != wanted[i].URL && g.checkOrigin(ctx, wanted[i], filepath.Join(r.Path, p.Dir)) == nil {
 			repos[i].URL = wanted[i].URL
 		}
 	}
@@ -87,21 +87,21 @@ func (m *Manager) followOrigins(ctx context.Context, r *record, wanted []wire.Wo
 
 // git runs git for one workspace.
 type git struct {
-	program       string
-	env           []string
-	umask         int
-	m             *Manager
-	r             *record
-	hostKeys      []wire.RepoHostKey
-	notes         []string
-	answerTimeout time.Duration // timeout for a git command that only reads a checkout
+	program     string
+	env         []string
+	umask       int
+	manager     *Manager
+	record      *record
+	hostKeys    []wire.RepoHostKey
+	notes       []string
+	readTimeout time.Duration // timeout for a git command that only reads a checkout
 }
 
-// answerTimeout is the timeout for git commands that only read a checkout. They read one small file, but a
+// gitReadTimeout is the timeout for git commands that only read a checkout. They read one small file, but a
 // session can replace that file with something that blocks git, such as a FIFO.
-const answerTimeout = 30 * time.Second
+const gitReadTimeout = 30 * time.Second
 
-func (m *Manager) git(ctx context.Context, r *record, env map[string]string) (*git, error) {
+func (m *Manager) newGit(ctx context.Context, r *record, env map[string]string) (*git, error) {
 	all := m.environ(ctx, r, env)
 	program, err := lookPath("git", all)
 	if err != nil {
@@ -109,7 +109,7 @@ func (m *Manager) git(ctx context.Context, r *record, env map[string]string) (*g
 			WithHint("install git on the machine; fleet does not install tools")
 	}
 	all = append(all, "GIT_TERMINAL_PROMPT=0")
-	return &git{program: program, env: all, umask: login.Umask(ctx, m.Umask), m: m, r: r, answerTimeout: answerTimeout}, nil
+	return &git{program: program, env: all, umask: login.Umask(ctx, m.Umask), manager: m, record: r, readTimeout: gitReadTimeout}, nil
 }
 
 // command returns a command of git for the repository at dir. If that is damaged, git does not take one above it.
@@ -126,7 +126,7 @@ func (g *git) run(ctx context.Context, dir string, args ...string) (out, tail st
 func (g *git) output(ctx context.Context, dir string, args ...string) (string, error) {
 	out, tail, err := g.run(ctx, dir, args...)
 	if err != nil {
-		return "", fmt.Errorf("git %s failed: %w%s", args[0], err, quoted(tail))
+		return "", fmt.Errorf("git %s failed: %w%s", args[0], err, formatTail(tail))
 	}
 	return strings.TrimSuffix(out, "\n"), nil
 }
@@ -135,11 +135,11 @@ func (g *git) notef(format string, args ...any) {
 	g.notes = append(g.notes, fmt.Sprintf(format, args...))
 }
 
-// checkout verifies or creates one checkout.
-func (g *git) checkout(ctx context.Context, p wire.WorkspaceRepo, at string) error {
+// ensureCheckout verifies or creates one checkout.
+func (g *git) ensureCheckout(ctx context.Context, p wire.WorkspaceRepo, at string) error {
 	switch _, err := os.Lstat(filepath.Join(at, ".git")); {
 	case err == nil:
-		return g.sameOrigin(ctx, p, at)
+		return g.checkOrigin(ctx, p, at)
 	case !errors.Is(err, fs.ErrNotExist):
 		return wire.Refuse(wire.CodeWorkspaceFailed, "cannot read the checkout: %v", err)
 	}
@@ -149,8 +149,8 @@ func (g *git) checkout(ctx context.Context, p wire.WorkspaceRepo, at string) err
 	return g.clone(ctx, p, at)
 }
 
-func (g *git) sameOrigin(ctx context.Context, p wire.WorkspaceRepo, at string) error {
-	asking, cancel := context.WithTimeout(ctx, g.answerTimeout)
+func (g *git) checkOrigin(ctx context.Context, p wire.WorkspaceRepo, at string) error {
+	asking, cancel := context.WithTimeout(ctx, g.readTimeout)
 	defer cancel()
 
 	origin, tail, err := g.run(asking, at, "config", "--get", "remote.origin.url")
@@ -159,7 +159,7 @@ func (g *git) sameOrigin(ctx context.Context, p wire.WorkspaceRepo, at string) e
 	case ctx.Err() != nil:
 		return ctx.Err()
 	case asking.Err() != nil:
-		return wire.Refuse(wire.CodeWorkspaceFailed, "%s is not a usable checkout: git did not report its origin within %v", at, g.answerTimeout)
+		return wire.Refuse(wire.CodeWorkspaceFailed, "%s is not a usable checkout: git did not report its origin within %v", at, g.readTimeout)
 	case err != nil && tail != "":
 		return wire.Refuse(wire.CodeWorkspaceFailed, "%s is not a usable checkout: %s", at, strings.TrimSpace(tail))
 	case err != nil || withoutUser(origin) != withoutUser(p.URL):
@@ -175,9 +175,9 @@ func (g *git) sameOrigin(ctx context.Context, p wire.WorkspaceRepo, at string) e
 // clone clones into a temporary directory next to the workspace, and then renames the complete
 // checkout to its final path.
 func (g *git) clone(ctx context.Context, p wire.WorkspaceRepo, at string) (err error) {
-	beside := filepath.Dir(g.r.Path)
-	sweep(beside, g.r.Name)
-	tmp, err := os.MkdirTemp(beside, clonePrefix(g.r.Name))
+	beside := filepath.Dir(g.record.Path)
+	removeAbandonedClones(beside, g.record.Name)
+	tmp, err := os.MkdirTemp(beside, clonePrefix(g.record.Name))
 	if err != nil {
 		return wire.Refuse(wire.CodeWorkspaceFailed, "cannot create a checkout: %v", err)
 	}
@@ -198,7 +198,7 @@ func (g *git) clone(ctx context.Context, p wire.WorkspaceRepo, at string) (err e
 		return ctx.Err()
 	}
 
-	if at == g.r.Path {
+	if at == g.record.Path {
 		st, err := os.Stat(whole)
 		if err == nil {
 			// The checkout replaces the workspace's directory, so it gets the same mode, 0700. It keeps its setgid
@@ -223,8 +223,8 @@ func clonePrefix(name string) string { return "." + name + ".clone-" }
 // abandonedAfter is the age after which a temporary clone is considered abandoned.
 const abandonedAfter = checkoutTimeout + time.Hour
 
-// sweep removes temporary clones left behind by a crash.
-func sweep(dir, name string) {
+// removeAbandonedClones removes temporary clones left behind by a crash.
+func removeAbandonedClones(dir, name string) {
 	left, err := filepath.Glob(filepath.Join(dir, clonePrefix(name)+"*"))
 	if err != nil {
 		return
@@ -236,12 +236,12 @@ func sweep(dir, name string) {
 	}
 }
 
-// maxExclude is the size, in bytes, above which hide() no longer appends to .git/info/exclude.
+// maxExclude is the size, in bytes, above which excludeFromGit() no longer appends to .git/info/exclude.
 const maxExclude = 1 << 20
 
-// hide adds the nested checkout `dir` to .git/info/exclude of the checkout at `root`, so that git status does
+// excludeFromGit adds the nested checkout `dir` to .git/info/exclude of the checkout at `root`, so that git status does
 // not list it as untracked. This is only a convenience, so errors are ignored.
-func hide(root, dir string) {
+func excludeFromGit(root, dir string) {
 	path := filepath.Join(root, ".git", "info", "exclude")
 	line := "/" + dir + "/"
 

@@ -13,15 +13,15 @@ import (
 )
 
 // Clean runs the cleanup script and keeps the workspace, which stays usable. If the script fails, so does Clean.
-// running() returns the number of sessions in the workspace. If there are any, the script does not run.
-func (m *Manager) Clean(ctx context.Context, name string, env map[string]string, running func() (int, error)) (*wire.Workspace, error) {
+// countSessions() returns the number of sessions in the workspace. If there are any, the script does not run.
+func (m *Manager) Clean(ctx context.Context, name string, env map[string]string, countSessions func() (int, error)) (*wire.Workspace, error) {
 	h := m.lockFor(name)
-	defer m.release(name, h)
+	defer m.releaseLock(name, h)
 
 	h.Lock()
 	defer h.Unlock()
 
-	r, err := m.loadIdle(ctx, name, running)
+	r, err := m.loadIdle(ctx, name, countSessions)
 	switch {
 	case err != nil:
 		return nil, err
@@ -31,7 +31,7 @@ func (m *Manager) Clean(ctx context.Context, name string, env map[string]string,
 		return r.describe(), nil
 	}
 
-	tail, err := m.script(ctx, r, "cleanup", r.Cleanup, env)
+	tail, err := m.runWorkspaceScript(ctx, r, "cleanup", r.Cleanup, env)
 	if notStarted := new(wire.Refusal); errors.As(err, &notStarted) {
 		return nil, notStarted
 	}
@@ -44,13 +44,13 @@ func (m *Manager) Clean(ctx context.Context, name string, env map[string]string,
 }
 
 // loadIdle returns the record of a workspace in which no session runs. The caller holds the workspace's lock.
-func (m *Manager) loadIdle(ctx context.Context, name string, running func() (int, error)) (*record, error) {
+func (m *Manager) loadIdle(ctx context.Context, name string, countSessions func() (int, error)) (*record, error) {
 	r, err := m.load(name)
 	if err != nil {
 		return nil, err
 	}
 
-	n, err := m.remaining(ctx, running)
+	n, err := m.countRemainingSessions(ctx, countSessions)
 	if err != nil {
 		return nil, err
 	}
@@ -63,19 +63,19 @@ func (m *Manager) loadIdle(ctx context.Context, name string, running func() (int
 }
 
 // Remove runs the cleanup script and deletes the workspace, or moves its directory aside. If the script
-// fails, the result says so, and the removal continues. running() returns the number of sessions in
+// fails, the result says so, and the removal continues. countSessions() returns the number of sessions in
 // the workspace. If there are any, Remove changes nothing and returns an error. Remove calls
-// forget() to delete the stored sessions before it deletes the record.
+// forgetSessions() to delete the stored sessions before it deletes the record.
 func (m *Manager) Remove(
-	ctx context.Context, name string, req wire.WorkspaceRemoval, running func() (int, error), forget func() error,
+	ctx context.Context, name string, req wire.WorkspaceRemoval, countSessions func() (int, error), forgetSessions func() error,
 ) (*wire.WorkspaceRemoved, error) {
 	h := m.lockFor(name)
-	defer m.release(name, h)
+	defer m.releaseLock(name, h)
 
 	h.Lock()
 	defer h.Unlock()
 
-	r, err := m.loadIdle(ctx, name, running)
+	r, err := m.loadIdle(ctx, name, countSessions)
 	if err != nil {
 		return nil, err
 	}
@@ -87,7 +87,7 @@ func (m *Manager) Remove(
 			return nil, fmt.Errorf("cannot run the workspace's cleanup script: %w", err)
 		}
 		if err == nil && r.Cleanup != "" {
-			tail, err := m.script(ctx, r, "cleanup", r.Cleanup, req.Env)
+			tail, err := m.runWorkspaceScript(ctx, r, "cleanup", r.Cleanup, req.Env)
 			if ctx.Err() != nil {
 				return nil, ctx.Err() // the client has disconnected and would not learn the result
 			}
@@ -120,7 +120,7 @@ func (m *Manager) Remove(
 		return nil, fmt.Errorf("cannot remove the workspace: %w", err)
 	}
 
-	if err := forget(); err != nil {
+	if err := forgetSessions(); err != nil {
 		return nil, fmt.Errorf("cannot remove the workspace's sessions: %w", err)
 	}
 	if done.Kept, err = m.retireRecord(r, keptName); err != nil {
@@ -135,12 +135,12 @@ func (m *Manager) Remove(
 // after its client has received the end of the session.
 const exitDelay = 2 * time.Second
 
-// remaining returns the number of sessions that still use a workspace. It first waits for sessions
+// countRemainingSessions returns the number of sessions that still use a workspace. It first waits for sessions
 // that are just ending, so that a client can remove the workspace right after its last session. The
 // caller holds the workspace's lock, so no session can start.
-func (m *Manager) remaining(ctx context.Context, running func() (int, error)) (int, error) {
+func (m *Manager) countRemainingSessions(ctx context.Context, countSessions func() (int, error)) (int, error) {
 	for end := time.Now().Add(exitDelay); ; {
-		n, err := running()
+		n, err := countSessions()
 		if err != nil {
 			return 0, err
 		}

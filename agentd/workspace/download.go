@@ -22,7 +22,7 @@ const (
 // copies them, so that the new checkout does not depend on the other one.
 func (g *git) download(ctx context.Context, url, to string) error {
 	g.forbidPrompts(ctx, filepath.Dir(to))
-	sibling := g.m.checkoutOf(url)
+	sibling := g.manager.findCheckout(url)
 	clone := func() (tail string, err error) {
 		args := []string{"clone", "--quiet", "--origin", "origin"}
 		if sibling != "" {
@@ -41,7 +41,7 @@ func (g *git) download(ctx context.Context, url, to string) error {
 		tail, err = clone()
 	}
 	if err != nil {
-		return wire.Refuse(wire.CodeWorkspaceFailed, "cannot clone %s: %v%s", url, err, quoted(tail)).WithHint(accessHint(url, tail))
+		return wire.Refuse(wire.CodeWorkspaceFailed, "cannot clone %s: %v%s", url, err, formatTail(tail)).WithHint(accessHint(url, tail))
 	}
 
 	return nil
@@ -62,13 +62,13 @@ func accessHint(url, tail string) string {
 // terminal, that command cannot wait for an answer either.
 func (g *git) forbidPrompts(ctx context.Context, dir string) {
 	chosen, _ := g.output(ctx, dir, "config", "--get-regexp", `^(core\.sshcommand$|includeif\.)`) // it fails if nothing matches
-	if chosen == "" && variable(g.env, "GIT_SSH_COMMAND") == "" && variable(g.env, "GIT_SSH") == "" {
+	if chosen == "" && envValue(g.env, "GIT_SSH_COMMAND") == "" && envValue(g.env, "GIT_SSH") == "" {
 		g.env = append(g.env, "GIT_SSH_COMMAND=ssh -oBatchMode=yes")
 	}
 }
 
-// checkoutOf returns the path of a workspace's checkout of a repository, or "".
-func (m *Manager) checkoutOf(url string) string {
+// findCheckout returns the path of a workspace's checkout of a repository, or "".
+func (m *Manager) findCheckout(url string) string {
 	all, _ := m.List() // without the list, git downloads everything
 	for _, w := range all {
 		for _, p := range w.Repos {
@@ -92,7 +92,7 @@ func (g *git) addHostKeys(ctx context.Context, url string) bool {
 		}
 	}
 
-	file := filepath.Join(g.m.Account.Home, ".ssh", "known_hosts")
+	file := filepath.Join(g.manager.Account.Home, ".ssh", "known_hosts")
 	if host == "" || g.mayKnowHost(ctx, file, host) || g.mayKnowHost(ctx, "/etc/ssh/ssh_known_hosts", host) {
 		return false
 	}
@@ -116,7 +116,7 @@ func (g *git) mayKnowHost(ctx context.Context, file, host string) bool {
 	if !exists(file) {
 		return false
 	}
-	_, said, _ := run(ctx, command{argv: []string{"ssh-keygen", "-F", host, "-f", file}, env: g.env, timeout: g.answerTimeout, wantStdout: true})
+	_, said, _ := run(ctx, command{argv: []string{"ssh-keygen", "-F", host, "-f", file}, env: g.env, timeout: g.readTimeout, wantStdout: true})
 	return said != "" // a key, or the reason why ssh-keygen cannot tell
 }
 

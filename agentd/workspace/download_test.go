@@ -38,9 +38,9 @@ func TestHostKeyIsAddedOnlyForUnknownServer(t *testing.T) {
 		"certificate authority": {"@cert-authority *.example " + hostKeyOf(2), offered.URL, path, false},
 		"no ssh-keygen":         {"other.example " + hostKeyOf(2), offered.URL, t.TempDir(), false},
 	} {
-		g := &git{m: new(Manager), env: []string{"PATH=" + c.path}, hostKeys: []wire.RepoHostKey{offered}, answerTimeout: answerTimeout}
-		g.m.Account.Home = t.TempDir()
-		file := filepath.Join(g.m.Account.Home, ".ssh", "known_hosts")
+		g := &git{manager: new(Manager), env: []string{"PATH=" + c.path}, hostKeys: []wire.RepoHostKey{offered}, readTimeout: gitReadTimeout}
+		g.manager.Account.Home = t.TempDir()
+		file := filepath.Join(g.manager.Account.Home, ".ssh", "known_hosts")
 		if c.knownHosts != "" {
 			if err := errors.Join(os.Mkdir(filepath.Dir(file), 0o700), os.WriteFile(file, []byte(c.knownHosts), 0o600)); err != nil {
 				t.Fatal(err)

@@ -22,12 +22,12 @@ import (
 // modification time is that of the removal. Older agents ignore both entries.
 
 const (
-	keptExtension  = ".kept"
-	keepFor        = 14 * 24 * time.Hour
-	keepOnLowDisk  = 24 * time.Hour
-	keepOnFullDisk = time.Hour
-	// worthFreeing is the least size, in bytes, of work that is deleted to make room.
-	worthFreeing  = 1 << 20
+	keptExtension     = ".kept"
+	retention         = 14 * 24 * time.Hour
+	lowDiskRetention  = 24 * time.Hour
+	fullDiskRetention = time.Hour
+	// minSizeToFree is the least size, in bytes, of work that is deleted to make room.
+	minSizeToFree = 1 << 20
 	sweepInterval = 5 * time.Minute
 )
 
@@ -35,7 +35,7 @@ func keptPath(r *record, keptName string) string {
 	return filepath.Join(filepath.Dir(r.Path), "."+keptName)
 }
 
-func (m *Manager) keptRecord(keptName string) string {
+func (m *Manager) keptRecordPath(keptName string) string {
 	return filepath.Join(m.Dir, recordsDir, keptName+keptExtension)
 }
 
@@ -43,7 +43,7 @@ func (m *Manager) keptRecord(keptName string) string {
 func (m *Manager) keptName(r *record) string {
 	for n := max(0, r.CreatedAt.Unix()); ; n++ {
 		name := r.Name + "@" + strconv.FormatInt(n, 36)
-		if _, err := os.Lstat(m.keptRecord(name)); err != nil {
+		if _, err := os.Lstat(m.keptRecordPath(name)); err != nil {
 			return name
 		}
 	}
@@ -56,15 +56,15 @@ func (m *Manager) moveAside(ctx context.Context, r *record, to string) error {
 		return err
 	}
 
-	g, noGit := m.git(ctx, r, nil)
+	g, noGit := m.newGit(ctx, r, nil)
 	if noGit != nil {
 		return nil
 	}
 
-	ctx, cancel := context.WithTimeout(ctx, answerTimeout)
+	ctx, cancel := context.WithTimeout(ctx, gitReadTimeout)
 	defer cancel()
 
-	var in contents
+	var in treeContents
 	in.scan(ctx, to, true)
 	for _, dir := range append(in.checkouts, in.gitDirs...) {
 		paths, _ := g.linkedWorktrees(ctx, dir)
@@ -86,13 +86,13 @@ func (m *Manager) retireRecord(r *record, keptName string) (*wire.KeptWorkspace,
 	}
 
 	m.markUsed(r.Name)
-	if err := durable.Rename(m.recordPath(r.Name), m.keptRecord(keptName)); err != nil {
+	if err := durable.Rename(m.recordPath(r.Name), m.keptRecordPath(keptName)); err != nil {
 		return nil, err
 	}
 
 	kept, err := m.loadKept(keptName)
 	if err == nil {
-		shortenForDisk(kept)
+		shortenRetention(kept)
 	}
 
 	return kept, err
@@ -100,28 +100,28 @@ func (m *Manager) retireRecord(r *record, keptName string) (*wire.KeptWorkspace,
 
 func (m *Manager) loadKept(keptName string) (*wire.KeptWorkspace, error) {
 	if !wire.IsKeptName(keptName) {
-		return nil, missing(keptName)
+		return nil, notFoundError(keptName)
 	}
 
-	info, err := os.Stat(m.keptRecord(keptName))
+	info, err := os.Stat(m.keptRecordPath(keptName))
 	if err != nil {
-		return nil, missing(keptName)
+		return nil, notFoundError(keptName)
 	}
 
 	name, _, _ := strings.Cut(keptName, "@")
-	r, err := m.read(m.keptRecord(keptName), name, "."+keptName)
+	r, err := m.readRecord(m.keptRecordPath(keptName), name, "."+keptName)
 	if err != nil {
 		return nil, err
 	}
 
-	return &wire.KeptWorkspace{Name: keptName, Path: r.Path, Until: wire.Time{Time: info.ModTime().Add(keepFor).UTC()}}, nil
+	return &wire.KeptWorkspace{Name: keptName, Path: r.Path, Until: wire.Time{Time: info.ModTime().Add(retention).UTC()}}, nil
 }
 
-// Kept lists the directories that were moved aside and are still there, the oldest first. The result is not nil.
-func (m *Manager) Kept() []wire.KeptWorkspace {
+// ListKept lists the directories that were moved aside and are still there, the oldest first. The result is not nil.
+func (m *Manager) ListKept() []wire.KeptWorkspace {
 	all := m.keptRecords()
 	for i := range all {
-		shortenForDisk(&all[i])
+		shortenRetention(&all[i])
 	}
 	return slices.DeleteFunc(all, func(k wire.KeptWorkspace) bool { return !exists(k.Path) })
 }
@@ -139,8 +139,8 @@ func (m *Manager) keptRecords() []wire.KeptWorkspace {
 	return all
 }
 
-// Free deletes a directory that was moved aside.
-func (m *Manager) Free(keptName string) error {
+// DeleteKept deletes a directory that was moved aside.
+func (m *Manager) DeleteKept(keptName string) error {
 	kept, err := m.loadKept(keptName)
 	if err != nil {
 		return err
@@ -149,7 +149,7 @@ func (m *Manager) Free(keptName string) error {
 		return fmt.Errorf("cannot delete the removed workspace: %w", err)
 	}
 	m.Log.Info("deleted the files of a removed workspace", "workspace", keptName)
-	return durable.Remove(m.keptRecord(keptName))
+	return durable.Remove(m.keptRecordPath(keptName))
 }
 
 // SweepKept deletes kept directories when they are due, until the context ends.
@@ -166,39 +166,39 @@ func (m *Manager) SweepKept(ctx context.Context) {
 	}
 }
 
-func (m *Manager) sweepKept(ctx context.Context, now time.Time, diskOf func(path string) disk) {
+func (m *Manager) sweepKept(ctx context.Context, now time.Time, diskOf func(path string) diskSpace) {
 	for _, kept := range m.keptRecords() {
-		age := keepFor - kept.Until.Sub(now)
-		isDue := age >= keepFor
-		if !isDue && age >= diskOf(kept.Path).keepsFor() {
-			isDue = m.measure(ctx, wire.Workspace{Name: kept.Name, Path: kept.Path}).SizeBytes >= worthFreeing
+		age := retention - kept.Until.Sub(now)
+		isDue := age >= retention
+		if !isDue && age >= diskOf(kept.Path).retention() {
+			isDue = m.measure(ctx, wire.Workspace{Name: kept.Name, Path: kept.Path}).SizeBytes >= minSizeToFree
 		}
-		if isDue && ctx.Err() == nil && m.Free(kept.Name) != nil {
+		if isDue && ctx.Err() == nil && m.DeleteKept(kept.Name) != nil {
 			m.Log.Warn("cannot delete the files of a removed workspace", "workspace", kept.Name) // the error has paths (R39)
 		}
 	}
 }
 
-// disk has the sizes of a file system in bytes. Both are 0 if they are unknown.
-type disk struct{ free, total uint64 }
+// diskSpace has the sizes of a file system in bytes. Both are 0 if they are unknown.
+type diskSpace struct{ free, total uint64 }
 
-func diskOf(path string) disk {
+func diskOf(path string) diskSpace {
 	d, _ := diskspace.Of(path)
-	return disk{free: uint64(d.FreeBytes), total: uint64(d.TotalBytes)}
+	return diskSpace{free: uint64(d.FreeBytes), total: uint64(d.TotalBytes)}
 }
 
-// keepsFor returns how long work stays on this disk. The limits are those of the blocker disk_floor, except on a small disk.
-func (d disk) keepsFor() time.Duration {
+// retention returns how long work stays on this disk. The limits are those of the blocker disk_floor, except on a small disk.
+func (d diskSpace) retention() time.Duration {
 	switch {
 	case d.free < min(floor.DiskBlock, d.total/10):
-		return keepOnFullDisk
+		return fullDiskRetention
 	case d.free < min(floor.DiskWarn, d.total/10):
-		return keepOnLowDisk
+		return lowDiskRetention
 	}
-	return keepFor
+	return retention
 }
 
-// shortenForDisk moves Until forward if the disk is low already.
-func shortenForDisk(kept *wire.KeptWorkspace) {
-	kept.Until.Time = kept.Until.Add(diskOf(kept.Path).keepsFor() - keepFor)
+// shortenRetention moves Until forward if the disk is low already.
+func shortenRetention(kept *wire.KeptWorkspace) {
+	kept.Until.Time = kept.Until.Add(diskOf(kept.Path).retention() - retention)
 }

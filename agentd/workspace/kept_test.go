@@ -75,7 +75,7 @@ func TestInterruptedRemovalStillListsTheWork(t *testing.T) {
 		w.removeOrKeep("a")
 	}
 
-	kept := w.Kept()
+	kept := w.ListKept()
 	if len(kept) != 2 {
 		t.Fatalf("Kept: got %+v, want 2 entries", kept)
 	}
@@ -83,8 +83,8 @@ func TestInterruptedRemovalStillListsTheWork(t *testing.T) {
 	if _, err := w.Create(t.Context(), wire.WorkspaceRequest{Name: "b", Root: kept[0].Path}); code(err) != wire.CodeConflict {
 		t.Errorf("a workspace inside kept work: %v", err)
 	}
-	if err := w.Free(kept[0].Name); err != nil || exists(kept[0].Path) || !exists(kept[1].Path+"/notes") {
-		t.Errorf("Free(kept[0].Name): got error %v, %+v; want only the first kept directory removed", err, w.Kept())
+	if err := w.DeleteKept(kept[0].Name); err != nil || exists(kept[0].Path) || !exists(kept[1].Path+"/notes") {
+		t.Errorf("Free(kept[0].Name): got error %v, %+v; want only the first kept directory removed", err, w.ListKept())
 	}
 }
 
@@ -94,22 +94,22 @@ func TestKeptWorkGoesWhenItIsOldOrTheDiskIsLow(t *testing.T) {
 	for name, c := range map[string]struct {
 		size  string
 		age   time.Duration
-		disk  disk
+		disk  diskSpace
 		stays bool
 	}{
-		"recent":       {"2000000", 13 * day, disk{5 << 30, 99 << 30}, true},
-		"old":          {"1", 15 * day, disk{5 << 30, 99 << 30}, false},
-		"low":          {"2000000", 2 * day, disk{500 << 20, 99 << 30}, false},
-		"low-and-new":  {"2000000", 2 * time.Hour, disk{500 << 20, 99 << 30}, true},
-		"full":         {"2000000", 2 * time.Hour, disk{1 << 20, 99 << 30}, false},
-		"full-and-new": {"2000000", 0, disk{1 << 20, 99 << 30}, true},
-		"frees-little": {"1", 2 * day, disk{1 << 20, 99 << 30}, true},
-		"small-disk":   {"2000000", 2 * day, disk{500 << 20, 1 << 30}, true},
-		"unknown-disk": {"2000000", 2 * day, disk{}, true},
+		"recent":       {"2000000", 13 * day, diskSpace{5 << 30, 99 << 30}, true},
+		"old":          {"1", 15 * day, diskSpace{5 << 30, 99 << 30}, false},
+		"low":          {"2000000", 2 * day, diskSpace{500 << 20, 99 << 30}, false},
+		"low-and-new":  {"2000000", 2 * time.Hour, diskSpace{500 << 20, 99 << 30}, true},
+		"full":         {"2000000", 2 * time.Hour, diskSpace{1 << 20, 99 << 30}, false},
+		"full-and-new": {"2000000", 0, diskSpace{1 << 20, 99 << 30}, true},
+		"frees-little": {"1", 2 * day, diskSpace{1 << 20, 99 << 30}, true},
+		"small-disk":   {"2000000", 2 * day, diskSpace{500 << 20, 1 << 30}, true},
+		"unknown-disk": {"2000000", 2 * day, diskSpace{}, true},
 	} {
 		w.sh("head -c " + c.size + " /dev/urandom >" + w.create(wire.WorkspaceRequest{Name: name}).Path + "/notes")
 		kept := w.removeOrKeep(name).Kept
-		w.sweepKept(t.Context(), time.Now().Add(c.age), func(string) disk { return c.disk })
+		w.sweepKept(t.Context(), time.Now().Add(c.age), func(string) diskSpace { return c.disk })
 		if exists(kept.Path) != c.stays {
 			t.Errorf("%s: want stays = %v", name, c.stays)
 		}

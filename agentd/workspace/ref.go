@@ -13,9 +13,9 @@ import (
 
 const (
 	remoteBranches = "refs/remotes/origin/"
-	// shortCommit is the least number of digits that name a commit. A shorter number is more likely that of a ticket.
-	shortCommit = 7
-	fullCommit  = 40
+	// minCommitDigits is the least number of digits that name a commit. A shorter number is more likely that of a ticket.
+	minCommitDigits  = 7
+	fullCommitDigits = 40
 )
 
 // switchTo checks out what p.Branch names in the new clone at dir: a branch, or else a tag, a commit or another ref. Any other
@@ -30,8 +30,8 @@ func (g *git) switchTo(ctx context.Context, p wire.WorkspaceRepo, dir string) er
 	current = strings.TrimPrefix(current, "refs/heads/")
 	isBranch := name != "HEAD" && g.commitOf(ctx, dir, remoteBranches+name) != ""
 
-	isOnlyName := !slices.ContainsFunc(g.r.Repos, func(other wire.WorkspaceRepo) bool { return other.Branch != p.Branch })
-	if g.r.Base != "" && isOnlyName && !isBranch { // the base asks for a branch, even if a tag has its name
+	isOnlyName := !slices.ContainsFunc(g.record.Repos, func(other wire.WorkspaceRepo) bool { return other.Branch != p.Branch })
+	if g.record.Base != "" && isOnlyName && !isBranch { // the base asks for a branch, even if a tag has its name
 		return g.createBranch(ctx, p, dir, current)
 	}
 
@@ -44,14 +44,14 @@ func (g *git) switchTo(ctx context.Context, p wire.WorkspaceRepo, dir string) er
 	case isBranch:
 		_, err = g.output(ctx, dir, "checkout", "--quiet", "-b", name, "--track", remoteBranches+name)
 	default:
-		g.notef("%s: checked out %s (%.*s), without a branch", p.URL, p.Branch, shortCommit, commit)
+		g.notef("%s: checked out %s (%.*s), without a branch", p.URL, p.Branch, minCommitDigits, commit)
 		_, err = g.output(ctx, dir, "checkout", "--quiet", "--detach", commit)
 	}
-	if err != nil || g.r.Base == "" {
+	if err != nil || g.record.Base == "" {
 		return err
 	}
 
-	g.notef("%s: %s already exists, so it was not created from %s", p.URL, p.Branch, g.r.Base)
+	g.notef("%s: %s already exists, so it was not created from %s", p.URL, p.Branch, g.record.Base)
 	if p.Dir == "" { // further repositories need the base only for a new branch
 		_, err = g.resolveBase(ctx, dir)
 	}
@@ -64,12 +64,12 @@ func (g *git) switchTo(ctx context.Context, p wire.WorkspaceRepo, dir string) er
 func (g *git) createBranch(ctx context.Context, p wire.WorkspaceRepo, dir, current string) error {
 	args := []string{"checkout", "--quiet", "--no-track", "-b", strings.TrimPrefix(p.Branch, "refs/heads/")}
 	from := current
-	if g.r.Base != "" {
+	if g.record.Base != "" {
 		commit, err := g.resolveBase(ctx, dir)
 		if err != nil {
 			return err
 		}
-		from = g.r.Base
+		from = g.record.Base
 		args = append(args, commit)
 	}
 
@@ -78,7 +78,7 @@ func (g *git) createBranch(ctx context.Context, p wire.WorkspaceRepo, dir, curre
 	}
 
 	if commit := g.commitOf(ctx, dir, "HEAD"); commit != "" {
-		g.notef("%s: created the branch %s from %s (%.*s)", p.URL, p.Branch, from, shortCommit, commit)
+		g.notef("%s: created the branch %s from %s (%.*s)", p.URL, p.Branch, from, minCommitDigits, commit)
 	} else {
 		g.notef("%s: created the branch %s without a commit, because the default branch has none", p.URL, p.Branch)
 	}
@@ -87,9 +87,9 @@ func (g *git) createBranch(ctx context.Context, p wire.WorkspaceRepo, dir, curre
 }
 
 func (g *git) resolveBase(ctx context.Context, dir string) (string, error) {
-	commit, err := g.resolve(ctx, dir, g.r.Base)
+	commit, err := g.resolve(ctx, dir, g.record.Base)
 	if err == nil && commit == "" {
-		err = fmt.Errorf("the base %s is not a branch, tag or commit in that repository", g.r.Base)
+		err = fmt.Errorf("the base %s is not a branch, tag or commit in that repository", g.record.Base)
 	}
 	return commit, err
 }
@@ -98,7 +98,7 @@ func (g *git) resolveBase(ctx context.Context, dir string) (string, error) {
 func (g *git) resolve(ctx context.Context, dir, name string) (string, error) {
 	isHex := strings.Trim(name, "0123456789abcdefABCDEF") == ""
 	candidates := []string{remoteBranches + strings.TrimPrefix(name, "refs/heads/"), "refs/tags/" + name}
-	if strings.Contains(name, "/") || (isHex && len(name) >= shortCommit) {
+	if strings.Contains(name, "/") || (isHex && len(name) >= minCommitDigits) {
 		candidates = append(candidates, name)
 	}
 
@@ -110,7 +110,7 @@ func (g *git) resolve(ctx context.Context, dir, name string) (string, error) {
 
 	// A clone has only branches and tags.
 	isReview, _ := regexp.MatchString(`^(pull|merge-requests)/\d+/(head|merge)$`, name)
-	isFullName := strings.HasPrefix(name, "refs/") || (isHex && len(name) >= fullCommit)
+	isFullName := strings.HasPrefix(name, "refs/") || (isHex && len(name) >= fullCommitDigits)
 	if !isReview && !isFullName {
 		return "", nil
 	}

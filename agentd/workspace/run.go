@@ -28,8 +28,8 @@ import (
 const (
 	// maxTail is how many trailing bytes of a program's output are kept.
 	maxTail = 4 << 10
-	// maxOut is how many bytes of git's standard output are accepted. It suffices for a list of 200,000 files.
-	maxOut = 32 << 20
+	// maxStdout is how many bytes of git's standard output are accepted. It suffices for a list of 200,000 files.
+	maxStdout = 32 << 20
 	// outputDrainTimeout is how long output is still read after the program has ended. Without a limit, a background
 	// process that keeps the output open would block run() forever.
 	outputDrainTimeout = 2 * time.Second
@@ -44,7 +44,7 @@ type command struct {
 	timeout    time.Duration
 	wantStdout bool      // capture standard output separately from standard error
 	input      io.Reader // can be nil
-	live       io.Writer // if not nil, receives a copy of all output as it arrives
+	liveOutput io.Writer // if not nil, receives a copy of all output as it arrives
 }
 
 var errTimeout = errors.New("timeout")
@@ -69,17 +69,17 @@ func run(ctx context.Context, c command) (out, tail string, err error) {
 	head := headWriter{}
 	switch {
 	case c.wantStdout:
-		cmd.Stdout, cmd.Stderr = both{&head, &said}, &said
-		err = oom.Run(cmd)
-	case c.live != nil:
-		err = runScript(cmd, io.MultiWriter(&said, c.live))
+		cmd.Stdout, cmd.Stderr = headTailWriter{&head, &said}, &said
+		err = oom.RunUnprotected(cmd)
+	case c.liveOutput != nil:
+		err = runScript(cmd, io.MultiWriter(&said, c.liveOutput))
 	default:
 		err = runScript(cmd, &said)
 	}
 
 	switch {
-	case head.Len() == maxOut:
-		err = fmt.Errorf("too much output (limit %d bytes)", maxOut)
+	case head.Len() == maxStdout:
+		err = fmt.Errorf("too much output (limit %d bytes)", maxStdout)
 	case errors.Is(err, exec.ErrWaitDelay):
 		err = nil // the program succeeded, but a background process still holds its output open
 	case err != nil && errors.Is(context.Cause(ctx), errTimeout):
@@ -105,7 +105,7 @@ func runScript(cmd *exec.Cmd, output io.Writer) error {
 		return err
 	}
 
-	oom.Unspare(cmd.Process.Pid)
+	oom.Unprotect(cmd.Process.Pid)
 	copied := make(chan error, 1)
 	go func() { // this goroutine ends with the pipe or at its deadline
 		_, err := io.Copy(output, r)
@@ -118,7 +118,7 @@ func runScript(cmd *exec.Cmd, output io.Writer) error {
 		return err
 	}
 
-	if reader, failed := shim.Discard(r); failed == nil { // a failure must not change the script's result
+	if reader, failed := shim.StartDiscarder(r); failed == nil { // a failure must not change the script's result
 		go reader.Wait() // this goroutine ends with the last background process
 	}
 
@@ -128,7 +128,7 @@ func runScript(cmd *exec.Cmd, output io.Writer) error {
 type headWriter struct{ bytes.Buffer }
 
 func (h *headWriter) Write(p []byte) (int, error) {
-	h.Buffer.Write(p[:min(len(p), maxOut-h.Len())])
+	h.Buffer.Write(p[:min(len(p), maxStdout-h.Len())])
 	return len(p), nil
 }
 
@@ -159,12 +159,12 @@ func (t *tailWriter) String() string {
 	return strings.ToValidUTF8(string(t.buf), "\uFFFD")
 }
 
-type both struct {
+type headTailWriter struct {
 	head *headWriter
 	tail *tailWriter
 }
 
-func (b both) Write(p []byte) (int, error) {
+func (b headTailWriter) Write(p []byte) (int, error) {
 	b.head.Write(p)
 	return b.tail.Write(p)
 }
@@ -177,11 +177,11 @@ func WithOutput(ctx context.Context, w io.Writer) context.Context {
 	return context.WithValue(ctx, outputKey{}, w)
 }
 
-// script runs a prepare or cleanup script in the workspace directory and returns the tail of its output.
-func (m *Manager) script(ctx context.Context, r *record, what, text string, env map[string]string) (tail string, err error) {
+// runWorkspaceScript runs a prepare or cleanup script in the workspace directory and returns the tail of its output.
+func (m *Manager) runWorkspaceScript(ctx context.Context, r *record, what, text string, env map[string]string) (tail string, err error) {
 	file, err := writeScript(filepath.Join(m.Dir, recordsDir), what, text)
 	if err != nil {
-		if dir, unusable := installation.PrepareFallback(agentpath.Dirs{Data: filepath.Dir(m.Dir), Runtime: m.Run}); unusable == nil {
+		if dir, unusable := installation.PrepareFallback(agentpath.Dirs{Data: filepath.Dir(m.Dir), Runtime: m.RuntimeDir}); unusable == nil {
 			file, err = writeScript(dir, what, text)
 		}
 	}
@@ -196,7 +196,7 @@ func (m *Manager) script(ctx context.Context, r *record, what, text string, env 
 	}
 
 	live, _ := ctx.Value(outputKey{}).(io.Writer)
-	_, tail, err = run(ctx, command{live: live, argv: argv, env: m.environ(ctx, r, env), dir: r.Path, umask: login.Umask(ctx, m.Umask),
+	_, tail, err = run(ctx, command{liveOutput: live, argv: argv, env: m.environ(ctx, r, env), dir: r.Path, umask: login.Umask(ctx, m.Umask),
 		timeout: time.Duration(r.TimeoutS * float64(time.Second))})
 	return tail, err
 }
@@ -204,7 +204,7 @@ func (m *Manager) script(ctx context.Context, r *record, what, text string, env 
 // scriptCommand returns the command that runs a script, which is stored in `file`.
 func (r *record) scriptCommand(what, text, file string) ([]string, error) {
 	if !r.ByFirstLine || !strings.HasPrefix(text, "#!") {
-		if err := executable(r.Shell); err != nil {
+		if err := checkExecutable(r.Shell); err != nil {
 			return nil, wire.Refuse(wire.CodeToolMissing, "cannot run the workspace's shell: %v", err)
 		}
 		return []string{r.Shell, file}, nil
@@ -224,7 +224,7 @@ const notFoundStatus = 127
 
 // scriptFailure returns the error for a script that has run and failed.
 func scriptFailure(what, workspace string, err error, tail string) *wire.Refusal {
-	failure := wire.Refuse(wire.CodeWorkspaceFailed, "the %s script of workspace %s failed: %v%s", what, workspace, err, quoted(tail))
+	failure := wire.Refuse(wire.CodeWorkspaceFailed, "the %s script of workspace %s failed: %v%s", what, workspace, err, formatTail(tail))
 	if exit, is := errors.AsType[*exec.ExitError](err); is && exit.ExitCode() == notFoundStatus {
 		return failure.WithHint(
 			`scripts do not read your shell profile, which is what adds ~/.local/bin or nvm to PATH; to run such a tool from the script, use: "$SHELL" -lic 'TOOL ARGUMENTS'`)
@@ -269,9 +269,9 @@ func (m *Manager) environ(ctx context.Context, r *record, env map[string]string)
 	return append(out, "FLEET_WORKSPACE="+r.Name, "FLEET_WORKSPACE_PATH="+r.Path, "FLEET_REPO="+repo, "FLEET_BRANCH="+branch)
 }
 
-// variable returns the value of an environment variable. If env contains the variable several times, the last
+// envValue returns the value of an environment variable. If env contains the variable several times, the last
 // value wins.
-func variable(env []string, name string) string {
+func envValue(env []string, name string) string {
 	for _, kv := range slices.Backward(env) {
 		if k, v, ok := strings.Cut(kv, "="); ok && k == name {
 			return v
@@ -282,19 +282,19 @@ func variable(env []string, name string) string {
 
 // lookPath finds a program in the PATH of an environment.
 func lookPath(program string, env []string) (string, error) {
-	path := variable(env, "PATH")
+	path := envValue(env, "PATH")
 	for _, dir := range filepath.SplitList(path) {
 		if !filepath.IsAbs(dir) {
 			continue
 		}
-		if at := filepath.Join(dir, program); executable(at) == nil {
+		if at := filepath.Join(dir, program); checkExecutable(at) == nil {
 			return at, nil
 		}
 	}
 	return "", fmt.Errorf("%s not found in %s", program, path)
 }
 
-func executable(path string) error {
+func checkExecutable(path string) error {
 	st, err := os.Stat(path)
 	switch {
 	case err != nil:
@@ -305,9 +305,9 @@ func executable(path string) error {
 	return nil
 }
 
-// Inside returns the directory in which a session of the workspace starts. A relative dir is resolved against
+// SessionDir returns the directory in which a session of the workspace starts. A relative dir is resolved against
 // the workspace's directory.
-func Inside(w *wire.Workspace, dir string) string {
+func SessionDir(w *wire.Workspace, dir string) string {
 	if filepath.IsAbs(dir) {
 		return dir
 	}

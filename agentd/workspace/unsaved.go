@@ -48,9 +48,9 @@ func (m *Manager) findUnsaved(ctx context.Context, r *record) []wire.UnsavedChec
 	ctx, cancel := context.WithTimeout(ctx, searchTimeout)
 	defer cancel()
 
-	var in contents
+	var in treeContents
 	in.scan(ctx, r.Path, false)
-	for _, p := range r.Repos { // hide() has made the first checkout ignore the others
+	for _, p := range r.Repos { // excludeFromGit() has made the first checkout ignore the others
 		if at := filepath.Join(r.Path, p.Dir); p.Dir != "" && !exists(filepath.Join(at, ".git")) {
 			in.scan(ctx, at, false)
 		}
@@ -66,8 +66,8 @@ func (m *Manager) findUnsaved(ctx context.Context, r *record) []wire.UnsavedChec
 		}
 	}
 
-	add(wire.UnsavedCheckout{Path: r.Path, Files: in.files}, in.err)
-	g, noGit := m.git(ctx, r, map[string]string{"GIT_OPTIONAL_LOCKS": "0"})
+	add(wire.UnsavedCheckout{Path: r.Path, Files: in.otherFileCount}, in.err)
+	g, noGit := m.newGit(ctx, r, map[string]string{"GIT_OPTIONAL_LOCKS": "0"})
 	counted := map[string]bool{}
 	for i, dir := range append(in.checkouts, in.gitDirs...) {
 		found := wire.UnsavedCheckout{Path: dir}
@@ -88,16 +88,16 @@ func (m *Manager) findUnsaved(ctx context.Context, r *record) []wire.UnsavedChec
 	return all
 }
 
-// contents describes a directory tree.
-type contents struct {
-	checkouts []string
-	gitDirs   []string // bare repositories and those of submodules, which can outlast their checkouts
-	files     int      // outside all of these
-	err       error    // the first reason why the description is incomplete
+// treeContents describes a directory tree.
+type treeContents struct {
+	checkouts      []string
+	gitDirs        []string // bare repositories and those of submodules, which can outlast their checkouts
+	otherFileCount int      // outside all of these
+	err            error    // the first reason why the description is incomplete
 }
 
 // scan adds the tree at dir. It follows no symbolic link below dir. inGit says that git answers for the files there.
-func (c *contents) scan(ctx context.Context, dir string, inGit bool) {
+func (c *treeContents) scan(ctx context.Context, dir string, inGit bool) {
 	entries, err := os.ReadDir(dir)
 	if errors.Is(err, fs.ErrNotExist) {
 		return
@@ -127,7 +127,7 @@ func (c *contents) scan(ctx context.Context, dir string, inGit bool) {
 		if e.IsDir() {
 			c.scan(ctx, filepath.Join(dir, e.Name()), inGit)
 		} else if !inGit {
-			c.files++
+			c.otherFileCount++
 		}
 	}
 }
@@ -143,7 +143,7 @@ func (g *git) countChanges(ctx context.Context, dir string) (int, error) {
 	index, err := g.output(ctx, dir, "ls-files", "-v", "--stage", "-z")
 	for entry := range strings.SplitSeq(index, "\x00") {
 		about, name, _ := strings.Cut(entry, "\t") // TAG MODE OBJECT STAGE
-		if about != "" && g.hidesChange(ctx, dir, name, about) {
+		if about != "" && g.hasHiddenChange(ctx, dir, name, about) {
 			changes++
 		}
 	}
@@ -151,8 +151,8 @@ func (g *git) countChanges(ctx context.Context, dir string) (int, error) {
 	return changes, err
 }
 
-// hidesChange reports whether an entry of the index has a change that git status does not show.
-func (g *git) hidesChange(ctx context.Context, dir, name, about string) bool {
+// hasHiddenChange reports whether an entry of the index has a change that git status does not show.
+func (g *git) hasHiddenChange(ctx context.Context, dir, name, about string) bool {
 	at := filepath.Join(dir, name)
 	if isSubmodule := strings.Contains(about, " 160000 "); isSubmodule {
 		entries, _ := os.ReadDir(at) // scan reports an unreadable directory
@@ -184,7 +184,7 @@ func (g *git) countCommits(ctx context.Context, found *wire.UnsavedCheckout, cou
 	}
 
 	revisions := g.abandonedCommits(ctx, found.Path)
-	fetched, _ := durable.ReadPrivate(filepath.Join(shared, fetchedFile), maxOut) // without it, more commits count
+	fetched, _ := durable.ReadPrivate(filepath.Join(shared, fetchedFile), maxStdout) // without it, more commits count
 	for object := range strings.FieldsSeq(string(fetched)) {
 		revisions = append(revisions, "^"+object)
 	}
@@ -193,7 +193,7 @@ func (g *git) countCommits(ctx context.Context, found *wire.UnsavedCheckout, cou
 	count.input = strings.NewReader(strings.Join(revisions, "\n"))
 	out, tail, err := run(ctx, count)
 	if err != nil {
-		return fmt.Errorf("git rev-list failed: %w%s", err, quoted(tail))
+		return fmt.Errorf("git rev-list failed: %w%s", err, formatTail(tail))
 	}
 
 	found.Unpushed, err = strconv.Atoi(strings.TrimSpace(out))
@@ -214,7 +214,7 @@ func (g *git) abandonedCommits(ctx context.Context, dir string) (commits []strin
 	for line := range strings.Lines(log) {
 		rest, isMove := strings.CutPrefix(line, "checkout: moving from ")
 		from, _, _ := strings.Cut(rest, " ")
-		if isMove && len(from) >= fullCommit {
+		if isMove && len(from) >= fullCommitDigits {
 			commits = append(commits, from)
 		}
 	}
@@ -234,7 +234,7 @@ func checkNoRebaseOrMerge(gitDir string) error {
 func (g *git) checkWorktreesInside(ctx context.Context, dir string) error {
 	paths, err := g.linkedWorktrees(ctx, dir)
 	for _, path := range paths {
-		if exists(path) && !strings.HasPrefix(realPath(path), realPath(g.r.Path)+"/") {
+		if exists(path) && !strings.HasPrefix(realPath(path), realPath(g.record.Path)+"/") {
 			return fmt.Errorf("the worktree %s depends on this repository", path)
 		}
 	}
@@ -267,7 +267,7 @@ func (g *git) gitDirs(ctx context.Context, dir string) (own, shared string, err 
 
 // recordFetched writes the fetchedFile of a new clone and its submodules. After a failure, more commits count as unpushed.
 func (g *git) recordFetched(ctx context.Context, root string) {
-	var in contents
+	var in treeContents
 	in.scan(ctx, filepath.Join(root, ".git", "modules"), true)
 	for _, gitDir := range append(in.gitDirs, filepath.Join(root, ".git")) {
 		if objects, err := g.output(ctx, gitDir, "rev-parse", "HEAD", "--tags"); err == nil {

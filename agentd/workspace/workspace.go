@@ -60,23 +60,23 @@ const (
 
 // Manager manages the workspaces of one account. It is safe for concurrent use.
 type Manager struct {
-	Dir     string // DATA/workspaces
-	Run     string // the runtime directory, used for temporary script files if Dir is not writable
-	Account account.Account
-	Getenv  func(string) string
-	Umask   int // umask of the account, which can differ from agentd's own
-	Log     hclog.Logger
+	Dir        string // DATA/workspaces
+	RuntimeDir string // the runtime directory, used for temporary script files if Dir is not writable
+	Account    account.Account
+	Getenv     func(string) string
+	Umask      int // umask of the account, which can differ from agentd's own
+	Log        hclog.Logger
 
 	mu       sync.Mutex
 	locks    map[string]*workspaceLock
-	creating sync.Mutex // held while a workspace's directory and record are created
+	createMu sync.Mutex // held while a workspace's directory and record are created
 }
 
 // workspaceLock is held while a workspace is created or removed. It is also held while a workspace
 // is prepared for a session, until that session has started.
 type workspaceLock struct {
 	sync.Mutex
-	users int // number of goroutines that hold the lock or wait for it
+	refCount int // number of goroutines that hold the lock or wait for it
 }
 
 // record is the stored description of a workspace.
@@ -98,7 +98,7 @@ type record struct {
 	ByFirstLine bool `json:"by_first_line,omitempty"`
 }
 
-func missing(name string) *wire.Refusal {
+func notFoundError(name string) *wire.Refusal {
 	return wire.Refuse(wire.CodeWorkspaceMissing, "no workspace named %q", name)
 }
 
@@ -116,21 +116,21 @@ func (m *Manager) lockFor(name string) *workspaceLock {
 		m.locks[name] = h
 	}
 
-	h.users++
+	h.refCount++
 	return h
 }
 
-func (m *Manager) release(name string, h *workspaceLock) {
+func (m *Manager) releaseLock(name string, h *workspaceLock) {
 	m.mu.Lock()
 	defer m.mu.Unlock()
-	if h.users--; h.users == 0 {
+	if h.refCount--; h.refCount == 0 {
 		delete(m.locks, name)
 	}
 }
 
-// InUse returns the number of workspaces that are being created, prepared or removed. This work is
+// BusyCount returns the number of workspaces that are being created, prepared or removed. This work is
 // aborted if agentd exits.
-func (m *Manager) InUse() int {
+func (m *Manager) BusyCount() int {
 	m.mu.Lock()
 	defer m.mu.Unlock()
 	return len(m.locks)
@@ -142,16 +142,16 @@ func (m *Manager) recordPath(name string) string {
 
 func (m *Manager) load(name string) (*record, error) {
 	if wire.CheckName(name) != nil {
-		return nil, missing(name)
+		return nil, notFoundError(name)
 	}
-	return m.read(m.recordPath(name), name, name)
+	return m.readRecord(m.recordPath(name), name, name)
 }
 
-// read reads the record of a workspace from a file. `entry` is the name that the workspace's directory has now.
-func (m *Manager) read(file, name, entry string) (*record, error) {
+// readRecord reads the record of a workspace from a file. `entry` is the name that the workspace's directory has now.
+func (m *Manager) readRecord(file, name, entry string) (*record, error) {
 	b, err := durable.ReadPrivate(file, maxRecord)
 	if errors.Is(err, fs.ErrNotExist) {
-		return nil, missing(name)
+		return nil, notFoundError(name)
 	}
 	if err != nil {
 		return nil, fmt.Errorf("cannot read the workspace record: %w", err)
@@ -189,12 +189,12 @@ func (m *Manager) save(r *record) error {
 	return nil
 }
 
-// same reports whether r and the existing workspace have the same directories and repositories. It
+// sameLayout reports whether r and the existing workspace have the same directories and repositories. It
 // does not compare the scripts.
-func (r *record) same(there *record) bool {
+func (r *record) sameLayout(there *record) bool {
 	was := *there
 	was.CreatedAt, was.Repos = r.CreatedAt, slices.Clone(there.Repos)
-	was.takeScripts(r)
+	was.copyScriptsFrom(r)
 	if r.Base == "" {
 		was.Base = ""
 	}
@@ -204,7 +204,7 @@ func (r *record) same(there *record) bool {
 	return reflect.DeepEqual(r, &was)
 }
 
-func (r *record) takeScripts(from *record) {
+func (r *record) copyScriptsFrom(from *record) {
 	r.Prepare = from.Prepare
 	r.Cleanup = from.Cleanup
 	r.Shell = from.Shell
@@ -272,13 +272,13 @@ func (m *Manager) names() ([]string, error) {
 // and directories, Create adds missing checkouts and updates the scripts. If it exists with different ones,
 // Create returns an error. If creating a new workspace fails partway, nothing is left behind.
 func (m *Manager) Create(ctx context.Context, req wire.WorkspaceRequest) (*wire.Workspace, error) {
-	r, err := m.parse(req)
+	r, err := m.parseRequest(req)
 	if err != nil {
 		return nil, err
 	}
 
 	h := m.lockFor(r.Name)
-	defer m.release(r.Name, h)
+	defer m.releaseLock(r.Name, h)
 
 	h.Lock()
 	defer h.Unlock()
@@ -311,13 +311,13 @@ func (m *Manager) Create(ctx context.Context, req wire.WorkspaceRequest) (*wire.
 // update handles a request for a workspace that exists.
 func (m *Manager) update(ctx context.Context, stored, wanted *record, req wire.WorkspaceRequest) (_ *wire.Workspace, err error) {
 	r := *stored
-	r.Repos = m.followOrigins(ctx, stored, wanted.Repos)
-	if !wanted.same(&r) {
+	r.Repos = m.adoptOriginURLs(ctx, stored, wanted.Repos)
+	if !wanted.sameLayout(&r) {
 		return nil, wire.Refuse(wire.CodeExists, "workspace %s already exists with different repositories or directories, or a different base", r.Name).
 			WithHint("to see them, run fleet workspace show MACHINE " + r.Name)
 	}
 
-	r.takeScripts(wanted)
+	r.copyScriptsFrom(wanted)
 	if !reflect.DeepEqual(&r, stored) {
 		if err := m.save(&r); err != nil {
 			return nil, err
@@ -335,10 +335,10 @@ func (m *Manager) update(ctx context.Context, stored, wanted *record, req wire.W
 // createFiles creates the workspace's directory and record. It refuses an existing directory,
 // because Remove would delete it with the workspace.
 func (m *Manager) createFiles(r *record) error {
-	m.creating.Lock()
-	defer m.creating.Unlock()
+	m.createMu.Lock()
+	defer m.createMu.Unlock()
 
-	if err := m.checkFits(r); err != nil {
+	if err := m.checkLimitAndNesting(r); err != nil {
 		return err
 	}
 	if err := os.MkdirAll(filepath.Dir(r.Path), 0o700); err != nil {
@@ -360,10 +360,10 @@ func (m *Manager) createFiles(r *record) error {
 	return nil
 }
 
-// checkFits returns an error if there are too many workspaces, or if the new one would be inside another
+// checkLimitAndNesting returns an error if there are too many workspaces, or if the new one would be inside another
 // workspace or contain one. Nesting is unsafe, because removing the outer workspace would delete the inner
 // one, and a token for the outer one would give access to both.
-func (m *Manager) checkFits(r *record) error {
+func (m *Manager) checkLimitAndNesting(r *record) error {
 	names, err := m.names()
 	if err != nil {
 		return err
@@ -373,7 +373,7 @@ func (m *Manager) checkFits(r *record) error {
 	}
 
 	mine := realPath(r.Path)
-	for _, kept := range m.Kept() {
+	for _, kept := range m.ListKept() {
 		if strings.HasPrefix(mine, realPath(kept.Path)+"/") {
 			return wire.Refuse(wire.CodeConflict, "%s is inside a removed workspace, which the agent will delete", r.Path)
 		}
@@ -407,8 +407,8 @@ func realPath(path string) string {
 	return filepath.Join(realPath(filepath.Dir(path)), filepath.Base(path))
 }
 
-// parse validates a request and converts it to a record.
-func (m *Manager) parse(req wire.WorkspaceRequest) (*record, error) {
+// parseRequest validates a request and converts it to a record.
+func (m *Manager) parseRequest(req wire.WorkspaceRequest) (*record, error) {
 	bad := func(format string, args ...any) (*record, error) {
 		return nil, wire.Refuse(wire.CodeBadRequest, format, args...)
 	}
@@ -418,10 +418,10 @@ func (m *Manager) parse(req wire.WorkspaceRequest) (*record, error) {
 
 	root := m.Dir
 	if req.Root != "" {
-		root = filepath.Clean(m.Account.Expand(req.Root))
+		root = filepath.Clean(m.Account.ExpandHome(req.Root))
 	}
 
-	shell := m.Account.Expand(req.Shell)
+	shell := m.Account.ExpandHome(req.Shell)
 	if shell == "" {
 		shell = m.Account.Shell
 	}
@@ -458,7 +458,7 @@ func (m *Manager) parse(req wire.WorkspaceRequest) (*record, error) {
 	}
 
 	for _, b := range req.Binds {
-		b = m.Account.Expand(b)
+		b = m.Account.ExpandHome(b)
 		if !filepath.IsAbs(b) || strings.ContainsRune(b, 0) {
 			return bad("a bound directory must have an absolute path")
 		}
@@ -505,7 +505,7 @@ func (m *Manager) Enter(ctx context.Context, name string, env map[string]string,
 	h.Lock()
 	end := sync.OnceFunc(func() {
 		h.Unlock()
-		m.release(name, h)
+		m.releaseLock(name, h)
 	})
 	defer func() {
 		if err != nil {
@@ -534,7 +534,7 @@ func (m *Manager) Enter(ctx context.Context, name string, env map[string]string,
 	}
 
 	if r.Prepare != "" {
-		tail, err := m.script(ctx, r, "prepare", r.Prepare, env)
+		tail, err := m.runWorkspaceScript(ctx, r, "prepare", r.Prepare, env)
 		if missing := new(wire.Refusal); errors.As(err, &missing) { // the script could not be started
 			return nil, nil, r.withRepairHint(missing)
 		}
@@ -546,8 +546,8 @@ func (m *Manager) Enter(ctx context.Context, name string, env map[string]string,
 	return r.describe(), end, nil
 }
 
-// quoted formats the tail of a program's output for an error message.
-func quoted(tail string) string {
+// formatTail formats the tail of a program's output for an error message.
+func formatTail(tail string) string {
 	if tail = strings.TrimSpace(tail); tail == "" {
 		return ""
 	}

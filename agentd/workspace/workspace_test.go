@@ -403,13 +403,13 @@ func TestFIFOInCheckoutDoesNotBlock(t *testing.T) {
 		t.Fatal(err)
 	}
 
-	g, err := w.git(t.Context(), r, nil)
+	g, err := w.newGit(t.Context(), r, nil)
 	if err != nil {
 		t.Fatal(err)
 	}
 
-	g.answerTimeout = 200 * time.Millisecond
-	if err := g.checkout(t.Context(), r.Repos[0], path); code(err) != wire.CodeWorkspaceFailed || !strings.Contains(err.Error(), "did not report its origin") {
+	g.readTimeout = 200 * time.Millisecond
+	if err := g.ensureCheckout(t.Context(), r.Repos[0], path); code(err) != wire.CodeWorkspaceFailed || !strings.Contains(err.Error(), "did not report its origin") {
 		t.Errorf(`checkout(r.Repos[0], path): got %v, want code wire.CodeWorkspaceFailed and an error containing "did not report its origin"`, err)
 	}
 }

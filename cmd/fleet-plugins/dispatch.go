@@ -35,7 +35,7 @@ func dispatch(args []string, version string, stdout, stderr io.Writer) int {
 
 	name := filepath.Base(args[0])
 	if name == probesName {
-		builtIn := proberunner.BuiltIn{host.Describe(version).Name: host.Probe{}}
+		builtIn := proberunner.BuiltInProbes{host.Describe(version).Name: host.Probe{}}
 		return proberunner.Main(args, version, builtIn, stdout, stderr)
 	}
 

@@ -152,8 +152,8 @@ func TestGateRotationLosesNoCheckIn(t *testing.T) { // R26
 	}
 
 	for _, m := range s.Machines {
-		if st := m.Store.Status(); st.Gate != old.Version+1 {
-			t.Errorf("%s has version %d of the gate token, want %d", m.ID, st.Gate, old.Version+1)
+		if st := m.Store.Status(); st.GateVersion != old.Version+1 {
+			t.Errorf("%s has version %d of the gate token, want %d", m.ID, st.GateVersion, old.Version+1)
 		}
 	}
 
@@ -244,10 +244,10 @@ func TestGateRotationSurvivesKilledPlane(t *testing.T) { // R26
 	t.Logf("the plane was killed %d times, in the steps %v", kills, seen)
 	machines := byID(s) // the plane sees the new token before the machine makes it the current one
 	await(t, client, n, func(m wire.Machine) bool {
-		return m.Presence == wire.Present && machines[m.ID].Store.Status().Gate != old.Version
+		return m.Presence == wire.Present && machines[m.ID].Store.Status().GateVersion != old.Version
 	})
 	for _, m := range s.Machines {
-		if st := m.Store.Status(); st.Gate != old.Version+1 || st.State != wire.CredentialOK {
+		if st := m.Store.Status(); st.GateVersion != old.Version+1 || st.State != wire.CredentialOK {
 			t.Errorf("%s does not have the new gate token: %+v", m.ID, st)
 		}
 	}

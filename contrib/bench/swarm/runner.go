@@ -52,40 +52,40 @@ func (s *Swarm) newRunner(ctx context.Context, m *Machine, loop *check.Loop) *or
 	r := &order.Runner{
 		Journal: m.orders.journal,
 		Gate: &order.Gate{
-			Machine: func() string { return m.ID },
-			Own:     m.orders.audienceKey,
-			Key:     m.orders.journal,
-			Signature: order.SignedBy(func() ([]wire.Signer, error) {
+			MachineID:   func() string { return m.ID },
+			AudienceKey: m.orders.audienceKey,
+			Key:         m.orders.journal,
+			Verify: order.NewVerifier(func() ([]wire.Signer, error) {
 				keys, _, err := signerfile.Parse(s.options.Orders.Signers.Format())
 				return keys, err
 			}),
 		},
 		Dial: func() (order.Plane, error) {
-			plane, cred, err := loop.Share()
+			plane, cred, err := loop.SharedClient()
 			if err != nil {
 				return nil, err
 			}
-			return countedOrders{agent.Orders{Client: plane.(*counted).Client, Credential: cred}, s}, nil
+			return countedOrders{agent.OrderClient{Client: plane.(*counted).Client, Credential: cred}, s}, nil
 		},
-		Holds:   func() string { return "" },
-		CheckIn: loop.Kick,
-		Now:     time.Now,
-		Log:     hclog.NewNullLogger(),
+		BlockerCode: func() string { return "" },
+		CheckIn:     loop.CheckInSoon,
+		Now:         time.Now,
+		Log:         hclog.NewNullLogger(),
 	}
 
-	r.Sessions = &sessions{ctx: ctx, swarm: s, machine: m, ended: r.SessionEnded}
+	r.Sessions = &sessions{ctx: ctx, swarm: s, machine: m, ended: r.OnSessionEnded}
 	return r
 }
 
 // countedOrders is the connection of one machine for orders. It also counts the claims.
 type countedOrders struct {
-	agent.Orders
+	agent.OrderClient
 	swarm *Swarm
 }
 
 func (c countedOrders) ClaimOrder(ctx context.Context, claim wire.OrderClaim) (*wire.OrderOffer, error) {
 	c.swarm.Claims.Add(1)
-	return c.Orders.ClaimOrder(ctx, claim)
+	return c.OrderClient.ClaimOrder(ctx, claim)
 }
 
 // sessions runs Orders.Run in place of commands. It implements order.Sessions.
@@ -124,7 +124,7 @@ func (s *sessions) Poll(session string) order.Outcome {
 }
 
 func (s *sessions) Stop(context.Context, string, time.Time) error { return errors.ErrUnsupported }
-func (s *sessions) Idle() bool                                    { return true }
+func (s *sessions) IsIdle() bool                                  { return true }
 
 // journalFile is a file in memory. The journal serializes its calls.
 type journalFile struct{ content []byte }

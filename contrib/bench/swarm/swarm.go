@@ -163,7 +163,7 @@ func (s *Swarm) run(ctx context.Context, m *Machine) {
 		return wire.CheckBody{Boot: boot, Name: "box", Version: "1", OS: "linux", Arch: "amd64", Answers: answers,
 			Readiness: &wire.CheckReadiness{Blockers: []wire.Blocker{}}}
 	}, Dial: func(pl credential.Plane, gate *wire.CredentialGate) (check.Plane, error) {
-		return &counted{agent.Over(&network{s: s}, pl, gate), s, m}, nil
+		return &counted{agent.NewWithTransport(&network{s: s}, pl, gate), s, m}, nil
 	}, MutualTLS: &check.MutualTLS{
 		Certs: m.Certs,
 		Dial: func(pl credential.Plane, gate *wire.CredentialGate, url string, source func() *tls.Certificate) (check.MutualPlane, error) {
@@ -173,11 +173,11 @@ func (s *Swarm) run(ctx context.Context, m *Machine) {
 		},
 	}}
 
-	loop.Accepted = func(a *wire.CheckAnswer) { s.accepted(ctx, m, loop, a) }
+	loop.OnAccepted = func(a *wire.CheckAnswer) { s.accepted(ctx, m, loop, a) }
 	var orders sync.WaitGroup
 	if s.options.Orders != nil {
 		runner := s.newRunner(ctx, m, loop)
-		loop.Accepted = func(a *wire.CheckAnswer) { runner.OnCheckIn(a.OrdersWaiting) }
+		loop.OnAccepted = func(a *wire.CheckAnswer) { runner.OnCheckIn(a.OrdersWaiting) }
 		orders.Go(func() { runner.Run(ctx) })
 	}
 

@@ -40,7 +40,7 @@ func (s *Swarm) accepted(ctx context.Context, m *Machine, loop *check.Loop, a *w
 
 	s.wg.Go(func() {
 		defer w.Unlock()
-		plane, cred, err := loop.Connect()
+		plane, cred, err := loop.NewClient()
 		if err != nil {
 			return
 		}
@@ -51,12 +51,12 @@ func (s *Swarm) accepted(ctx context.Context, m *Machine, loop *check.Loop, a *w
 			client.UploadLog(ctx, cred, *at, packedLog(), false) // after an error, the next answer repeats the request
 		}
 		if orders {
-			w.again = s.runOrders(ctx, w, agent.Orders{Client: client, Credential: cred}) != nil
+			w.again = s.runOrders(ctx, w, agent.OrderClient{Client: client, Credential: cred}) != nil
 		}
 	})
 }
 
-func (s *Swarm) runOrders(ctx context.Context, w *work, plane agent.Orders) error {
+func (s *Swarm) runOrders(ctx context.Context, w *work, plane agent.OrderClient) error {
 	for {
 		offer, err := plane.ClaimOrder(ctx, wire.OrderClaim{Idle: true})
 		if err != nil || offer.ID == "" {

@@ -121,21 +121,21 @@ func newMachine(t *testing.T, name string, lists *teamlist.InForce) *machine {
 	key := must(order.NewKey())
 	audienceKey := order.AudienceKey{Audience: strings.Repeat(name, 64), EncryptionKey: key.Recipient()}
 	m := &machine{data: t.TempDir(), Machine: teamdir.Machine{ID: wire.NewMachineID(), Name: name, AudienceKey: audienceKey.String()}}
-	m.gate = agentorder.Gate{Machine: func() string { return m.ID }, Own: audienceKey, Key: key, Signature: agentorder.SignedBy(m.signers)}
+	m.gate = agentorder.Gate{MachineID: func() string { return m.ID }, AudienceKey: audienceKey, Key: key, Verify: agentorder.NewVerifier(m.signers)}
 	must(signers.Set(m.data, []wire.Signer{emergency.key()}, signers.Now))
-	check(signers.UnderList(t.Context(), m.data, lists.Flat(lists.ForNewParty()), signers.Now, func(c signers.Change) error {
+	check(signers.WithTeamList(t.Context(), m.data, lists.Flat(lists.ForNewParty()), signers.Now, func(c signers.Change) error {
 		_, _, err := signers.Sync(m.data, c.TeamList, false, signers.Now)
 		return err
 	}))
 	return m
 }
 
-func (m *machine) signers() ([]wire.Signer, error) { return signers.Readable(m.data) }
+func (m *machine) signers() ([]wire.Signer, error) { return signers.ListReadable(m.data) }
 
 // follow gives the machine an update, as any order does.
 func (m *machine) follow(t *testing.T, u teamlist.Update) error {
-	_, err := signers.Follow(t.Context(), m.data, signers.Delivery{Update: u,
-		ByFullSigner: func() bool { return false }, Logins: func(signerfile.TeamList) error { return nil }})
+	_, err := signers.ApplyDelivery(t.Context(), m.data, signers.Delivery{Update: u,
+		IsFromFullSigner: func() bool { return false }, UpdateLogins: func(signerfile.TeamList) error { return nil }})
 	return err
 }
 
@@ -144,12 +144,12 @@ func (m *machine) starts(o wire.Order, signer person, now time.Time) bool {
 	o.Schema = wire.SchemaOrderText
 	o.ID = "order"
 	o.Machine = m.ID
-	o.Audience = m.gate.Own.Audience
-	o.Recipient = m.gate.Own.EncryptionKey
+	o.Audience = m.gate.AudienceKey.Audience
+	o.Recipient = m.gate.AudienceKey.EncryptionKey
 	o.SignedAt = wire.HashedTime{Time: now}
 	o.ExpiresAt = wire.HashedTime{Time: now.Add(time.Hour)}
 	text := must(o.Text())
-	sealed := must(m.gate.Own.Submission(&o, text, must(signer.Sign(text, wire.NamespaceOrder)))).Sealed
+	sealed := must(m.gate.AudienceKey.Submission(&o, text, must(signer.Sign(text, wire.NamespaceOrder)))).Sealed
 
 	_, by, err := m.gate.Admit(o.ID, sealed)
 	if err == nil && signer != job {

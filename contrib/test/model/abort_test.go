@@ -90,7 +90,7 @@ func runAbort(r *rapid.T, w *world) {
 
 	runUntil("the first check", func() bool { return !g.row(b.id).LastCheckIn.IsZero() })
 	g.move(aborted)
-	runUntil("the switch", func() bool { return b.agents[0].store.Status().Plane == aborted })
+	runUntil("the switch", func() bool { return b.agents[0].store.Status().PlaneURL == aborted })
 	b.killAll()
 	g.abort()
 	runUntil("the end of the abort", func() bool { return g.refuses(wire.CredentialPlane{URL: aborted}) })

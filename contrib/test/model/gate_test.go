@@ -269,8 +269,8 @@ func (g *gateRun) healAndConverge() {
 	for _, b := range w.boxes {
 		st := b.agents[0].store.Status()
 		row := w.row(b.id)
-		if st.Gate != s.Version || st.Problem != "" || row.Gate != s.Version || time.Since(row.LastCheckIn) > time.Minute {
-			g.r.Fatalf("%s holds version %d and presented %d, the plane has %d: %+v", b.id, st.Gate, row.Gate, s.Version, st)
+		if st.GateVersion != s.Version || st.WriteProblem != "" || row.Gate != s.Version || time.Since(row.LastCheckIn) > time.Minute {
+			g.r.Fatalf("%s holds version %d and presented %d, the plane has %d: %+v", b.id, st.GateVersion, row.Gate, s.Version, st)
 		}
 		if left := files(b.disk); slices.Contains(left, "gate.next") {
 			g.r.Fatalf("%s still has the files of two gate tokens: %v", b.id, left)

@@ -230,7 +230,7 @@ func newMoveRun(r *rapid.T, w *world) *moveRun {
 	keys := artifact.Signers{dana.PublicKey()}.Format()
 	for _, b := range w.boxes {
 		g.must(w.install(b, 0))
-		g.must(credential.Replace(&process{disk: b.disk}, credential.SignersFile, keys))
+		g.must(credential.ReplaceFile(&process{disk: b.disk}, credential.SignersFile, keys))
 		w.start(b)
 	}
 	return g
@@ -264,7 +264,7 @@ func (g *moveRun) healAndConverge() {
 	for _, b := range w.boxes {
 		row, st := w.row(b.id), b.agents[0].store.Status()
 		p := g.planeOf(b.disk.images()[0])
-		if p.URL != at || time.Since(row.LastCheckIn) > time.Minute || st.Refused != "" {
+		if p.URL != at || time.Since(row.LastCheckIn) > time.Minute || st.StatementRejection != "" {
 			g.r.Fatalf("%s uses the URL %s, and the plane's URL is %s; last check %s ago, %+v", b.id, p.URL, at, time.Since(row.LastCheckIn), st)
 		}
 		if !s.Signed.IsZero() && (p.URLVersion != s.Version || row.Versions.URL != s.Version) {

@@ -226,9 +226,9 @@ func (w *world) start(b *box) {
 	p := &process{disk: b.disk}
 	a := &agentProcess{process: p, store: credential.Open(p), done: make(chan struct{})}
 	a.loop = &check.Loop{Store: a.store, Log: hclog.NewNullLogger(),
-		Body: func() wire.CheckBody { return wire.CheckBody{Name: "box", Have: a.store.Status().Have} },
+		Body: func() wire.CheckBody { return wire.CheckBody{Name: "box", Have: a.store.Status().AppliedVersions} },
 		Dial: func(pl credential.Plane, gate *wire.CredentialGate) (check.Plane, error) {
-			return agent.Over(conn{w.net, p}, pl, gate), nil
+			return agent.NewWithTransport(conn{w.net, p}, pl, gate), nil
 		}}
 
 	a.loop.Init()
@@ -250,7 +250,7 @@ func (a *agentProcess) end(last bool) {
 	a.stop()
 	<-a.done
 	if last {
-		a.loop.Last(wire.ReasonSignal)
+		a.loop.SendFinalCheckIn(wire.ReasonSignal)
 	}
 	a.process.die()
 }

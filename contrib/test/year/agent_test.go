@@ -62,24 +62,24 @@ func runAgent(ctx context.Context, d *device) (err error) {
 		return err
 	}
 
-	b.loop = &check.Loop{Store: b.store, Body: b.checkInBody, Log: noLog, Changed: func() {}, Skewed: func() {},
-		Accepted: func(a *wire.CheckAnswer) { b.runner.OnCheckIn(a.OrdersWaiting) },
+	b.loop = &check.Loop{Store: b.store, Body: b.checkInBody, Log: noLog, OnBlockerChange: func() {}, OnClockSkew: func() {},
+		OnAccepted: func(a *wire.CheckAnswer) { b.runner.OnCheckIn(a.OrdersWaiting) },
 		Dial: func(p credential.Plane, gate *wire.CredentialGate) (check.Plane, error) {
 			return plane.New(p, gate, proxy.Setting{})
 		}}
 
 	b.loop.Init()
 	never := func() bool { return false }
-	b.health = &health.Keeper{Dir: b.path(agentpath.ChecksDir), Note: b.path(agentpath.FailingChecksFile), Others: b.releaseChecks,
-		Paused: never, Changed: b.loop.Kick, Log: noLog}
+	b.health = &health.Keeper{Dir: b.path(agentpath.ChecksDir), FailingFile: b.path(agentpath.FailingChecksFile), ExtraChecks: b.releaseChecks,
+		IsPaused: never, OnBlockerChange: b.loop.CheckInSoon, Log: noLog}
 	b.health.Init()
-	b.uploads = &outputupload.Uploader{Sessions: b, Paused: never, Key: b.runner.SigningKey, PlaneNow: time.Now, Log: noLog,
+	b.uploads = &outputupload.Uploader{Sessions: b, IsPaused: never, SigningKey: b.runner.SigningKey, PlaneNow: time.Now, Log: noLog,
 		Dial: func(grant *wire.DepotGrant, _ bool) outputupload.Storage {
 			return depot.NewWriter(grant, depot.Route{})
 		}}
 
 	b.uploads.Init()
-	b.releases = &release.Keeper{File: b.path(agentpath.ReleasesFile), Dir: b.path(agentpath.ReleaseChecksDir), Changed: b.reportSoon}
+	b.releases = &release.Keeper{File: b.path(agentpath.ReleasesFile), ChecksDir: b.path(agentpath.ReleaseChecksDir), OnCurrentChange: b.reportSoon}
 	b.resolveReleases()
 	b.readSigners()
 	b.continueSessions()
@@ -93,28 +93,28 @@ func runAgent(ctx context.Context, d *device) (err error) {
 
 func (d *device) path(name string) string { return filepath.Join(d.data, name) }
 
-func (d *device) readableSigners() ([]wire.Signer, error) { return signers.Readable(d.data) }
+func (d *device) readableSigners() ([]wire.Signer, error) { return signers.ListReadable(d.data) }
 
 func (b *boot) openOrders() error {
-	journal, _, err := order.Open(order.Disk(b.path(agentpath.OrdersFile)))
+	journal, _, err := order.Open(order.DiskFile(b.path(agentpath.OrdersFile)))
 	if err != nil {
 		return err
 	}
 
 	gate := agent.NewGate(b.data, journal, b.store.Machine, time.Now)
-	gate.Lists = b.followLists
+	gate.ApplyMemberLists = b.followLists
 	b.runner = &order.Runner{Journal: journal, Gate: gate, Sessions: b, Dial: b.dialForOrders, Signers: b.readableSigners,
 		Now: time.Now, Log: noLog,
-		Holds:      func() string { return "" },
-		CheckIn:    func() { b.loop.Kick() },
-		SigningKey: func() *machinekey.Key { return b.key }}
+		BlockerCode: func() string { return "" },
+		CheckIn:     func() { b.loop.CheckInSoon() },
+		SigningKey:  func() *machinekey.Key { return b.key }}
 
 	return nil
 }
 
 func (b *boot) reportSoon() {
-	b.health.Refresh()
-	b.loop.Kick()
+	b.health.RunSoon()
+	b.loop.CheckInSoon()
 }
 
 func (b *boot) checkInBody() wire.CheckBody {
@@ -125,7 +125,7 @@ func (b *boot) checkInBody() wire.CheckBody {
 	body.Arch = "amd64"
 	body.Facts = map[string]string{wire.FactUTCOffset: "+00:00"}
 	body.Answers = wire.AgentFeatures
-	body.Have = b.store.Status().Have
+	body.Have = b.store.Status().AppliedVersions
 	body.Readiness = &wire.CheckReadiness{Blockers: b.health.Blockers()}
 	body.Releases = agent.ReportReleases(b.releases, b.health)
 	return body
@@ -147,7 +147,7 @@ func (b *boot) followLists(text []byte, byFullSigner func() bool) error {
 	}
 
 	noLogins := func(signerfile.TeamList) error { return nil }
-	changed, err := signers.Follow(b.ctx, b.data, signers.Delivery{Update: update, ByFullSigner: byFullSigner, Logins: noLogins})
+	changed, err := signers.ApplyDelivery(b.ctx, b.data, signers.Delivery{Update: update, IsFromFullSigner: byFullSigner, UpdateLogins: noLogins})
 	if changed {
 		b.readSigners()
 	}
@@ -159,11 +159,11 @@ func (b *boot) followLists(text []byte, byFullSigner func() bool) error {
 }
 
 func (b *boot) dialForOrders() (order.Plane, error) {
-	client, cred, err := b.loop.Share()
+	client, cred, err := b.loop.SharedClient()
 	if err != nil {
 		return nil, err
 	}
-	return withReleases{plane.Orders{Client: client.(*plane.Client), Credential: cred}, b}, nil
+	return withReleases{plane.OrderClient{Client: client.(*plane.Client), Credential: cred}, b}, nil
 }
 
 // withReleases adds the machine's versions to each result.
@@ -183,7 +183,7 @@ func (b *boot) releaseChecks() (checks []health.Check) {
 	for _, v := range b.releases.Current() {
 		if v.Checked {
 			run := func(context.Context) health.Outcome { return b.runCheck(v) }
-			checks = append(checks, health.Check{Name: "release/" + v.String(), Limit: time.Minute, Run: run})
+			checks = append(checks, health.Check{Name: "release/" + v.String(), Timeout: time.Minute, Run: run})
 		}
 	}
 	return checks
@@ -194,8 +194,8 @@ func (b *boot) runCheck(v release.Version) health.Outcome {
 	now := order.Clocks{Machine: time.Now(), Plane: time.Now()}
 	switch {
 	case err != nil:
-		return health.CannotStart(err)
-	case order.CheckAuthor(b.readableSigners, b.runner.Gate.Own.Audience, stored.Author(), &v.ReleaseMark, now) != nil:
+		return health.CannotStartOutcome(err)
+	case order.CheckAuthor(b.readableSigners, b.runner.Gate.AudienceKey.Audience, stored.Author(), &v.ReleaseMark, now) != nil:
 		return health.Outcome{State: wire.HealthStopped}
 	case b.program(v.Name).crashed:
 		return health.Outcome{State: wire.HealthCritical}

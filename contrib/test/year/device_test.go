@@ -149,7 +149,7 @@ func sleep(ctx context.Context, d time.Duration) bool {
 
 // join is one try of the first-boot service.
 func (d *device) join(ctx context.Context) error {
-	installation, err := enroll.Installation(d.data)
+	installation, err := enroll.InstallationID(d.data)
 	if err != nil {
 		return err
 	}
@@ -159,7 +159,7 @@ func (d *device) join(ctx context.Context) error {
 		return err
 	}
 
-	keys, err := agent.OwnKeys(d.data, order.AudienceKey{Audience: agent.OrderAudience(d.data), EncryptionKey: recipient})
+	keys, err := agent.PublicKeys(d.data, order.AudienceKey{Audience: agent.OrderAudience(d.data), EncryptionKey: recipient})
 	if err != nil {
 		return err
 	}
@@ -180,7 +180,7 @@ func (d *device) join(ctx context.Context) error {
 		return err
 	}
 
-	if err := signers.UnderList(ctx, d.data, d.image.team, signers.Now, d.takeFirstSigners); err != nil {
+	if err := signers.WithTeamList(ctx, d.data, d.image.team, signers.Now, d.takeFirstSigners); err != nil {
 		return err
 	}
 
@@ -204,11 +204,11 @@ func (d *device) takeFirstSigners(list signers.Change) error {
 
 func (d *device) useAdmission(ctx context.Context, client *plane.Client, request enroll.Request) (*wire.Credential, error) {
 	if !d.admission.OneTime.Empty() { // only a team's admission has these keys
-		if _, err := agent.AdoptOneTime(d.data, d.admission, request.AudienceKey); err != nil {
+		if _, err := agent.AdoptOneTimeKey(d.data, d.admission, request.AudienceKey); err != nil {
 			return nil, err
 		}
 	}
-	request.Notice = func(string, ...any) {}
+	request.Noticef = func(string, ...any) {}
 	return enroll.Join(ctx, client, d.admission, request)
 }
 
@@ -219,7 +219,7 @@ func (d *device) askForApproval(ctx context.Context, client *plane.Client, reque
 	}
 	defer asker.Close()
 
-	disk := enroll.Copy{Dir: filepath.Dir(d.data), Data: d.data, Key: d.image.key, Plane: asker, Rotator: client}
+	disk := enroll.ImageCopy{FirstBootDir: filepath.Dir(d.data), DataDir: d.data, Key: d.image.key, Plane: asker, Rotator: client}
 	asking, err := disk.Credential()
 	if err != nil {
 		return nil, err
@@ -228,5 +228,5 @@ func (d *device) askForApproval(ctx context.Context, client *plane.Client, reque
 	request.Credential = asking.Digest()
 	d.locked(func() { d.code = request.Code().Reveal() })
 	approved, err := disk.Join(ctx, asking, request)
-	return approved.Document(planeURL, d.image.plane.RootsPEM, nil), err
+	return approved.CredentialDocument(planeURL, d.image.plane.RootsPEM, nil), err
 }

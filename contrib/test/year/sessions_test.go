@@ -51,8 +51,8 @@ func (b *boot) Start(ctx context.Context, o *wire.Order, id string, begin func()
 	}
 
 	b.resolveReleases()
-	err := b.releases.Reserve(o, id, time.Now())
-	if errors.Is(err, release.ErrCurrent) {
+	err := b.releases.ReserveAttempt(o, id, time.Now())
+	if errors.Is(err, release.ErrAlreadyCurrent) {
 		s.idle = true
 		if !signer.Confined() {
 			b.noteProblem(b.releases.SetAuthor(o.Release.Name, author))
@@ -60,9 +60,9 @@ func (b *boot) Start(ctx context.Context, o *wire.Order, id string, begin func()
 		return b.startSession(id, s, begin)
 	}
 	if err != nil {
-		return agent.NotReserved(err)
+		return agent.TranslateReserveError(err)
 	}
-	defer b.releases.Started(o.Release.Name)
+	defer b.releases.FinishStarting(o.Release.Name)
 
 	var check *release.HealthScript
 	if o.Phases != nil {
@@ -70,7 +70,7 @@ func (b *boot) Start(ctx context.Context, o *wire.Order, id string, begin func()
 			Env: map[string]wire.Exact{wire.AuthorVariable: wire.Exact(author)}}
 	}
 
-	if err := b.releases.Record(o.Release.Name, check); err != nil {
+	if err := b.releases.RecordAttempt(o.Release.Name, check); err != nil {
 		return err
 	}
 
@@ -79,7 +79,7 @@ func (b *boot) Start(ctx context.Context, o *wire.Order, id string, begin func()
 
 func (b *boot) startSession(id string, s *session, begin func() error) error {
 	if each := s.order.Each; each != nil && !s.idle {
-		archive, err := b.runner.Gate.OpenEach(each.Sealed)
+		archive, err := b.runner.Gate.DecryptEach(each.Sealed)
 		if err != nil {
 			return &order.NotStarted{State: wire.OrderRefused, Code: wire.OrderEachUnreadable}
 		}
@@ -139,8 +139,8 @@ func (b *boot) runSession(s *session) {
 
 	outcome.State = wire.SessionExited
 	b.locked(func() { s.outcome = outcome })
-	b.uploads.Changed()
-	b.runner.SessionEnded()
+	b.uploads.OnSessionChange()
+	b.runner.OnSessionEnded()
 }
 
 // download returns the content of the order's file, or "".
@@ -191,7 +191,7 @@ func (b *boot) actOut(s *session, build string) order.Outcome {
 		}
 	case name == "deploy.sh":
 		if b.takeGlitch() || strings.HasSuffix(build, brokenSuffix) {
-			return order.Outcome{Exit: 1, CutOff: wire.OrderUndone, Phase: wire.PhaseVerify}
+			return order.Outcome{Exit: 1, CutOffCause: wire.OrderUndone, Phase: wire.PhaseVerify}
 		}
 		installed := program{version: build, secret: s.secret, published: s.order.Release.Time()}
 		b.locked(func() { b.programs[s.order.Release.Name] = installed })
@@ -227,8 +227,8 @@ func (b *boot) syncSigners(args []string) error {
 	b.noteProblem(err)
 	defer b.readSigners()
 
-	return signers.UnderList(b.ctx, b.data, list, signers.Number(number), func(change signers.Change) error {
-		_, _, err := signers.Sync(b.data, change.TeamList, exact, signers.Number(number))
+	return signers.WithTeamList(b.ctx, b.data, list, signers.ChangeNumber(number), func(change signers.Change) error {
+		_, _, err := signers.Sync(b.data, change.TeamList, exact, signers.ChangeNumber(number))
 		return err
 	})
 }
@@ -264,8 +264,8 @@ func (b *boot) Poll(id string) order.Outcome {
 func (b *boot) Stop(_ context.Context, id string, _ time.Time) error {
 	b.locked(func() {
 		if s := b.sessions[id]; s != nil && s.hangs() {
-			s.outcome = order.Outcome{State: wire.SessionExited, Exit: 143, CutOff: wire.OrderStopped}
-			b.working.Go(b.runner.SessionEnded)
+			s.outcome = order.Outcome{State: wire.SessionExited, Exit: 143, CutOffCause: wire.OrderStopped}
+			b.working.Go(b.runner.OnSessionEnded)
 		}
 	})
 	return nil
@@ -273,19 +273,19 @@ func (b *boot) Stop(_ context.Context, id string, _ time.Time) error {
 
 func (s *session) hangs() bool { return s.order.Argv[0] == "hang" }
 
-// Idle implements order.Sessions. No order of the story runs alone.
-func (*boot) Idle() bool { return true }
+// IsIdle implements order.Sessions. No order of the story runs alone.
+func (*boot) IsIdle() bool { return true }
 
-// Finished implements outputupload.Sessions.
-func (d *device) Finished(id string) bool { return d.outcome(id).State != wire.SessionRunning }
+// IsOutputComplete implements outputupload.Sessions.
+func (d *device) IsOutputComplete(id string) bool { return d.outcome(id).State != wire.SessionRunning }
 
-// Uploads implements outputupload.Sessions.
-func (d *device) Uploads() map[string]string {
+// UploadDirs implements outputupload.Sessions.
+func (d *device) UploadDirs() map[string]string {
 	d.mu.Lock()
 	defer d.mu.Unlock()
 	dirs := map[string]string{}
 	for id, s := range d.sessions {
-		if shim.Marked(s.dir, shim.UploadFile) {
+		if shim.HasMarker(s.dir, shim.UploadFile) {
 			dirs[id] = s.dir
 		}
 	}

@@ -39,7 +39,7 @@ type modelNetwork struct {
 
 // startAgent returns a client of a real agent, and a function that waits for both to stop.
 func (m *copyModel) startAgent() (agent *reach.Agent, stop func()) {
-	s := &api.Server{Tokens: &token.Set{}, Sessions: &session.Manager{}, Files: &files.Files{Tree: files.Everything{}}, Logger: hclog.NewNullLogger()}
+	s := &api.Server{Tokens: &token.Set{}, Sessions: &session.Manager{}, Files: &files.Files{Tree: files.Unconfined{}}, Logger: hclog.NewNullLogger()}
 	n := &modelNetwork{model: m, accepted: make(chan net.Conn)}
 	n.token, _ = s.Tokens.Mint(time.Hour, token.Grant{})
 

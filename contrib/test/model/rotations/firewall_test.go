@@ -57,7 +57,7 @@ func TestBlockedMutualTLSPortHasWayBack(t *testing.T) { // R27
 				m := w.machines[0]
 				w.must("rotate %s --kind mtls --wait --timeout 1m", m.name)
 				wait(2 * interval)
-				old, _ := m.host.loop.Store.Present()
+				old, _ := m.host.loop.Store.CredentialToPresent()
 				w.network.setFirewall(blockPort)
 				wait(2 * time.Minute)
 				if o := w.overview(); !o.names(wire.ConcernMTLS, m) || o.names(wire.ConcernSilent, m) {

@@ -85,7 +85,7 @@ type agentTransport struct {
 }
 
 func (n *network) agentClient(p credential.Plane, gate *wire.CredentialGate, source func() *tls.Certificate) *agentclient.Client {
-	return agentclient.Over(agentTransport{n, p, source}, p, gate)
+	return agentclient.NewWithTransport(agentTransport{n, p, source}, p, gate)
 }
 
 func (t agentTransport) RoundTrip(r *http.Request) (*http.Response, error) {
@@ -316,7 +316,7 @@ func (h *host) shutDown() {
 }
 
 func (h *host) checksIn() bool {
-	age, ever := h.loop.Answered()
+	age, ever := h.loop.LastAcceptedAge()
 	return ever && age < 2*interval && h.loop.Status().OK
 }
 
@@ -327,7 +327,7 @@ func (w *world) boot(h *host) {
 
 	store := credential.Open(credential.Dir(h.dir))
 	loop := &check.Loop{Store: store, Log: noLog,
-		Body: func() wire.CheckBody { return wire.CheckBody{Have: store.Status().Have} },
+		Body: func() wire.CheckBody { return wire.CheckBody{Have: store.Status().AppliedVersions} },
 		Dial: func(p credential.Plane, gate *wire.CredentialGate) (check.Plane, error) {
 			return w.network.agentClient(p, gate, nil), nil
 		},

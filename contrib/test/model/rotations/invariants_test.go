@@ -160,7 +160,7 @@ func (w *world) noteCredentials() {
 		}
 
 		known := false
-		bearer, _ := m.host.loop.Store.Present()
+		bearer, _ := m.host.loop.Store.CredentialToPresent()
 		for _, c := range w.secrets.credentials {
 			c.retired = c.retired || (c.bearer.Machine == m.id && c.bearer.Generation < row.Credential.Generation)
 			known = known || c.bearer.Secret.Digest() == bearer.Secret.Digest()
