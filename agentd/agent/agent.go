@@ -352,7 +352,7 @@ func (a *Agent) setUp(ctx context.Context) error {
 		a.Log.Warn("cannot read the service record", "error", err)
 	}
 
-	if err := durable.Sweep(a.Dirs.Data); err != nil {
+	if err := durable.RemoveTempFiles(a.Dirs.Data); err != nil {
 		a.Log.Warn("cannot remove temporary files from the data directory", "error", err)
 	}
 

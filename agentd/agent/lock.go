@@ -34,7 +34,7 @@ func (a *Agent) lockDataDir(ctx context.Context) (func(), error) {
 		return func() {}, nil
 	}
 
-	err = filelock.Wait(ctx, f, time.Until(deadline), 100*time.Millisecond)
+	err = filelock.WaitLock(ctx, f, time.Until(deadline), 100*time.Millisecond)
 	switch {
 	case errors.Is(err, filelock.ErrHeld):
 		f.Close()
@@ -60,7 +60,7 @@ var ErrAlreadyRunning = errors.New("another agentd is using this data directory"
 // NFS needs write access for an exclusive lock (flock(2)).
 func openLock(path string) (*os.File, error) {
 	f, err := os.OpenFile(path, os.O_RDONLY|os.O_CREATE, 0o600)
-	if err != nil || !errors.Is(filelock.Try(f), syscall.EBADF) {
+	if err != nil || !errors.Is(filelock.TryLock(f), syscall.EBADF) {
 		return f, err
 	}
 	f.Close()

@@ -74,7 +74,7 @@ func readOneTimeKey(data string, own orderformat.AudienceKey, now time.Time) (or
 	}
 
 	at, addressErr := orderformat.ParseAudienceKey(kept.AudienceKey)
-	key, keyErr := orderformat.ParseKey(secret.Of(kept.Key))
+	key, keyErr := orderformat.ParseKey(secret.FromString(kept.Key))
 	if addressErr != nil || keyErr != nil || kept.Own != own.String() {
 		return orderformat.AudienceKey{}, nil
 	}

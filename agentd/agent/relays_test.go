@@ -102,7 +102,7 @@ func holdSessionLock(t *testing.T, dir string) {
 		t.Fatal(err)
 	}
 	t.Cleanup(func() { lock.Close() })
-	if err := filelock.Try(lock); err != nil {
+	if err := filelock.TryLock(lock); err != nil {
 		t.Fatal(err)
 	}
 }

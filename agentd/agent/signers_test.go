@@ -117,7 +117,7 @@ func TestOrderIsRejectedIfItsMemberListIsMissing(t *testing.T) { // R49
 
 func TestMachineSignsItsListTogetherWithItsSigners(t *testing.T) { // R49
 	a, first := agentInTeam(t)
-	key, _ := machinekey.Derive(secret.Of("seed"), "one")
+	key, _ := machinekey.Derive(secret.FromString("seed"), "one")
 	id := wire.NewMachineID()
 	fingerprints, kinds, err := ReportSigners(a.Dirs.Data, t.TempDir(), id, func() *machinekey.Key { return key })
 	if err != nil || len(fingerprints) != 1 || kinds.Team.List != string(first.Digest) {

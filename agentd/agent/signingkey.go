@@ -34,7 +34,7 @@ func readSeed(data string) (secret.Text, error) {
 	if !isSeed(content) {
 		return secret.Text{}, errSeedDamaged
 	}
-	return secret.Of(string(content)), nil
+	return secret.FromString(string(content)), nil
 }
 
 // SigningKey returns the key with which the machine signs what it says (R37).
@@ -86,7 +86,7 @@ func (a *Agent) signReadmission(planeURL string, req *wire.Readmission) error {
 		return fmt.Errorf("cannot read the installation ID: %w", err)
 	}
 
-	req.InstallationDigest = secret.Of(string(installation)).Digest().Hex()
+	req.InstallationDigest = secret.FromString(string(installation)).Digest().Hex()
 	req.Signature, err = join.SignReadmission(key, planeURL, *req)
 	return err
 }

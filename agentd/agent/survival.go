@@ -48,7 +48,7 @@ func (a *Agent) logoutBlocker() *wire.Blocker {
 // mayLackLingering is a cheap test that spares other machines the wait for the first run of the probes.
 func (a *Agent) mayLackLingering() bool {
 	_, probed := a.probes.Blockers()
-	if probed || a.serviceRecord.Scope != agentpath.User || !slices.Contains(a.serviceRecord.Needs, needLinger) {
+	if probed || a.serviceRecord.Scope != agentpath.ScopeUser || !slices.Contains(a.serviceRecord.Needs, needLinger) {
 		return false
 	}
 	return !a.hasLingering()

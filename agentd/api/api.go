@@ -224,7 +224,7 @@ func (s *Server) authenticate(next http.Handler) http.Handler {
 		t, ok := strings.CutPrefix(r.Header.Get("Authorization"), "Bearer ")
 		grant, valid := token.Grant{}, false
 		if ok {
-			grant, valid = s.Tokens.Check(secret.Of(t))
+			grant, valid = s.Tokens.Check(secret.FromString(t))
 		}
 
 		// A restart to pick up the account's new groups invalidates all tokens. If such a restart is pending,

@@ -35,7 +35,7 @@ func (a *scopeTest) mintWith(r *http.Request, status int) secret.Text {
 	if err := json.Unmarshal(w.Body.Bytes(), &minted); err != nil || w.Code != status {
 		a.t.Fatalf("got status %d, error %v; want %d", w.Code, err, status)
 	}
-	return secret.Of(minted.Token)
+	return secret.FromString(minted.Token)
 }
 
 func TestMintedTokenHasRequestedLimits(t *testing.T) { // R31, R33

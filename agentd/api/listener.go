@@ -37,7 +37,7 @@ func Listen(path string, inherited HandoverFiles) (*Listener, error) {
 
 	st, err := os.Lstat(path)
 	exists := err == nil && st.Mode()&fs.ModeSocket != 0
-	l := &Listener{isOwnPeer: func(c net.Conn) bool { u, ok := c.(*net.UnixConn); return ok && socket.OwnPeer(u) }}
+	l := &Listener{isOwnPeer: func(c net.Conn) bool { u, ok := c.(*net.UnixConn); return ok && socket.IsTrustedPeer(u) }}
 	if kept, ok := inherited.takeListener().(*net.UnixListener); ok && exists {
 		kept.SetUnlinkOnClose(true)
 		return l.init(kept, inherited.takeConns()), nil
@@ -55,7 +55,7 @@ func Listen(path string, inherited HandoverFiles) (*Listener, error) {
 // tokens are the only protection.
 func ListenLoopback(addr string, inherited HandoverFiles) (*Listener, error) {
 	defer inherited.Close()
-	a, err := agentpath.Loopback(addr)
+	a, err := agentpath.ParseLoopback(addr)
 	if err != nil {
 		return nil, err
 	}
@@ -160,7 +160,7 @@ func (l *Listener) Accept() (net.Conn, error) {
 		l.mu.Unlock()
 
 		if l.tracksUnauthenticated {
-			return l.unauthenticated.Guard(out), nil
+			return l.unauthenticated.Track(out), nil
 		}
 
 		return out, nil

@@ -45,7 +45,7 @@ func idCommand() *command.Command {
 
 			switch {
 			case c.WantsJSON():
-				return c.Print(doc)
+				return c.PrintJSON(doc)
 			case opts.audience:
 				c.Stdout.Println(doc.OrderAudienceKey)
 				return nil
@@ -75,8 +75,8 @@ type tokenOptions struct {
 
 func tokenCommand() *command.Command {
 	var opts tokenOptions
-	return &command.Command{Name: "token", Args: "[revoke --all]", Summary: "print a new token for the agent's socket, or revoke all tokens",
-		Max: 1, Positional: []*string{&opts.verb},
+	return &command.Command{Name: "token", ArgsUsage: "[revoke --all]", Summary: "print a new token for the agent's socket, or revoke all tokens",
+		MaxArgs: 1, Positional: []*string{&opts.verb},
 		Flags: append(command.JSONFlags(false),
 			command.String(&opts.workspace, "workspace", "", "create a token for workspace `W` only"),
 			command.Duration(&opts.lifetime, "lifetime", 0, "the token expires after `D` (default 12h)"),
@@ -101,7 +101,7 @@ func mintToken(ctx context.Context, c *command.Call, d agentpath.Dirs, opts toke
 		return err
 	}
 	if c.WantsJSON() {
-		return c.Print(minted)
+		return c.PrintJSON(minted)
 	}
 	c.Stdout.Println(minted.Token)
 	return nil
@@ -125,7 +125,7 @@ func revokeTokens(ctx context.Context, c *command.Call, d agentpath.Dirs, opts t
 		return err
 	}
 	if c.WantsJSON() {
-		return c.Print(n)
+		return c.PrintJSON(n)
 	}
 
 	c.Notef("tokens revoked: %d", n.Revoked)
@@ -176,7 +176,7 @@ func status(ctx context.Context, c *command.Call, d agentpath.Dirs, version stri
 	if errors.Is(err, errNotRunning) {
 		s, err = statusFromDisk(d, version), nil
 	}
-	return c.Show(s, err, func() error { return printStatus(c.Stdout, s) })
+	return c.PrintResult(s, err, func() error { return printStatus(c.Stdout, s) })
 }
 
 func printStatus(w *command.Text, s wire.AgentStatus) error {
@@ -219,7 +219,7 @@ func printReadiness(w *command.Text, s wire.AgentStatus) {
 	for _, b := range s.Blockers {
 		w.Printf("%-11s %s: %s\n", b.Severity, b.Code, b.Detail)
 		if b.Remedy != "" {
-			w.Printf("            remedy: %s\n", fault.ForMachine(b.Remedy, cmp.Or(s.Machine, "MACHINE")))
+			w.Printf("            remedy: %s\n", fault.FillMachineName(b.Remedy, cmp.Or(s.Machine, "MACHINE")))
 		}
 	}
 }

@@ -13,11 +13,11 @@ import (
 // carryCommand returns the command that a session host starts for an order with files or phases.
 func carryCommand() *command.Command {
 	return &command.Command{
-		Name:    shim.CarryVerb,
-		Args:    "DIR RUNTIME CGROUP",
-		Summary: "transfer the files of an order, and run its phases",
-		Hidden:  true,
-		Raw: func(_ context.Context, std command.IO, args []string) int {
+		Name:      shim.CarryVerb,
+		ArgsUsage: "DIR RUNTIME CGROUP",
+		Summary:   "transfer the files of an order, and run its phases",
+		Hidden:    true,
+		RunRaw: func(_ context.Context, std command.IO, args []string) int {
 			if len(args) == 1 && args[0] == orderrun.SupportsPhasesArg {
 				return 0
 			}

@@ -30,7 +30,7 @@ func App(version string) *command.App {
 	return &command.App{
 		Name: "agentd", Summary: "connect this machine to its plane, and let users run commands on it", Version: version, Examples: examples,
 		Flags: new(globalOptions).flags(),
-		Around: func(ctx context.Context, _ *command.Call, run func(context.Context) error) error {
+		WrapRun: func(ctx context.Context, _ *command.Call, run func(context.Context) error) error {
 			inherited.CloseOnExec() // enroll, start and other commands leave processes in the background
 			return run(ctx)
 		},
@@ -110,7 +110,7 @@ func versionCommand(version string) *command.Command {
 	return &command.Command{Name: "version", Summary: "print the version", Flags: command.JSONFlags(false),
 		Run: func(_ context.Context, c *command.Call) error {
 			if c.WantsJSON() {
-				return c.Print(wire.Version{Schema: wire.SchemaVersion, Version: version, Features: wire.AgentFeatures})
+				return c.PrintJSON(wire.Version{Schema: wire.SchemaVersion, Version: version, Features: wire.AgentFeatures})
 			}
 			c.Stdout.Printf("agentd %s\n", version)
 			return nil

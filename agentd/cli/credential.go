@@ -44,7 +44,7 @@ func (opts *credentialInstallOptions) run(ctx context.Context, c *command.Call, 
 	// credential when it starts.
 	notified := newMintClient(d.Runtime).call(ctx, "POST", wire.PathReload, nil, nil) == nil
 	if c.WantsJSON() {
-		return c.Print(installedDoc{schemaInstalled, doc.Machine, doc.Generation, outcome, notified})
+		return c.PrintJSON(installedDoc{schemaInstalled, doc.Machine, doc.Generation, outcome, notified})
 	}
 
 	sentence := map[string]string{

@@ -20,7 +20,7 @@ func probeCommand() *command.Command {
 func probe(ctx context.Context, c *command.Call, d agentpath.Dirs) error {
 	var s wire.AgentStatus
 	err := newMintClient(d.Runtime).call(ctx, "POST", wire.PathProbe, nil, &s)
-	return c.Show(s, err, func() error { printReadiness(c.Stdout, s); return nil })
+	return c.PrintResult(s, err, func() error { printReadiness(c.Stdout, s); return nil })
 }
 
 type logsOptions struct {
@@ -34,11 +34,11 @@ func logsCommand() *command.Command {
 		Help: "This command reads the log files, so it also works when the agent is not running.",
 		Flags: command.Flags{
 			command.Bool(&opts.follow, "f", "keep printing new lines").Alias("follow"),
-			command.Int(&opts.lines, "n", 100, "start with the last `N` lines").Alias("lines").Unlisted("tail")},
+			command.Int(&opts.lines, "n", 100, "start with the last `N` lines").Alias("lines").HiddenAlias("tail")},
 		Run: inInstallation(func(ctx context.Context, c *command.Call, d agentpath.Dirs) error {
 			if opts.lines < 0 {
 				return fault.Usagef("-n must be at least 0, not %d", opts.lines)
 			}
-			return logfile.Print(ctx, filepath.Join(d.Data, agentpath.LogFile), opts.lines, opts.follow, c.Stdout.Lines())
+			return logfile.Print(ctx, filepath.Join(d.Data, agentpath.LogFile), opts.lines, opts.follow, c.Stdout.ProgramOutputWriter())
 		})}
 }

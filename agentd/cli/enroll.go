@@ -409,7 +409,7 @@ func (e *enrollment) chooseRuntimeDir(checked []byte) {
 	}
 	var chosen wire.Registered
 	if json.Unmarshal(checked, &chosen) == nil && chosen.Manager != "systemd" {
-		e.dirs = e.dirs.WithoutLogin(e.account.UID)
+		e.dirs = e.dirs.WithoutUserManager(e.account.UID)
 	}
 }
 

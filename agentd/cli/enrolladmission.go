@@ -32,7 +32,7 @@ func (e *enrollment) readAdmission() error {
 	b, err := durable.ReadSecret(file, join.MaxAdmission)
 	isExposed := errors.Is(err, durable.ErrNotPrivate)
 	if isExposed { // joining spends the secret, whereas refusing would leave it valid (R1)
-		b, err = durable.ReadExposed(file, join.MaxAdmission)
+		b, err = durable.ReadAnyMode(file, join.MaxAdmission)
 	}
 	if err != nil {
 		return fmt.Errorf("cannot read the admission file: %w", err)

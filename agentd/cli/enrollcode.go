@@ -26,7 +26,7 @@ func (e *enrollment) awaitApproval(ctx context.Context, roots string, request en
 
 	options := planeclient.Options{URL: e.planeURL, RootsPEM: roots, Proxy: e.proxy.effectiveSetting(), Joining: true}
 	if gate != nil {
-		options.Gate = secret.Of(gate.Value)
+		options.Gate = secret.FromString(gate.Value)
 	}
 
 	client, err := planeclient.New(options)
@@ -65,7 +65,7 @@ func (e *enrollment) printApprovalCode(a wire.EnrollAnswer, code join.Code) {
 		if code.IsLong() {
 			doc.LongCode = code.Reveal()
 		}
-		e.Print(doc)
+		e.PrintJSON(doc)
 	}
 
 	if command.IsTerminal(e.Stderr) && !e.opts.noQR {

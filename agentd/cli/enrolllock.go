@@ -28,7 +28,7 @@ func lockForEnroll(ctx context.Context, data string) (*enrollLock, error) {
 		return nil, fmt.Errorf("cannot lock the data directory: %w", err)
 	}
 
-	if err := filelock.Try(f); err != nil {
+	if err := filelock.TryLock(f); err != nil {
 		f.Close()
 		return nil, lockError(err, data)
 	}

@@ -66,12 +66,12 @@ func TestEnrollAndReleasedEnrollExcludeEachOther(t *testing.T) {
 	}
 	defer released.Close()
 
-	if filelock.Try(released) == nil {
+	if filelock.TryLock(released) == nil {
 		t.Error("a released enrollment got its lock during an enrollment")
 	}
 
 	l.release()
-	if err := filelock.Try(released); err != nil {
+	if err := filelock.TryLock(released); err != nil {
 		t.Fatal(err)
 	}
 

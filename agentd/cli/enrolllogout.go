@@ -55,7 +55,7 @@ func (e *enrollment) ensureLingering(ctx context.Context) *wire.Blocker {
 		}
 	}
 
-	if e.serviceScope == agentpath.System {
+	if e.serviceScope == agentpath.ScopeSystem {
 		return nil
 	}
 
@@ -75,6 +75,6 @@ func (e *enrollment) warnOfLogout(b *wire.Blocker) {
 	}
 	e.Notef("warning: %s", b.Detail)
 	if b.Remedy != "" {
-		e.Notef("To fix this, run: %s", fault.ExplainHost(b.Remedy))
+		e.Notef("To fix this, run: %s", fault.ExplainHostPlaceholder(b.Remedy))
 	}
 }

@@ -13,9 +13,9 @@ import (
 
 // findDirs finds the directories of the installation.
 func (e *enrollment) findDirs() error {
-	e.serviceScope = agentpath.User
+	e.serviceScope = agentpath.ScopeUser
 	if e.account.UID == 0 {
-		e.serviceScope = agentpath.System // a user-scope service of root might stop when root logs out
+		e.serviceScope = agentpath.ScopeSystem // a user-scope service of root might stop when root logs out
 	}
 
 	var err error
@@ -37,7 +37,7 @@ func (e *enrollment) findDirs() error {
 
 		// In system scope, all accounts share the parent directory. A failure to create it is ignored here,
 		// because makeDataDir reports it below.
-		if parent := filepath.Dir(e.dirs.Data); e.serviceScope == agentpath.System && os.MkdirAll(parent, 0o755) == nil {
+		if parent := filepath.Dir(e.dirs.Data); e.serviceScope == agentpath.ScopeSystem && os.MkdirAll(parent, 0o755) == nil {
 			os.Chmod(parent, 0o755)
 		}
 	}
@@ -63,8 +63,8 @@ func (e *enrollment) refuseOtherScope(f agentpath.Facts) error {
 		return err == nil
 	}
 
-	if f.Scope = agentpath.System; e.serviceScope == agentpath.System {
-		f.Scope = agentpath.User
+	if f.Scope = agentpath.ScopeSystem; e.serviceScope == agentpath.ScopeSystem {
+		f.Scope = agentpath.ScopeUser
 	}
 
 	other, err := installation.Resolve(f)

@@ -39,7 +39,7 @@ func (e *enrollment) snapshot(ctx context.Context) enrollState {
 func (e *enrollment) printResult(wasAdmitted bool) error {
 	e.doc.Status, e.doc.Checked = "enrolled", true
 	if e.WantsJSON() {
-		return e.Print(e.doc)
+		return e.PrintJSON(e.doc)
 	}
 
 	words := "enrolled"

@@ -19,7 +19,7 @@ agentd probe runs it now. The exit code is 0 even if a check fails.`,
 func showHealth(ctx context.Context, c *command.Call, d agentpath.Dirs) error {
 	var doc wire.HealthChecks
 	err := newMintClient(d.Runtime).call(ctx, "GET", wire.PathHealthChecks, nil, &doc)
-	return c.Show(doc, err, func() error {
+	return c.PrintResult(doc, err, func() error {
 		if len(doc.Checks) == 0 {
 			c.Notef("the agent found no health checks in %s", doc.Dir)
 		}

@@ -50,7 +50,7 @@ func newAuthorizedClient(ctx context.Context, run string) (*agentClient, error) 
 		return nil, err
 	}
 	l := newAgentClient(filepath.Join(run, agentpath.AgentSocket))
-	l.token = secret.Of(minted.Token)
+	l.token = secret.FromString(minted.Token)
 	return l, nil
 }
 

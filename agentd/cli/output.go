@@ -17,13 +17,13 @@ import (
 
 func outputCommand() *command.Command {
 	return &command.Command{
-		Name:    "output",
-		Args:    "ORDER",
-		Summary: "print an order's output as stored on this machine",
-		Help:    "agentd does not need to be running. If the order is still running, this prints the output so far.",
-		Min:     1,
-		Max:     1,
-		Run:     inDirs(runOutput),
+		Name:      "output",
+		ArgsUsage: "ORDER",
+		Summary:   "print an order's output as stored on this machine",
+		Help:      "agentd does not need to be running. If the order is still running, this prints the output so far.",
+		MinArgs:   1,
+		MaxArgs:   1,
+		Run:       inDirs(runOutput),
 	}
 }
 

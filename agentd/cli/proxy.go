@@ -44,7 +44,7 @@ func showProxy(_ context.Context, c *command.Call, d agentpath.Dirs) error {
 		doc.Next = cmp.Or(next.Address(), proxy.Off)
 	}
 
-	return c.Show(doc, cmp.Or(err, nextErr), func() error {
+	return c.PrintResult(doc, cmp.Or(err, nextErr), func() error {
 		_, err := c.Stdout.Println(doc.Describe())
 		return err
 	})

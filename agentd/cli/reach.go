@@ -14,11 +14,11 @@ import (
 // reachCommand returns the command that the running agent starts to verify a change.
 func reachCommand() *command.Command {
 	return &command.Command{
-		Name:    agent.ReachVerb,
-		Args:    "DATA [DEPOT PIN LAG]",
-		Summary: "test the connection to the plane or a depot, as the agent would after a restart",
-		Hidden:  true,
-		Raw: func(ctx context.Context, std command.IO, args []string) int {
+		Name:      agent.ReachVerb,
+		ArgsUsage: "DATA [DEPOT PIN LAG]",
+		Summary:   "test the connection to the plane or a depot, as the agent would after a restart",
+		Hidden:    true,
+		RunRaw: func(ctx context.Context, std command.IO, args []string) int {
 			var to wire.OrderReach
 			var lag time.Duration
 			var malformed error

@@ -33,7 +33,7 @@ func runRestart(ctx context.Context, c *command.Call, d agentpath.Dirs) error {
 		var now wire.AgentStatus
 		err := agent.call(ctx, "GET", wire.PathStatus, nil, &now)
 		if err == nil && now.RestartedSince(&before) {
-			return c.Show(now, nil, func() error { return printStatus(c.Stdout, now) })
+			return c.PrintResult(now, nil, func() error { return printStatus(c.Stdout, now) })
 		}
 		select {
 		case <-ctx.Done():

@@ -51,7 +51,7 @@ func runCommand(version string) *command.Command {
 
 func run(ctx context.Context, c *command.Call, opts runOptions, version string) error {
 	if opts.listen != "" {
-		if _, err := agentpath.Loopback(opts.listen); err != nil {
+		if _, err := agentpath.ParseLoopback(opts.listen); err != nil {
 			return fault.Usagef("cannot listen: %s", err)
 		}
 	}
@@ -103,7 +103,7 @@ func run(ctx context.Context, c *command.Call, opts runOptions, version string) 
 	flush := func() { lines.Flush(time.Second) }
 	defer flush()
 
-	log := hclog.New(&hclog.LoggerOptions{Name: "agentd", Level: hclog.Info, Output: printable.Lines(lines)})
+	log := hclog.New(&hclog.LoggerOptions{Name: "agentd", Level: hclog.Info, Output: printable.NewWriter(lines)})
 	a := &agent.Agent{Dirs: d, Version: artifactVersion(version), Log: log, LogFile: file, Account: acct, Getenv: c.Getenv, Umask: umask,
 		ChildPIDs: inheritedChildren(c.Getenv(childrenEnv)), Sockets: agent.InheritedSockets(c.Getenv(socketsEnv)), LoopbackAddr: opts.listen, RepairedFiles: repair.Repaired}
 	json.Unmarshal([]byte(c.Getenv(groupsEnv)), &a.GroupsAtStart) // fails harmlessly on the first start, when the variable is unset

@@ -27,7 +27,7 @@ func runSessions(ctx context.Context, c *command.Call, d agentpath.Dirs) error {
 
 	var list wire.Sessions
 	err = agent.call(ctx, "GET", wire.PathSessions, nil, &list)
-	return c.Show(list, err, func() error {
+	return c.PrintResult(list, err, func() error {
 		if len(list.Sessions) == 0 {
 			c.Notef("no sessions")
 			return nil

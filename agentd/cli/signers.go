@@ -22,7 +22,7 @@ import (
 const maxKeyFile = 1 << 20
 
 type signersAddOptions struct {
-	narrowing keylimitflags.Narrowing
+	narrowing keylimitflags.Options
 	number    int64
 }
 
@@ -40,13 +40,13 @@ func signersCommand() *command.Command {
 				Flags: add.narrowing.Flags().With(numberFlag(&add.number)),
 				Run:   inDirs(add.run)},
 			{
-				Name:    "rm",
-				Args:    "FINGERPRINT…",
-				Summary: "remove keys",
-				Min:     1,
-				Max:     -1,
-				Flags:   command.Flags{numberFlag(&remove.number)},
-				Run:     inDirs(remove.run),
+				Name:      "rm",
+				ArgsUsage: "FINGERPRINT…",
+				Summary:   "remove keys",
+				MinArgs:   1,
+				MaxArgs:   -1,
+				Flags:     command.Flags{numberFlag(&remove.number)},
+				Run:       inDirs(remove.run),
 			},
 			signersSyncCommand(),
 			{Name: "show", Summary: "print the team's signed member lists, for fleet team merge", Hidden: true, Run: inDirs(showChain)},
@@ -61,7 +61,7 @@ func numberFlag(into *int64) command.Flag {
 
 func listSigners(_ context.Context, c *command.Call, d agentpath.Dirs) error {
 	list, err := signers.List(d.Data)
-	return c.Show(wire.Signers{Schema: wire.SchemaSigners, Signers: append([]wire.Signer{}, list...)}, err, func() error {
+	return c.PrintResult(wire.Signers{Schema: wire.SchemaSigners, Signers: append([]wire.Signer{}, list...)}, err, func() error {
 		for _, s := range list {
 			rights := ""
 			switch s.Kind() {

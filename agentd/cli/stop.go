@@ -90,7 +90,7 @@ func isDataDirLocked(data string) bool {
 		return false
 	}
 	defer f.Close()
-	return errors.Is(filelock.TryShared(f), filelock.ErrHeld)
+	return errors.Is(filelock.TryLockShared(f), filelock.ErrHeld)
 }
 
 type startOptions struct {

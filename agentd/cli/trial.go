@@ -50,12 +50,12 @@ type overseeOptions struct {
 
 func overseeCommand() *command.Command {
 	var opts overseeOptions
-	return &command.Command{Name: "oversee", Args: "ARTIFACT", Min: 1, Max: 1, Positional: []*string{&opts.artifact}, Hidden: true,
+	return &command.Command{Name: "oversee", ArgsUsage: "ARTIFACT", MinArgs: 1, MaxArgs: 1, Positional: []*string{&opts.artifact}, Hidden: true,
 		Summary: "wait for a new version to check in, and roll back if it does not",
 		Flags: command.Flags{command.Duration(&opts.timeout, "within", trialTimeout, "how `LONG` to wait"),
 			command.Int(&opts.agentPID, "process", 0, "process `ID` of the agent, which is the parent of this process")},
 		Run: inDirs(func(ctx context.Context, c *command.Call, d agentpath.Dirs) error {
-			log := hclog.New(&hclog.LoggerOptions{Name: "agentd", Output: printable.Lines(logfile.Open(filepath.Join(d.Data, agentpath.LogFile)))})
+			log := hclog.New(&hclog.LoggerOptions{Name: "agentd", Output: printable.NewWriter(logfile.Open(filepath.Join(d.Data, agentpath.LogFile)))})
 			o := &updateMonitor{dirs: d, artifact: opts.artifact, log: log, mintClient: newMintClient(d.Runtime), agentPID: opts.agentPID}
 			o.mintClient.http.Timeout = trialExitTimeout
 			return o.run(ctx, opts.timeout)

@@ -95,7 +95,7 @@ func (opts *uninstallOptions) uninstall(ctx context.Context, c *command.Call, d 
 		err = opts.uninstallLater(ctx, d)
 	}
 
-	return c.Show(doc, err, func() error {
+	return c.PrintResult(doc, err, func() error {
 		c.Stdout.Println(words)
 		printRemainingTeamKeys(c, authorizedkeys.Path(account.Current(ctx).Home))
 		if machine != "" && !asOrder { // the sender of an order deletes the machine
@@ -147,7 +147,7 @@ func (opts *uninstallOptions) finishUninstall(ctx context.Context, c *command.Ca
 		return err
 	}
 
-	log := hclog.New(&hclog.LoggerOptions{Name: "agentd", Output: printable.Lines(logfile.Open(filepath.Join(d.Data, agentpath.LogFile)))})
+	log := hclog.New(&hclog.LoggerOptions{Name: "agentd", Output: printable.NewWriter(logfile.Open(filepath.Join(d.Data, agentpath.LogFile)))})
 	log.Error("cannot uninstall the agent as an order requested", "code", fault.Of(err).Code) // log only the code, because the message can contain paths (R39)
 	if opts.undrain {
 		err = errors.Join(err, postToAgent(context.WithoutCancel(ctx), d.Runtime, wire.PathUndrain))

@@ -29,7 +29,7 @@ type updateOptions struct {
 
 func updateCommand() *command.Command {
 	var opts updateOptions
-	return &command.Command{Name: "update", Args: "BUNDLE", Min: 1, Max: 1, Summary: "update the agent from a file on this machine",
+	return &command.Command{Name: "update", ArgsUsage: "BUNDLE", MinArgs: 1, MaxArgs: 1, Summary: "update the agent from a file on this machine",
 		Help: `BUNDLE is a file from fleet artifact bundle, or an artifact's manifest (.json).
 The artifact must be signed with a key that this machine already trusts. The command
 does not run the bundle's script, and does not change the plane or any signers.
@@ -64,7 +64,7 @@ func (opts *updateOptions) run(ctx context.Context, c *command.Call, d agentpath
 	}
 
 	doc, err := runMaintenance(ctx, c, d, args...)
-	return c.Show(doc, err, func() error {
+	return c.PrintResult(doc, err, func() error {
 		words := "updated to"
 		if !slices.ContainsFunc(doc.Steps, func(s wire.Step) bool { return s.Name == "restart" }) {
 			words = "already runs"

@@ -79,7 +79,7 @@ func (d Dir) Lock() (func(), error) {
 		return nil, err
 	}
 
-	err = filelock.Wait(context.Background(), f, lockTimeout, 10*time.Millisecond)
+	err = filelock.WaitLock(context.Background(), f, lockTimeout, 10*time.Millisecond)
 	if err == nil {
 		return func() { f.Close() }, nil
 	}
@@ -143,7 +143,7 @@ func decode(b []byte) (*Credential, error) {
 		return nil, errDamaged
 	}
 
-	c := &Credential{Machine: f.Machine, Generation: f.Generation, Secret: secret.Of(f.Secret), RotationRequestedAt: f.Answers}
+	c := &Credential{Machine: f.Machine, Generation: f.Generation, Secret: secret.FromString(f.Secret), RotationRequestedAt: f.Answers}
 	validHeader := f.Schema == fileSchema && wire.IsMachineID(f.Machine) && f.Generation >= 1
 	if !validHeader || c.Secret.Empty() || c.Secret.Digest().Hex() != f.Digest {
 		return nil, errDamaged

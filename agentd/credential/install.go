@@ -41,7 +41,7 @@ func ReadDocument(r io.Reader) (*wire.Credential, error) {
 }
 
 func checkDocument(doc *wire.Credential) error {
-	s := secret.Of(doc.Secret).Reveal()
+	s := secret.FromString(doc.Secret).Reveal()
 	switch {
 	case doc.Schema != wire.SchemaCredential:
 		return fmt.Errorf("its schema is not %s", wire.SchemaCredential)
@@ -117,7 +117,7 @@ func (s *Store) Install(doc *wire.Credential, force bool) (outcome string, err e
 		return "", err
 	}
 
-	c := &Credential{Machine: doc.Machine, Generation: doc.Generation, Secret: secret.Of(doc.Secret)}
+	c := &Credential{Machine: doc.Machine, Generation: doc.Generation, Secret: secret.FromString(doc.Secret)}
 	old := newestCredential(loaded)
 	proven := record != nil && !revoked
 

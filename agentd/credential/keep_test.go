@@ -22,7 +22,7 @@ func rotatedOnce(t *testing.T) (*disk, *Store, *server) {
 		t.Fatal(err)
 	}
 
-	p := &server{gen: 1, current: secret.Of(doc.Secret).Digest()}
+	p := &server{gen: 1, current: secret.FromString(doc.Secret).Digest()}
 	for range 3 {
 		once(t, s, p, nil)
 	}
@@ -217,7 +217,7 @@ func TestInstallByAnotherProcessIsKept(t *testing.T) { // R6
 		}
 
 		s.AdvanceRotation(context.Background(), p, nil)
-		if got := onDisk(t, d, CurrentFile); got.Secret.Digest() != secret.Of(doc.Secret).Digest() {
+		if got := onDisk(t, d, CurrentFile); got.Secret.Digest() != secret.FromString(doc.Secret).Digest() {
 			t.Errorf("%s: the install was undone", name)
 		}
 	}

@@ -55,7 +55,7 @@ func TestDamagedCredentialIsRecognized(t *testing.T) { // R21
 		"generation": func(f *credentialFile) { f.Generation = 0 },
 		"schema":     func(f *credentialFile) { f.Schema = "x" },
 	} {
-		f := credentialFile{Schema: fileSchema, Machine: wire.NewMachineID(), Generation: 1, Secret: "fm_a", Digest: secret.Of("fm_a").Digest().Hex()}
+		f := credentialFile{Schema: fileSchema, Machine: wire.NewMachineID(), Generation: 1, Secret: "fm_a", Digest: secret.FromString("fm_a").Digest().Hex()}
 		damage(&f)
 		text, _ := json.Marshal(f)
 		if got := IsCredentialFile(text); got != (name == "intact") {

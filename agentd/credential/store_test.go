@@ -235,7 +235,7 @@ func TestDiskAlwaysHoldsAcceptedCredential(t *testing.T) { // R20, R21
 			r.Fatal(err)
 		}
 
-		p := &server{gen: 1, current: secret.Of(doc.Secret).Digest()}
+		p := &server{gen: 1, current: secret.FromString(doc.Secret).Digest()}
 		now := time.Now()
 
 		// crashable runs f. If the disk crashes during f, the disk restarts in one of the states
@@ -403,7 +403,7 @@ func TestFullDiskKeepsCredentialAndReportsProblem(t *testing.T) { // R21
 		t.Fatal(err)
 	}
 
-	p := &server{gen: 1, current: secret.Of(doc.Secret).Digest()}
+	p := &server{gen: 1, current: secret.FromString(doc.Secret).Digest()}
 	d.full = true
 	c, _ := s.CredentialToPresent()
 	s.MarkAccepted(c, time.Now())
@@ -430,7 +430,7 @@ func TestPromotionNeedsNoDiskSpace(t *testing.T) { // R21
 	doc := testDoc()
 	s := Open(d)
 	s.Install(doc, false)
-	p := &server{gen: 1, current: secret.Of(doc.Secret).Digest()}
+	p := &server{gen: 1, current: secret.FromString(doc.Secret).Digest()}
 	c, _ := s.CredentialToPresent()
 	s.MarkAccepted(c, time.Now())
 	s.AdvanceRotation(context.Background(), p, nil)
@@ -525,7 +525,7 @@ func FuzzReadDocument(f *testing.F) {
 			}
 			return
 		}
-		c := &Credential{Machine: doc.Machine, Generation: doc.Generation, Secret: secret.Of(doc.Secret)}
+		c := &Credential{Machine: doc.Machine, Generation: doc.Generation, Secret: secret.FromString(doc.Secret)}
 		if back, err := decode(encode(c)); err != nil || !back.equal(c) {
 			t.Fatal("an accepted document does not survive the disk", err)
 		}

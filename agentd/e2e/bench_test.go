@@ -139,7 +139,7 @@ func (l loggedIn) Token(context.Context, bool) (secret.Text, error) { return l.t
 // with and without that environment.
 func BenchmarkLogin(b *testing.B) {
 	m, _ := benchMachine(b)
-	plain, login := m.client(), agentclient.New(loggedIn{m, secret.Of(strings.TrimSpace(m.must("", "login")))})
+	plain, login := m.client(), agentclient.New(loggedIn{m, secret.FromString(strings.TrimSpace(m.must("", "login")))})
 	defer login.Close()
 
 	run := func(c *agentclient.Client) {

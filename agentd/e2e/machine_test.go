@@ -311,7 +311,7 @@ func (m *machine) Token(ctx context.Context, _ bool) (secret.Text, error) {
 
 	var minted wire.TokenMinted
 	err = json.NewDecoder(resp.Body).Decode(&minted)
-	return secret.Of(minted.Token), err
+	return secret.FromString(minted.Token), err
 }
 
 func (m *machine) client() *agentclient.Client {

@@ -295,7 +295,7 @@ func InstallationID(data string) (secret.Text, error) {
 		return secret.Text{}, fmt.Errorf("cannot read the installation ID: %w", err)
 	}
 
-	t := secret.Of(string(b))
+	t := secret.FromString(string(b))
 	if raw, err := hex.DecodeString(t.Reveal()); err != nil || len(raw) != 16 {
 		return secret.Text{}, fault.New(fault.Refused, "installation_torn", "%s does not contain an installation ID", path).
 			WithHint("the file was altered; delete the machine with fleet delete, remove the file, and enroll again")

@@ -64,7 +64,7 @@ func (c ImageCopy) Credential() (secret.Text, error) {
 		return secret.Text{}, err
 	}
 	b, err := durable.ReadPrivate(c.credentialFile(), 256)
-	return secret.Of(string(b)), err
+	return secret.FromString(string(b)), err
 }
 
 // Join waits for the approval, and makes it this device's own. "asking" is the result of Credential. Join returns at the
@@ -130,7 +130,7 @@ func (c ImageCopy) awaitApproval(ctx context.Context, asking secret.Text, r join
 // claimApproval stages the device's own secret, and repeats the request with that secret, whose first use ends the rotation.
 func (c ImageCopy) claimApproval(ctx context.Context, asking secret.Text, a approval) (Approved, error) {
 	shared := credential.Credential{Machine: a.Answer.Machine, Generation: a.Answer.Generation, Secret: asking}
-	own := credential.Credential{Machine: shared.Machine, Generation: shared.Generation + 1, Secret: secret.Of(a.Secret)}
+	own := credential.Credential{Machine: shared.Machine, Generation: shared.Generation + 1, Secret: secret.FromString(a.Secret)}
 	request := wire.RotateRequest{Generation: own.Generation, Digest: own.Secret.Digest().Hex()}
 	err := c.Rotator.Rotate(ctx, shared, request)
 	rotated := refusalCode(err) == wire.CodeBehind // by another device, or by an earlier try of this one

@@ -47,7 +47,7 @@ func (p *approvingPlane) Rotate(_ context.Context, by credential.Credential, r w
 	return p.after(p.rotations)
 }
 
-var sharedSecret = secret.Of("the credential in the image")
+var sharedSecret = secret.FromString("the credential in the image")
 
 func bootedCopy(t *testing.T, p *approvingPlane) ImageCopy {
 	c := ImageCopy{FirstBootDir: t.TempDir(), DataDir: t.TempDir(), Key: join.NewImageKey(), Plane: p, Rotator: p}

@@ -172,7 +172,7 @@ func (f *Files) Stat(p string, follow bool) (*wire.FileInfo, error) {
 
 func (f *Files) describe(at string, st fs.FileInfo) *wire.FileInfo {
 	i := &wire.FileInfo{Name: wire.Bytes(path.Base(at)), Path: wire.Bytes(at), Type: fileType(st.Mode()), Size: st.Size(),
-		Mode: fmt.Sprintf("%04o", durable.Permissions(st.Mode())), ModifiedAt: wire.Time{Time: st.ModTime()}, ETag: etag(st)}
+		Mode: fmt.Sprintf("%04o", durable.UnixPermissions(st.Mode())), ModifiedAt: wire.Time{Time: st.ModTime()}, ETag: etag(st)}
 	if s, ok := st.Sys().(*syscall.Stat_t); ok {
 		i.UID, i.GID = int(s.Uid), int(s.Gid)
 		i.User, i.Group = f.owners.lookup(i.UID, i.GID)

@@ -20,15 +20,15 @@ const surveyTimeout = 20 * time.Second
 
 func thisHost() agentpath.Host {
 	name, _ := os.Hostname() // on failure, the OS machine ID alone identifies the host
-	return agentpath.Host{Digest: agentpath.MachineDigest(machineID()), Name: name}
+	return agentpath.Host{MachineDigest: agentpath.MachineDigest(machineID()), Name: name}
 }
 
 // survey describes the installations found in the parent directory of `data`.
 func survey(data string) (agentpath.Survey, error) {
 	parent := filepath.Dir(data)
-	computed := filepath.Join(parent, thisHost().Digest)
+	computed := filepath.Join(parent, thisHost().MachineDigest)
 	if belongsToThisHost(computed) {
-		return agentpath.Survey{{Data: computed}}, nil
+		return agentpath.Survey{{DataDir: computed}}, nil
 	}
 	if !exists(parent) {
 		return nil, nil
@@ -40,7 +40,7 @@ func survey(data string) (agentpath.Survey, error) {
 // host.
 func belongsToThisHost(data string) bool {
 	last, err := os.ReadFile(filepath.Join(data, agentpath.HostFile))
-	return (err != nil || bytes.Equal(last, thisHost().Line())) && exists(filepath.Join(data, agentpath.InstallationFile))
+	return (err != nil || bytes.Equal(last, thisHost().FileContent())) && exists(filepath.Join(data, agentpath.InstallationFile))
 }
 
 func runSurvey(script string, args ...string) (agentpath.Survey, error) {
@@ -64,31 +64,31 @@ func exists(file string) bool {
 // XDG_DATA_HOME has changed.
 func Resolve(f agentpath.Facts) (agentpath.Dirs, error) {
 	d, err := agentpath.Resolve(f)
-	if err != nil || f.Scope != agentpath.User || exists(filepath.Join(d.Data, agentpath.InstallationFile)) {
+	if err != nil || f.Scope != agentpath.ScopeUser || exists(filepath.Join(d.Data, agentpath.InstallationFile)) {
 		return d, err
 	}
 	s, err := runSurvey(agentpath.HomeSurveyScript, f.Home, d.Data)
 	if err != nil {
 		return d, err
 	}
-	f.Data = s.Own(thisHost())
+	f.ExistingDataDir = s.DataDirOf(thisHost())
 	return agentpath.Resolve(f)
 }
 
 // BelongsToOtherHost reports whether the installation in `data` belongs to another host that shares this home directory.
 func BelongsToOtherHost(data string) (bool, error) {
-	if !agentpath.PerHost(data) || !exists(filepath.Join(data, agentpath.InstallationFile)) {
+	if !agentpath.IsPerHostDir(data) || !exists(filepath.Join(data, agentpath.InstallationFile)) {
 		return false, nil
 	}
 
 	s, err := survey(data)
-	if err != nil || s.Runs(thisHost()) != data {
+	if err != nil || s.RunningDataDir(thisHost()) != data {
 		return err == nil, err
 	}
 
 	// Another host seems to hold the lock, but it may be this host under a former hostname. Return an error instead
 	// of reporting the installation as foreign, so that the service manager tries again.
-	if rival := s.Rival(thisHost(), data); rival != "" {
+	if rival := s.ConflictingHost(thisHost(), data); rival != "" {
 		return false, fmt.Errorf("the installation is locked by host %s, which has the same OS machine ID as this host (data directory: %s)", rival, data)
 	}
 
@@ -97,8 +97,8 @@ func BelongsToOtherHost(data string) (bool, error) {
 
 // Claim records that the installation in `data` belongs to this host.
 func Claim(data string) error {
-	file, line := filepath.Join(data, agentpath.HostFile), thisHost().Line()
-	if have, _ := os.ReadFile(file); !agentpath.PerHost(data) || bytes.Equal(have, line) {
+	file, line := filepath.Join(data, agentpath.HostFile), thisHost().FileContent()
+	if have, _ := os.ReadFile(file); !agentpath.IsPerHostDir(data) || bytes.Equal(have, line) {
 		return nil
 	}
 	return durable.WriteFile(file, line, 0o600)
@@ -107,7 +107,7 @@ func Claim(data string) error {
 // Adopt is like Claim, but refuses if the agent runs on another host, or if this host has another
 // installation.
 func Adopt(data string) error {
-	if !agentpath.PerHost(data) {
+	if !agentpath.IsPerHostDir(data) {
 		return nil
 	}
 
@@ -116,10 +116,10 @@ func Adopt(data string) error {
 		return err
 	}
 
-	if own := s.Own(thisHost()); own != "" && own != data {
+	if own := s.DataDirOf(thisHost()); own != "" && own != data {
 		return fault.New(fault.Refused, "two_installations", "this host already has its own installation, in %s", own)
 	}
-	if slices.ContainsFunc(s, func(c agentpath.Candidate) bool { return c.Data == data && c.Elsewhere }) {
+	if slices.ContainsFunc(s, func(c agentpath.Candidate) bool { return c.DataDir == data && c.RunsElsewhere }) {
 		return fault.New(fault.Refused, "other_host", "the agent in %s is running on another host", data)
 	}
 

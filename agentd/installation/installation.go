@@ -24,7 +24,7 @@ import (
 // LocalFacts returns the facts about this machine that agentpath.Resolve needs to find a user-scope installation.
 func LocalFacts(a account.Account, getenv func(string) string) agentpath.Facts {
 	f := agentpath.Facts{
-		Scope:     agentpath.User,
+		Scope:     agentpath.ScopeUser,
 		OS:        runtime.GOOS,
 		Account:   a.Name,
 		UID:       a.UID,
@@ -35,7 +35,7 @@ func LocalFacts(a account.Account, getenv func(string) string) agentpath.Facts {
 
 	if st, err := os.Lstat(fmt.Sprintf("/run/user/%d", a.UID)); err == nil && st.IsDir() {
 		sys, ok := st.Sys().(*syscall.Stat_t)
-		f.RunUser = ok && int(sys.Uid) == a.UID
+		f.HasRunUserDir = ok && int(sys.Uid) == a.UID
 	}
 
 	return f
@@ -78,7 +78,7 @@ func Find(a account.Account, getenv func(string) string, data, run string) (agen
 			return d, err
 		}
 
-		sys, serr := agentpath.Resolve(agentpath.Facts{Scope: agentpath.System, Account: a.Name, UID: a.UID})
+		sys, serr := agentpath.Resolve(agentpath.Facts{Scope: agentpath.ScopeSystem, Account: a.Name, UID: a.UID})
 		if _, err := os.Stat(d.Data); errors.Is(err, fs.ErrNotExist) && serr == nil {
 			if _, err := os.Stat(sys.Data); err == nil {
 				d = sys
@@ -115,7 +115,7 @@ func Find(a account.Account, getenv func(string) string, data, run string) (agen
 
 // guessRuntimeDir returns the runtime directory for a data directory that has no service record.
 func guessRuntimeDir(f agentpath.Facts, data string) string {
-	for _, scope := range []string{agentpath.User, agentpath.System} {
+	for _, scope := range []string{agentpath.ScopeUser, agentpath.ScopeSystem} {
 		f.Scope = scope
 		if d, err := agentpath.Resolve(f); err == nil && d.Data == data {
 			return d.Runtime
@@ -145,8 +145,8 @@ func ReadService(data string) (*wire.ServiceRecord, error) {
 // PrepareRuntimeDir creates the runtime directory if it does not exist. It fails if the directory is not private (see
 // CheckPrivate), or if socket paths inside it would be too long.
 func PrepareRuntimeDir(run string) error {
-	if len(run) > agentpath.MaxRuntimeDir {
-		return fmt.Errorf("runtime directory path %s is too long: %d bytes (limit %d)", run, len(run), agentpath.MaxRuntimeDir)
+	if len(run) > agentpath.MaxRuntimeDirLen {
+		return fmt.Errorf("runtime directory path %s is too long: %d bytes (limit %d)", run, len(run), agentpath.MaxRuntimeDirLen)
 	}
 	if err := os.MkdirAll(run, 0o700); err != nil {
 		return fmt.Errorf("cannot create the runtime directory: %w", err)
@@ -154,10 +154,10 @@ func PrepareRuntimeDir(run string) error {
 	return CheckPrivate(run)
 }
 
-// PrepareFallback returns the directory agentpath.Dirs.Fallback, ready for use. It fails if the directory is not
+// PrepareFallback returns the directory agentpath.Dirs.FallbackDir, ready for use. It fails if the directory is not
 // private.
 func PrepareFallback(d agentpath.Dirs) (string, error) {
-	dir := d.Fallback(runtime.GOOS)
+	dir := d.FallbackDir(runtime.GOOS)
 	if dir != d.Runtime {
 		os.Mkdir(dir, 0o700) // ignore the error: dir may exist already, and CheckPrivate fails if it is unusable
 	}

@@ -174,7 +174,7 @@ func (j *Journal) decode(b []byte) error {
 		return errDamaged
 	}
 
-	j.key, j.recipient, j.expiryFloor, j.orders = secret.Of(d.Key), d.Recipient, d.Floor.Time, d.Orders
+	j.key, j.recipient, j.expiryFloor, j.orders = secret.FromString(d.Key), d.Recipient, d.Floor.Time, d.Orders
 	j.storedDigest = sha256.Sum256(b)
 	if j.orders == nil {
 		j.orders = map[Name]Entry{}

@@ -74,7 +74,7 @@ func (h *host) downloadFiles(ctx context.Context, dir string) error {
 	defer rmtree.Remove(objects)
 	defer depot.CollectEarly()()
 
-	route := depot.Route{Proxy: proxy.Setting{URL: secret.Of(p.Proxy), NoProxy: p.NoProxy}, ProxyRoots: p.ProxyRoots}
+	route := depot.Route{Proxy: proxy.Setting{URL: secret.FromString(p.Proxy), NoProxy: p.NoProxy}, ProxyRoots: p.ProxyRoots}
 	if p.Keys != nil {
 		source := proxy.Source{Data: string(p.Keys.Data), Service: route.Proxy}
 		route.CurrentProxy = source.Current

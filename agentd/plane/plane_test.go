@@ -34,7 +34,7 @@ func connect(t *testing.T, p *fakeplane.Plane) *Client {
 }
 
 func cred(doc wire.Credential) credential.Credential {
-	return credential.Credential{Machine: doc.Machine, Generation: doc.Generation, Secret: secret.Of(doc.Secret)}
+	return credential.Credential{Machine: doc.Machine, Generation: doc.Generation, Secret: secret.FromString(doc.Secret)}
 }
 
 var mark = wire.CheckHeader{Instance: "x", Seq: 1, Clock: time.Unix(0, 0)}

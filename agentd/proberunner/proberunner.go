@@ -53,7 +53,7 @@ type BuiltInProbes map[string]sdk.Probe
 // Main runs the program and returns its exit code. The code is 0 if the document was
 // printed, even if the probes found problems.
 func Main(args []string, version string, builtIn BuiltInProbes, stdout, stderr io.Writer) int {
-	stdout, stderr = printable.Lines(stdout), printable.Lines(stderr) // escape control characters, because some of the text comes from plugins
+	stdout, stderr = printable.NewWriter(stdout), printable.NewWriter(stderr) // escape control characters, because some of the text comes from plugins
 	var o options
 	f := flag.NewFlagSet("agentd-probes", flag.ContinueOnError)
 	f.SetOutput(stderr)
@@ -102,18 +102,18 @@ func run(o options, version string, builtIn BuiltInProbes, stdout, stderr io.Wri
 		return err
 	}
 
-	if !plugin.FitsRunBase(runBase) {
+	if !plugin.FitsSocketBase(runBase) {
 		runBase = "/tmp/fleet-probes-" + strconv.Itoa(os.Geteuid())
 		defer os.Remove(runBase) // fails harmlessly if another process still has files there
 	}
 
 	c := plugin.ForMachine(exe, runBase)
 	c.Version = version
-	c.KeepDir = filepath.Join(o.dataDir, plugin.KeptDirName)
+	c.CacheDir = filepath.Join(o.dataDir, plugin.CacheDirName)
 	c.Log = hclog.New(&hclog.LoggerOptions{Name: "agentd-probes", Level: hclog.Info, Output: stderr, DisableTime: true})
-	c.Stderr = plugin.StderrLog{Data: o.dataDir}
+	c.Stderr = plugin.StderrLog{DataDir: o.dataDir}
 
-	doc, err := RunProbes(ctx, c, builtIn, &localhost.Host{F: facts}, o.probeTimeout)
+	doc, err := RunProbes(ctx, c, builtIn, &localhost.Host{HostFacts: facts}, o.probeTimeout)
 	if err != nil {
 		return err
 	}
@@ -136,7 +136,7 @@ var legacyNeeds = map[string][]string{
 // data directory. A missing document is ignored. An unreadable document is an error, because the probes would
 // otherwise overlook problems. The second result is the agent's runtime directory, or "" if it does not exist.
 func gatherFacts(data string) (sdk.Facts, string, error) {
-	f, err := localhost.Gather()
+	f, err := localhost.GatherFacts()
 	if err != nil {
 		return f, "", err
 	}

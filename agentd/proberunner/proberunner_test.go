@@ -121,7 +121,7 @@ func TestRunsProbesInDirectoryOfExecutable(t *testing.T) { // R30, R40
 	})
 
 	t.Run("fleet's own probe is not copied", func(t *testing.T) {
-		kept, _ := filepath.Glob(filepath.Join(data, plugin.KeptDirName, "*"))
+		kept, _ := filepath.Glob(filepath.Join(data, plugin.CacheDirName, "*"))
 		if len(kept) != 1 || filepath.Ext(kept[0]) != ".source" {
 			t.Errorf("want only the record of the verified program, got %v", kept)
 		}

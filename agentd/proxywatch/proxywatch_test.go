@@ -18,7 +18,7 @@ import (
 
 // status returns the error for a proxy's response to CONNECT.
 func status(code int) error {
-	transport := proxy.Setting{URL: secret.Of("http://127.0.0.1:1")}.Apply(new(http.Transport), "")
+	transport := proxy.Setting{URL: secret.FromString("http://127.0.0.1:1")}.Apply(new(http.Transport), "")
 	return proxy.Failure(transport.OnProxyConnectResponse(context.Background(), nil, nil, &http.Response{StatusCode: code}))
 }
 

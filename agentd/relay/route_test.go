@@ -11,7 +11,7 @@ import (
 
 func TestRoutesOfTwoConnections(t *testing.T) {
 	const url = "https://depot.test:8444"
-	via := proxy.Setting{URL: secret.Of("http://proxy.test")}
+	via := proxy.Setting{URL: secret.FromString("http://proxy.test")}
 
 	for _, c := range []struct {
 		name        string

@@ -8,7 +8,7 @@ import (
 )
 
 func TestKeptArchiveMustMatchItsDigest(t *testing.T) { // R53
-	digest := secret.Of("signed").Digest().Hex()
+	digest := secret.FromString("signed").Digest().Hex()
 	for _, content := range []string{"signed", "altered"} {
 		data := t.TempDir()
 		if err := os.WriteFile(data+"/download", []byte(content), 0o600); err != nil {

@@ -82,7 +82,7 @@ func (s *Set) Open(id, address string) (_ *Listener, leave func(), err error) {
 
 func listen(address string) (net.Listener, error) {
 	if !filepath.IsAbs(address) {
-		at, err := agentpath.Loopback(address)
+		at, err := agentpath.ParseLoopback(address)
 		if err != nil {
 			return nil, err
 		}
@@ -168,7 +168,7 @@ func (l *Listener) Serve(ctx context.Context, client net.Conn) {
 
 // offer tells the client about an incoming connection, and reports whether the client took it.
 func (l *Listener) offer(ctx context.Context, client, conn net.Conn) bool {
-	if unix, ok := conn.(*net.UnixConn); ok && !socket.OwnPeer(unix) {
+	if unix, ok := conn.(*net.UnixConn); ok && !socket.IsTrustedPeer(unix) {
 		return false
 	}
 

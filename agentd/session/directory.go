@@ -18,7 +18,7 @@ import (
 )
 
 // People need a session to repair a disk that is full or read-only. If a session's directory cannot be created
-// in the data directory, it is created in the "reserve", a subdirectory of agentpath.Dirs.Fallback. A session
+// in the data directory, it is created in the "reserve", a subdirectory of agentpath.Dirs.FallbackDir. A session
 // stays where it was created. The reserve is usually in memory, so its sessions keep less output.
 const (
 	reserveLimit = 4 << 20  // output limit, in bytes, for a session stored in the reserve
@@ -34,7 +34,7 @@ func (m *Manager) Dirs() agentpath.Dirs {
 	return agentpath.Dirs{Data: filepath.Dir(m.Dir), Runtime: m.RuntimeDir}
 }
 
-func (m *Manager) fallbackDir() string { return m.Dirs().Fallback(runtime.GOOS) }
+func (m *Manager) fallbackDir() string { return m.Dirs().FallbackDir(runtime.GOOS) }
 
 func (m *Manager) reserveDir() string { return filepath.Join(m.fallbackDir(), "reserve") }
 

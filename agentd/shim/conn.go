@@ -94,7 +94,7 @@ func (c *conn) run() {
 	r := frame.NewReader(in)
 	c.nc.SetDeadline(time.Now().Add(helloTimeout))
 	t, p, err := r.Next()
-	if err != nil || t != frame.Hello || secret.Match(secret.Of(string(p)).Digest(), c.session.tokenDigest) < 0 {
+	if err != nil || t != frame.Hello || secret.Match(secret.FromString(string(p)).Digest(), c.session.tokenDigest) < 0 {
 		return
 	}
 
@@ -229,7 +229,7 @@ func (c *conn) serveAttached(r *frame.Reader, a frame.AttachRequest) {
 		c.session.terminal.resize(c.size)
 	}
 
-	socket.WidenBuffer(c.nc) // if a whole batch fits in the socket buffer, the command need not wait for the client
+	socket.GrowSendBuffer(c.nc) // if a whole batch fits in the socket buffer, the command need not wait for the client
 	first, next := c.appendTranscript(frame.AppendJSON(nil, frame.Attached, answer), from, st.End)
 	c.outbox.open(first, c.session.spool.Cursor(next))
 	received := make(chan struct{})

@@ -19,7 +19,7 @@ import (
 // newTestSession returns a session without a command. Its output is what the test passes to
 // writeOutput.
 func newTestSession(sp *outputspool.Spool) *session {
-	return &session{cfg: &Config{ID: "s_1"}, tokenDigest: secret.Of("fx_t").Digest(), spool: sp,
+	return &session{cfg: &Config{ID: "s_1"}, tokenDigest: secret.FromString("fx_t").Digest(), spool: sp,
 		conns: map[*conn]struct{}{}, connClosed: make(chan struct{}, 1), exited: make(chan struct{})}
 }
 

@@ -328,7 +328,9 @@ type dialer struct {
 	breaks *int
 }
 
-func (*dialer) Token(context.Context, bool) (secret.Text, error) { return secret.Of("fa_t"), nil }
+func (*dialer) Token(context.Context, bool) (secret.Text, error) {
+	return secret.FromString("fa_t"), nil
+}
 
 func (d *dialer) Dial(context.Context) (net.Conn, error) {
 	near, far := net.Pipe()

@@ -108,7 +108,7 @@ func StateOf(dir string) State {
 	}
 	defer f.Close()
 
-	switch err := filelock.TryShared(f); {
+	switch err := filelock.TryLockShared(f); {
 	case err == nil:
 		return StateGone
 	case errors.Is(err, filelock.ErrHeld):
@@ -121,5 +121,5 @@ func StateOf(dir string) State {
 // lockSession locks the session's lock file until the session ends. It retries if the lock is busy, because
 // StateOf briefly takes a shared lock.
 func lockSession(f *os.File) error {
-	return filelock.Wait(context.Background(), f, 500*time.Millisecond, 5*time.Millisecond)
+	return filelock.WaitLock(context.Background(), f, 500*time.Millisecond, 5*time.Millisecond)
 }

@@ -132,21 +132,21 @@ func (f *replyFilter) filter(input []byte) []byte {
 		}
 	}
 
-	if ansi.IsTyped(input) {
+	if ansi.HasUserAction(input) {
 		f.activeAt = time.Now()
 	}
 
 	return input
 }
 
-// takeReply resolves the oldest query that the start of the input answers. See ansi.Query.Reply for the results.
+// takeReply resolves the oldest query that the start of the input answers. See ansi.Query.MatchReply for the results.
 func (f *replyFilter) takeReply(input []byte) (_ *sharedQuery, size int, isCut bool) {
 	if input[0] != ansi.Escape {
 		return nil, 0, false
 	}
 
 	for i, q := range f.unanswered {
-		size, mayBe := q.kind.Reply(input)
+		size, mayBe := q.kind.MatchReply(input)
 		if size > 0 {
 			f.unanswered = slices.Delete(f.unanswered, i, i+1)
 			return q, size, false

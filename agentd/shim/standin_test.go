@@ -161,7 +161,7 @@ func TestShortSessionStartsAtTopOfWindow(t *testing.T) {
 		}
 
 		window.Scan([]byte("y\x1b[HPull?"))
-		if got, want := string(window.Text()), "local text\n$ fleet attach box\nPull?\n> y\n"; got != want {
+		if got, want := string(window.PlainText()), "local text\n$ fleet attach box\nPull?\n> y\n"; got != want {
 			x.t.Errorf("the window shows %q, want %q", got, want)
 		}
 	})

@@ -54,7 +54,7 @@ func (c *conn) skipIfBehind(b []byte) []byte {
 	if c.session.terminal != nil {
 		start := c.session.terminal.tailStart()
 		skip.To = start.offset
-		skip.Modes = string(start.modes.Set())
+		skip.Modes = string(start.modes.SetSequences())
 	} else {
 		skip.To = nextBoundary(c.session.spool.Cursor(end - tailSize))
 	}
@@ -84,5 +84,5 @@ func nextBoundary(cursor *outputspool.Cursor) int64 {
 	defer cursor.Close()
 	at := cursor.Offset()
 	chunk, _, _ := cursor.Next(frame.MaxData) // the cursor that sends the output reports an error
-	return at + int64(ansi.Boundary(chunk.Data))
+	return at + int64(ansi.SafeStartOffset(chunk.Data))
 }

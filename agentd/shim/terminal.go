@@ -76,7 +76,7 @@ func (t *terminal) scan(record []byte) []terminalQuery {
 
 	cut := 0
 	if since := t.scannedOffset - t.checkpoints[len(t.checkpoints)-1].offset; since >= checkpointInterval {
-		cut = ansi.Boundary(record)
+		cut = ansi.SafeStartOffset(record)
 		t.advance(record[:cut])
 		if !t.tracker.InSequence() || since >= tailSize/2 { // a sequence may never end
 			here := checkpoint{t.scannedOffset, t.tracker.Modes, t.size}
@@ -158,7 +158,7 @@ func (t *terminal) tailStart() checkpoint {
 // recordInput gives the terminal the size of the window in which a person types. Answers to queries do not count: all windows
 // send them, and a program may ask again after each change of the size.
 func (t *terminal) recordInput(input []byte, window windowSize) {
-	if t == nil || !ansi.IsTyped(input) {
+	if t == nil || !ansi.HasUserAction(input) {
 		return
 	}
 	t.resize(window)

@@ -63,10 +63,10 @@ func TestTranscriptOutlivesDeletedOutput(t *testing.T) {
 	r := newRecording(t)
 	r.print("first\r\n"+spinner(20<<20)+"last", true)
 	got := r.transcript()
-	if text := string(got.Text()); text != "first\nlast\n" || got.isTruncated() || r.spool.State().Oldest == 0 {
+	if text := string(got.PlainText()); text != "first\nlast\n" || got.isTruncated() || r.spool.State().Oldest == 0 {
 		t.Errorf("got %q, truncated %t, spool %+v", text, got.isTruncated(), r.spool.State())
 	}
-	if text := string(transcribe(r.dir, r.spool, nil, r.spool.State().End).Text()); text != "first\nlast\n" {
+	if text := string(transcribe(r.dir, r.spool, nil, r.spool.State().End).PlainText()); text != "first\nlast\n" {
 		t.Errorf("after the session host has exited: got %q", text)
 	}
 }

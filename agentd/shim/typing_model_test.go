@@ -367,7 +367,9 @@ func (m *typingRun) causeOutages() {
 	}
 }
 
-func (m *typingRun) Token(context.Context, bool) (secret.Text, error) { return secret.Of("fa_t"), nil }
+func (m *typingRun) Token(context.Context, bool) (secret.Text, error) {
+	return secret.FromString("fa_t"), nil
+}
 
 func (m *typingRun) ConnState(context.Context) wire.ConnState {
 	m.mu.Lock()

@@ -104,7 +104,7 @@ func lockTeam(ctx context.Context, data string) (unlock func() error, err error)
 		return nil, err
 	}
 
-	if err := filelock.Wait(ctx, lock, teamLockTimeout, 50*time.Millisecond); err != nil {
+	if err := filelock.WaitLock(ctx, lock, teamLockTimeout, 50*time.Millisecond); err != nil {
 		lock.Close()
 		return nil, fmt.Errorf("cannot lock the signers: %w", err)
 	}

@@ -45,7 +45,7 @@ func TestTokenKeepsItsGrantUntilRevoked(t *testing.T) { // R31, R33
 	foreign, _ := restarted.Mint(0, Grant{})
 	expect("workspace token", site, "site", true)
 	expect("token of another run", foreign, "", false)
-	expect("empty token", secret.Of(""), "", false)
+	expect("empty token", secret.FromString(""), "", false)
 	s.RevokeScope("site")
 	expect("revoked workspace token", site, "", false)
 	expect("full token", full, "", true)

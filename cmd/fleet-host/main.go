@@ -20,12 +20,12 @@ var (
 )
 
 func main() {
-	widen := time.AfterFunc(20*time.Millisecond, maxprocs.Widen)
+	widen := time.AfterFunc(20*time.Millisecond, maxprocs.UseAll)
 	std := command.OS()
 	std.HasTerminal = interrupt.HasTerminal
-	std.Typing = func() { // with more processors, each keystroke would wake a second thread
+	std.OnTyping = func() { // with more processors, each keystroke would wake a second thread
 		widen.Stop()
-		maxprocs.Narrow()
+		maxprocs.UseOne()
 	}
 	os.Exit(cli.Main(os.Args, std, installenv.Build{Version: version, ArtifactSigner: artifactSigner}))
 }

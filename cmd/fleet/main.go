@@ -12,4 +12,4 @@ import (
 // version is set by the build.
 var version = "dev"
 
-func main() { os.Exit(quick.Main(os.Args, version, maxprocs.Widen)) }
+func main() { os.Exit(quick.Main(os.Args, version, maxprocs.UseAll)) }

@@ -77,7 +77,7 @@ func TestEveryCommandHasJSON(t *testing.T) {
 	check = func(path string, commands []*command.Command) {
 		for _, c := range commands {
 			name := path + " " + c.Name
-			check(name, slices.Concat(c.Sub, c.Verbs))
+			check(name, slices.Concat(c.Sub, c.OptionalSub))
 			if c.Hidden || len(c.Sub) > 0 || name == "fleet completion" || name == "fleet depot serve" {
 				continue
 			}

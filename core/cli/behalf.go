@@ -14,11 +14,11 @@ import (
 )
 
 // runFor implements mux.RunFor.
-func runFor(ctx context.Context, client reach.MuxClient, p sshconfig.Person, args []string, std command.IO) int {
-	all := commands(installenv.Build{}, reach.ForClient(client, p))
+func runFor(ctx context.Context, client reach.MuxClient, p sshconfig.UserEnv, args []string, std command.IO) int {
+	all := commands(installenv.Build{}, reach.ForMuxClient(client, p))
 	runForClient(client, all)
 	app := program(std.Getenv, "", all)
-	app.Around = func(ctx context.Context, c *command.Call, run func(context.Context) error) error {
+	app.WrapRun = func(ctx context.Context, c *command.Call, run func(context.Context) error) error {
 		if !allows(c.Mux(), c) { // before the mux reads a job's files, or asks the depot
 			return errDeclined
 		}
@@ -35,18 +35,18 @@ var errDeclined = errors.New("the mux does not run this command")
 func runForClient(client reach.MuxClient, commands []*command.Command) {
 	for _, cmd := range commands {
 		runForClient(client, cmd.Sub)
-		runForClient(client, cmd.Verbs)
-		cmd.Raw = nil
+		runForClient(client, cmd.OptionalSub)
+		cmd.RunRaw = nil
 		rule, run := cmd.Mux, cmd.Run
 
 		cmd.Run = func(ctx context.Context, c *command.Call) error {
 			if !allows(rule, c) {
 				return errDeclined
 			}
-			if rule.Begins == command.BeginsWithOutput {
-				client.Stream()
+			if rule.CommitPoint == command.CommitOnOutput {
+				client.EnableStreaming()
 			}
-			if err := run(ctx, c); err != nil || rule.Begins == command.BeginsItself {
+			if err := run(ctx, c); err != nil || rule.CommitPoint == command.CommitExplicitly {
 				return err
 			}
 			_, _, err := client.Begin(ctx, false)
@@ -59,10 +59,10 @@ func runForClient(client reach.MuxClient, commands []*command.Command) {
 func allows(rule command.Mux, c *command.Call) bool {
 	globals := cmdflags.GlobalsOf(c)
 	switch {
-	case rule.Begins == command.NotInMux, globals.NoMux, globals.Verbose, c.Getenv(factory.InviteVariable) != "":
+	case rule.CommitPoint == command.NotInMux, globals.NoMux, globals.Verbose, c.Getenv(factory.InviteVariable) != "":
 		return false
-	case globals.TokenFile != "" && !reach.SameEverywhere(c.File(globals.TokenFile)):
+	case globals.TokenFile != "" && !reach.IsSameForAllProcesses(c.ResolvePath(globals.TokenFile)):
 		return false
 	}
-	return rule.Only == nil || rule.Only(c)
+	return rule.Accepts == nil || rule.Accepts(c)
 }

@@ -15,17 +15,17 @@ import (
 
 // inMux lists the commands that the mux may run. Do not extend it: a command in the mux shares a process with all
 // connections of the person, and does not have the person's environment or file descriptors.
-var inMux = map[string]command.Begins{
-	"audit":      command.BeginsWithOutput,
-	"exec":       command.BeginsItself,
-	"file cat":   command.BeginsOnSuccess,
-	"file ls":    command.BeginsWithOutput,
-	"host ls":    command.BeginsWithOutput,
-	"logs":       command.BeginsWithOutput,
-	"ls":         command.BeginsWithOutput,
-	"mux status": command.BeginsWithOutput,
-	"sessions":   command.BeginsWithOutput,
-	"show":       command.BeginsWithOutput,
+var inMux = map[string]command.CommitPoint{
+	"audit":      command.CommitOnOutput,
+	"exec":       command.CommitExplicitly,
+	"file cat":   command.CommitOnSuccess,
+	"file ls":    command.CommitOnOutput,
+	"host ls":    command.CommitOnOutput,
+	"logs":       command.CommitOnOutput,
+	"ls":         command.CommitOnOutput,
+	"mux status": command.CommitOnOutput,
+	"sessions":   command.CommitOnOutput,
+	"show":       command.CommitOnOutput,
 }
 
 // byPath returns all commands and subcommands by names such as "file ls".
@@ -34,16 +34,16 @@ func byPath(parent string, commands []*command.Command) map[string]*command.Comm
 	for _, cmd := range commands {
 		path := strings.TrimSpace(parent + " " + cmd.Name)
 		all[path] = cmd
-		maps.Copy(all, byPath(path, slices.Concat(cmd.Sub, cmd.Verbs)))
+		maps.Copy(all, byPath(path, slices.Concat(cmd.Sub, cmd.OptionalSub)))
 	}
 	return all
 }
 
 func TestOnlyListedCommandsDeclareMux(t *testing.T) {
-	declared := map[string]command.Begins{}
+	declared := map[string]command.CommitPoint{}
 	for path, cmd := range byPath("", commands(installenv.Build{}, reach.Reach{})) {
-		if cmd.Mux.Begins != command.NotInMux {
-			declared[path] = cmd.Mux.Begins
+		if cmd.Mux.CommitPoint != command.NotInMux {
+			declared[path] = cmd.Mux.CommitPoint
 		}
 	}
 	if !maps.Equal(declared, inMux) {
@@ -54,7 +54,7 @@ func TestOnlyListedCommandsDeclareMux(t *testing.T) {
 // idleClient is a client of the mux that accepts every command.
 type idleClient struct{ reach.MuxClient }
 
-func (idleClient) Stream() {}
+func (idleClient) EnableStreaming() {}
 
 func (idleClient) Begin(ctx context.Context, _ bool) (string, context.Context, error) {
 	return "", ctx, nil
@@ -72,7 +72,7 @@ func TestOrderOfCommandsDoesNotChangeWhatMuxRuns(t *testing.T) {
 			}
 			if reversed {
 				slices.Reverse(cmd.Sub)
-				slices.Reverse(cmd.Verbs)
+				slices.Reverse(cmd.OptionalSub)
 			}
 		}
 

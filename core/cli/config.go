@@ -26,13 +26,13 @@ func furtherKeys() command.Flags {
 func configCommand() *command.Command {
 	var opts configOptions
 	return &command.Command{
-		Name:    "config",
-		Args:    "[KEY]",
-		Summary: "show each setting and where its value comes from",
+		Name:      "config",
+		ArgsUsage: "[KEY]",
+		Summary:   "show each setting and where its value comes from",
 		Help: `With KEY, fleet prints only the value. To change a setting, edit ~/.config/fleet/config.toml.
 fleet help environment lists the keys and variables. This command does not contact the plane.`,
 		Flags:      command.ListFlags().With(furtherKeys()...),
-		Max:        1,
+		MaxArgs:    1,
 		Positional: []*string{&opts.key},
 		Run:        factory.Run(func(_ context.Context, c *factory.Call) error { return runConfig(c, opts) }),
 	}

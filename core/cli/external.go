@@ -55,7 +55,7 @@ func externalName(name string) bool {
 }
 
 func externalCommand(name, program string) *command.Command {
-	return &command.Command{Name: name, Group: "Programs on your PATH", Args: "…", Summary: "run " + program,
+	return &command.Command{Name: name, Group: "Programs on your PATH", ArgsUsage: "…", Summary: "run " + program,
 		Run: factory.Run(func(_ context.Context, c *factory.Call) error {
 			env, err := externalEnviron(c)
 			if err == nil {

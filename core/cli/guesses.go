@@ -23,25 +23,25 @@ var guesses = map[string]remedy.Step{
 	"machines":         listMachines,
 	"nodes":            listMachines,
 	"reboot":           remedy.Fix("to reboot a machine and wait for it", "run", "MACHINE", "--reboot", "--", "true").WithPlaceholder(),
-	"ping":             remedy.Look("to see when each machine last checked in", "ls"),
-	"top":              remedy.Look("to see each machine's load and free memory", "ls", "-o", "wide"),
-	"history":          remedy.Look("to see who ran what", "sessions", "--all", "--since", "30d"),
+	"ping":             remedy.Inspect("to see when each machine last checked in", "ls"),
+	"top":              remedy.Inspect("to see each machine's load and free memory", "ls", "-o", "wide"),
+	"history":          remedy.Inspect("to see who ran what", "sessions", "--all", "--since", "30d"),
 	"freeze":           remedy.Fix("to keep a machine at its current versions", "label", "MACHINE", "fleet.freeze=all").WithPlaceholder(),
 	"unfreeze":         remedy.Fix("to let a frozen machine catch up", "label", "MACHINE", "fleet.freeze-").WithPlaceholder(),
 	"mute":             remedy.Accept("to report a machine only after 30 days offline", "label", "MACHINE", "fleet.silence=30d").WithPlaceholder(),
 	"unmute":           remedy.Fix("to report a machine as soon as it goes offline", "label", "MACHINE", "fleet.silence-").WithPlaceholder(),
 	"deploy":           remedy.Fix("to deploy a version", "run", "MACHINE", "--release", "NAME=VERSION", "--script", "FILE").WithPlaceholder(),
-	"rsync":            remedy.Look("to use rsync through fleet, see", "help", "rsh"),
+	"rsync":            remedy.Inspect("to use rsync through fleet, see", "help", "rsh"),
 	"cancel":           remedy.Fix("to cancel the waiting orders of a rollout", "order", "cancel", "ID").WithPlaceholder(),
-	"inventory":        remedy.Look("to print an inventory for Ansible", "ls", "-o", "ansible"),
-	"rm":               remedy.Look("fleet uninstall removes a machine's agent, and fleet delete only revokes the machine; see", "help", "uninstall"),
-	"backup":           remedy.Look("to back up the server, run sudo planed backup --server there; for the team's key, see", "help", "team", "backup"),
+	"inventory":        remedy.Inspect("to print an inventory for Ansible", "ls", "-o", "ansible"),
+	"rm":               remedy.Inspect("fleet uninstall removes a machine's agent, and fleet delete only revokes the machine; see", "help", "uninstall"),
+	"backup":           remedy.Inspect("to back up the server, run sudo planed backup --server there; for the team's key, see", "help", "team", "backup"),
 	"exec --sudo":      remedy.Fix("to run a command as root", "exec", "-t", "MACHINE", "--", "sudo", "CMD").WithPlaceholder(),
 	"run --sudo":       remedy.Fix("if sudo needs no password there", "run", "MACHINE", "--", "sudo", "CMD").WithPlaceholder(),
-	"release rollback": remedy.Look("to roll a release back, see", "help", "release", "back"),
-	"team ls":          remedy.Look("to list the members", "team", "status"),
+	"release rollback": remedy.Inspect("to roll a release back, see", "help", "release", "back"),
+	"team ls":          remedy.Inspect("to list the members", "team", "status"),
 }
 
 var addMachine = remedy.Fix("to add a machine over SSH, use fleet install HOST; without SSH", "admit", "MACHINE").WithPlaceholder()
 
-var listMachines = remedy.Look("to list the machines", "ls")
+var listMachines = remedy.Inspect("to list the machines", "ls")

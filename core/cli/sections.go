@@ -19,7 +19,7 @@ var sections = []struct {
 	{"Maintain their agents", []string{"update", "rollback", "rotate", "stop", "start", "restart", "drain", "undrain", "probe"}},
 	{"Work with others", []string{"team", "audit"}},
 	{"Set up this workstation", []string{"plugin", "config", "completion", "version"}},
-	{command.Advanced, []string{
+	{command.AdvancedGroup, []string{
 		"test", "trust", "host", "ssh-config", "rsh", "proxy", "transfer", "drill",
 		"signers", "person", "token", "depot", "artifact", "mux",
 	}},

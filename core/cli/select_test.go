@@ -124,7 +124,7 @@ func TestStaleLinkNameIsNotUninstalled(t *testing.T) {
 		var m lookup.Machine
 		var err error
 		app.Commands = []*command.Command{{Name: "find", Run: factory.Run(func(ctx context.Context, c *factory.Call) error {
-			m, err = fanout.LinkedExactly(ctx, c, word)
+			m, err = fanout.FindLinkedExactly(ctx, c, word)
 			return nil
 		})}}
 		app.Main([]string{"fleet", "find"}, command.IO{Stderr: &bytes.Buffer{}, Getenv: a.Getenv})

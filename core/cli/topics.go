@@ -125,12 +125,12 @@ queued at the plane. All other commands stop.`},
 	agent.UpdatesTopic,
 }
 
-func selectorFlags() [][2]string { return fanout.SelectFlags()[1:].Index() }
+func selectorFlags() [][2]string { return fanout.FilterFlags()[1:].Index() }
 
 // environmentTopic returns the topic fleet help environment. It builds the lists of settings and variables from the
 // code that reads them, so that they cannot go out of date.
 func environmentTopic(app *command.App) command.Topic {
-	variables := func() [][2]string { return app.Variables(otherVariables) }
+	variables := func() [][2]string { return app.EnvVariables(otherVariables) }
 	return command.Topic{Name: "environment", Summary: "configuration, variables and files", Index: variables, Text: `
 A flag overrides its variable, which overrides $XDG_CONFIG_HOME/fleet/config.toml, which
 overrides /etc/fleet/config.toml. These files accept the keys ` + strings.Join(localstate.SettingKeys(), ", ") + `.

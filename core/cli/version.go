@@ -29,7 +29,7 @@ func versionCommand(version string) *command.Command {
 
 func runVersion(c *command.Call, version string) error {
 	if c.WantsJSON() {
-		return c.Print(versionDoc{wire.SchemaVersion, version, runtime.Version(), runtime.GOOS, runtime.GOARCH})
+		return c.PrintJSON(versionDoc{wire.SchemaVersion, version, runtime.Version(), runtime.GOOS, runtime.GOARCH})
 	}
 	_, err := c.Stdout.Printf("fleet %s\n", version)
 	return err

@@ -68,6 +68,6 @@ func nameNeighbors(prefix string, commands []*command.Command) {
 		if line, found := neighbors[name]; found {
 			c.Help = line + "\n\n" + strings.TrimLeft(c.Help, "\n")
 		}
-		nameNeighbors(name+" ", slices.Concat(c.Sub, c.Verbs))
+		nameNeighbors(name+" ", slices.Concat(c.Sub, c.OptionalSub))
 	}
 }

@@ -7,7 +7,7 @@ import (
 	"testing"
 )
 
-// core/cli tests Again with all of fleet's commands and flags, and with sh.
+// core/cli tests RerunCommand with all of fleet's commands and flags, and with sh.
 func TestAgain(t *testing.T) {
 	for _, row := range []struct {
 		line    string
@@ -21,9 +21,9 @@ func TestAgain(t *testing.T) {
 		{"rm -- verb", nil, "t rm -- verb"},
 		{"rm a -w x", []Change{WithValue("workspace", "y z")}, "t rm a --workspace 'y z'"},
 		{"rm a -w x", []Change{WithAnother("workspace", "y")}, "t rm a --workspace x --workspace y"},
-		{"rm a -r", []Change{Without("r"), After("sudo"), As("ls")}, "sudo t ls a"},
-		{"rm a", []Change{Unsupported("r")}, "t rm a"},
-		{"rm a -r", []Change{After("sudo"), As("ls"), Unsupported("r")}, "the same command, with ls instead of rm, without -r, preceded by: sudo"},
+		{"rm a -r", []Change{Without("r"), WithShellPrefix("sudo"), WithCommandName("ls")}, "sudo t ls a"},
+		{"rm a", []Change{UnsupportedFlags("r")}, "t rm a"},
+		{"rm a -r", []Change{WithShellPrefix("sudo"), WithCommandName("ls"), UnsupportedFlags("r")}, "the same command, with ls instead of rm, without -r, preceded by: sudo"},
 		{"rm a", []Change{WithValue("plane", "https://u:secret@h")}, "the same command, with --plane"},
 		{"rm ssh://dana@host:22", nil, "t rm ssh://dana@host:22"},
 		{"exec a -- x", []Change{WithArgs("only for -b", []string{"-b"})}, "the same command, only for -b"},
@@ -33,12 +33,12 @@ func TestAgain(t *testing.T) {
 		t.Run(row.line, func(t *testing.T) {
 			var got string
 			again := func(_ context.Context, c *Call) error {
-				got = c.Again(row.changes...)
+				got = c.RerunCommand(row.changes...)
 				return nil
 			}
 			app := &App{Name: "t", Flags: Flags{String(new(string), "plane", "", "")}, Commands: []*Command{
-				{Name: "exec", Max: 1, Rest: RestRequired, Run: again},
-				{Name: "rm", Max: 1, Run: again, Verbs: []*Command{{Name: "verb"}}, Flags: Flags{
+				{Name: "exec", MaxArgs: 1, Rest: RestRequired, Run: again},
+				{Name: "rm", MaxArgs: 1, Run: again, OptionalSub: []*Command{{Name: "verb"}}, Flags: Flags{
 					Bool(new(bool), "r", "").Alias("recursive"), String(new(string), "workspace", "", "").Alias("w")}},
 			}}
 

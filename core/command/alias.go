@@ -8,17 +8,17 @@ import (
 // This file accepts the spellings that users know from ssh, kubectl and docker. None of them appears in the help or in
 // completion, and each applies only to a command line that would otherwise be an error.
 
-// alias returns the command in the table that a word stands for (see App.Aliases), or nil. "line" is the whole command line,
+// resolveAlias returns the command in the table that a word stands for (see App.Aliases), or nil. "line" is the whole command line,
 // and "after" holds its words after the alias.
-func (a *App) alias(inv *invocation, table []*Command, word string, line, after []string) *Command {
-	if a.Aliases[word] == nil || (len(inv.path) == 0 && find(a.external(), word) != nil) {
+func (a *App) resolveAlias(inv *invocation, table []*Command, word string, line, after []string) *Command {
+	if a.Aliases[word] == nil || (len(inv.path) == 0 && findCommand(a.externalCommands(), word) != nil) {
 		return nil
 	}
 
 	before := line[:len(line)-len(after)-1]
 	var first *Command
 	for _, name := range a.Aliases[word] {
-		c := find(table, name)
+		c := findCommand(table, name)
 		if c == nil {
 			continue
 		}
@@ -36,12 +36,12 @@ func (a *App) alias(inv *invocation, table []*Command, word string, line, after 
 // accepts reports whether a command line has only known flags, and not too many arguments.
 func (a *App) accepts(line []string) bool {
 	inv, err := a.resolve(line)
-	return err == nil && inv.leaf != nil && (inv.leaf.Max < 0 || len(inv.args) <= inv.leaf.Max)
+	return err == nil && inv.leaf != nil && (inv.leaf.MaxArgs < 0 || len(inv.args) <= inv.leaf.MaxArgs)
 }
 
-// jsonOutput parses "-o json" or "--output jsonl" at the start of args as --json or --jsonl. It returns the number of words
+// parseOutputFlag parses "-o json" or "--output jsonl" at the start of args as --json or --jsonl. It returns the number of words
 // consumed, which is 0 for any other flag, and for a command that uses -o for something else, such as an SSH option.
-func (inv *invocation) jsonOutput(args []string) int {
+func (inv *invocation) parseOutputFlag(args []string) int {
 	if o := inv.flags.lookup("o"); o != nil && o.name != "output" {
 		return 0
 	}
@@ -62,7 +62,7 @@ func (inv *invocation) jsonOutput(args []string) int {
 		return 0
 	}
 
-	inv.normal = append(inv.normal, "--"+f.name)
+	inv.normalizedFlags = append(inv.normalizedFlags, "--"+f.name)
 	inv.json = true
 	return words
 }

@@ -7,11 +7,11 @@ import (
 	"strings"
 )
 
-// Screen is the number of lines that a terminal shows above the next prompt.
-const Screen = 23
+// ScreenLines is the number of lines that a terminal shows above the next prompt.
+const ScreenLines = 23
 
-// mostBriefFlags is how many flags -h explains, unless App.UsualFlags chooses them.
-const mostBriefFlags = 10
+// maxBriefFlags is how many flags -h explains, unless App.UsualFlags chooses them.
+const maxBriefFlags = 10
 
 // UsualFlag is a flag that -h explains. Text must fit on the flag's line.
 type UsualFlag struct{ Name, Text string }
@@ -19,17 +19,17 @@ type UsualFlag struct{ Name, Text string }
 // describeBriefly prints the page of -h. It has the usual flags, and as many examples as fit a screen.
 func (a *App) describeBriefly(w io.Writer, inv *invocation) {
 	examples := a.examplesOf(inv.path)
-	all := inv.flags[len(a.Flags):].onPage()
+	all := inv.flags[len(a.Flags):].onHelpPage()
 	flags := a.briefFlags(inv.path, all)
 	for {
 		page := a.heading(inv) + exampleSection(examples) + briefCommands(inv.leaf) + briefFlagSection(flags)
 		if len(flags) < len(all) {
-			page += fmt.Sprintf("\n%s shows the details and all %d flags.\n", a.helpOf(inv.path), len(all))
+			page += fmt.Sprintf("\n%s shows the details and all %d flags.\n", a.helpCommandFor(inv.path), len(all))
 		} else {
-			page += fmt.Sprintf("\n%s shows the details.\n", a.helpOf(inv.path))
+			page += fmt.Sprintf("\n%s shows the details.\n", a.helpCommandFor(inv.path))
 		}
 
-		switch tooLong := strings.Count(page, "\n") > Screen; {
+		switch tooLong := strings.Count(page, "\n") > ScreenLines; {
 		case tooLong && len(examples) > 1:
 			examples = examples[:len(examples)-1]
 		case tooLong && len(flags) > 0:
@@ -70,11 +70,11 @@ func (a *App) briefFlags(path []*Command, all Flags) (rows [][2]string) {
 		}
 	}
 
-	return append(rows, others...)[:min(len(all), mostBriefFlags)]
+	return append(rows, others...)[:min(len(all), maxBriefFlags)]
 }
 
 func briefCommands(group *Command) string {
-	names := shownNames(slices.DeleteFunc(slices.Concat(group.Sub, group.Verbs), isAdvanced))
+	names := shownNames(slices.DeleteFunc(slices.Concat(group.Sub, group.OptionalSub), isAdvanced))
 	if len(names) == 0 {
 		return ""
 	}
@@ -94,7 +94,7 @@ func briefFlagSection(rows [][2]string) string {
 	var section strings.Builder
 	section.WriteString("\nFlags:\n")
 	for _, row := range rows {
-		listed(&section, row[0], column, row[1])
+		printListRow(&section, row[0], column, row[1])
 	}
 
 	return section.String()

@@ -58,10 +58,10 @@ func run(t *testing.T, args ...string) (g *got, exit int, out, errOut string) {
 	app := &App{Name: "fleet", Summary: "x", Version: "1",
 		Flags: Flags{String(new(string), "plane", "", "")},
 		Commands: []*Command{
-			{Name: "do", Args: "[THING]…", Summary: "does", Max: -1, Flags: flags(), Run: action},
-			{Name: "one", Args: "THING", Summary: "takes one", Min: 1, Max: 1, Run: action, FailureExit: 255},
-			{Name: "exec", Args: "M -- CMD", Summary: "runs", Min: 1, Max: 1, Rest: RestRequired, Flags: flags(), Run: action},
-			{Name: "group", Summary: "groups", Sub: []*Command{{Name: "sub", Summary: "sub", Max: 0, Run: action}}},
+			{Name: "do", ArgsUsage: "[THING]…", Summary: "does", MaxArgs: -1, Flags: flags(), Run: action},
+			{Name: "one", ArgsUsage: "THING", Summary: "takes one", MinArgs: 1, MaxArgs: 1, Run: action, FailureExit: 255},
+			{Name: "exec", ArgsUsage: "M -- CMD", Summary: "runs", MinArgs: 1, MaxArgs: 1, Rest: RestRequired, Flags: flags(), Run: action},
+			{Name: "group", Summary: "groups", Sub: []*Command{{Name: "sub", Summary: "sub", MaxArgs: 0, Run: action}}},
 		},
 		Topics: []Topic{{Name: "exit-codes", Summary: "what they mean", Text: "0 is good"}},
 	}
@@ -150,7 +150,7 @@ func TestErrorIsTextOrJSON(t *testing.T) {
 func TestSecondInterruptEndsTheProcess(t *testing.T) {
 	const program = "FLEET_TEST_STUBBORN"
 	if os.Getenv(program) != "" {
-		a := &App{Name: "x", Signals: true, Commands: []*Command{{Name: "stay", Run: func(ctx context.Context, c *Call) error {
+		a := &App{Name: "x", CancelOnSignal: true, Commands: []*Command{{Name: "stay", Run: func(ctx context.Context, c *Call) error {
 			c.Stdout.Println("begun")
 			<-ctx.Done()
 			c.Stdout.Println("cancelled")
@@ -232,7 +232,7 @@ func TestExternalCommandsExistOnlyAtTheTopLevel(t *testing.T) {
 	app := &App{Name: "fleet", Summary: "x",
 		Flags:    Flags{String(new(string), "plane", "", "")},
 		Commands: []*Command{{Name: "group", Summary: "groups", Sub: []*Command{{Name: "sub", Summary: "s"}}}},
-		External: func() []*Command {
+		LoadExternal: func() []*Command {
 			return []*Command{{Name: "hello", Run: func(_ context.Context, c *Call) error {
 				name, words = "hello", c.Args
 				return &Exit{Status: 7}
@@ -260,7 +260,7 @@ func TestHelpWrapsAtWidth(t *testing.T) {
 	app := &App{
 		Name:    "fleet",
 		Summary: "x",
-		Commands: []*Command{{Name: "do", Summary: strings.TrimSpace(long), Help: long + "\n\n  as it\n  is   typed\n\nlast", Max: 0,
+		Commands: []*Command{{Name: "do", Summary: strings.TrimSpace(long), Help: long + "\n\n  as it\n  is   typed\n\nlast", MaxArgs: 0,
 			Flags: Flags{String(new(string), "a-flag-with-a-name-that-is-long", "", long)}, Run: func(context.Context, *Call) error { return nil }}},
 	}
 
@@ -290,7 +290,7 @@ func TestGivenIgnoresConfiguration(t *testing.T) {
 	for _, args := range [][]string{{"do"}, {"do", "--num", "4"}} {
 		var num int
 		var given, set bool
-		app := &App{Name: "fleet", Config: func() (map[string]string, error) { return map[string]string{"num": "3"}, nil },
+		app := &App{Name: "fleet", LoadConfig: func() (map[string]string, error) { return map[string]string{"num": "3"}, nil },
 			Commands: []*Command{{
 				Name:  "do",
 				Flags: Flags{Int(&num, "num", 2, "").SetOutsideConfig(&given).SetAnywhere(&set)},
@@ -310,13 +310,13 @@ func TestGivenIgnoresConfiguration(t *testing.T) {
 }
 
 func TestUsageErrorMessages(t *testing.T) {
-	app := &App{Name: "t", Commands: []*Command{{Name: "do", Summary: "do it", Max: 0,
+	app := &App{Name: "t", Commands: []*Command{{Name: "do", Summary: "do it", MaxArgs: 0,
 		Flags: Flags{
 			Int(new(int), "n", 0, ""), Int(new(int), "many", 0, ""), String(new(string), "key", "", "").Required(),
 			Bool(new(bool), "quiet", "").Env("T_QUIET"), Duration(new(time.Duration), "wait", 0, ""), Choice(new(string), "when", "now", "", "now", "never"),
 		},
 		Run: func(context.Context, *Call) error { return nil }},
-		{Name: "move", Args: "SRC DST", Min: 2, Max: 2}, {Name: "lead", Args: "MACHINE [PORT:]TARGET…", Min: 2, Max: -1},
+		{Name: "move", ArgsUsage: "SRC DST", MinArgs: 2, MaxArgs: 2}, {Name: "lead", ArgsUsage: "MACHINE [PORT:]TARGET…", MinArgs: 2, MaxArgs: -1},
 		{Name: "group", Sub: []*Command{{Name: "two"}}}}}
 
 	for _, c := range []struct{ args, quiet, want string }{
@@ -365,7 +365,7 @@ func TestChoiceFlagFromEverySource(t *testing.T) {
 					return err
 				}},
 		},
-			Config: func() (map[string]string, error) {
+			LoadConfig: func() (map[string]string, error) {
 				if tt.config == "" {
 					return nil, nil
 				}
@@ -383,14 +383,14 @@ func TestMisplacedDashesAndFlagsGetHint(t *testing.T) {
 	selectors := Flags{Bool(new(bool), "all", ""), String(new(string), "selector", "", "").Alias("l")}
 	app := &App{Name: "t", Flags: Flags{String(new(string), "plane", "", "")}, Commands: []*Command{
 		{
-			Name:     "exec",
-			Args:     "M -- CMD",
-			Max:      1,
-			Rest:     RestRequired,
-			ArgFlags: selectors,
-			Flags:    append(JSONFlags(false), append(selectors, Bool(new(bool), "t", ""))...),
+			Name:      "exec",
+			ArgsUsage: "M -- CMD",
+			MaxArgs:   1,
+			Rest:      RestRequired,
+			ArgFlags:  selectors,
+			Flags:     append(JSONFlags(false), append(selectors, Bool(new(bool), "t", ""))...),
 		},
-		{Name: "show", Max: 1, Flags: append(JSONFlags(false), Int(new(int), "n", 0, ""))},
+		{Name: "show", MaxArgs: 1, Flags: append(JSONFlags(false), Int(new(int), "n", 0, ""))},
 		{Name: "group", Sub: []*Command{{Name: "ls", Flags: JSONFlags(false)}}}}}
 
 	const dashes = "t: `--` is missing before the command to run\nhint: "
@@ -434,7 +434,7 @@ func TestDistanceCountsTypos(t *testing.T) {
 		want int
 	}{{"", "", 0}, {"ls", "ls", 0}, {"sl", "ls", 1}, {"sesions", "sessions", 1},
 		{"exex", "exec", 1}, {"kitten", "sitting", 3}, {"", "abc", 3}, {"abc", "", 3}} {
-		if got := distance(tt.a, tt.b); got != tt.want {
+		if got := editDistance(tt.a, tt.b); got != tt.want {
 			t.Errorf("%q to %q: %d, want %d", tt.a, tt.b, got, tt.want)
 		}
 	}
@@ -445,7 +445,7 @@ func TestDistanceCountsTypos(t *testing.T) {
 }
 
 func TestHintKeepsFurtherMachinesBeforeDashes(t *testing.T) {
-	app := &App{Name: "t", IsArgument: func(word string) bool { return word == "mail" }, Commands: []*Command{{Name: "exec", Max: -1, Rest: RestRequired}}}
+	app := &App{Name: "t", IsArgument: func(word string) bool { return word == "mail" }, Commands: []*Command{{Name: "exec", MaxArgs: -1, Rest: RestRequired}}}
 	for _, want := range []string{"t exec db1 db2 -- hostname", "t exec db1 mail db3 -- uname -a", "t exec db1 -- mail", "t exec git1 -- git pull"} {
 		var errOut strings.Builder
 		app.Main(strings.Fields(strings.Replace(want, "--", "", 1)), IO{Stdout: io.Discard, Stderr: &errOut, Getenv: func(string) string { return "" }})

@@ -11,18 +11,18 @@ import (
 )
 
 // completing returns a program whose values come from the given function.
-func completing(values func(*Call, Slot) []string) *App {
+func completing(values func(*Call, CompletionSlot) []string) *App {
 	a := &App{Name: "p", Flags: Flags{String(new(string), "plane", "", "")}, Topics: []Topic{{Name: "codes", Text: "x"}}}
 	a.Commands = []*Command{
-		{Name: "run", Args: "MACHINE -- CMD…", Max: 1, Rest: RestRequired, Flags: Flags{
+		{Name: "run", ArgsUsage: "MACHINE -- CMD…", MaxArgs: 1, Rest: RestRequired, Flags: Flags{
 			Bool(new(bool), "t", ""), Bool(new(bool), "secret", "").Hidden(), String(new(string), "w", "", "a `PLACE`"),
 			String(new(string), "scope", "", "the scope: user or system"), Int(new(int), "n", 0, ""), Choice(new(string), "when", "", "", "now", "never")}},
-		{Name: "group", Sub: []*Command{{Name: "add", Args: "NAME FILE…", Min: 1, Max: -1}}},
-		CompleteCommand(func() *App { return a }, Completer{Values: func(_ context.Context, c *Call, s Slot) (found []Candidate, files bool) {
+		{Name: "group", Sub: []*Command{{Name: "add", ArgsUsage: "NAME FILE…", MinArgs: 1, MaxArgs: -1}}},
+		CompleteCommand(func() *App { return a }, Completer{Values: func(_ context.Context, c *Call, s CompletionSlot) (found []Candidate, files bool) {
 			for _, v := range values(c, s) {
 				found = append(found, Candidate{v, "two\nlines"})
 			}
-			return found, s.Takes("FILE")
+			return found, s.AcceptsAny("FILE")
 		}}),
 	}
 
@@ -42,11 +42,11 @@ func TestCompletionFollowsTheTable(t *testing.T) {
 		"run --s": "words --scope", "run --scope ": "words system user", "run --when=ne": "words --when=never",
 		"group add a b ": "files", "run --nothing ": "words", "nothing ": "words",
 	} {
-		a := completing(func(c *Call, s Slot) []string {
-			if s.Takes("MACHINE", "PLACE") {
+		a := completing(func(c *Call, s CompletionSlot) []string {
+			if s.AcceptsAny("MACHINE", "PLACE") {
 				var plane string
 				c.Bind(Flags{String(&plane, "plane", "", "")})
-				return []string{s.Name + "@" + plane + c.Arg(0)}
+				return []string{s.Placeholder + "@" + plane + c.Arg(0)}
 			}
 			return nil
 		})
@@ -59,7 +59,7 @@ func TestCompletionFollowsTheTable(t *testing.T) {
 }
 
 func TestCompletionLeavesOutDangerousNames(t *testing.T) {
-	a := completing(func(*Call, Slot) []string {
+	a := completing(func(*Call, CompletionSlot) []string {
 		return []string{"a\nb", "a\tb", "\x1b[2J", "\u202e", "\xff", "--all", "`id`", `a\`, "", strings.Repeat("x", maxCandidate+1), "good"}
 	})
 	if got := answerOf(a, "words", "run", ""); !strings.HasPrefix(got, "words\ngood\t") || strings.Count(got, "\n") != 2 {
@@ -72,7 +72,7 @@ func TestShortenedListKeepsItsCommonStart(t *testing.T) {
 	for i := range 2 * MaxCandidates {
 		names = append(names, fmt.Sprint("a", i))
 	}
-	got := answerOf(completing(func(*Call, Slot) []string { return names }), "bash", "p run ", "")
+	got := answerOf(completing(func(*Call, CompletionSlot) []string { return names }), "bash", "p run ", "")
 	if strings.Count(got, "\n") != 1+MaxCandidates || !strings.HasSuffix(got, "\nz\n") {
 		t.Errorf("got %q", got)
 	}
@@ -82,7 +82,7 @@ func TestCompletionDoesNotWaitForAStuckSource(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		stuck, began := make(chan []string), time.Now()
 		defer close(stuck)
-		got := answerOf(completing(func(*Call, Slot) []string { return <-stuck }), "words", "run", "")
+		got := answerOf(completing(func(*Call, CompletionSlot) []string { return <-stuck }), "words", "run", "")
 		if got != "words\n" || time.Since(began) != completionTimeout {
 			t.Errorf("got %q after %s", got, time.Since(began))
 		}
@@ -96,10 +96,10 @@ func FuzzCompletion(f *testing.F) {
 	}
 
 	f.Fuzz(func(t *testing.T, text string) {
-		answerOf(completing(func(*Call, Slot) []string { return []string{text} }), "bash", "p "+text, "")
+		answerOf(completing(func(*Call, CompletionSlot) []string { return []string{text} }), "bash", "p "+text, "")
 		for open, quote := range map[string]byte{"": 0, "'": '\'', `"`: '"'} {
-			line := strings.TrimSuffix(bashLine(text, "", quote), "\n")
-			if line == "" || !offerable(text, "") {
+			line := strings.TrimSuffix(quoteForBash(text, "", quote), "\n")
+			if line == "" || !isOfferable(text, "") {
 				continue
 			}
 			if words, left := splitLine(open + line + open); left != 0 || !slices.Equal(words, []string{text}) {

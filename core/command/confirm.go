@@ -17,13 +17,13 @@ func (c *Call) Confirm(ctx context.Context, question string) (bool, error) {
 
 // Ask asks a question on the terminal. It returns the answer in lower case, without surrounding space.
 func (c *Call) Ask(ctx context.Context, question string) (string, error) {
-	release, err := promptlock.Take(ctx, c.Stdin)
+	release, err := promptlock.Acquire(ctx, c.Stdin)
 	if err != nil {
 		return "", err
 	}
 	defer release()
 
-	c.Stderr.Plain().Printf("%s", question)
+	c.Stderr.WithoutJSON().Printf("%s", question)
 	answer := make(chan string, 1)
 	go func() { // this goroutine ends when the person has typed a line, or when the program ends
 		line, _ := bufio.NewReader(c.Stdin).ReadString('\n')
@@ -38,8 +38,8 @@ func (c *Call) Ask(ctx context.Context, question string) (string, error) {
 	}
 }
 
-// Agree asks at a terminal, unless "yes" is set. Elsewhere, the command itself is the agreement.
-func (c *Call) Agree(ctx context.Context, yes bool, question string) error {
+// RequireConsent asks at a terminal, unless "yes" is set. Elsewhere, the command itself is the agreement.
+func (c *Call) RequireConsent(ctx context.Context, yes bool, question string) error {
 	if yes || !c.Interactive() || c.WantsJSON() {
 		return nil
 	}

@@ -6,10 +6,10 @@ import (
 	"fleet.example/fleet/core/text/span"
 )
 
-// spanValue is the value of a Duration flag.
-type spanValue struct{ d time.Duration }
+// durationValue is the value of a Duration flag.
+type durationValue struct{ d time.Duration }
 
-func (s *spanValue) Set(v string) error {
+func (s *durationValue) Set(v string) error {
 	d, err := span.Parse(v)
 	if err != nil {
 		return err
@@ -18,7 +18,7 @@ func (s *spanValue) Set(v string) error {
 	return nil
 }
 
-func (s *spanValue) String() string {
+func (s *durationValue) String() string {
 	if s.d == 0 {
 		return ""
 	}

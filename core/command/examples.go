@@ -36,7 +36,7 @@ func walk(table, above []*Command, visit func(path []*Command)) {
 		if !c.Hidden {
 			path := append(slices.Clip(above), c)
 			visit(path)
-			walk(slices.Concat(c.Sub, c.Verbs), path, visit)
+			walk(slices.Concat(c.Sub, c.OptionalSub), path, visit)
 		}
 	}
 }
@@ -44,7 +44,7 @@ func walk(table, above []*Command, visit func(path []*Command)) {
 // CheckExamples verifies that every command has an example, and that every example has valid flags and the
 // right number of arguments. It does not run the examples.
 func (a *App) CheckExamples(ctx context.Context) error {
-	a = a.builtIn()
+	a = a.withoutExternal()
 	var problems []error
 	names := map[string]bool{}
 
@@ -52,7 +52,7 @@ func (a *App) CheckExamples(ctx context.Context) error {
 		name, called := fullName(path), false
 		names[name] = true
 		for _, example := range a.examplesOf(path) {
-			for _, args := range a.callsIn(example) {
+			for _, args := range a.invocationsIn(example) {
 				inv, err := a.checkLine(ctx, args)
 				if err != nil {
 					problems = append(problems, fmt.Errorf("%s %s: %w", a.Name, Quote(args...), err))
@@ -75,9 +75,9 @@ func (a *App) CheckExamples(ctx context.Context) error {
 	return errors.Join(problems...)
 }
 
-// callsIn returns the arguments of each invocation of this program in an example. An invocation can start at
+// invocationsIn returns the arguments of each invocation of this program in an example. An invocation can start at
 // the beginning of a line or after a pipe.
-func (a *App) callsIn(example string) (calls [][]string) {
+func (a *App) invocationsIn(example string) (calls [][]string) {
 	for line := range strings.SplitSeq(strings.ReplaceAll(example, "\\\n", ""), "\n") {
 		words, _ := splitLine(line)
 		for i, word := range words {
@@ -97,7 +97,7 @@ func (a *App) callsIn(example string) (calls [][]string) {
 
 // CheckArgs returns the usage error for a command line with these arguments, or nil. It does not run the command.
 func (a *App) CheckArgs(ctx context.Context, args []string) error {
-	_, err := a.builtIn().checkLine(ctx, args)
+	_, err := a.withoutExternal().checkLine(ctx, args)
 	return err
 }
 
@@ -107,11 +107,11 @@ func (a *App) checkLine(ctx context.Context, args []string) (*invocation, error)
 	switch {
 	case err != nil:
 		return inv, err
-	case inv.missing:
+	case inv.isUnknownCommand:
 		return inv, a.unknownCommand(inv)
-	case inv.help || inv.leaf.Raw != nil:
+	case inv.wantsHelp || inv.leaf.RunRaw != nil:
 		return inv, nil
 	}
-	_, err = a.prepare(ctx, inv, IO{})
+	_, err = a.prepareCall(ctx, inv, IO{})
 	return inv, err
 }

@@ -11,11 +11,11 @@ import (
 // CI systems keep secrets in variables, so people give a file's content where its path belongs. Errors and hints quote paths,
 // and end up in logs. No command therefore gets such a value: the checks here cover every flag whose usage says `FILE`.
 
-// Withheld replaces a secret in the environment of a child process. It counts as content.
-const Withheld = "[secret]"
+// WithheldSecret replaces a secret in the environment of a child process. It counts as content.
+const WithheldSecret = "[secret]"
 
-// IsContent reports whether a value that should be a path looks like the content of a secret file.
-func IsContent(value string) bool {
+// IsSecretContent reports whether a value that should be a path looks like the content of a secret file.
+func IsSecretContent(value string) bool {
 	if !looksLikeContent(value) {
 		return false
 	}
@@ -24,32 +24,32 @@ func IsContent(value string) bool {
 }
 
 func looksLikeContent(value string) bool {
-	if value == Withheld || strings.HasPrefix(value, "Zmlf") { // an invitation in base64
+	if value == WithheldSecret || strings.HasPrefix(value, "Zmlf") { // an invitation in base64
 		return true
 	}
 	isURL := strings.Contains(value, "://") // of a proxy or a database
-	return isURL || strings.Contains(value, "\n") || strings.Contains(value, "password=") || secret.IsIn(value)
+	return isURL || strings.Contains(value, "\n") || strings.Contains(value, "password=") || secret.AppearsIn(value)
 }
 
-// ContentError returns the error for a flag or variable whose value IsContent.
+// ContentError returns the error for a flag or variable whose value IsSecretContent.
 func ContentError(name string) *fault.Error {
 	return fault.Usagef("%s must be a file path, not the file's contents; the value is not shown, because it may be secret", name).
 		WithHint("write the value to a file with mode 0600, and pass that file's path")
 }
 
-// hasContent reports whether the flag names a file, and the value is content.
-func (f *Flag) hasContent(value string) bool {
-	return strings.Contains(f.usage, "`FILE`") && !strings.HasPrefix(value, "pkcs11:") && IsContent(value)
+// isSecretContent reports whether the flag names a file, and the value is content.
+func (f *Flag) isSecretContent(value string) bool {
+	return strings.Contains(f.usage, "`FILE`") && !strings.HasPrefix(value, "pkcs11:") && IsSecretContent(value)
 }
 
-// checkFileSettings checks the values from the environment and the configuration. invocation.take checks the command line.
+// checkFileSettings checks the values from the environment and the configuration. invocation.consumeFlag checks the command line.
 func (c *Call) checkFileSettings() error {
-	for _, f := range c.line.flags {
-		source := c.sources[f.name]
-		if source == FromVariable && f.hasContent(c.values.String(f.name)) {
-			return ContentError(f.variable)
+	for _, f := range c.invocation.flags {
+		source := c.flagSources[f.name]
+		if source == FromVariable && f.isSecretContent(c.flagValues.String(f.name)) {
+			return ContentError(f.envVar)
 		}
-		if source == FromConfig && f.hasContent(c.values.String(f.name)) {
+		if source == FromConfig && f.isSecretContent(c.flagValues.String(f.name)) {
 			return ContentError(strings.ReplaceAll(f.name, "-", "_") + " in the configuration")
 		}
 	}
@@ -58,8 +58,8 @@ func (c *Call) checkFileSettings() error {
 
 // checkArgument refuses a secret in the place of a path or a URL, as in fleet login "$INVITATION".
 func (inv *invocation) checkArgument(word string) error {
-	takesPlace := strings.Contains(inv.leaf.Args, "FILE") || strings.Contains(inv.leaf.Args, "URL")
-	if takesPlace && secret.IsIn(word) && IsContent(word) {
+	takesPlace := strings.Contains(inv.leaf.ArgsUsage, "FILE") || strings.Contains(inv.leaf.ArgsUsage, "URL")
+	if takesPlace && secret.AppearsIn(word) && IsSecretContent(word) {
 		return errSecretArgument()
 	}
 	return nil

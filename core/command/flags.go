@@ -12,12 +12,12 @@ import (
 // In the usage text, a word in back quotes names the value, as in "send `SIGNAL`".
 type Flag struct {
 	name, alias string
-	unlisted    string // see Flag.Unlisted
+	hiddenAlias string // see Flag.HiddenAlias
 	usage       string
-	variable    string   // the environment variable, if there is one
-	initial     string   // the default as the help shows it, or ""
+	envVar      string   // the environment variable, if there is one
+	defaultText string   // the default as the help shows it, or ""
 	allowed     []string // the words that a Choice accepts
-	subject     string   // see Flags.For
+	helpSection string   // see Flags.InHelpSection
 	inTopic     bool     // see Flags.InTopic
 	kind        flagKind
 	hidden      bool
@@ -27,8 +27,8 @@ type Flag struct {
 	onInStrict  bool
 	readsInput  bool
 
-	store             func(values *cli.Context)
-	set, given, typed *bool
+	storeValue                                      func(values *cli.Context)
+	setAnywhere, setOutsideConfig, setOnCommandLine *bool
 }
 
 // Flags is a list of flags, in the order of the help.
@@ -37,11 +37,11 @@ type Flags []Flag
 // With returns the list followed by more flags. It does not change the list.
 func (list Flags) With(more ...Flag) Flags { return slices.Concat(list, more) }
 
-// For returns the flags with a heading of their own in the help: "Flags for SUBJECT".
-func (list Flags) For(subject string) Flags {
+// InHelpSection returns the flags with a heading of their own in the help: "Flags for SUBJECT".
+func (list Flags) InHelpSection(subject string) Flags {
 	list = slices.Clone(list)
 	for i := range list {
-		list[i].subject = subject
+		list[i].helpSection = subject
 	}
 	return list
 }
@@ -70,19 +70,19 @@ const (
 
 // Bool declares a flag that takes no value.
 func Bool(into *bool, name, usage string) Flag {
-	return Flag{kind: boolFlag, name: name, usage: usage, store: func(v *cli.Context) { *into = v.Bool(name) }}
+	return Flag{kind: boolFlag, name: name, usage: usage, storeValue: func(v *cli.Context) { *into = v.Bool(name) }}
 }
 
 // String declares a flag that takes any text.
 func String(into *string, name, initial, usage string) Flag {
-	return Flag{kind: stringFlag, name: name, usage: usage, initial: initial,
-		store: func(v *cli.Context) { *into = v.String(name) }}
+	return Flag{kind: stringFlag, name: name, usage: usage, defaultText: initial,
+		storeValue: func(v *cli.Context) { *into = v.String(name) }}
 }
 
 // Strings declares a flag that can be repeated. A value is not split at commas. Spaces around it are removed, unless
 // KeepSpace is called.
 func Strings(into *[]string, name, usage string) Flag {
-	return Flag{kind: stringsFlag, name: name, usage: usage, store: func(v *cli.Context) {
+	return Flag{kind: stringsFlag, name: name, usage: usage, storeValue: func(v *cli.Context) {
 		values, _ := v.Value(name).([]string)
 		*into = slices.Clone(values)
 	}}
@@ -90,20 +90,20 @@ func Strings(into *[]string, name, usage string) Flag {
 
 // Int declares a flag that takes a whole number.
 func Int[N int | int64](into *N, name string, initial N, usage string) Flag {
-	return Flag{kind: intFlag, name: name, usage: usage, initial: formatInt(int64(initial)),
-		store: func(v *cli.Context) { *into = N(v.Int64(name)) }}
+	return Flag{kind: intFlag, name: name, usage: usage, defaultText: formatInt(int64(initial)),
+		storeValue: func(v *cli.Context) { *into = N(v.Int64(name)) }}
 }
 
 // Duration declares a flag that takes a duration in the format of span.Parse.
 func Duration(into *time.Duration, name string, initial time.Duration, usage string) Flag {
-	return Flag{kind: durationFlag, name: name, usage: usage, initial: (&spanValue{initial}).String(),
-		store: func(v *cli.Context) { *into = v.Generic(name).(*spanValue).d }}
+	return Flag{kind: durationFlag, name: name, usage: usage, defaultText: (&durationValue{initial}).String(),
+		storeValue: func(v *cli.Context) { *into = v.Generic(name).(*durationValue).d }}
 }
 
 // NumberOrPercent declares a flag that takes a whole number, or a percentage such as 20%.
-func NumberOrPercent(into *Share, name string, initial int, usage string) Flag {
-	return Flag{kind: shareFlag, name: name, usage: usage, initial: formatInt(int64(initial)),
-		store: func(v *cli.Context) { *into = *v.Generic(name).(*Share) }}
+func NumberOrPercent(into *CountOrPercent, name string, initial int, usage string) Flag {
+	return Flag{kind: shareFlag, name: name, usage: usage, defaultText: formatInt(int64(initial)),
+		storeValue: func(v *cli.Context) { *into = *v.Generic(name).(*CountOrPercent) }}
 }
 
 // Choice declares a flag that takes one of the allowed words. Any other word is a usage error, whether it comes from
@@ -121,15 +121,15 @@ func (f Flag) Alias(name string) Flag {
 	return f
 }
 
-// Unlisted gives the flag a further name that the help and completion omit.
-func (f Flag) Unlisted(name string) Flag {
-	f.unlisted = name
+// HiddenAlias gives the flag a further name that the help and completion omit.
+func (f Flag) HiddenAlias(name string) Flag {
+	f.hiddenAlias = name
 	return f
 }
 
 // Env names the environment variable that sets the flag if the command line does not.
 func (f Flag) Env(variable string) Flag {
-	f.variable = variable
+	f.envVar = variable
 	return f
 }
 
@@ -159,20 +159,20 @@ func (f Flag) KeepSpace() Flag {
 
 // SetAnywhere records whether the command line, the environment or the configuration sets the flag.
 func (f Flag) SetAnywhere(into *bool) Flag {
-	f.set = into
+	f.setAnywhere = into
 	return f
 }
 
 // SetOutsideConfig records whether the command line or the environment sets the flag. The configuration does not count,
 // because it holds defaults for all commands.
 func (f Flag) SetOutsideConfig(into *bool) Flag {
-	f.given = into
+	f.setOutsideConfig = into
 	return f
 }
 
 // SetOnCommandLine records whether the command line sets the flag.
 func (f Flag) SetOnCommandLine(into *bool) Flag {
-	f.typed = into
+	f.setOnCommandLine = into
 	return f
 }
 
@@ -224,7 +224,7 @@ func (f *Flag) names() []string {
 // lookup returns the flag with this name or alias, or nil.
 func (list Flags) lookup(name string) *Flag {
 	for i := range list {
-		if f := &list[i]; name != "" && (f.name == name || f.alias == name || f.unlisted == name) {
+		if f := &list[i]; name != "" && (f.name == name || f.alias == name || f.hiddenAlias == name) {
 			return f
 		}
 	}
@@ -245,12 +245,12 @@ func (list Flags) Has(name string) bool { return list.has(name) }
 
 func (list Flags) has(name string) bool { return list.lookup(name) != nil }
 
-// shown returns the flags that appear in the help.
-func (list Flags) shown() Flags {
+// visible returns the flags that appear in the help.
+func (list Flags) visible() Flags {
 	return slices.DeleteFunc(slices.Clone(list), func(f Flag) bool { return f.hidden })
 }
 
-// ReadsInput marks a boolean flag that makes the command read standard input (see Call.Again).
+// ReadsInput marks a boolean flag that makes the command read standard input (see Call.RerunCommand).
 func (f Flag) ReadsInput() Flag {
 	f.readsInput = true
 	return f

@@ -19,21 +19,21 @@ const allCommands = "all"
 
 // resolveHelp resolves the arguments of `help [COMMAND… | TOPIC | all]`.
 func (a *App) resolveHelp(inv *invocation, names []string) (*invocation, error) {
-	inv.help = true
-	table := a.topLevel()
+	inv.wantsHelp = true
+	table := a.topLevelCommands()
 	for i, name := range names {
 		if strings.HasPrefix(name, "-") {
 			continue
 		}
 
-		c := find(table, name)
+		c := findCommand(table, name)
 		for _, meant := range a.Aliases[name] {
-			c = cmp.Or(c, find(table, meant))
+			c = cmp.Or(c, findCommand(table, meant))
 		}
 
 		if c == nil {
 			if i == 0 && name == allCommands {
-				inv.all = true
+				inv.wantsAllCommands = true
 				return inv, nil
 			}
 
@@ -50,19 +50,19 @@ func (a *App) resolveHelp(inv *invocation, names []string) (*invocation, error) 
 			return inv, a.unknownTopic(inv, table, name)
 		}
 
-		if i == 0 && !inv.completing && find(a.external(), name) != nil { // the program describes itself
-			inv.help = false
-			inv.missing = true
-			inv.unknown = name
-			inv.raw = []string{"--help"} // without further words, which a script might act on
+		if i == 0 && !inv.completing && findCommand(a.externalCommands(), name) != nil { // the program describes itself
+			inv.wantsHelp = false
+			inv.isUnknownCommand = true
+			inv.unknownName = name
+			inv.rawArgs = []string{"--help"} // without further words, which a script might act on
 			return inv, nil
 		}
 
-		if inv.leaf != nil && find(inv.leaf.Verbs, name) == c {
+		if inv.leaf != nil && findCommand(inv.leaf.OptionalSub, name) == c {
 			inv.flags = a.Flags
 		}
 
-		inv.path, inv.leaf, table = append(inv.path, c), c, append(c.Sub[:len(c.Sub):len(c.Sub)], c.Verbs...)
+		inv.path, inv.leaf, table = append(inv.path, c), c, append(c.Sub[:len(c.Sub):len(c.Sub)], c.OptionalSub...)
 		inv.flags = append(inv.flags[:len(inv.flags):len(inv.flags)], c.Flags...)
 	}
 
@@ -77,34 +77,34 @@ func (a *App) unknownTopic(inv *invocation, table []*Command, name string) error
 			names = append(names, t.Name)
 		}
 	}
-	near := meant(name, names, func(n string) string { return said + " " + n })
-	if step, known := a.guess(inv.path, name); known {
+	near := didYouMean(name, names, func(n string) string { return said + " " + n })
+	if step, known := a.unknownCommandHint(inv.path, name); known {
 		near = step.Sentence()
 	}
-	return fault.Usagef("unknown command or topic %q", name).WithHint("%s", joined(near, a.helpOf(inv.path)+" lists them"))
+	return fault.Usagef("unknown command or topic %q", name).WithHint("%s", joinLines(near, a.helpCommandFor(inv.path)+" lists them"))
 }
 
 func (a *App) unknownCommand(inv *invocation) error {
-	name, table := commandLine(a.Name, "", inv.path), a.topLevel()
+	name, table := commandLine(a.Name, "", inv.path), a.topLevelCommands()
 	if inv.leaf != nil {
 		table = inv.leaf.Sub
 	}
 
-	near := meant(inv.unknown, append(shownNames(table), "help"), func(n string) string { return name + " " + n })
-	if step, known := a.guess(inv.path, inv.unknown); known {
+	near := didYouMean(inv.unknownName, append(shownNames(table), "help"), func(n string) string { return name + " " + n })
+	if step, known := a.unknownCommandHint(inv.path, inv.unknownName); known {
 		near = step.Sentence()
-		if len(inv.raw) == 1 && !strings.HasPrefix(inv.raw[0], "-") && !strings.Contains(inv.raw[0], "@") { // USER@HOST is no machine
-			near = strings.Replace(near, "MACHINE", Quote(inv.raw[0]), 1)
+		if len(inv.rawArgs) == 1 && !strings.HasPrefix(inv.rawArgs[0], "-") && !strings.Contains(inv.rawArgs[0], "@") { // USER@HOST is no machine
+			near = strings.Replace(near, "MACHINE", Quote(inv.rawArgs[0]), 1)
 		}
 	}
 
-	return fault.Usagef("%s has no command %q", name, inv.unknown).
-		WithHint("%s", joined(near, a.helpOf(inv.path)+" lists the commands"))
+	return fault.Usagef("%s has no command %q", name, inv.unknownName).
+		WithHint("%s", joinLines(near, a.helpCommandFor(inv.path)+" lists the commands"))
 }
 
-// guess returns the entry of App.Guesses for an unknown word after a group.
-func (a *App) guess(group []*Command, word string) (remedy.Step, bool) {
-	step, known := a.Guesses[strings.TrimSpace(fullName(group)+" "+word)]
+// unknownCommandHint returns the entry of App.UnknownCommandHints for an unknown word after a group.
+func (a *App) unknownCommandHint(group []*Command, word string) (remedy.Step, bool) {
+	step, known := a.UnknownCommandHints[strings.TrimSpace(fullName(group)+" "+word)]
 	return step, known
 }
 
@@ -123,7 +123,7 @@ func commandLine(program, word string, path []*Command) string {
 // fullName returns the name of a command with its groups, such as "person key add".
 func fullName(path []*Command) string { return strings.TrimSpace(commandLine("", "", path)) }
 
-func joined(first, then string) string {
+func joinLines(first, then string) string {
 	if first == "" {
 		return then
 	}
@@ -140,11 +140,11 @@ func (a *App) usageLine(inv *invocation) string {
 		switch {
 		case len(inv.leaf.Sub) > 0:
 			words = append(words, "COMMAND")
-		case len(inv.leaf.Flags.shown()) > 0:
+		case len(inv.leaf.Flags.visible()) > 0:
 			words = append(words, "[FLAGS]")
 		}
-		if inv.leaf.Args != "" {
-			words = append(words, inv.leaf.Args)
+		if inv.leaf.ArgsUsage != "" {
+			words = append(words, inv.leaf.ArgsUsage)
 		}
 	} else {
 		words = append(words, "COMMAND", "…")
@@ -155,24 +155,24 @@ func (a *App) usageLine(inv *invocation) string {
 
 func (a *App) showHelp(std IO, inv *invocation) int {
 	page := bufio.NewWriter(std.Stdout)
-	w := printable.Lines(page)
+	w := printable.NewWriter(page)
 	switch {
 	case inv.topic != nil:
 		if err := inv.topic.describe(w, inv.args); err != nil {
-			return a.report(std, nil, err)
+			return a.reportError(std, nil, err)
 		}
-	case inv.leaf != nil && inv.brief:
+	case inv.leaf != nil && inv.wantsBriefHelp:
 		a.describeBriefly(w, inv)
 	case inv.leaf != nil:
 		a.describeCommand(w, inv)
-	case a.ShortHelp && !inv.all:
+	case a.ShortHelp && !inv.wantsAllCommands:
 		a.listBasic(w, inv)
 	default:
 		a.listAll(w, inv)
 	}
 
 	if err := page.Flush(); err != nil {
-		return a.report(std, nil, fmt.Errorf("cannot print the help: %w", err))
+		return a.reportError(std, nil, fmt.Errorf("cannot print the help: %w", err))
 	}
 
 	return fault.OK
@@ -180,35 +180,35 @@ func (a *App) showHelp(std IO, inv *invocation) int {
 
 // describe prints a topic, or the entry of it that the arguments name.
 func (t *Topic) describe(w io.Writer, args []string) error {
-	if t.Entry != nil && len(args) > 0 {
-		page, err := t.Entry(args[0])
+	if t.EntryPage != nil && len(args) > 0 {
+		page, err := t.EntryPage(args[0])
 		io.WriteString(w, page)
 		return err
 	}
 
-	fmt.Fprintln(w, paragraphs(t.Text))
+	fmt.Fprintln(w, wrapParagraphs(t.Text))
 	if t.Index != nil {
 		fmt.Fprintln(w)
 		for _, row := range t.Index() {
-			listed(w, row[0], 26, row[1])
+			printListRow(w, row[0], 26, row[1])
 		}
 	}
 
 	return nil
 }
 
-// fullHelp returns the command line that lists all commands, topics and global flags.
-func (a *App) fullHelp() string {
+// fullHelpCommand returns the command line that lists all commands, topics and global flags.
+func (a *App) fullHelpCommand() string {
 	if a.ShortHelp {
 		return a.Name + " help " + allCommands
 	}
 	return a.Name + " help"
 }
 
-// helpOf returns the command line that lists all subcommands of a group, or of the program if path is empty.
-func (a *App) helpOf(path []*Command) string {
+// helpCommandFor returns the command line that lists all subcommands of a group, or of the program if path is empty.
+func (a *App) helpCommandFor(path []*Command) string {
 	if len(path) == 0 {
-		return a.fullHelp()
+		return a.fullHelpCommand()
 	}
 	return commandLine(a.Name, "help", path)
 }
@@ -221,19 +221,19 @@ func (a *App) listBasic(w io.Writer, inv *invocation) {
 			fmt.Fprintf(w, "\n%s help %s explains %s.\n", a.Name, t.Name, t.Summary)
 		}
 	}
-	listCommands(w, slices.DeleteFunc(slices.Clone(a.Commands), func(c *Command) bool { return !c.Basic || a.replaced(c) }))
+	listCommands(w, slices.DeleteFunc(slices.Clone(a.Commands), func(c *Command) bool { return !c.Basic || a.isReplaced(c) }))
 	fmt.Fprintf(w, "\n%s COMMAND -h shows examples and common flags.", a.Name)
-	fmt.Fprintf(w, "\n%s lists all commands, topics and global flags.\n", a.fullHelp())
+	fmt.Fprintf(w, "\n%s lists all commands, topics and global flags.\n", a.fullHelpCommand())
 }
 
 // listAll prints all commands, the topics and the global flags.
 func (a *App) listAll(w io.Writer, inv *invocation) {
 	fmt.Fprintf(w, "%s - %s\n\nUsage: %s\n", a.Name, a.Summary, a.usageLine(inv))
-	listCommands(w, a.topLevel())
+	listCommands(w, a.topLevelCommands())
 	if len(a.Topics) > 0 {
 		fmt.Fprintf(w, "\nTopics (%s help TOPIC):\n", a.Name)
 		for _, t := range a.Topics {
-			listed(w, t.Name, 12, t.Summary)
+			printListRow(w, t.Name, 12, t.Summary)
 		}
 	}
 	listFlags(w, "Global flags, for every command", a.Flags)
@@ -266,8 +266,8 @@ func Wrap(text, indent string) string {
 	return b.String()
 }
 
-// paragraphs word-wraps the text, except for paragraphs that contain an indented line.
-func paragraphs(text string) string {
+// wrapParagraphs word-wraps the text, except for paragraphs that contain an indented line.
+func wrapParagraphs(text string) string {
 	parts := strings.Split(strings.Trim(text, "\n"), "\n\n")
 	for i, p := range parts {
 		if !strings.Contains("\n"+p, "\n ") {
@@ -277,8 +277,8 @@ func paragraphs(text string) string {
 	return strings.Join(parts, "\n\n")
 }
 
-// listed prints one row of a two-column list: a name and its description.
-func listed(w io.Writer, name string, column int, text string) {
+// printListRow prints one row of a two-column list: a name and its description.
+func printListRow(w io.Writer, name string, column int, text string) {
 	indent := strings.Repeat(" ", 2+column+1)
 	if utf8.RuneCountInString(name) > column {
 		fmt.Fprintf(w, "  %s\n", name)
@@ -307,8 +307,8 @@ func listCommands(w io.Writer, table []*Command) {
 		by[c.Group] = append(by[c.Group], c)
 	}
 
-	if i := slices.Index(groups, Advanced); i >= 0 && by[""] != nil {
-		groups = append(slices.Delete(groups, i, i+1), Advanced)
+	if i := slices.Index(groups, AdvancedGroup); i >= 0 && by[""] != nil {
+		groups = append(slices.Delete(groups, i, i+1), AdvancedGroup)
 	}
 
 	for _, g := range groups {
@@ -318,7 +318,7 @@ func listCommands(w io.Writer, table []*Command) {
 			fmt.Fprintf(w, "\n%s:\n", g)
 		}
 		for _, c := range by[g] {
-			listed(w, c.Name, 12, c.Summary)
+			printListRow(w, c.Name, 12, c.Summary)
 		}
 	}
 }
@@ -336,11 +336,11 @@ func describeFlag(f Flag) (head, usage string) {
 	}
 
 	value, usage := valueName(f)
-	if f.initial != "" {
-		usage += " (default " + f.initial + ")"
+	if f.defaultText != "" {
+		usage += " (default " + f.defaultText + ")"
 	}
-	if f.variable != "" {
-		usage += " [$" + f.variable + "]"
+	if f.envVar != "" {
+		usage += " [$" + f.envVar + "]"
 	}
 
 	return strings.TrimSpace(strings.Join(names, ", ") + " " + value), usage

@@ -8,24 +8,24 @@ import (
 	"strings"
 )
 
-// Advanced is the Group of the subcommands that few people need. Their group's help lists them last, and without examples.
-const Advanced = "Advanced"
+// AdvancedGroup is the Group of the subcommands that few people need. Their group's help lists them last, and without examples.
+const AdvancedGroup = "Advanced"
 
 // describeCommand prints the help page of one command.
 func (a *App) describeCommand(w io.Writer, inv *invocation) {
 	io.WriteString(w, a.heading(inv)+exampleSection(a.examplesOf(inv.path)))
 	if inv.leaf.Help != "" {
-		fmt.Fprintf(w, "\n%s\n", paragraphs(inv.leaf.Help))
+		fmt.Fprintf(w, "\n%s\n", wrapParagraphs(inv.leaf.Help))
 	}
 	listCommands(w, inv.leaf.Sub)
-	listCommands(w, inv.leaf.Verbs)
+	listCommands(w, inv.leaf.OptionalSub)
 	listFlags(w, "Flags", inv.flags[len(a.Flags):])
 	if len(a.Flags) > 0 {
-		fmt.Fprintf(w, "\n%s lists the global flags.\n", a.fullHelp())
+		fmt.Fprintf(w, "\n%s lists the global flags.\n", a.fullHelpCommand())
 	}
 }
 
-func isAdvanced(c *Command) bool { return c.Group == Advanced }
+func isAdvanced(c *Command) bool { return c.Group == AdvancedGroup }
 
 func (a *App) heading(inv *invocation) string {
 	return Wrap("Usage: "+a.usageLine(inv), "    ") + "\n\n" + Wrap(upperFirst(inv.leaf.Summary)+".", "") + "\n"
@@ -42,19 +42,19 @@ func exampleSection(examples []string) string {
 	return section.String()
 }
 
-// onPage returns the flags that the help of a command lists.
-func (list Flags) onPage() Flags {
-	return slices.DeleteFunc(list.shown(), func(f Flag) bool { return f.inTopic })
+// onHelpPage returns the flags that the help of a command lists.
+func (list Flags) onHelpPage() Flags {
+	return slices.DeleteFunc(list.visible(), func(f Flag) bool { return f.inTopic })
 }
 
 // listFlags prints the flags without a subject first.
 func listFlags(w io.Writer, heading string, flags Flags) {
 	headings := []string{heading}
 	under := map[string]Flags{}
-	for _, f := range flags.onPage() {
+	for _, f := range flags.onHelpPage() {
 		own := heading
-		if f.subject != "" {
-			own += " for " + f.subject
+		if f.helpSection != "" {
+			own += " for " + f.helpSection
 		}
 		if !slices.Contains(headings, own) {
 			headings = append(headings, own)
@@ -67,7 +67,7 @@ func listFlags(w io.Writer, heading string, flags Flags) {
 			if i == 0 {
 				fmt.Fprintf(w, "\n%s:\n", own)
 			}
-			listed(w, row[0], 26, row[1])
+			printListRow(w, row[0], 26, row[1])
 		}
 	}
 }
@@ -81,15 +81,15 @@ func (list Flags) Index() (rows [][2]string) {
 	return rows
 }
 
-// Variables returns the environment variables of all flags with their descriptions, for Topic.Index. "others" has the
+// EnvVariables returns the environment variables of all flags with their descriptions, for Topic.Index. "others" has the
 // variables that belong to no flag, or that need another description.
-func (a *App) Variables(others [][2]string) [][2]string {
+func (a *App) EnvVariables(others [][2]string) [][2]string {
 	rows := slices.Clone(others)
 	add := func(flags Flags) {
 		for _, f := range flags {
-			if f.variable != "" {
+			if f.envVar != "" {
 				_, usage := valueName(f)
-				rows = append(rows, [2]string{f.variable, "--" + f.name + ": " + usage})
+				rows = append(rows, [2]string{f.envVar, "--" + f.name + ": " + usage})
 			}
 		}
 	}

@@ -9,10 +9,10 @@ func NoHeaderFlag() Flag { return Bool(new(bool), noHeaderFlag, "print the table
 // PrintList prints a list as JSON: each of its items on a line with --jsonl, and otherwise the document that has them.
 func PrintList[Document, Item any](c *Call, doc Document, items []Item) error {
 	if !c.JSONLines {
-		return c.Print(doc)
+		return c.PrintJSON(doc)
 	}
 	for _, item := range items {
-		if err := c.Print(item); err != nil {
+		if err := c.PrintJSON(item); err != nil {
 			return err
 		}
 	}

@@ -14,9 +14,9 @@ import (
 // program to document. The pages for the program and its commands go into the given manual section. Topics go
 // into section 7.
 func ManualCommand(app func() *App, section string) *Command {
-	return &Command{Name: "__manual", Args: "DIR", Summary: "write the manual pages", Min: 1, Max: 1, Hidden: true, NoConfig: true,
+	return &Command{Name: "__manual", ArgsUsage: "DIR", Summary: "write the manual pages", MinArgs: 1, MaxArgs: 1, Hidden: true, NoConfig: true,
 		Run: func(_ context.Context, c *Call) error {
-			for _, p := range app().builtIn().manual(section) {
+			for _, p := range app().withoutExternal().manPages(section) {
 				dir := filepath.Join(c.Arg(0), "man"+p.section)
 				if err := os.MkdirAll(dir, 0o755); err != nil {
 					return err
@@ -35,19 +35,19 @@ type manPage struct {
 	strings.Builder
 }
 
-func (a *App) manual(section string) (pages []*manPage) {
+func (a *App) manPages(section string) (pages []*manPage) {
 	begin := func(name, section, summary string) *manPage {
 		p := &manPage{name: name, section: section}
 		fmt.Fprintf(p, ".TH %s %s \"\" \"%s\"\n.nh\n.ad l\n.SH NAME\n%s \\- %s\n",
-			roff(strings.ToUpper(name)), section, roff(a.Name+" "+a.Version), roff(name), roff(summary))
+			escapeRoff(strings.ToUpper(name)), section, escapeRoff(a.Name+" "+a.Version), escapeRoff(name), escapeRoff(summary))
 		pages = append(pages, p)
 		return p
 	}
 
 	root := begin(a.Name, section, a.Summary)
-	root.text("SYNOPSIS", a.usageLine(&invocation{}))
-	root.commands(a.Commands)
-	root.flags("GLOBAL FLAGS", a.Flags)
+	root.addSection("SYNOPSIS", a.usageLine(&invocation{}))
+	root.addCommands(a.Commands)
+	root.addFlags("GLOBAL FLAGS", a.Flags)
 
 	for i, t := range a.Topics {
 		if i == 0 {
@@ -55,73 +55,73 @@ func (a *App) manual(section string) (pages []*manPage) {
 		}
 
 		p := begin(a.Name+"-"+t.Name, "7", t.Summary)
-		root.item(p.name+"(7)", t.Summary)
-		p.text("DESCRIPTION", t.Text)
-		if t.Index != nil && t.Entry == nil {
+		root.addItem(p.name+"(7)", t.Summary)
+		p.addSection("DESCRIPTION", t.Text)
+		if t.Index != nil && t.EntryPage == nil {
 			for _, row := range t.Index() {
-				p.item(row[0], row[1])
+				p.addItem(row[0], row[1])
 			}
 		}
 
-		p.text("SEE ALSO", a.Name+"("+section+")")
+		p.addSection("SEE ALSO", a.Name+"("+section+")")
 	}
 
 	walk(a.Commands, nil, func(path []*Command) {
 		inv, _ := a.resolve(strings.Fields(fullName(path))) // the command exists, so there is no error
 		c := inv.leaf
 		p := begin(strings.ReplaceAll(commandLine(a.Name, "", path), " ", "-"), section, c.Summary)
-		p.text("SYNOPSIS", a.usageLine(inv))
-		p.text("DESCRIPTION", upperFirst(c.Summary)+".\n\n"+strings.Trim(c.Help, "\n"))
-		p.commands(slices.Concat(c.Sub, c.Verbs))
+		p.addSection("SYNOPSIS", a.usageLine(inv))
+		p.addSection("DESCRIPTION", upperFirst(c.Summary)+".\n\n"+strings.Trim(c.Help, "\n"))
+		p.addCommands(slices.Concat(c.Sub, c.OptionalSub))
 		if examples := a.examplesOf(path); len(examples) > 0 {
-			fmt.Fprintf(p, ".SH EXAMPLES\n.nf\n%s\n.fi\n", roff(strings.Join(examples, "\n\n")))
+			fmt.Fprintf(p, ".SH EXAMPLES\n.nf\n%s\n.fi\n", escapeRoff(strings.Join(examples, "\n\n")))
 		}
-		p.flags("FLAGS", inv.flags[len(a.Flags):])
-		p.text("SEE ALSO", a.Name+"("+section+")")
+		p.addFlags("FLAGS", inv.flags[len(a.Flags):])
+		p.addSection("SEE ALSO", a.Name+"("+section+")")
 	})
 
 	return pages
 }
 
-// text adds a section. As in the help, a paragraph with an indented line keeps its line breaks.
-func (p *manPage) text(heading, text string) {
+// addSection adds a section. As in the help, a paragraph with an indented line keeps its line breaks.
+func (p *manPage) addSection(heading, text string) {
 	fmt.Fprintf(p, ".SH %s\n", heading)
-	for i, part := range strings.Split(paragraphs(text), "\n\n") {
+	for i, part := range strings.Split(wrapParagraphs(text), "\n\n") {
 		if i > 0 {
 			p.WriteString(".PP\n")
 		}
 		if strings.Contains("\n"+part, "\n ") {
-			fmt.Fprintf(p, ".nf\n%s\n.fi\n", roff(part))
+			fmt.Fprintf(p, ".nf\n%s\n.fi\n", escapeRoff(part))
 		} else {
-			fmt.Fprintln(p, roff(part))
+			fmt.Fprintln(p, escapeRoff(part))
 		}
 	}
 }
 
-func (p *manPage) item(head, text string) {
-	fmt.Fprintf(p, ".TP\n\\fB%s\\fR\n%s\n", roff(head), roff(text))
+func (p *manPage) addItem(head, text string) {
+	fmt.Fprintf(p, ".TP\n\\fB%s\\fR\n%s\n", escapeRoff(head), escapeRoff(text))
 }
 
-func (p *manPage) commands(table []*Command) {
-	for i, c := range commandWords(table) {
+func (p *manPage) addCommands(table []*Command) {
+	for i, c := range commandCandidates(table) {
 		if i == 0 {
 			p.WriteString(".SH COMMANDS\n")
 		}
-		p.item(p.name+"-"+c.Word+"("+p.section+")", c.Description)
+		p.addItem(p.name+"-"+c.Word+"("+p.section+")", c.Description)
 	}
 }
 
-func (p *manPage) flags(heading string, flags Flags) {
-	for i, f := range flags.shown() {
+func (p *manPage) addFlags(heading string, flags Flags) {
+	for i, f := range flags.visible() {
 		if i == 0 {
 			fmt.Fprintf(p, ".SH %s\n", heading)
 		}
-		p.item(describeFlag(f))
+		p.addItem(describeFlag(f))
 	}
 }
 
-// roff escapes text. Dashes and quotes stay ASCII on the page, so that people can copy the examples.
-func roff(text string) string {
+// escapeRoff escapes text. Dashes and quotes stay ASCII on the page, so that people can copy the examples.
+func escapeRoff(text string) string {
 	escapes := map[rune]string{'\\': `\e`, '-': `\-`, '\'': `\(aq`, '"': `\(dq`, '`': `\(ga`, '~': `\(ti`, '^': `\(ha`, '…': `\&...`}
 	var b strings.Builder
 	for i, r := range text {

@@ -7,14 +7,14 @@ import (
 	"sync"
 )
 
-// mention is one of the program's commands in a text.
-type mention struct {
-	at int // the offset just after the program's name
+// commandMention is one of the program's commands in a text.
+type commandMention struct {
+	nameEnd int // the offset just after the program's name
 	// words follow the name up to "--", a separator or the next mention. They may include the rest of a sentence.
 	words []string
 }
 
-func (m mention) hasFlag(name string) bool {
+func (m commandMention) hasFlag(name string) bool {
 	return slices.ContainsFunc(m.words, func(word string) bool {
 		return word == dashed(name) || strings.HasPrefix(word, dashed(name)+"=")
 	})
@@ -30,9 +30,9 @@ const punctuation = ",.:;)"
 
 var conjunctions = []string{"and", "or", "then", "with"}
 
-// mentions finds the program's commands in a hint. It skips quoted words, usage lines, the words after "--", and a
+// findMentions finds the program's commands in a hint. It skips quoted words, usage lines, the words after "--", and a
 // command's arguments, because a machine can have the program's name.
-func (a *App) mentions(text string) (found []mention) {
+func (a *App) findMentions(text string) (found []commandMention) {
 	var (
 		inMention bool // a mention began after the last separator
 		inCommand bool // its clause has not ended yet
@@ -49,7 +49,7 @@ func (a *App) mentions(text string) (found []mention) {
 		case word == "usage:", word == "--" && inMention:
 			skipping = true
 		case isName && i+1 < len(spans) && a.startsCommand(strings.TrimRight(token(i+1), punctuation)):
-			found = append(found, mention{at: spans[i][1]})
+			found = append(found, commandMention{nameEnd: spans[i][1]})
 			inMention, inCommand = true, true
 		case inMention:
 			last := &found[len(found)-1]
@@ -71,7 +71,7 @@ func (a *App) startsCommand(word string) bool {
 		name, _, _ := strings.Cut(strings.TrimLeft(word, "-"), "=")
 		return a.Flags.lookup(name) != nil
 	}
-	return word == "help" || find(a.Commands, word) != nil || a.Aliases[word] != nil
+	return word == "help" || findCommand(a.Commands, word) != nil || a.Aliases[word] != nil
 }
 
 // endsClause reports whether a sentence continues after this word, so that the next word is no argument.

@@ -6,8 +6,8 @@ import (
 	"strings"
 )
 
-// misuse rewrites a usage error from urfave/cli so that it shows flags with their usual dashes, as in --name.
-func misuse(err error, flags Flags) string {
+// rewriteUsageError rewrites a usage error from urfave/cli so that it shows flags with their usual dashes, as in --name.
+func rewriteUsageError(err error, flags Flags) string {
 	// The expressions are compiled here and not at program start, because only usage
 	// errors need them.
 	badValue := regexp.MustCompile(`^invalid (?:boolean )?value (".*") for (?:flag )?-([^ :]+): (.*)$`)
@@ -16,9 +16,9 @@ func misuse(err error, flags Flags) string {
 
 	wrong := func(shown, value, name, why string) string {
 		if why != "parse error" && why != "value out of range" && !strings.HasPrefix(why, "strconv.") {
-			return unfit(shown, why)
+			return invalidValueMessage(shown, why)
 		}
-		return fmt.Sprintf("%s takes %s, not %s", shown, wanted(flags.lookup(name)), value)
+		return fmt.Sprintf("%s takes %s, not %s", shown, describeValidValues(flags.lookup(name)), value)
 	}
 
 	if m := badValue.FindStringSubmatch(text); m != nil {
@@ -39,17 +39,17 @@ func dashed(name string) string {
 	return "--" + name
 }
 
-// unfit formats the error message for an invalid value. "shown" names the flag, environment variable or
+// invalidValueMessage formats the error message for an invalid value. "shown" names the flag, environment variable or
 // configuration key that supplied the value.
-func unfit(shown, why string) string {
-	if strings.HasPrefix(why, choosing) {
+func invalidValueMessage(shown, why string) string {
+	if strings.HasPrefix(why, choiceErrorPrefix) {
 		return shown + " " + why
 	}
 	return shown + ": " + why
 }
 
-// wanted describes the values that a flag accepts.
-func wanted(f *Flag) string {
+// describeValidValues describes the values that a flag accepts.
+func describeValidValues(f *Flag) string {
 	switch f.kind {
 	case boolFlag:
 		return "true or false"
@@ -59,8 +59,8 @@ func wanted(f *Flag) string {
 	return "another value"
 }
 
-// are returns a list of names with the right verb, such as "A is" or "A and B are".
-func are(names []string) string {
+// joinWithIsOrAre returns a list of names with the right verb, such as "A is" or "A and B are".
+func joinWithIsOrAre(names []string) string {
 	last := len(names) - 1
 	if last == 0 {
 		return names[0] + " is"
@@ -71,19 +71,19 @@ func are(names []string) string {
 // describeArgCount returns the message for too few or too many arguments.
 func describeArgCount(args []string, c *Command) string {
 	n := len(args)
-	switch names := required(c.Args); {
-	case n < c.Min && len(names) >= c.Min:
-		return are(names[n:c.Min]) + " missing"
-	case n < c.Min:
-		return fmt.Sprintf("too few arguments: %d given, %d required", n, c.Min)
+	switch names := requiredArgNames(c.ArgsUsage); {
+	case n < c.MinArgs && len(names) >= c.MinArgs:
+		return joinWithIsOrAre(names[n:c.MinArgs]) + " missing"
+	case n < c.MinArgs:
+		return fmt.Sprintf("too few arguments: %d given, %d required", n, c.MinArgs)
 	default:
 		password := regexp.MustCompile(`(://[^:/@]*:).*@`) // matches the password in a URL
-		return fmt.Sprintf("unexpected argument %q", password.ReplaceAllString(args[c.Max], "${1}xxxxx@"))
+		return fmt.Sprintf("unexpected argument %q", password.ReplaceAllString(args[c.MaxArgs], "${1}xxxxx@"))
 	}
 }
 
-// required returns the names of the required arguments in a usage line.
-func required(usage string) (names []string) {
+// requiredArgNames returns the names of the required arguments in a usage line.
+func requiredArgNames(usage string) (names []string) {
 	for _, word := range strings.Fields(usage) {
 		word = strings.TrimSuffix(word, "…")
 		if i := strings.LastIndexByte(word, ']'); i >= 0 {

@@ -24,8 +24,8 @@ func synonym(word string, names []string) string {
 	return ""
 }
 
-// destructive lists the names of commands that remove something, or interrupt work.
-var destructive = []string{
+// destructiveCommands lists the names of commands that remove something, or interrupt work.
+var destructiveCommands = []string{
 	"back", "cancel", "clean", "delete", "deny", "drain", "forget", "free", "kill", "lock", "logout", "restart", "retire", "rm", "rollback",
 	"stop", "uninstall", "unlink",
 }
@@ -33,13 +33,13 @@ var destructive = []string{
 // isRiskyGuess reports whether a name is destructive, and the word may mean something else. Short names are one letter
 // away from harmless words, as "stop" is from "top".
 func isRiskyGuess(word, name string) bool {
-	isClearTypo := len(name) >= 6 && distance(word, name) == 1
-	return slices.Contains(destructive, name) && !isClearTypo
+	isClearTypo := len(name) >= 6 && editDistance(word, name) == 1
+	return slices.Contains(destructiveCommands, name) && !isClearTypo
 }
 
-// meant suggests corrections for an unknown command or flag, as in "did you mean ls?". It returns "" if no
+// didYouMean suggests corrections for an unknown command or flag, as in "did you mean ls?". It returns "" if no
 // name is similar.
-func meant(word string, names []string, show func(name string) string) string {
+func didYouMean(word string, names []string, show func(name string) string) string {
 	near := slices.DeleteFunc(Nearest(word, names), func(name string) bool { return isRiskyGuess(word, name) })
 	if same := synonym(word, names); same != "" {
 		near = []string{same}
@@ -53,8 +53,8 @@ func meant(word string, names []string, show func(name string) string) string {
 	return "did you mean " + strings.Join(near, " or ") + "?"
 }
 
-// maxNear is the maximum number of names in a hint.
-const maxNear = 3
+// maxSuggestions is the maximum number of names in a hint.
+const maxSuggestions = 3
 
 // Nearest returns the names that are closest to a mistyped word. The edit distance can be up to a third of the
 // word's length.
@@ -62,7 +62,7 @@ func Nearest(word string, names []string) []string {
 	best := max(1, len(word)/3) + 1
 	var near []string
 	for _, n := range names {
-		d := distance(word, n)
+		d := editDistance(word, n)
 		if d < best {
 			best, near = d, nil
 		}
@@ -73,12 +73,12 @@ func Nearest(word string, names []string) []string {
 
 	slices.Sort(near)
 	near = slices.Compact(near)
-	return near[:min(len(near), maxNear)]
+	return near[:min(len(near), maxSuggestions)]
 }
 
-// distance returns how many letters must be inserted, deleted, replaced or swapped with
+// editDistance returns how many letters must be inserted, deleted, replaced or swapped with
 // their neighbor to turn a into b (optimal string alignment).
-func distance(a, b string) int {
+func editDistance(a, b string) int {
 	if len(a) > 64 || len(b) > 64 {
 		return 64
 	}
@@ -120,7 +120,7 @@ func shownNames(table []*Command) (names []string) {
 
 // flagNames returns the long names of the flags that appear in the help.
 func flagNames(flags Flags) (names []string) {
-	for _, f := range flags.shown() {
+	for _, f := range flags.visible() {
 		for _, n := range f.names() {
 			if len(n) > 1 {
 				names = append(names, n)

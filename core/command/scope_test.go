@@ -20,11 +20,11 @@ func scopedApp(run func(context.Context, *Call) error) *App {
 		Flags:  func(*Call) []TypedFlag { return []TypedFlag{{Name: "plane", Value: plane}} },
 		Exempt: func(words []string) bool { return words[0] == "login" },
 	}
-	app.Guesses = map[string]remedy.Step{"ls --all": remedy.Fix("to list everything").WithLine("t ls")}
+	app.UnknownCommandHints = map[string]remedy.Step{"ls --all": remedy.Fix("to list everything").WithCommandLine("t ls")}
 	for _, name := range []string{"ls", "login", "rename", "web"} {
 		app.Commands = append(app.Commands, &Command{Name: name, Flags: JSONFlags(false), Run: run})
 	}
-	app.Commands = append(app.Commands, &Command{Name: "exec", Max: 1, Rest: RestRequired, Run: run})
+	app.Commands = append(app.Commands, &Command{Name: "exec", MaxArgs: 1, Rest: RestRequired, Run: run})
 	return app
 }
 
@@ -41,7 +41,7 @@ func withFlag(marked string) string { return strings.ReplaceAll(marked, "@", " -
 
 func scoped(text string) (result string) {
 	printedBy("t ls", func(c *Call) error {
-		result = c.Stdout.Scoped(text)
+		result = c.Stdout.AddScopeFlags(text)
 		return nil
 	})
 	return result
@@ -100,14 +100,14 @@ func TestWaysToPrintACommand(t *testing.T) {
 	}{
 		{"Printf", "t@ ls", func(c *Call) { c.Stdout.Printf("%s", "t ls") }},
 		{"Notef", "t@ ls\n", func(c *Call) { c.Notef("t %s", "ls") }},
-		{"Through", "t@ ls", func(c *Call) { c.Stdout.Plain().Through(c.Stderr.Raw()).Printf("t ls") }},
+		{"Through", "t@ ls", func(c *Call) { c.Stdout.WithoutJSON().WithWriter(c.Stderr.Raw()).Printf("t ls") }},
 		{"Verbatim", "t ls ' | t@ ls '", func(c *Call) { c.Stdout.Printf("%-7s| t ls '", printable.Verbatim("t ls '")) }},
 		{"mark in an argument", printable.Line("\x00") + " t@ ls", func(c *Call) { c.Stdout.Printf("%s t ls", verbatimMark) }},
 		{"error", "t ls; t@ ls", func(c *Call) { c.Stdout.Printf("%v; t ls", errors.New("t ls")) }},
 		{"Paragraph", "a\n t@ ls", func(c *Call) { c.Stdout.Printf("%s", Paragraph{Text: "a\nt ls", Indent: " "}) }},
 		{"verbatim Paragraph", "a\nt ls", func(c *Call) { c.Stdout.Printf("%s", Paragraph{Text: "a\nt ls", Verbatim: true}) }},
 		{"table", "t ls\n", func(c *Call) { c.Stdout.Columns([][]string{{"t ls"}}) }},
-		{"remote output", "t ls\n", func(c *Call) { io.WriteString(c.Stdout.Lines(), "t ls\n") }},
+		{"remote output", "t ls\n", func(c *Call) { io.WriteString(c.Stdout.ProgramOutputWriter(), "t ls\n") }},
 	} {
 		t.Run(row.name, func(t *testing.T) {
 			got := printedBy("t ls", func(c *Call) error {

@@ -24,7 +24,7 @@ var hintFields = map[string][]string{
 // WriteJSON is like the function WriteJSON, but the document's hints get the flags of App.Scope. It writes to w, which
 // leads to t's stream.
 func (t *Text) WriteJSON(w io.Writer, doc any, indent bool) error {
-	return encodeJSON(scopedJSONWriter{t, printable.Lines(w)}, doc, indent)
+	return encodeJSON(scopedJSONWriter{t, printable.NewWriter(w)}, doc, indent)
 }
 
 // scopedJSONWriter expects a whole document in each write, as from a json.Encoder.
@@ -40,7 +40,7 @@ func (s scopedJSONWriter) Write(doc []byte) (int, error) {
 	return len(doc), nil
 }
 
-// ScopedJSON applies Scoped to the hints of an encoded document, and keeps all other bytes. If no hint changes, it returns
+// ScopedJSON applies AddScopeFlags to the hints of an encoded document, and keeps all other bytes. If no hint changes, it returns
 // doc itself.
 func (t *Text) ScopedJSON(doc []byte) []byte {
 	if t.scope == nil || !bytes.Contains(doc, []byte(t.scope.app.Name+" ")) || len(t.scope.flags()) == 0 {
@@ -49,23 +49,23 @@ func (t *Text) ScopedJSON(doc []byte) []byte {
 
 	r := &hintRewriter{text: t, doc: doc, dec: json.NewDecoder(bytes.NewReader(doc))}
 	r.dec.UseNumber()
-	if err := r.value("", ""); err != nil || r.copied == 0 {
+	if err := r.rewriteValue("", ""); err != nil || r.copiedBytes == 0 {
 		return doc
 	}
-	r.out.Write(doc[r.copied:])
+	r.out.Write(doc[r.copiedBytes:])
 	return r.out.Bytes()
 }
 
 type hintRewriter struct {
-	text   *Text
-	doc    []byte
-	dec    *json.Decoder
-	out    bytes.Buffer
-	copied int // how much of doc is in out
+	text        *Text
+	doc         []byte
+	dec         *json.Decoder
+	out         bytes.Buffer
+	copiedBytes int // how much of doc is in out
 }
 
-// value reads the value of a field. The elements of an array count as values of the array's field.
-func (r *hintRewriter) value(parent, field string) error {
+// rewriteValue reads the value of a field. The elements of an array count as values of the array's field.
+func (r *hintRewriter) rewriteValue(parent, field string) error {
 	start := int(r.dec.InputOffset())
 	token, err := r.dec.Token()
 	if err != nil {
@@ -81,9 +81,9 @@ func (r *hintRewriter) value(parent, field string) error {
 
 	for r.dec.More() {
 		if token == json.Delim('[') {
-			err = r.value(parent, field)
+			err = r.rewriteValue(parent, field)
 		} else {
-			err = r.member(field)
+			err = r.rewriteField(field)
 		}
 		if err != nil {
 			return err
@@ -94,25 +94,25 @@ func (r *hintRewriter) value(parent, field string) error {
 	return err
 }
 
-func (r *hintRewriter) member(parent string) error {
+func (r *hintRewriter) rewriteField(parent string) error {
 	key, err := r.dec.Token()
 	if err != nil {
 		return err
 	}
 	field, _ := key.(string)
-	return r.value(parent, field)
+	return r.rewriteValue(parent, field)
 }
 
 // replace rewrites the string that the decoder has just read. Its opening quote is the first one after "start".
 func (r *hintRewriter) replace(start int, hint string) error {
-	scoped := r.text.Scoped(hint)
+	scoped := r.text.AddScopeFlags(hint)
 	if scoped == hint {
 		return nil
 	}
 
 	start += bytes.IndexByte(r.doc[start:], '"')
-	r.out.Write(r.doc[r.copied:start])
-	r.copied = int(r.dec.InputOffset())
+	r.out.Write(r.doc[r.copiedBytes:start])
+	r.copiedBytes = int(r.dec.InputOffset())
 	if err := encodeJSON(&r.out, scoped, false); err != nil {
 		return err
 	}

@@ -6,14 +6,14 @@ import (
 	"strings"
 )
 
-// Share is a number of machines, or a percentage of them. The zero value is the number 0.
-type Share struct {
+// CountOrPercent is a number of machines, or a percentage of them. The zero value is the number 0.
+type CountOrPercent struct {
 	N       int
 	Percent bool
 }
 
 // Of returns the number that the share stands for. A percentage is rounded down, but to at least 1.
-func (s Share) Of(total int) int {
+func (s CountOrPercent) Of(total int) int {
 	if !s.Percent {
 		return s.N
 	}
@@ -21,7 +21,7 @@ func (s Share) Of(total int) int {
 }
 
 // Set parses a whole number, or a percentage from 1% to 100%.
-func (s *Share) Set(v string) error {
+func (s *CountOrPercent) Set(v string) error {
 	digits, percent := strings.CutSuffix(v, "%")
 	base := 0 // as for an Int flag
 	if percent {
@@ -31,12 +31,12 @@ func (s *Share) Set(v string) error {
 	if err != nil || (percent && (n < 1 || n > 100)) {
 		return fmt.Errorf("%q is neither a whole number nor a percentage from 1%% to 100%%", v)
 	}
-	*s = Share{int(n), percent}
+	*s = CountOrPercent{int(n), percent}
 	return nil
 }
 
 // String returns "" for the zero value.
-func (s *Share) String() string {
+func (s *CountOrPercent) String() string {
 	if s.Percent {
 		return strconv.Itoa(s.N) + "%"
 	}

@@ -25,20 +25,20 @@ var (
 // the hidden __complete command (see CompleteCommand).
 func CompletionCommand(group string) *Command {
 	return &Command{
-		Name:     "completion",
-		Group:    group,
-		Args:     "SHELL",
-		Summary:  "print the completion script for bash, zsh or fish",
-		Min:      1,
-		Max:      1,
-		NoConfig: true,
-		Help:     "If you installed fleet from a package or with make install, your shell already finds the script. Otherwise, load the script in your shell's startup file.",
+		Name:      "completion",
+		Group:     group,
+		ArgsUsage: "SHELL",
+		Summary:   "print the completion script for bash, zsh or fish",
+		MinArgs:   1,
+		MaxArgs:   1,
+		NoConfig:  true,
+		Help:      "If you installed fleet from a package or with make install, your shell already finds the script. Otherwise, load the script in your shell's startup file.",
 		Run: func(_ context.Context, c *Call) error {
 			script, ok := map[string]string{"bash": bashScript, "zsh": zshScript, "fish": fishScript}[c.Arg(0)]
 			if !ok {
 				return fault.Usagef("SHELL must be bash, zsh or fish, not %q", c.Arg(0))
 			}
-			_, err := io.WriteString(c.Stdout.Raw(), strings.ReplaceAll(script, "PROGRAM", c.app))
+			_, err := io.WriteString(c.Stdout.Raw(), strings.ReplaceAll(script, "PROGRAM", c.appName))
 			return err
 		},
 	}
@@ -54,9 +54,9 @@ func CompletionCommand(group string) *Command {
 // "words". Each further line is a candidate. In the first form, a tab and a description follow the
 // candidate, and the shell quotes it. In the second form, the line is the quoted replacement of TAIL.
 func CompleteCommand(app func() *App, with Completer) *Command {
-	return &Command{Name: "__complete", Summary: "complete a command line", Hidden: true, Raw: func(ctx context.Context, std IO, args []string) int {
+	return &Command{Name: "__complete", Summary: "complete a command line", Hidden: true, RunRaw: func(ctx context.Context, std IO, args []string) int {
 		var words []string
-		format := func(c Candidate) string { return c.Word + "\t" + printable.Fit(c.Description, Width) + "\n" }
+		format := func(c Candidate) string { return c.Word + "\t" + printable.Truncate(c.Description, Width) + "\n" }
 		switch {
 		case len(args) > 1 && args[0] == "words":
 			words = args[1:]
@@ -64,7 +64,7 @@ func CompleteCommand(app func() *App, with Completer) *Command {
 			words, _ = splitLine(args[1])
 			words = words[1:]
 			kept, quote := splitLine(strings.TrimSuffix(args[1], args[2]))
-			format = func(c Candidate) string { return bashLine(c.Word, kept[len(kept)-1], quote) }
+			format = func(c Candidate) string { return quoteForBash(c.Word, kept[len(kept)-1], quote) }
 		}
 
 		if len(words) == 0 {
@@ -73,11 +73,11 @@ func CompleteCommand(app func() *App, with Completer) *Command {
 
 		c := app().complete(ctx, with, std, words)
 		lines := []string{"words\n"}
-		if c.files {
+		if c.completesFiles {
 			lines[0] = "files\n"
 		}
 
-		for _, f := range c.found {
+		for _, f := range c.candidates {
 			lines = append(lines, format(f))
 		}
 
@@ -129,11 +129,11 @@ func splitLine(line string) (words []string, quote byte) {
 	return append(words, string(word)), quote
 }
 
-// bashLine quotes a candidate for bash, which inserts the text unchanged. "kept" is the start of the word,
+// quoteForBash quotes a candidate for bash, which inserts the text unchanged. "kept" is the start of the word,
 // which bash leaves in place. "quote" is the unclosed quotation mark in that part, if any. Inside quotes,
-// readline adds and removes quotation marks by itself, so bashLine returns "" for a candidate that would need
+// readline adds and removes quotation marks by itself, so quoteForBash returns "" for a candidate that would need
 // further quoting there.
-func bashLine(candidate, kept string, quote byte) string {
+func quoteForBash(candidate, kept string, quote byte) string {
 	rest, ok := strings.CutPrefix(candidate, kept)
 	switch {
 	case !ok, quote == '\'' && strings.Contains(rest, "'"), quote == '"' && strings.ContainsAny(rest, `"$!`):
@@ -144,7 +144,7 @@ func bashLine(candidate, kept string, quote byte) string {
 
 	var b strings.Builder
 	for _, r := range rest {
-		if r < utf8.RuneSelf && !printable.PlainInShell(r) {
+		if r < utf8.RuneSelf && !printable.IsShellSafe(r) {
 			b.WriteByte('\\')
 		}
 		b.WriteRune(r)

@@ -17,8 +17,8 @@ func (f Flag) OnInStrict() Flag {
 	return f
 }
 
-// AlwaysLists reports whether a command that accepts several machines must treat one machine as a list of one.
-func (c *Call) AlwaysLists() bool { return c.Strict && c.WantsJSON() }
+// AlwaysPrintsList reports whether a command that accepts several machines must treat one machine as a list of one.
+func (c *Call) AlwaysPrintsList() bool { return c.Strict && c.WantsJSON() }
 
 // applyStrict completes the parsed flags: it reads the variable of --strict, and turns on the flags that strict mode implies.
 func (inv *invocation) applyStrict(set *flag.FlagSet, sources map[string]Source, getenv func(string) string) error {
@@ -29,10 +29,10 @@ func (inv *invocation) applyStrict(set *flag.FlagSet, sources map[string]Source,
 
 	value := set.Lookup(strictFlag).Value
 	if getenv != nil && sources[strictFlag] == FromDefault {
-		if text := getenv(strict.variable); text != "" {
+		if text := getenv(strict.envVar); text != "" {
 			sources[strictFlag] = FromVariable
 			if value.Set(text) != nil {
-				return fmt.Errorf("%s must be 1 or 0, not %q", strict.variable, text)
+				return fmt.Errorf("%s must be 1 or 0, not %q", strict.envVar, text)
 			}
 		}
 	}

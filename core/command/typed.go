@@ -13,9 +13,9 @@ type Terminal struct {
 	io.Closer
 }
 
-// TerminalOfTypedCommand opens the terminal if this process is a foreground job of an interactive shell, and otherwise returns
+// OpenForegroundTerminal opens the terminal if this process is a foreground job of an interactive shell, and otherwise returns
 // nil. Such a shell gives each job a process group, while the commands of a script share the script's group.
-func TerminalOfTypedCommand() *Terminal {
+func OpenForegroundTerminal() *Terminal {
 	group := unix.Getpgrp()
 	session, _ := unix.Getsid(0)
 	parentSession, _ := unix.Getsid(os.Getppid())

@@ -24,50 +24,50 @@ func (inv *invocation) parseFlags(getenv func(string) string) (values *cli.Conte
 	sources = map[string]Source{}
 	for _, f := range inv.flags {
 		if f.kind == stringsFlag {
-			set.Var(&list{keepSpace: f.keepSpace}, f.name, "")
+			set.Var(&stringsValue{keepSpace: f.keepSpace}, f.name, "")
 			continue
 		}
-		defined := f.define()
+		defined := f.toCLIFlag()
 		if err := defined.Apply(set); err != nil {
-			return nil, nil, errors.New(misuse(err, inv.flags))
+			return nil, nil, errors.New(rewriteUsageError(err, inv.flags))
 		}
 		if defined.IsSet() {
 			sources[f.name] = FromVariable
 		}
 	}
 
-	if err := set.Parse(inv.normal); err != nil {
-		return nil, nil, errors.New(misuse(err, inv.flags))
+	if err := set.Parse(inv.normalizedFlags); err != nil {
+		return nil, nil, errors.New(rewriteUsageError(err, inv.flags))
 	}
 
 	set.Visit(func(f *flag.Flag) { sources[f.Name] = FromCommandLine })
 	return cli.NewContext(nil, set, nil), sources, inv.applyStrict(set, sources, getenv)
 }
 
-// define returns the flag as urfave/cli declares it. It has no alias, because resolve has replaced aliases already.
-func (f *Flag) define() cli.Flag {
+// toCLIFlag returns the flag as urfave/cli declares it. It has no alias, because resolve has replaced aliases already.
+func (f *Flag) toCLIFlag() cli.Flag {
 	var variables []string
-	if f.variable != "" && f.name != strictFlag {
-		variables = []string{f.variable}
+	if f.envVar != "" && f.name != strictFlag {
+		variables = []string{f.envVar}
 	}
 
 	switch f.kind {
 	case boolFlag:
 		return &cli.BoolFlag{Name: f.name, EnvVars: variables}
 	case intFlag:
-		initial, _ := strconv.ParseInt(f.initial, 10, 64) // "" means 0
+		initial, _ := strconv.ParseInt(f.defaultText, 10, 64) // "" means 0
 		return &cli.Int64Flag{Name: f.name, EnvVars: variables, Value: initial}
 	case shareFlag:
-		initial, _ := strconv.Atoi(f.initial) // "" stands for 0
-		return &cli.GenericFlag{Name: f.name, EnvVars: variables, Value: &Share{N: initial}}
+		initial, _ := strconv.Atoi(f.defaultText) // "" stands for 0
+		return &cli.GenericFlag{Name: f.name, EnvVars: variables, Value: &CountOrPercent{N: initial}}
 	case durationFlag:
-		initial, _ := span.Parse(f.initial) // "" means 0
-		return &cli.GenericFlag{Name: f.name, EnvVars: variables, Value: &spanValue{initial}}
+		initial, _ := span.Parse(f.defaultText) // "" means 0
+		return &cli.GenericFlag{Name: f.name, EnvVars: variables, Value: &durationValue{initial}}
 	case choiceFlag:
-		return &cli.GenericFlag{Name: f.name, EnvVars: variables, Value: &choice{f.initial, f.allowed}}
+		return &cli.GenericFlag{Name: f.name, EnvVars: variables, Value: &choice{f.defaultText, f.allowed}}
 	}
 
-	return &cli.StringFlag{Name: f.name, EnvVars: variables, Value: f.initial}
+	return &cli.StringFlag{Name: f.name, EnvVars: variables, Value: f.defaultText}
 }
 
 // formatInt returns a default as the help shows it. The help does not show 0.
@@ -78,14 +78,14 @@ func formatInt(n int64) string {
 	return strconv.FormatInt(n, 10)
 }
 
-// list is the value of a Strings flag. Unlike the library's own value, it does not split at commas. It has no default
+// stringsValue is the value of a Strings flag. Unlike the library's own value, it does not split at commas. It has no default
 // and reads no environment variable.
-type list struct {
+type stringsValue struct {
 	values    []string
 	keepSpace bool
 }
 
-func (l *list) Set(value string) error {
+func (l *stringsValue) Set(value string) error {
 	if !l.keepSpace {
 		value = strings.TrimSpace(value)
 	}
@@ -93,8 +93,8 @@ func (l *list) Set(value string) error {
 	return nil
 }
 
-func (l *list) String() string { return strings.Join(l.values, " ") }
-func (l *list) Get() any       { return l.values }
+func (l *stringsValue) String() string { return strings.Join(l.values, " ") }
+func (l *stringsValue) Get() any       { return l.values }
 
 // Source says where the value of a flag comes from.
 type Source int
@@ -112,19 +112,19 @@ const (
 // lacks one of the flags, its variable stays as it is.
 func (c *Call) Bind(flags Flags) {
 	for _, f := range flags {
-		if c.line == nil || !c.line.flags.has(f.name) {
+		if c.invocation == nil || !c.invocation.flags.has(f.name) {
 			continue
 		}
 
-		f.store(c.values)
-		if f.set != nil {
-			*f.set = c.sources[f.name] >= FromConfig
+		f.storeValue(c.flagValues)
+		if f.setAnywhere != nil {
+			*f.setAnywhere = c.flagSources[f.name] >= FromConfig
 		}
-		if f.given != nil {
-			*f.given = c.sources[f.name] >= FromVariable
+		if f.setOutsideConfig != nil {
+			*f.setOutsideConfig = c.flagSources[f.name] >= FromVariable
 		}
-		if f.typed != nil {
-			*f.typed = c.sources[f.name] == FromCommandLine
+		if f.setOnCommandLine != nil {
+			*f.setOnCommandLine = c.flagSources[f.name] == FromCommandLine
 		}
 	}
 }
@@ -141,7 +141,7 @@ type Setting struct {
 func (c *Call) Settings(flags Flags) []Setting {
 	all := make([]Setting, len(flags))
 	for i, f := range flags {
-		all[i] = Setting{Flag: f.name, Variable: f.variable, Value: c.values.String(f.name), Source: c.sources[f.name]}
+		all[i] = Setting{Flag: f.name, Variable: f.envVar, Value: c.flagValues.String(f.name), Source: c.flagSources[f.name]}
 	}
 	return all
 }
@@ -149,7 +149,7 @@ func (c *Call) Settings(flags Flags) []Setting {
 // FirstGiven returns the first of the flags that the command line or the environment sets, as in "--name". It
 // returns "" if there is none.
 func (c *Call) FirstGiven(flags Flags) string {
-	i := slices.IndexFunc(flags, func(f Flag) bool { return c.sources[f.name] >= FromVariable })
+	i := slices.IndexFunc(flags, func(f Flag) bool { return c.flagSources[f.name] >= FromVariable })
 	if i < 0 {
 		return ""
 	}

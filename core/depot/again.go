@@ -13,7 +13,7 @@ import (
 // OfferAgain returns what an order in a new reservation must say about the files that SendFiles has uploaded, or ErrMissing. It
 // uploads at most an index, because the URLs of a bucket end with their reservation.
 func OfferAgain(ctx context.Context, storage Storage, reservation Reservation, route Route, files wire.OrderFiles) (*wire.OrderFiles, error) {
-	key, err := ParseKey(secret.Of(files.Key))
+	key, err := ParseKey(secret.FromString(files.Key))
 	if err != nil {
 		return nil, err
 	}

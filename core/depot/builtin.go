@@ -73,7 +73,7 @@ func (b BuiltIn) requestReservation(ctx context.Context, path string, need Need)
 		return SignedReservation{}, errors.New("the depot returned an invalid storage reservation")
 	}
 
-	return SignedReservation{secret.Of(string(signed))}, nil
+	return SignedReservation{secret.FromString(string(signed))}, nil
 }
 
 // SendTeam gives the depot a team's list. sign() signs a message in wire.NamespaceDepotTeam.

@@ -32,7 +32,7 @@ func FuzzParsePart(f *testing.F) {
 }
 
 func FuzzCheckToken(f *testing.F) {
-	key := secret.Of("the depot's secret")
+	key := secret.FromString("the depot's secret")
 	slot := SlotOf("audience", "machine", "order", time.Unix(1, 0))
 	valid := signReservation(key, "100,200,SHA256:x,NONCE").Token(slot).Reveal()
 	f.Add(valid)
@@ -40,7 +40,7 @@ func FuzzCheckToken(f *testing.F) {
 	f.Add(signReservation(key, "100,200,SHA256:x,NONCE").Secret().Reveal())
 
 	f.Fuzz(func(t *testing.T, text string) {
-		token := secret.Of(text)
+		token := secret.FromString(text)
 		if _, accepted := CheckToken(key, token, slot.name); accepted != (token.Reveal() == valid) {
 			t.Errorf("%q: accepted is %v", text, accepted)
 		}

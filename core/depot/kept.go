@@ -79,7 +79,7 @@ func KeepFiles(ctx context.Context, shelf Shelf, reservation Reservation, prefix
 
 // Offer uploads an index with URLs to the archive and its patches, and returns what an order must say about it.
 func (k *KeptFiles) Offer(ctx context.Context, shelf Shelf, reservation Reservation, route Route, patches []*KeptPatch) (*wire.OrderFiles, error) {
-	key, err := ParseKey(secret.Of(k.Key))
+	key, err := ParseKey(secret.FromString(k.Key))
 	if err != nil {
 		return nil, err
 	}
@@ -116,7 +116,7 @@ func (k *KeptFiles) withURLs(shelf Shelf, reservation Reservation) (*Offer, erro
 // Open returns the archive. The reader verifies each object, and at the end the digest that machines trust for a patch.
 func (k *KeptFiles) Open(ctx context.Context, shelf Shelf) io.Reader {
 	return &pieceReader{files: k, whole: sha256.New(), fetch: func(number int) ([]byte, error) {
-		key, err := ParseKey(secret.Of(k.Key))
+		key, err := ParseKey(secret.FromString(k.Key))
 		if err != nil {
 			return nil, err
 		}

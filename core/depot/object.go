@@ -40,7 +40,7 @@ func SlotOf(audience, machine, order string, expiresAt time.Time) Slot {
 	expires := strconv.FormatInt(expiresAt.Unix(), 10)
 	return Slot{
 		name: derive(audience, "depot name", machine, order, expires),
-		key:  secret.Of(derive(audience, "depot key", machine, order, expires)),
+		key:  secret.FromString(derive(audience, "depot key", machine, order, expires)),
 	}
 }
 
@@ -213,7 +213,7 @@ func ParseKey(s secret.Text) (*Key, error) {
 }
 
 // Secret returns the private key, for storage in a private file.
-func (k *Key) Secret() secret.Text { return secret.Of(k.identity.String()) }
+func (k *Key) Secret() secret.Text { return secret.FromString(k.identity.String()) }
 
 // Reader returns the public key, for wire.OrderDepot.Readers.
 func (k *Key) Reader() string { return k.identity.Recipient().String() }

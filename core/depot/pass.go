@@ -109,7 +109,7 @@ func (p *Pass) renew(ctx context.Context, c *Client) error {
 		return errors.New("the depot returned an invalid read pass")
 	}
 
-	p.Token = secret.Of(string(token))
+	p.Token = secret.FromString(string(token))
 	return p.Keep(p.Token)
 }
 

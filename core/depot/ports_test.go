@@ -239,7 +239,7 @@ func TestBothPortsGoThroughProxy(t *testing.T) {
 	} {
 		synctest.Test(t, func(t *testing.T) {
 			h := newTwoPorts(t, c.own, c.plane, CertificateName)
-			route := Route{Proxy: proxy.Setting{URL: secret.Of("http://proxy.invalid")}}
+			route := Route{Proxy: proxy.Setting{URL: secret.FromString("http://proxy.invalid")}}
 			if _, err := h.ask(t, route, serveOnPipes(t, nil, h.connect).dial); (err == nil) != c.works || ProxyForbids(err) != c.forbids {
 				t.Errorf("%+v: got %v", c, err)
 			}

@@ -85,7 +85,7 @@ func (u upgraded) Read(p []byte) (int, error) { return u.body.Read(p) }
 func Arrive(ctx context.Context, place wire.RelayPlace, as Party, route Route) (*Waiting, error) {
 	c := NewClient(place.URL, place.Pin, route)
 	defer c.Close()
-	return c.arrive(ctx, place.Name, as, secret.Of(place.Token))
+	return c.arrive(ctx, place.Name, as, secret.FromString(place.Token))
 }
 
 func (c *Client) arrive(ctx context.Context, place string, as Party, token secret.Text) (*Waiting, error) {

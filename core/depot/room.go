@@ -68,7 +68,7 @@ func NewSignedReservation(depotSecret secret.Text, t Terms) SignedReservation {
 }
 
 func signReservation(depotSecret secret.Text, terms string) SignedReservation {
-	return SignedReservation{secret.Of(terms + "." + derive(depotSecret.Reveal(), "room", terms))}
+	return SignedReservation{secret.FromString(terms + "." + derive(depotSecret.Reveal(), "room", terms))}
 }
 
 // Secret returns the reservation's text.
@@ -79,7 +79,7 @@ func (r SignedReservation) Token(slot Slot) secret.Text { return r.token(slot.na
 
 func (r SignedReservation) token(slot string) secret.Text {
 	terms, key, _ := strings.Cut(r.text.Reveal(), ".")
-	return secret.Of(terms + "." + derive(key, "slot", slot))
+	return secret.FromString(terms + "." + derive(key, "slot", slot))
 }
 
 // CheckToken is called by the depot. It returns the terms of a token if the token is for the slot with this name. The

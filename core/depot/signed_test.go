@@ -11,8 +11,8 @@ import (
 
 func TestAddressDoesNotSufficeToWriteSignedOutput(t *testing.T) {
 	reader, _ := NewKey()
-	machine, _ := machinekey.Derive(secret.Of("machine"), "one")
-	other, _ := machinekey.Derive(secret.Of("other"), "one")
+	machine, _ := machinekey.Derive(secret.FromString("machine"), "one")
+	other, _ := machinekey.Derive(secret.FromString("other"), "one")
 
 	o := Object{Slot: SlotOf("audience", "m_1", "job", time.Unix(1e9, 0)), Stream: Output}
 	for name, c := range map[string]struct {

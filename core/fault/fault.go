@@ -95,14 +95,14 @@ func SuggestedBy(who, text string) string {
 	return who + " suggests: " + text
 }
 
-// ForMachine puts a machine's name, quoted for the shell, in place of the word MACHINE in the commands of a hint.
+// FillMachineName puts a machine's name, quoted for the shell, in place of the word MACHINE in the commands of a hint.
 // A machine writes this word because it may not know its current name.
-func ForMachine(hint, quotedName string) string {
+func FillMachineName(hint, quotedName string) string {
 	return strings.ReplaceAll(hint, " MACHINE", " "+quotedName)
 }
 
-// ExplainHost says what the word HOST stands for, if a remedy has it.
-func ExplainHost(remedy string) string {
+// ExplainHostPlaceholder says what the word HOST stands for, if a remedy has it.
+func ExplainHostPlaceholder(remedy string) string {
 	if !strings.Contains(remedy, " HOST") {
 		return remedy
 	}

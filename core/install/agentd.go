@@ -67,7 +67,7 @@ func (e *Env) agentdScript(ctx context.Context, l sshlink.Link, open opener, bod
 		}
 	}
 
-	res, err := m.inst.Remote.Script(ctx, withSecret(hostshell.Script{Args: append([]string{m.inst.Dirs.Data}, args...), Body: `
+	res, err := m.inst.Remote.RunScript(ctx, withSecret(hostshell.Script{Args: append([]string{m.inst.Dirs.Data}, args...), Body: `
 data=$1
 shift
 ` + body}, in))
@@ -75,9 +75,9 @@ shift
 	switch {
 	case err != nil:
 		return nil, err
-	case res.Exit == fault.Usage:
+	case res.ExitCode == fault.Usage:
 		return nil, tooold.Agent(l.Name, "for this command").WithHint("fleet update %s", l.Machine)
-	case res.Exit != 0:
+	case res.ExitCode != 0:
 		return nil, steps.AgentdError(res)
 	}
 

@@ -38,7 +38,7 @@ func (op *installer) refuseClone(ctx context.Context) error {
 		return err
 	}
 
-	newID := agentpath.PerHost(op.inst.Dirs.Data) && path.Base(op.inst.Dirs.Data) != steps.HostOf(op.inst.Facts).Digest
+	newID := agentpath.IsPerHostDir(op.inst.Dirs.Data) && path.Base(op.inst.Dirs.Data) != steps.HostOf(op.inst.Facts).MachineDigest
 	allNew := l.Host != "" && newID && op.opts.Name != "" && op.opts.Name != row.Name
 	if row.CloneSuspected || (allNew && Running(row)) {
 		return fault.New(fault.Refused, "clone_suspected",

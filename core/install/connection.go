@@ -112,7 +112,7 @@ func (c *ownedSSH) TryLock(ctx context.Context, data string) error {
 	if err != nil {
 		return err
 	}
-	return lock.Outcome(res.Exit, res.Stderr)
+	return lock.Outcome(res.ExitCode, res.Stderr)
 }
 
 // borrowedSSH is an SSH connection that belongs to the caller and outlives the operation.
@@ -122,7 +122,7 @@ type borrowedSSH struct {
 }
 
 func (e *Env) borrowSSH(conn *ssh.Conn, host string) *borrowedSSH {
-	return &borrowedSSH{overSSH: overSSH{Conn: conn, env: e, host: host, sudo: conn.ThroughSudo()}}
+	return &borrowedSSH{overSSH: overSSH{Conn: conn, env: e, host: host, sudo: conn.UsesSudo()}}
 }
 
 // holdScript takes the lock and prints the exit status of lock.Script. It holds the lock until its input ends.
@@ -136,7 +136,7 @@ rm -f "$1/install.lock"`
 
 // TryLock takes the lock with a separate shell, which unlock ends.
 func (c *borrowedSSH) TryLock(ctx context.Context, data string) error {
-	shell, err := c.Stream(ctx, hostshell.Script{Args: []string{data}, Body: holdScript})
+	shell, err := c.OpenStream(ctx, hostshell.Script{Args: []string{data}, Body: holdScript})
 	if err != nil {
 		return err
 	}

@@ -40,15 +40,15 @@ shift 2
 export ` + proxy.InstallingVariable + `=1
 exec "$data/versions/$version/agentd" "$@" --data "$data"`}
 
-	res, err := op.inst.Remote.Script(ctx, withSecret(script, in))
+	res, err := op.inst.Remote.RunScript(ctx, withSecret(script, in))
 	switch {
 	case err != nil:
 		return false, "", err
-	case res.Exit == 0:
+	case res.ExitCode == 0:
 		return skipped && in == nil, strings.Trim(note+"; "+string(res.Stdout), "; \n"), nil
 	case in == nil: // no proxy was requested, so ignore the failure; older agents lack this command
 		return skipped, note, nil
-	case res.Exit == fault.Usage:
+	case res.ExitCode == fault.Usage:
 		return false, "", tooold.Agent(op.inst.Machine, "to store a proxy")
 	}
 
@@ -80,7 +80,7 @@ func (op *installer) credential(ctx context.Context) (bool, string, error) {
 		return false, "", err
 	}
 
-	_, err = op.inst.Remote.RunOK(ctx, false, hostshell.Script{
+	_, err = op.inst.Remote.RunChecked(ctx, false, hostshell.Script{
 		Args:      []string{op.inst.Dirs.Data, op.version, fmt.Sprint(op.opts.Replace)},
 		Stdin:     bytes.NewReader(doc),
 		StdinSize: int64(len(doc)),
@@ -104,7 +104,7 @@ func (op *installer) repoint(ctx context.Context) (note string, err error) {
 		return "", err
 	}
 
-	res, err := op.inst.Remote.Script(ctx, hostshell.Script{
+	res, err := op.inst.Remote.RunScript(ctx, hostshell.Script{
 		Args:      []string{op.inst.Dirs.Data, op.version},
 		Stdin:     bytes.NewReader(doc),
 		StdinSize: int64(len(doc)),
@@ -114,9 +114,9 @@ func (op *installer) repoint(ctx context.Context) (note string, err error) {
 	switch {
 	case err != nil:
 		return "", err
-	case res.Exit == fault.Usage: // an older agent lacks this command
+	case res.ExitCode == fault.Usage: // an older agent lacks this command
 		return "", nil
-	case res.Exit != 0:
+	case res.ExitCode != 0:
 		return "", steps.AgentdError(res)
 	}
 
@@ -127,7 +127,7 @@ func (op *installer) repoint(ctx context.Context) (note string, err error) {
 // settings. The agent works without these settings, so a failure on the machine produces a note instead of an
 // error.
 func (op *installer) keepLogin(ctx context.Context) (note string, err error) {
-	res, err := op.inst.Remote.Script(ctx, hostshell.Script{
+	res, err := op.inst.Remote.RunScript(ctx, hostshell.Script{
 		Args: []string{op.inst.Dirs.Data, op.version},
 		Body: `exec "$1/versions/$2/agentd" login --keep --process $$ --data "$1"`,
 	})

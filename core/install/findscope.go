@@ -47,7 +47,7 @@ func findScope(ctx context.Context, c *ssh.Conn, dirsByScope map[string]agentpat
 }
 
 func listInstalled(ctx context.Context, c *ssh.Conn, dirsByScope map[string]agentpath.Dirs) ([]installed, error) {
-	b, err := c.RunOK(ctx, hostshell.Script{Args: []string{dirsByScope[agentpath.System].Data, dirsByScope[agentpath.User].Data}, Body: locateScript})
+	b, err := c.RunOK(ctx, hostshell.Script{Args: []string{dirsByScope[agentpath.ScopeSystem].Data, dirsByScope[agentpath.ScopeUser].Data}, Body: locateScript})
 	return parseInstalled(string(b)), err
 }
 

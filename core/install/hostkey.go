@@ -31,12 +31,12 @@ func (c firstContact) hostKey(ctx context.Context) (bool, string, error) {
 		return true, "pinned", nil
 	}
 
-	by, err := c.conn.env.Decide(ctx, c.conn.SeenKey(), c.confirm)
+	by, err := c.conn.env.DecideHostKey(ctx, c.conn.SeenKey(), c.confirm)
 	if err != nil {
 		return false, "", err
 	}
 
-	if err := c.conn.Confirm(ctx, by); err != nil {
+	if err := c.conn.ConfirmHostKey(ctx, by); err != nil {
 		return false, "", err
 	}
 
@@ -52,7 +52,7 @@ func recordLogin(doc *wire.Install, conn *ssh.Conn) {
 
 // keyDoc converts a host key and its supporting evidence, such as a known_hosts match, for --json output.
 func keyDoc(m hostkey.SeenKey) *wire.HostKey {
-	k := hostkey.Plain(m.Key)
+	k := hostkey.UnwrapCertificate(m.Key)
 	d := &wire.HostKey{Type: k.Type(), Fingerprint: gossh.FingerprintSHA256(k), Evidence: []wire.KeyEvidence{}}
 	for _, e := range m.Evidence {
 		d.Evidence = append(d.Evidence, wire.KeyEvidence{Kind: e.Kind, File: e.File, Line: e.Line, Expected: e.Expected})

@@ -49,10 +49,10 @@ type installer struct {
 func (e *Env) Install(ctx context.Context, o Options) (*wire.Install, error) {
 	env := *e
 	p := env.NewProgress(o.Host)
-	env.JumpKey = func(m hostkey.SeenKey, by string, err error) {
+	env.OnJumpKey = func(m hostkey.SeenKey, by string, err error) {
 		p.Doc.Jumps = append(p.Doc.Jumps, jumpDoc(m, by, err))
-		if e.JumpKey != nil {
-			e.JumpKey(m, by, err)
+		if e.OnJumpKey != nil {
+			e.OnJumpKey(m, by, err)
 		}
 	}
 

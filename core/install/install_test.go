@@ -37,7 +37,7 @@ func (busy) Sessions(context.Context) (*wire.Sessions, error) {
 // running version while sessions or workspaces are in use.
 func TestInstallDefersUpdateWhileBusy(t *testing.T) { // R4
 	for what, status := range map[string]wire.AgentStatus{"1 session": {Sessions: 1}, "a workspace": {Workspaces: 1}} {
-		inst := new(steps.Setup).NewInstallation(toAgent{agent: busy{status: status}}, new(hostshell.Facts), agentpath.User, agentpath.Dirs{})
+		inst := new(steps.Setup).NewInstallation(toAgent{agent: busy{status: status}}, new(hostshell.Facts), agentpath.ScopeUser, agentpath.Dirs{})
 		inst.Found.Current = "old"
 		op := &installer{
 			progress: &steps.Progress{Doc: &wire.Install{Artifact: &wire.InstallArtifact{}}},

@@ -21,7 +21,7 @@ func (e *Env) Link(ctx context.Context, machine, hostArg string, flags sshconfig
 
 	m := e.newLinked(sshlink.Link{Machine: row.ID, Host: hostArg})
 	if sudo {
-		m.link = m.link.ThroughSudo()
+		m.link = m.link.WithSudo()
 	}
 
 	disconnect, err := m.connectWith(ctx, flags, openToChange)
@@ -50,10 +50,10 @@ func (e *Env) Link(ctx context.Context, machine, hostArg string, flags sshconfig
 func newLink(inst *steps.Installation, row wire.Machine, version string) sshlink.Link {
 	dest := inst.Conn.Destination()
 	l := sshlink.Link{Machine: row.ID, Name: row.Name, Host: dest.Host, SSHArgs: dest.Args, Account: inst.Facts.User,
-		DataDir: inst.Dirs.Data, Runtime: inst.Dirs.Runtime, Scope: inst.Scope, Manager: inst.ManagerName(), Artifact: version,
-		Last: "ok", At: wire.TimeTextOf(time.Now())}
+		DataDir: inst.Dirs.Data, RuntimeDir: inst.Dirs.Runtime, Scope: inst.Scope, ServiceManager: inst.ManagerName(), Artifact: version,
+		LastResult: "ok", LastResultAt: wire.TimeTextOf(time.Now())}
 	if dest.Sudo {
-		return l.ThroughSudo()
+		return l.WithSudo()
 	}
 	return l
 }

@@ -60,7 +60,7 @@ func (e *Env) newLinked(l sshlink.Link) *linked {
 // connect runs the step "connect" on a new connection to the link's destination. The host key must already be
 // pinned. If the step succeeds, the caller must call disconnect().
 func (m *linked) connect(ctx context.Context, open opener) (disconnect func(), err error) {
-	flags, err := sshconfig.FlagsOf(m.link.SSHArgs)
+	flags, err := sshconfig.ParseFlags(m.link.SSHArgs)
 	if err != nil {
 		return nil, err
 	}
@@ -70,7 +70,7 @@ func (m *linked) connect(ctx context.Context, open opener) (disconnect func(), e
 // connectWith is like connect, but with other ssh flags than those of the link.
 func (m *linked) connectWith(ctx context.Context, flags sshconfig.Flags, open opener) (disconnect func(), err error) {
 	conn := m.env.newOwnedSSH(m.link.Host, flags)
-	conn.sudo = m.link.Sudo()
+	conn.sudo = m.link.UsesSudo()
 	err = m.progress.Step(ctx, "connect", func(ctx context.Context) (bool, string, error) {
 		if err := conn.dial(ctx, nil); err != nil { // unknown host keys are refused: there is no --fingerprint flag here
 			return false, "", err
@@ -107,7 +107,7 @@ func (m *linked) find(ctx context.Context, conn sshConnection, open opener) (boo
 	login := conn.current()
 	recordLogin(m.progress.Doc, login)
 	if !login.Pinned {
-		return false, "", ssh.Unconfirmed(login)
+		return false, "", ssh.UnconfirmedError(login)
 	}
 
 	m.progress.Doc.Matched.HostKey = true
@@ -161,7 +161,7 @@ func (m *linked) matchesWhileDown(ctx context.Context, err error) bool {
 func (m *linked) matchOnDisk(ctx context.Context) error {
 	machine := m.link.Machine
 	return m.progress.Step(ctx, "match-disk", func(ctx context.Context) (bool, string, error) {
-		b, err := m.inst.Remote.RunOK(ctx, false, hostshell.Script{Args: []string{m.inst.Dirs.Data}, Body: `
+		b, err := m.inst.Remote.RunChecked(ctx, false, hostshell.Script{Args: []string{m.inst.Dirs.Data}, Body: `
 [ -O "$1/credential" ] || exit 1
 ` + steps.MachineIn + ` "$1/credential" | head -n 1`})
 		if err != nil {

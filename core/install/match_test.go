@@ -66,7 +66,7 @@ func installerOf(t *testing.T, conn steps.Connection) *installer {
 	env := &Env{Links: new(countedLinks), Plane: planeOfOne{row: wire.Machine{ID: "m_1", Presence: wire.Present}}}
 	env.Notice = t.Logf
 	env.Report = func(wire.Step) {}
-	inst := env.NewInstallation(conn, &hostshell.Facts{UID: 1000}, agentpath.User, agentpath.Dirs{Data: t.TempDir()})
+	inst := env.NewInstallation(conn, &hostshell.Facts{UID: 1000}, agentpath.ScopeUser, agentpath.Dirs{Data: t.TempDir()})
 	inst.Machine = "m_1"
 	inst.Record = new(wire.ServiceRecord)
 	return &installer{env: env, inst: inst, progress: env.NewProgress("box"), conn: env.newOwnedSSH("box", sshconfig.Flags{})}

@@ -24,7 +24,7 @@ const (
 
 // checkPlatform returns an error if the host does not meet the requirements for an install.
 func checkPlatform(f *hostshell.Facts, scope string) error {
-	if err := f.Supported(); err != nil {
+	if err := f.CheckSupported(); err != nil {
 		return err
 	}
 
@@ -41,8 +41,8 @@ func checkPlatform(f *hostshell.Facts, scope string) error {
 		return refuse("missing_tool", "install coreutils or openssl on the machine", "the machine needs sha256sum, shasum or openssl, but none is installed")
 	}
 
-	if scope == agentpath.System {
-		if f.UID != 0 && !f.Sudo {
+	if scope == agentpath.ScopeSystem {
+		if f.UID != 0 && !f.CanSudo {
 			return refuse("no_root",
 				"use --scope user, or allow the account to use sudo without a password; or use --sudo, which installs the agent as root and can prompt for a password",
 				"--scope system requires root, but %s is not root on the machine", f.User)
@@ -51,19 +51,19 @@ func checkPlatform(f *hostshell.Facts, scope string) error {
 	}
 
 	what, where := "the home directory "+f.Home, f.Home
-	if f.Base != "" && f.Base != f.Home {
-		what, where = f.Base, f.Base
+	if f.BaseDir != "" && f.BaseDir != f.Home {
+		what, where = f.BaseDir, f.BaseDir
 	}
 
 	switch {
-	case f.NoHome && !path.IsAbs(f.XDGDataHome):
+	case f.HomeMissing && !path.IsAbs(f.XDGDataHome):
 		return refuse("no_home", "create the home directory for the account, or use --scope system", "the home directory %s does not exist", f.Home)
-	case f.ReadOnly && f.Foreign && strings.HasPrefix(where, f.Home+"/"):
+	case f.BaseReadOnly && f.BaseOwnedByOther && strings.HasPrefix(where, f.Home+"/"):
 		return refuse("home_read_only", "use --scope system, or run on the machine: "+hostshell.CommandLine([]string{"sudo", "chown", f.User, where}),
 			"%s belongs to another account", where)
-	case f.ReadOnly:
+	case f.BaseReadOnly:
 		return refuse("home_read_only", "make "+where+" writable for the account, or use --scope system", "%s is read-only", what)
-	case f.NoExec:
+	case f.BaseNoExec:
 		return refuse("home_noexec", "use --scope system, or set XDG_DATA_HOME on the machine to a directory that is not mounted noexec",
 			"programs cannot run in %s (noexec)", what)
 	}
@@ -75,10 +75,10 @@ func checkPlatform(f *hostshell.Facts, scope string) error {
 func checkSpace(f *hostshell.Facts) error {
 	switch {
 	case f.FreeKiB >= 0 && f.FreeKiB < minFreeKiB:
-		return fault.New(fault.Refused, "no_space", "%s has %d MiB free, but an install needs %d MiB", f.Base, f.FreeKiB>>10, minFreeKiB>>10).
+		return fault.New(fault.Refused, "no_space", "%s has %d MiB free, but an install needs %d MiB", f.BaseDir, f.FreeKiB>>10, minFreeKiB>>10).
 			WithHint("free some space there")
-	case f.Inodes >= 0 && f.Inodes < minFreeInodes:
-		return fault.New(fault.Refused, "no_inodes", "%s has space for %d more files, but an install needs %d", f.Base, f.Inodes, minFreeInodes).
+	case f.FreeInodes >= 0 && f.FreeInodes < minFreeInodes:
+		return fault.New(fault.Refused, "no_inodes", "%s has space for %d more files, but an install needs %d", f.BaseDir, f.FreeInodes, minFreeInodes).
 			WithHint("remove some files there")
 	}
 	return nil
@@ -141,8 +141,8 @@ func (op *installer) platform(ctx context.Context) (bool, string, error) {
 // account's existing installations.
 func (op *installer) chooseInstallation(ctx context.Context, host *search, all []installed) (*steps.Installation, error) {
 	scope := op.opts.Scope
-	if op.conn.ThroughSudo() {
-		scope = agentpath.System
+	if op.conn.UsesSudo() {
+		scope = agentpath.ScopeSystem
 	}
 
 	if scope == "" {
@@ -157,7 +157,7 @@ func (op *installer) chooseInstallation(ctx context.Context, host *search, all [
 		return nil, err
 	}
 
-	if scope == agentpath.System {
+	if scope == agentpath.ScopeSystem {
 		if err := measureSystemDisk(ctx, op.conn.Conn, host.facts); err != nil {
 			return nil, err
 		}
@@ -223,7 +223,7 @@ func (op *installer) createAndLock(ctx context.Context) error {
 	}
 
 	inst.ResolveRuntimeDir()
-	inst.Remote.Manager = inst.ManagerName()
+	inst.Remote.ServiceManager = inst.ManagerName()
 	if err := inst.ReadState(ctx); err != nil {
 		return err
 	}

@@ -33,7 +33,7 @@ func (failingManager) Detect(context.Context, sdk.Host) (sdk.Detection, error) {
 func TestServiceStepFlushesEvenIfItFails(t *testing.T) { // R6
 	flushtest.Run(t, func(disk *flushtest.Disk) {
 		dir := disk.Watch(t.TempDir())
-		inst := (&steps.Setup{}).NewInstallation(localShell{}, &hostshell.Facts{}, agentpath.User, agentpath.Dirs{Data: dir})
+		inst := (&steps.Setup{}).NewInstallation(localShell{}, &hostshell.Facts{}, agentpath.ScopeUser, agentpath.Dirs{Data: dir})
 		inst.Remote.Phase = sdk.PhaseChange
 		inst.Manager = failingManager{}
 		if err := os.WriteFile(dir+"/unit", []byte("unit"), 0o600); err != nil {

@@ -28,7 +28,7 @@ import (
 //   - The old connection may still be open on the server. Late writes on it are harmless, because they go to
 //     a file that has been replaced.
 const (
-	resumeBlock  = ssh.UploadBlock
+	resumeBlock  = ssh.UploadBlockSize
 	maxStalls    = 3                // give up after this many connections in a row make no progress
 	redialFor    = 30 * time.Second // how long reconnect keeps trying
 	aliveTimeout = 5 * time.Second
@@ -126,7 +126,7 @@ func (c *ownedSSH) reconnect(ctx context.Context, data string, holder []byte) ([
 		return nil, err
 	}
 
-	return res.Stdout, lock.Outcome(res.Exit, res.Stderr)
+	return res.Stdout, lock.Outcome(res.ExitCode, res.Stderr)
 }
 
 // fillScript writes its input into the file $1, from block number $3 on. $2 is the size of a block. It captures

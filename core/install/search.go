@@ -62,8 +62,8 @@ const codeNotInstalled = "not_installed"
 
 // existing returns the wanted installation, neither locked nor read. A non-empty onlyScope restricts the search.
 func (s *search) existing(ctx context.Context, onlyScope string) (*steps.Installation, error) {
-	if s.conn.current().ThroughSudo() {
-		onlyScope = agentpath.System
+	if s.conn.current().UsesSudo() {
+		onlyScope = agentpath.ScopeSystem
 	}
 
 	scope, err := findScope(ctx, s.conn.current(), s.sites.Dirs, s.link, onlyScope)
@@ -90,7 +90,7 @@ func (s *search) existing(ctx context.Context, onlyScope string) (*steps.Install
 // orphan looks for a service whose data directory is gone. It returns nil if there is none. The result cannot be
 // locked, because the lock file would be in that directory.
 func (s *search) orphan(ctx context.Context, onlyScope string) (*steps.Installation, error) {
-	for _, scope := range []string{agentpath.User, agentpath.System} {
+	for _, scope := range []string{agentpath.ScopeUser, agentpath.ScopeSystem} {
 		if cmp.Or(onlyScope, s.link.Scope, scope) != scope {
 			continue
 		}
@@ -112,13 +112,13 @@ func (s *search) orphan(ctx context.Context, onlyScope string) (*steps.Installat
 
 // findSites finds the account's installation directories without changing anything on the host. It recognizes
 // an installation even if the OS machine ID or XDG_DATA_HOME has changed since the install (see
-// agentpath.Survey.Own). `linked` lists the data directories from stored links. `wanted`, if set, is the data
+// agentpath.Survey.DataDirOf). `linked` lists the data directories from stored links. `wanted`, if set, is the data
 // directory to prefer among several user-scope installations.
 func findSites(ctx context.Context, c hostshell.Runner, f *hostshell.Facts, wanted string, linked ...string) (steps.Sites, error) {
 	s := steps.Sites{Dirs: map[string]agentpath.Dirs{}}
 	host := steps.HostOf(f)
-	facts := agentpath.Facts{Scope: agentpath.User, OS: f.GOOS, Account: f.User, UID: f.UID, Home: f.Home,
-		DataHome: f.DataHome, MachineID: f.MachineID, RunUser: f.RunUser}
+	facts := agentpath.Facts{Scope: agentpath.ScopeUser, OS: f.GOOS, Account: f.User, UID: f.UID, Home: f.Home,
+		DataHome: f.DataHome, MachineID: f.MachineID, HasRunUserDir: f.HasRunUserDir}
 	computed, err := agentpath.Resolve(facts)
 	if err != nil {
 		return s, err
@@ -129,18 +129,18 @@ func findSites(ctx context.Context, c hostshell.Runner, f *hostshell.Facts, want
 		return s, err
 	}
 
-	facts.Data = all.Own(host, linked...)
+	facts.ExistingDataDir = all.DataDirOf(host, linked...)
 	switch {
-	case all.Has(wanted) && path.Base(wanted) == host.Digest:
-		facts.Data = wanted
-	case all.Has(computed.Data):
-		facts.Data = computed.Data
-	case facts.Data == "":
+	case all.HasDataDir(wanted) && path.Base(wanted) == host.MachineDigest:
+		facts.ExistingDataDir = wanted
+	case all.HasDataDir(computed.Data):
+		facts.ExistingDataDir = computed.Data
+	case facts.ExistingDataDir == "":
 		s.Others = all
 	}
 
-	s.Rival = all.Rival(host, facts.Data)
-	for _, facts.Scope = range []string{agentpath.User, agentpath.System} {
+	s.Rival = all.ConflictingHost(host, facts.ExistingDataDir)
+	for _, facts.Scope = range []string{agentpath.ScopeUser, agentpath.ScopeSystem} {
 		if s.Dirs[facts.Scope], err = agentpath.Resolve(facts); err != nil {
 			return s, err
 		}

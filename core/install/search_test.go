@@ -14,19 +14,19 @@ import (
 func TestInstallationIsFoundAfterMachineIDChanges(t *testing.T) { // R6
 	for lastHost, want := range map[string]bool{"box": true, "neighbor": false} {
 		facts := &hostshell.Facts{GOOS: "linux", User: "app", UID: 1000, Home: t.TempDir(), HostName: "box", MachineID: strings.Repeat("b", 32)}
-		last := agentpath.Host{Digest: agentpath.MachineDigest(strings.Repeat("a", 32)), Name: lastHost}
-		data := filepath.Join(facts.Home, ".local/share/fleet-agent", last.Digest)
+		last := agentpath.Host{MachineDigest: agentpath.MachineDigest(strings.Repeat("a", 32)), Name: lastHost}
+		data := filepath.Join(facts.Home, ".local/share/fleet-agent", last.MachineDigest)
 		err := errors.Join(
 			os.MkdirAll(data, 0o700),
 			os.WriteFile(filepath.Join(data, agentpath.InstallationFile), nil, 0o600),
-			os.WriteFile(filepath.Join(data, agentpath.HostFile), last.Line(), 0o600),
+			os.WriteFile(filepath.Join(data, agentpath.HostFile), last.FileContent(), 0o600),
 		)
 		if err != nil {
 			t.Fatal(err)
 		}
 
 		sites, err := findSites(t.Context(), hostshell.Local{}, facts, "")
-		if got := sites.Dirs[agentpath.User].Data; err != nil || (got == data) != want {
+		if got := sites.Dirs[agentpath.ScopeUser].Data; err != nil || (got == data) != want {
 			t.Errorf("%s last ran the agent in %s: got %s, error %v", lastHost, data, got, err)
 		}
 	}

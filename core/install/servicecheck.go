@@ -43,7 +43,7 @@ func checkServiceFiles(ctx context.Context, conn *ssh.Conn, h *hostshell.Remote,
 		return err
 	}
 
-	spec := osservice.Spec(dirs, agentpath.User, facts.User)
+	spec := osservice.Spec(dirs, agentpath.ScopeUser, facts.User)
 	spec.Details = details
 	rendered, err := m.Render(ctx, facts, spec)
 	if err != nil {
@@ -57,7 +57,7 @@ func checkServiceFiles(ctx context.Context, conn *ssh.Conn, h *hostshell.Remote,
 		}
 	}
 
-	r, err := conn.ReadOnly(ctx, script)
+	r, err := conn.RunReadOnly(ctx, script)
 	if err != nil {
 		return err
 	}
@@ -90,7 +90,7 @@ const selinuxScript = `[ "$(cat /sys/fs/selinux/enforce 2>/dev/null)" = 1 ] && i
 // selinux reports on the host's SELinux setup. It reports nothing unless SELinux is in enforcing mode.
 func (t *tester) selinux(ctx context.Context, conn *ssh.Conn, scope string) {
 	begin := time.Now()
-	r, err := conn.ReadOnly(ctx, hostshell.Script{Body: selinuxScript})
+	r, err := conn.RunReadOnly(ctx, hostshell.Script{Body: selinuxScript})
 	if err != nil {
 		t.add("selinux", wire.StepWarn, begin, "cannot check SELinux: "+err.Error(), "")
 	} else if contexts := strings.Fields(string(r.Stdout)); len(contexts) == 2 {
@@ -106,7 +106,7 @@ func judgeSELinux(login, env, scope string) (status, detail, remedy string) {
 	case !strings.Contains(login, ":unconfined_t"):
 		return wire.StepWarn, "SELinux confines the account as " + login + ", which might block the agent's programs and socket",
 			"use an unconfined account, or install anyway and then allow the operations that SELinux denied; to list them, run: sudo ausearch -m avc -ts recent"
-	case scope == agentpath.System && !strings.Contains(env, ":bin_t"):
+	case scope == agentpath.ScopeSystem && !strings.Contains(env, ":bin_t"):
 		return wire.StepWarn, "systemd starts the agent through /usr/bin/env, which needs the SELinux type bin_t but has the context " +
 			env, "sudo restorecon /usr/bin/env"
 	}
@@ -114,8 +114,8 @@ func judgeSELinux(login, env, scope string) (status, detail, remedy string) {
 }
 
 func runsFapolicyd(ctx context.Context, conn *ssh.Conn) bool {
-	r, err := conn.ReadOnly(ctx, hostshell.Script{Body: `[ -e "$1" ] || [ -L "$2" ]`, Args: []string{fapolicyd.PIDFile, fapolicyd.UnitLink}})
-	return err == nil && r.Exit == 0
+	r, err := conn.RunReadOnly(ctx, hostshell.Script{Body: `[ -e "$1" ] || [ -L "$2" ]`, Args: []string{fapolicyd.PIDFile, fapolicyd.UnitLink}})
+	return err == nil && r.ExitCode == 0
 }
 
 // fapolicyd only warns, because the account cannot read the rules, which may already allow the agent.

@@ -79,14 +79,14 @@ func (op *installer) joinTeam(ctx context.Context, list signerfile.TeamList) (no
 
 	list.TakeOver = true // the signers of a former team have just been replaced
 	// agentd records the list, and writes authorized_keys. An older agent lacks the command.
-	res, err := op.inst.Remote.Script(ctx, withSecret(hostshell.Script{Args: []string{op.inst.Dirs.Data, op.version},
+	res, err := op.inst.Remote.RunScript(ctx, withSecret(hostshell.Script{Args: []string{op.inst.Dirs.Data, op.version},
 		Body: `exec "$1/versions/$2/agentd" signers sync --data "$1"`}, list.Format()))
-	if err != nil || res.Exit == 0 || res.Exit == fault.Usage {
+	if err != nil || res.ExitCode == 0 || res.ExitCode == fault.Usage {
 		return note, err
 	}
 
 	failure := fault.Of(steps.AgentdError(res))
-	if res.Exit == fault.Refused && op.hasRecorded(ctx, list) { // only a former key in authorized_keys is left
+	if res.ExitCode == fault.Refused && op.hasRecorded(ctx, list) { // only a former key in authorized_keys is left
 		return strings.TrimPrefix(note+"; warning: "+failure.Msg, "; "), nil
 	}
 
@@ -130,12 +130,12 @@ func (op *installer) replaceSigners(ctx context.Context, keys []wire.Signer) (no
 	}
 
 	// This also makes a running agent report the change. An older agent lacks the command.
-	res, err := op.inst.Remote.Script(ctx, hostshell.Script{Args: []string{op.inst.Dirs.Data, op.version},
+	res, err := op.inst.Remote.RunScript(ctx, hostshell.Script{Args: []string{op.inst.Dirs.Data, op.version},
 		Body: `exec "$1/versions/$2/agentd" signers report --data "$1"`})
 	if err != nil {
 		return "", err
 	}
-	if res.Exit == fault.Usage && len(limited) > 0 {
+	if res.ExitCode == fault.Usage && len(limited) > 0 {
 		notes = append(notes, "this agent is too old to support limited keys, and rejects their orders until it is updated")
 	}
 

@@ -52,7 +52,7 @@ func machineOnLoopback(t *testing.T) *installer {
 	}
 	t.Cleanup(func() { conn.Close() })
 
-	if err := conn.Confirm(t.Context(), hostkey.ByPrompt); err != nil {
+	if err := conn.ConfirmHostKey(t.Context(), hostkey.ByPrompt); err != nil {
 		t.Fatal(err)
 	}
 
@@ -62,7 +62,7 @@ func machineOnLoopback(t *testing.T) *installer {
 	}
 
 	env := &Env{}
-	inst := env.NewInstallation(env.borrowSSH(conn, "box"), facts, agentpath.User, agentpath.Dirs{Data: t.TempDir()})
+	inst := env.NewInstallation(env.borrowSSH(conn, "box"), facts, agentpath.ScopeUser, agentpath.Dirs{Data: t.TempDir()})
 	return &installer{env: env, inst: inst}
 }
 

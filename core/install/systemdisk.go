@@ -15,13 +15,13 @@ import (
 // measureSystemDisk replaces the disk details in f, which describe the home directory, with those of the
 // system-scope data directory.
 func measureSystemDisk(ctx context.Context, conn *ssh.Conn, f *hostshell.Facts) error {
-	dirs, err := agentpath.Resolve(agentpath.Facts{Scope: agentpath.System, Account: f.User})
+	dirs, err := agentpath.Resolve(agentpath.Facts{Scope: agentpath.ScopeSystem, Account: f.User})
 	if err != nil {
 		return err
 	}
 	disk, err := conn.Facts(ctx, hostshell.AskRootDir(dirs.Data))
 	if err == nil {
-		disk.Sudo, disk.GitVer = f.Sudo, f.GitVer
+		disk.CanSudo, disk.GitVersion = f.CanSudo, f.GitVersion
 		*f = *disk
 	}
 	return err
@@ -34,16 +34,16 @@ const ownAccountHint = "use --scope user, without --sudo, for an agent in your o
 // checkSystemDisk returns an error if the disk is mounted read-only or noexec. Call measureSystemDisk first.
 func checkSystemDisk(f *hostshell.Facts) error {
 	hint := "mount a file system with the options rw and exec at /var/lib/fleet-agent"
-	if !f.ReadOnly {
+	if !f.BaseReadOnly {
 		hint += ", as root with:\n" + execMount
 	}
 
 	hint += "\nor " + ownAccountHint
 	switch {
-	case f.ReadOnly:
-		return fault.New(fault.Refused, "data_read_only", "%s is read-only", f.Base).WithHint("%s", hint)
-	case f.NoExec:
-		return fault.New(fault.Refused, "data_noexec", "programs cannot run in %s (noexec)", f.Base).WithHint("%s", hint)
+	case f.BaseReadOnly:
+		return fault.New(fault.Refused, "data_read_only", "%s is read-only", f.BaseDir).WithHint("%s", hint)
+	case f.BaseNoExec:
+		return fault.New(fault.Refused, "data_noexec", "programs cannot run in %s (noexec)", f.BaseDir).WithHint("%s", hint)
 	}
 
 	return nil
@@ -57,7 +57,7 @@ func checkSystemFiles(ctx context.Context, conn *ssh.Conn, h *hostshell.Remote, 
 		return err
 	}
 
-	spec := osservice.Spec(dirs, agentpath.System, facts.User)
+	spec := osservice.Spec(dirs, agentpath.ScopeSystem, facts.User)
 	spec.Details = details
 	rendered, err := m.Render(ctx, facts, spec)
 	if err != nil {
@@ -69,8 +69,8 @@ func checkSystemFiles(ctx context.Context, conn *ssh.Conn, h *hostshell.Remote, 
 		if err != nil {
 			return err
 		}
-		if disk.ReadOnly {
-			return fault.New(fault.Refused, "service_unwritable", "cannot write the service files: %s is read-only", disk.Base).
+		if disk.BaseReadOnly {
+			return fault.New(fault.Refused, "service_unwritable", "cannot write the service files: %s is read-only", disk.BaseDir).
 				WithHint(ownAccountHint)
 		}
 	}

@@ -31,7 +31,7 @@ func (e *Env) Test(ctx context.Context, hostArg string, flags sshconfig.Flags, b
 	doc := &wire.Test{Schema: wire.SchemaTest, Host: hostArg, Steps: []wire.Step{}}
 	own := *e
 	t := &tester{Env: &own, doc: doc, keyChecked: time.Now()}
-	own.JumpKey = t.jump
+	own.OnJumpKey = t.jump
 
 	conn, err := t.connect(ctx, hostArg, flags, by)
 	if err != nil {
@@ -133,7 +133,7 @@ func (t *tester) jump(m hostkey.SeenKey, by string, err error) {
 
 func (t *tester) connect(ctx context.Context, hostArg string, flags sshconfig.Flags, by ssh.Confirmation) (*ssh.Conn, error) {
 	begin := time.Now()
-	by.Unpinned = true // do not save the host key
+	by.SkipPinning = true // do not save the host key
 	conn, err := t.Connect(ctx, hostArg, flags, &by)
 	if n := len(t.doc.Jumps); err != nil && n > 0 && t.doc.Jumps[n-1].Confirmed == "" {
 		t.add("connect", wire.StepFailed, begin, "not tried, because jump host "+t.doc.Jumps[n-1].Host+" failed", "")
@@ -157,7 +157,7 @@ func (t *tester) connect(ctx context.Context, hostArg string, flags sshconfig.Fl
 	}
 
 	if len(by.Fingerprints) > 0 || by.Trust != "" {
-		how, err := t.Decide(ctx, conn.SeenKey(), by)
+		how, err := t.DecideHostKey(ctx, conn.SeenKey(), by)
 		if err == nil {
 			t.add("host-key", wire.StepOK, begin, detail+", confirmed by "+how+", not pinned yet", "")
 			return conn, nil
@@ -176,14 +176,14 @@ func (t *tester) connect(ctx context.Context, hostArg string, flags sshconfig.Fl
 
 func (t *tester) platform(ctx context.Context, conn *ssh.Conn, scope string) (*hostshell.Facts, error) {
 	begin := time.Now()
-	asks := []hostshell.Ask{hostshell.AskGit}
-	if scope == agentpath.System {
+	asks := []hostshell.ExtraFact{hostshell.AskGit}
+	if scope == agentpath.ScopeSystem {
 		asks = append(asks, hostshell.AskSudo)
 	}
 
 	f, err := conn.Facts(ctx, asks...)
-	if err == nil && (scope == agentpath.System || (scope == "" && f.UID == 0)) {
-		scope = agentpath.System
+	if err == nil && (scope == agentpath.ScopeSystem || (scope == "" && f.UID == 0)) {
+		scope = agentpath.ScopeSystem
 		err = measureSystemDisk(ctx, conn, f)
 	}
 	if err != nil {
@@ -194,11 +194,11 @@ func (t *tester) platform(ctx context.Context, conn *ssh.Conn, scope string) (*h
 	if err := checkPlatform(f, scope); err != nil {
 		t.failed("platform", begin, err)
 	} else {
-		t.add("platform", wire.StepOK, begin, fmt.Sprintf("%s, %s, process 1 is %s", f, f.OSRelease["PRETTY_NAME"], f.Init), "")
+		t.add("platform", wire.StepOK, begin, fmt.Sprintf("%s, %s, process 1 is %s", f, f.OSRelease["PRETTY_NAME"], f.InitProcess), "")
 	}
 
 	if f.GOOS == "" {
-		return nil, f.Supported()
+		return nil, f.CheckSupported()
 	}
 
 	t.add("shell", wire.StepOK, begin, path.Base(f.Shell)+", script round trip "+f.RoundTrip.Round(time.Millisecond).String(), "")
@@ -207,8 +207,8 @@ func (t *tester) platform(ctx context.Context, conn *ssh.Conn, scope string) (*h
 			"set the clock, or run an NTP client on the machine")
 	}
 
-	if f.GitVer != "" {
-		t.add("git", wire.StepOK, begin, f.GitVer, "")
+	if f.GitVersion != "" {
+		t.add("git", wire.StepOK, begin, f.GitVersion, "")
 	} else {
 		t.add("git", wire.StepWarn, begin, "git is not installed", "install git on the machine if workspaces need repositories")
 	}
@@ -247,7 +247,7 @@ func (t *tester) managers(ctx context.Context, conn *ssh.Conn, h *hostshell.Remo
 			continue
 		}
 
-		d, err := m.Detect(ctx, h.For(m.Description()))
+		d, err := m.Detect(ctx, h.ForPlugin(m.Description()))
 		switch {
 		case err != nil:
 			t.add("service-"+name, wire.StepWarn, begin, err.Error(), "")
@@ -263,7 +263,7 @@ func (t *tester) managers(ctx context.Context, conn *ssh.Conn, h *hostshell.Remo
 				}
 			}
 			t.add("service-"+name, wire.StepOK, begin, fmt.Sprintf("%s (score %d)", d.Reason, d.Score), "")
-			if d.Linger && scope == agentpath.User {
+			if d.Linger && scope == agentpath.ScopeUser {
 				t.linger(ctx, m, h)
 			}
 		}
@@ -282,7 +282,7 @@ func (t *tester) managers(ctx context.Context, conn *ssh.Conn, h *hostshell.Remo
 
 func (t *tester) linger(ctx context.Context, m osservice.Manager, h *hostshell.Remote) {
 	begin := time.Now()
-	l, err := m.Linger(ctx, h.For(m.Description()), osservice.Spec(agentpath.Dirs{Data: h.DataDir, Runtime: h.DataDir}, string(h.Scope), t.account), false)
+	l, err := m.Linger(ctx, h.ForPlugin(m.Description()), osservice.Spec(agentpath.Dirs{Data: h.DataDir, Runtime: h.DataDir}, string(h.Scope), t.account), false)
 	switch {
 	case errors.Is(err, sdk.ErrUnsupported):
 	case err != nil:

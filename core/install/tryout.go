@@ -83,7 +83,7 @@ func (t *Tryout) platform(ctx context.Context, scope string) (bool, string, erro
 		return false, "", err
 	}
 
-	if err := facts.Supported(); err != nil {
+	if err := facts.CheckSupported(); err != nil {
 		return false, "", err
 	}
 
@@ -109,38 +109,38 @@ func (t *Tryout) useScope(ctx context.Context, facts *hostshell.Facts, scope str
 // scope, the test uses that. Call Host again afterwards.
 func (t *Tryout) FitScope(ctx context.Context, m osservice.Manager) error {
 	offers := func(ctx context.Context, scope sdk.Scope) bool {
-		h := t.inst.Remote.For(m.Description())
+		h := t.inst.Remote.ForPlugin(m.Description())
 		h.Phase = sdk.PhaseExamine
 		found, err := m.Detect(ctx, h) // the conformance checks report an error
 		return err == nil && slices.Contains(found.Scopes, scope)
 	}
 
 	return t.progress.Step(ctx, "scope", func(ctx context.Context) (bool, string, error) {
-		if t.inst.Scope == agentpath.System || offers(ctx, sdk.ScopeUser) {
+		if t.inst.Scope == agentpath.ScopeSystem || offers(ctx, sdk.ScopeUser) {
 			return false, t.inst.Scope, nil
 		}
 		// Until sudo was tried, the plugin is told that the account has no privilege.
-		if err := steps.AskSudo(ctx, t.conn, t.inst.Facts, agentpath.System); err != nil {
+		if err := steps.AskSudo(ctx, t.conn, t.inst.Facts, agentpath.ScopeSystem); err != nil {
 			return false, "", err
 		}
 		if t.scopeGiven || !offers(ctx, sdk.ScopeSystem) {
 			return false, t.inst.Scope, nil
 		}
-		return false, agentpath.System, t.useScope(ctx, t.inst.Facts, agentpath.System)
+		return false, agentpath.ScopeSystem, t.useScope(ctx, t.inst.Facts, agentpath.ScopeSystem)
 	})
 }
 
 // dirsFor returns the directories of a tryout. Their names are short, because the length of a
 // socket's path is limited.
 func (t *Tryout) dirsFor(f *hostshell.Facts, scope string) agentpath.Dirs {
-	if scope == agentpath.System && f.GOOS == "darwin" { // a Mac has no /run
+	if scope == agentpath.ScopeSystem && f.GOOS == "darwin" { // a Mac has no /run
 		return agentpath.Dirs{Data: "/var/lib/" + t.name, Runtime: "/var/lib/" + t.name + "/" + t.name}
 	}
-	if scope == agentpath.System {
+	if scope == agentpath.ScopeSystem {
 		return agentpath.Dirs{Data: "/var/lib/" + t.name, Runtime: "/run/" + t.name}
 	}
 	d := agentpath.Dirs{Data: path.Join(f.Home, "."+t.name), Runtime: "/tmp/" + t.name}
-	if f.RunUser {
+	if f.HasRunUserDir {
 		d.Runtime = "/run/user/" + strconv.Itoa(f.UID) + "/" + t.name
 	}
 	return d
@@ -162,7 +162,7 @@ func (t *Tryout) Prepare(ctx context.Context) (sdk.Spec, error) {
 		return sdk.Spec{}, err
 	}
 
-	if inst.Scope == agentpath.User {
+	if inst.Scope == agentpath.ScopeUser {
 		if _, err := t.conn.RunOK(ctx, hostshell.Script{Args: []string{inst.Dirs.Runtime}, Body: `umask 077; mkdir "$1"`}); err != nil {
 			return sdk.Spec{}, err
 		}
@@ -248,9 +248,9 @@ func (t *Tryout) Clean(ctx context.Context) error {
 	// Pass the name and the paths on standard input. The script searches the process list for this name, and would match
 	// itself if the name were in an argument.
 	lines := append([]string{t.name, t.inst.Dirs.Data, t.inst.Dirs.Runtime, t.inst.Facts.Home}, t.dirs...)
-	out, err := t.inst.Remote.RunOK(ctx, t.inst.Scope == agentpath.System, hostshell.Script{
+	out, err := t.inst.Remote.RunChecked(ctx, t.inst.Scope == agentpath.ScopeSystem, hostshell.Script{
 		Input: []byte(strings.Join(lines, "\n") + "\n"),
-		Body: rmtree.Shell + `
+		Body: rmtree.ShellFunc + `
 read -r name
 set --
 while IFS= read -r d; do set -- "$@" "$d"; done
@@ -287,7 +287,7 @@ true`})
 // over both at the same time.
 func (t *Tryout) Reach(ctx context.Context, dial func(ctx context.Context, target sdk.Target) (net.Conn, error)) error {
 	over := t.env.Connector
-	over.Transport = func(context.Context, string, sdk.TransportHost) (ssh.Transport, error) { return tried(dial), nil }
+	over.StartTransport = func(context.Context, string, sdk.TransportHost) (ssh.Transport, error) { return tried(dial), nil }
 	var conns [2]*ssh.Conn
 	for i := range conns {
 		c, err := over.Connect(ctx, t.conn.host, t.conn.flags, nil)
@@ -326,5 +326,5 @@ func (d tried) Dial(ctx context.Context, target sdk.Target) (net.Conn, bool, err
 	return conn, true, err
 }
 
-func (tried) Dir() string  { return "" }
-func (tried) Close() error { return nil }
+func (tried) SocketDir() string { return "" }
+func (tried) Close() error      { return nil }

@@ -75,7 +75,7 @@ func (op *uninstaller) removeAll(ctx context.Context) error {
 		return steps.AddHint(err, "the service is already removed; to restore it, run: "+op.inst.InstallCommand())
 	}
 
-	if err := op.env.reportOrRemoveKeys(ctx, op.progress, op.inst.Remote, op.inst.Facts.Home, op.link.UninstallAtHost()); err != nil {
+	if err := op.env.reportOrRemoveKeys(ctx, op.progress, op.inst.Remote, op.inst.Facts.Home, op.link.UninstallArgs()); err != nil {
 		return err
 	}
 
@@ -123,7 +123,7 @@ func (op *uninstaller) mayDelete(ctx context.Context, missing error) error {
 		return fault.New(fault.Refused, "agent_elsewhere",
 			"nothing was removed: the agent's files at %s are missing, but %s checked in with the plane recently", op.orphanAt, row.Name).
 			WithHint("to remove only the service, run: %s\nto delete the record, run: fleet delete %s",
-				command.Quote(op.link.UninstallAtHost()...), row.ID)
+				command.Quote(op.link.UninstallArgs()...), row.ID)
 	case missing != nil && Running(row):
 		return fault.New(fault.Refused, "agent_elsewhere", "nothing was removed: %v, but %s checked in with the plane recently", missing, row.Name).
 			WithHint("to set the correct destination, run: fleet host link %s HOST\nto delete only the record, run: fleet delete %s", row.ID, row.ID)

@@ -49,9 +49,9 @@ func (e *Env) UninstallHost(ctx context.Context, o Options) (*wire.Install, erro
 	handleKeys := func() error {
 		again := sshlink.Link{Machine: op.was.Machine, Host: o.Host, SSHArgs: o.SSH.Args()}
 		if o.Sudo {
-			again = again.ThroughSudo()
+			again = again.WithSudo()
 		}
-		return e.reportOrRemoveKeys(ctx, p, hostshell.NewRemote(op.conn, op.facts), op.facts.Home, again.UninstallAtHost())
+		return e.reportOrRemoveKeys(ctx, p, hostshell.NewRemote(op.conn, op.facts), op.facts.Home, again.UninstallArgs())
 	}
 
 	if op.inst == nil {

@@ -46,7 +46,7 @@ func (e *Env) reportOrRemoveKeys(ctx context.Context, p *steps.Progress, host *h
 			return false, "", fmt.Errorf("fleet does not know which key in %s is yours, because you are not logged in", file)
 		}
 
-		target, err := host.RunOK(ctx, false, hostshell.Script{Args: []string{file}, Body: `if [ -L "$1" ]; then readlink -f "$1"; fi`})
+		target, err := host.RunChecked(ctx, false, hostshell.Script{Args: []string{file}, Body: `if [ -L "$1" ]; then readlink -f "$1"; fi`})
 		if err != nil {
 			return false, "", err
 		}

@@ -21,7 +21,7 @@ func SignChange(c *command.Call, p *localstate.Plane, nonce string, change wire.
 		return "", fault.Usagef("cannot sign: the request or the plane's nonce contains an unprintable character")
 	}
 
-	key, done, err := changeKey(c, p, touch)
+	key, done, err := keyForChange(c, p, touch)
 	if err != nil {
 		return "", err
 	}
@@ -37,14 +37,14 @@ func SignChange(c *command.Call, p *localstate.Plane, nonce string, change wire.
 
 func unprintable(r rune) bool { return r <= ' ' || r > '~' }
 
-// changeKey returns the key for signing permission changes: a security key if "touch" is set, and otherwise
+// keyForChange returns the key for signing permission changes: a security key if "touch" is set, and otherwise
 // the login key.
-func changeKey(c *command.Call, p *localstate.Plane, touch bool) (ssh.Signer, func(), error) {
+func keyForChange(c *command.Call, p *localstate.Plane, touch bool) (ssh.Signer, func(), error) {
 	if touch {
 		return securityKey(c, p)
 	}
 
-	key, done, err := Login(c, "--key", "", p)
+	key, done, err := OpenLoginKey(c, "--key", "", p)
 	if err == nil && ssh.FingerprintSHA256(key.PublicKey()) == p.Login().Key() {
 		return key, done, nil
 	}

@@ -14,7 +14,7 @@ import (
 	"fleet.example/fleet/core/system/durable"
 )
 
-// ErrNoKey is the cause of Login's error if the person has no SSH key at all, not even one that is locked or out of reach.
+// ErrNoKey is the cause of OpenLoginKey's error if the person has no SSH key at all, not even one that is locked or out of reach.
 var ErrNoKey = errors.New("no SSH key found in the ssh-agent or in ~/.ssh")
 
 // Create writes ~/.ssh/id_ed25519 without a passphrase, and its public key. It replaces no file.

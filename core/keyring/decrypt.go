@@ -62,7 +62,7 @@ func askPassphrase(c *command.Call, path string) ([]byte, error) {
 	}
 	defer tty.Close()
 
-	release, err := promptlock.Take(c.Context(), tty)
+	release, err := promptlock.Acquire(c.Context(), tty)
 	if err != nil {
 		return nil, err
 	}

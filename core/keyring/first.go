@@ -14,22 +14,22 @@ import (
 	"fleet.example/fleet/core/workstation/localstate"
 )
 
-// Option describes a key that could become a team's first key.
-type Option struct {
+// KeyOption describes a key that could become a team's first key.
+type KeyOption struct {
 	Fingerprint string
 	File        string    // "" if the key is only in an ssh-agent
 	Expiry      time.Time // of its certificate; zero if it has none that expires
 }
 
-// Name returns a value for --key that selects the key.
-func (o Option) Name() string {
+// FlagValue returns a value for --key that selects the key.
+func (o KeyOption) FlagValue() string {
 	if o.File != "" {
 		return o.File
 	}
 	return o.Fingerprint
 }
 
-func (o Option) String() string {
+func (o KeyOption) String() string {
 	if o.File != "" {
 		return o.Fingerprint + " (" + o.File + ")"
 	}
@@ -38,51 +38,51 @@ func (o Option) String() string {
 
 // Chooser finds the keys for a first login, after an SSH login to the plane's host. The caller must close it.
 type Chooser struct {
-	keys     *keyring
-	host     *sshconfig.Config
-	accepted ssh.PublicKey
+	keys        *keyring
+	host        *sshconfig.Config
+	acceptedKey ssh.PublicKey
 }
 
 // NewChooser takes the host's configuration, and the key or certificate that it accepted, which can be nil.
 func NewChooser(c *command.Call, host *sshconfig.Config, accepted ssh.PublicKey) *Chooser {
-	return &Chooser{keys: openKeyring(c), host: host, accepted: accepted}
+	return &Chooser{keys: openKeyring(c), host: host, acceptedKey: accepted}
 }
 
 // Close closes the connections to ssh-agents.
 func (c *Chooser) Close() { c.keys.close() }
 
-// Accepted returns the fingerprint of the key that the host accepted, or "".
-func (c *Chooser) Accepted() string {
-	if c.accepted == nil {
+// AcceptedFingerprint returns the fingerprint of the key that the host accepted, or "".
+func (c *Chooser) AcceptedFingerprint() string {
+	if c.acceptedKey == nil {
 		return ""
 	}
-	if cert := fleetssh.CertificateOf(c.accepted); cert != nil {
+	if cert := fleetssh.CertificateOf(c.acceptedKey); cert != nil {
 		return ssh.FingerprintSHA256(cert.Key)
 	}
-	return ssh.FingerprintSHA256(c.accepted)
+	return ssh.FingerprintSHA256(c.acceptedKey)
 }
 
 // Resolve returns the key that Source.Open would return. Call it before All, which widens the search.
-func (c *Chooser) Resolve(source *Source, known *localstate.Plane) (Option, error) {
+func (c *Chooser) Resolve(source *Source, known *localstate.Plane) (KeyOption, error) {
 	key, err := source.openIn(c.keys, known)
 	if err != nil {
-		return Option{}, err
+		return KeyOption{}, err
 	}
 	return c.describe(key, source.path), nil
 }
 
 // All returns every key that later commands could sign with, starting with the accepted one. It omits an ssh-agent that
 // is configured only for the host, because those commands do not look there.
-func (c *Chooser) All() (options []Option, _ error) {
+func (c *Chooser) All() (options []KeyOption, _ error) {
 	c.keys.addConfigured()
 	if c.host.IdentityFileSet {
 		c.keys.files = append(c.keys.files, regularFiles(c.host.IdentityFiles)...)
 	}
 
-	all, err := c.keys.usable()
+	all, err := c.keys.usableKeys()
 	for _, key := range all {
 		option := c.describe(key.signer, "")
-		if option.Fingerprint == c.Accepted() {
+		if option.Fingerprint == c.AcceptedFingerprint() {
 			options = slices.Insert(options, 0, option)
 		} else {
 			options = append(options, option)
@@ -92,23 +92,23 @@ func (c *Chooser) All() (options []Option, _ error) {
 }
 
 // describe looks for a key's certificates, and for its file unless that is given.
-func (c *Chooser) describe(key ssh.Signer, file string) Option {
-	o := Option{Fingerprint: ssh.FingerprintSHA256(key.PublicKey()), File: file}
+func (c *Chooser) describe(key ssh.Signer, file string) KeyOption {
+	o := KeyOption{Fingerprint: ssh.FingerprintSHA256(key.PublicKey()), File: file}
 	for _, path := range regularFiles(c.keys.files) {
 		if source := NewSource("", path); o.File == "" && source.Fingerprint() == o.Fingerprint && certificateIn(path) == nil {
 			o.File = path
 		}
 	}
 
-	o.Expiry = c.keys.expiries[o.Fingerprint]
-	if o.Expiry.IsZero() && o.Fingerprint == c.Accepted() {
-		o.Expiry = fleetssh.Expiry(c.accepted)
+	o.Expiry = c.keys.certExpiries[o.Fingerprint]
+	if o.Expiry.IsZero() && o.Fingerprint == c.AcceptedFingerprint() {
+		o.Expiry = fleetssh.CertificateExpiry(c.acceptedKey)
 	}
 
 	beside := strings.TrimSuffix(o.File, ".pub") + "-cert.pub"
 	for _, path := range regularFiles(slices.Concat([]string{beside}, c.host.CertificateFiles, c.host.IdentityFiles)) {
 		if cert := certificateIn(path); o.Expiry.IsZero() && cert != nil && ssh.FingerprintSHA256(cert.Key) == o.Fingerprint {
-			o.Expiry = fleetssh.Expiry(cert)
+			o.Expiry = fleetssh.CertificateExpiry(cert)
 		}
 	}
 	return o

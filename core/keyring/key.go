@@ -18,18 +18,18 @@ type Key struct {
 	Plane  *localstate.Plane
 	Source *Source
 
-	Signer ssh.Signer
-	done   func() // closes the connection to the ssh-agent
-	since  time.Time
+	Signer     ssh.Signer
+	closeAgent func() // closes the connection to the ssh-agent
+	openedAt   time.Time
 }
 
-// keyFor is how long a Key uses a connection to the ssh-agent before reconnecting. Each connection has a
+// agentReconnectInterval is how long a Key uses a connection to the ssh-agent before reconnecting. Each connection has a
 // deadline, which could otherwise expire while fleet signs orders for many machines.
-const keyFor = 30 * time.Second
+const agentReconnectInterval = 30 * time.Second
 
 // NeedsTouch finds the key, and reports whether it is a security key.
 func (k *Key) NeedsTouch() (bool, error) {
-	if k.Signer == nil || time.Since(k.since) > keyFor {
+	if k.Signer == nil || time.Since(k.openedAt) > agentReconnectInterval {
 		k.Close()
 		if err := k.open(); err != nil {
 			return false, err
@@ -74,7 +74,7 @@ func (k *Key) open() error {
 
 	// Do not fall back to a different key. If the machine does not accept that key, the person would find out
 	// only when the machine fetches the order.
-	if fp := k.Plane.Login().Key(); !k.Source.namesKey() && fp != "" && fp != ssh.FingerprintSHA256(signer.PublicKey()) {
+	if fp := k.Plane.Login().Key(); !k.Source.specifiesKey() && fp != "" && fp != ssh.FingerprintSHA256(signer.PublicKey()) {
 		done()
 		return fault.New(fault.NeedPerson, wire.CodeSignatureRequired,
 			"cannot sign the order: your login key %s is neither in the ssh-agent nor in ~/.ssh", fp).
@@ -82,23 +82,23 @@ func (k *Key) open() error {
 	}
 
 	k.Signer = signer
-	k.done = done
-	k.since = time.Now()
+	k.closeAgent = done
+	k.openedAt = time.Now()
 	return nil
 }
 
 // Close closes the connection to the ssh-agent. The key can sign again afterwards.
 func (k *Key) Close() {
-	if k.done != nil {
-		k.done()
+	if k.closeAgent != nil {
+		k.closeAgent()
 	}
-	k.Signer, k.done = nil, nil
+	k.Signer, k.closeAgent = nil, nil
 }
 
-// Usage is the help text of a flag that names a key to sign with.
-const Usage = "private key `FILE`, or the public key or fingerprint of a key that ssh can find"
+// FlagUsage is the help text of a flag that names a key to sign with.
+const FlagUsage = "private key `FILE`, or the public key or fingerprint of a key that ssh can find"
 
-// Flag returns --sign-key.
-func Flag(into *string) command.Flag {
-	return command.String(into, "sign-key", "", Usage+" (default: your login key)")
+// SignKeyFlag returns --sign-key.
+func SignKeyFlag(into *string) command.Flag {
+	return command.String(into, "sign-key", "", FlagUsage+" (default: your login key)")
 }

@@ -27,10 +27,10 @@ const signingHost = "fleet.invalid"
 // candidate is an SSH key that can sign.
 type candidate struct {
 	signer ssh.Signer
-	from   string
+	origin string
 }
 
-func withFingerprint(keys []candidate, fingerprint string) ssh.Signer {
+func findByFingerprint(keys []candidate, fingerprint string) ssh.Signer {
 	for _, c := range keys {
 		if ssh.FingerprintSHA256(c.signer.PublicKey()) == fingerprint {
 			return c.signer
@@ -42,21 +42,21 @@ func withFingerprint(keys []candidate, fingerprint string) ssh.Signer {
 // keyring finds the person's SSH keys where ssh finds them. It begins with SSH_AUTH_SOCK and the default files. It adds
 // IdentityAgent and IdentityFile only on demand, because that runs ssh, and can make a password manager ask to be unlocked.
 type keyring struct {
-	call       *command.Call
-	inAgents   []candidate          // the keys in the ssh-agents
-	expiries   map[string]time.Time // of the certificates in the ssh-agents, by their keys' fingerprints
-	files      []string
-	configured bool // addConfigured has run
-	closers    []func()
+	call         *command.Call
+	agentKeys    []candidate          // the keys in the ssh-agents
+	certExpiries map[string]time.Time // of the certificates in the ssh-agents, by their keys' fingerprints
+	files        []string
+	configLoaded bool // addConfigured has run
+	closers      []func()
 
 	agentErr      error    // why an ssh-agent did not list its keys
-	unusable      []error  // why files cannot sign, as of the last call of usable
+	unusableErrs  []error  // why files cannot sign, as of the last call of usableKeys
 	unusableFiles []string // those files
 }
 
 // openKeyring connects to the ssh-agent. The keys of the keyring can sign until it is closed.
 func openKeyring(c *command.Call) *keyring {
-	k := &keyring{call: c, expiries: map[string]time.Time{}}
+	k := &keyring{call: c, certExpiries: map[string]time.Time{}}
 	k.addAgent(c.Getenv("SSH_AUTH_SOCK"))
 	home := c.Getenv("HOME")
 	if home == "" {
@@ -96,22 +96,22 @@ func (k *keyring) addAgent(socket string) {
 
 	for _, s := range signers {
 		if cert := fleetssh.CertificateOf(s.PublicKey()); cert != nil {
-			k.expiries[ssh.FingerprintSHA256(cert.Key)] = fleetssh.Expiry(cert)
+			k.certExpiries[ssh.FingerprintSHA256(cert.Key)] = fleetssh.CertificateExpiry(cert)
 		}
 		key := asPlainKey(s)
-		if key != nil && withFingerprint(k.inAgents, ssh.FingerprintSHA256(key.PublicKey())) == nil {
-			k.inAgents = append(k.inAgents, candidate{key, "ssh-agent"})
+		if key != nil && findByFingerprint(k.agentKeys, ssh.FingerprintSHA256(key.PublicKey())) == nil {
+			k.agentKeys = append(k.agentKeys, candidate{key, "ssh-agent"})
 		}
 	}
 }
 
 // addConfigured adds the ssh-agent and the key files that the ssh configuration names.
 func (k *keyring) addConfigured() {
-	if k.configured {
+	if k.configLoaded {
 		return
 	}
 
-	k.configured = true
+	k.configLoaded = true
 	config, err := localstate.SSHResolver(k.call.Getenv).Resolve(k.call.Context(), signingHost, sshconfig.Flags{})
 	if err != nil {
 		cmdflags.Verbosef(k.call, "cannot look for keys in the ssh configuration: %v", err)
@@ -129,41 +129,41 @@ func (k *keyring) addConfigured() {
 	}
 }
 
-// named returns the key that a source holds or names.
-func (k *keyring) named(source *Source) (ssh.Signer, error) {
-	s, err := source.signer(k.inAgents)
+// signerFor returns the key that a source holds or names.
+func (k *keyring) signerFor(source *Source) (ssh.Signer, error) {
+	s, err := source.signer(k.agentKeys)
 	needsAgent := err != nil && source.Fingerprint() != ""
-	if !needsAgent || k.configured {
+	if !needsAgent || k.configLoaded {
 		return s, err
 	}
 	k.addConfigured()
-	return source.signer(k.inAgents)
+	return source.signer(k.agentKeys)
 }
 
-// usable returns each key that can sign once.
-func (k *keyring) usable() ([]candidate, error) {
-	k.unusable, k.unusableFiles = nil, nil
-	found := slices.Clone(k.inAgents)
+// usableKeys returns each key that can sign once.
+func (k *keyring) usableKeys() ([]candidate, error) {
+	k.unusableErrs, k.unusableFiles = nil, nil
+	found := slices.Clone(k.agentKeys)
 	for _, path := range k.files {
 		if _, err := os.Stat(path); err != nil {
 			continue
 		}
 
-		s, err := NewSource("", path).signer(k.inAgents)
+		s, err := NewSource("", path).signer(k.agentKeys)
 		switch {
 		case err == nil:
 			found = append(found, candidate{s, path})
 		case errors.Is(err, fault.ErrReadInterrupted):
 			return nil, err
 		default:
-			k.unusable = append(k.unusable, err)
+			k.unusableErrs = append(k.unusableErrs, err)
 			k.unusableFiles = append(k.unusableFiles, path)
 		}
 	}
 
 	var distinct []candidate
 	for _, c := range found {
-		if withFingerprint(distinct, ssh.FingerprintSHA256(c.signer.PublicKey())) == nil {
+		if findByFingerprint(distinct, ssh.FingerprintSHA256(c.signer.PublicKey())) == nil {
 			distinct = append(distinct, c)
 		}
 	}

@@ -87,7 +87,7 @@ func (h *keyHome) serve(t *testing.T, keys agent.Agent) string {
 
 func (h *keyHome) checkSigns(t *testing.T, named string) {
 	t.Helper()
-	signer, done, err := Login(h.call, "--key", named, nil)
+	signer, done, err := OpenLoginKey(h.call, "--key", named, nil)
 	if err != nil {
 		t.Fatal(err)
 	}
@@ -100,7 +100,7 @@ func (h *keyHome) checkSigns(t *testing.T, named string) {
 
 func TestEncryptedKeyGetsHintToLoadIt(t *testing.T) {
 	h := newKeyHome(t)
-	_, _, err := Login(h.call, "--key", "", nil)
+	_, _, err := OpenLoginKey(h.call, "--key", "", nil)
 	var f *fault.Error
 	if !errors.As(err, &f) || f.Code != "no_key" {
 		t.Fatalf("got %v", err)
@@ -109,7 +109,7 @@ func TestEncryptedKeyGetsHintToLoadIt(t *testing.T) {
 		t.Errorf("the hint is %q", f.Hint)
 	}
 
-	if onMac := fleetssh.AddCommand("darwin", "key"); !strings.Contains(onMac, "--apple-load-keychain") {
+	if onMac := fleetssh.SSHAddCommand("darwin", "key"); !strings.Contains(onMac, "--apple-load-keychain") {
 		t.Errorf("the hint on a Mac is %q", onMac)
 	}
 }

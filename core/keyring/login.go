@@ -16,8 +16,8 @@ import (
 	"fleet.example/fleet/core/workstation/localstate"
 )
 
-// Login is Source.Open for a key that the command needs only once.
-func Login(c *command.Call, flag, named string, known *localstate.Plane) (s ssh.Signer, done func(), err error) {
+// OpenLoginKey is Source.Open for a key that the command needs only once.
+func OpenLoginKey(c *command.Call, flag, named string, known *localstate.Plane) (s ssh.Signer, done func(), err error) {
 	return NewSource(flag, named).Open(c, known)
 }
 
@@ -29,29 +29,29 @@ func (k *keyring) find(flag string, fingerprints []string, known *localstate.Pla
 	}
 
 	for {
-		all, err := k.usable()
+		all, err := k.usableKeys()
 		if err != nil {
 			return nil, err
 		}
 
 		for _, fingerprint := range fingerprints {
-			if s := withFingerprint(all, fingerprint); s != nil {
+			if s := findByFingerprint(all, fingerprint); s != nil {
 				return s, nil
 			}
 		}
 
-		if k.configured {
-			return nil, k.notFound(flag, fingerprints)
+		if k.configLoaded {
+			return nil, k.notFoundError(flag, fingerprints)
 		}
 		k.addConfigured()
 	}
 }
 
-// notFound names the file that has the wanted key and cannot sign, or else the wanted key.
-func (k *keyring) notFound(flag string, fingerprints []string) error {
+// notFoundError names the file that has the wanted key and cannot sign, or else the wanted key.
+func (k *keyring) notFoundError(flag string, fingerprints []string) error {
 	for i, file := range k.unusableFiles {
 		if slices.Contains(fingerprints, NewSource(flag, file).Fingerprint()) {
-			return fault.New(fault.Usage, "no_key", "the key cannot sign: %v", k.unusable[i]).WithHint("%s", fault.Of(k.unusable[i]).Hint)
+			return fault.New(fault.Usage, "no_key", "the key cannot sign: %v", k.unusableErrs[i]).WithHint("%s", fault.Of(k.unusableErrs[i]).Hint)
 		}
 	}
 	wanted := strings.Join(slices.Compact(slices.Sorted(slices.Values(fingerprints))), " or ")
@@ -62,16 +62,16 @@ func (k *keyring) notFound(flag string, fingerprints []string) error {
 	return f.WithHint("load it with ssh-add, or specify its file with %s", flag)
 }
 
-// choose returns the key of the last login to the plane, or else the only key. The keys of the ssh configuration are
+// chooseDefault returns the key of the last login to the plane, or else the only key. The keys of the ssh configuration are
 // candidates for the only key if there is no other, so that they do not make a clear choice ambiguous.
-func (k *keyring) choose(flag string, known *localstate.Plane) (ssh.Signer, error) {
+func (k *keyring) chooseDefault(flag string, known *localstate.Plane) (ssh.Signer, error) {
 	remembered := ""
 	if known != nil {
 		remembered = known.Login().Key()
 	}
 
 	if known != nil && known.Login().KeyFile() != "" {
-		s, err := k.named(NewSource(flag, known.Login().KeyFile()))
+		s, err := k.signerFor(NewSource(flag, known.Login().KeyFile()))
 		if errors.Is(err, fault.ErrReadInterrupted) {
 			return nil, err
 		}
@@ -80,22 +80,22 @@ func (k *keyring) choose(flag string, known *localstate.Plane) (ssh.Signer, erro
 		}
 	}
 
-	all, err := k.usable()
+	all, err := k.usableKeys()
 	if err != nil {
 		return nil, err
 	}
 
-	if s := withFingerprint(all, remembered); s != nil {
+	if s := findByFingerprint(all, remembered); s != nil {
 		return s, nil
 	}
 
 	if len(all) == 0 || remembered != "" {
 		k.addConfigured()
-		wider, err := k.usable()
+		wider, err := k.usableKeys()
 		if err != nil {
 			return nil, err
 		}
-		if s := withFingerprint(wider, remembered); s != nil {
+		if s := findByFingerprint(wider, remembered); s != nil {
 			return s, nil
 		}
 		if len(all) == 0 {
@@ -104,10 +104,10 @@ func (k *keyring) choose(flag string, known *localstate.Plane) (ssh.Signer, erro
 	}
 
 	if len(all) == 0 {
-		return nil, k.noKey(flag)
+		return nil, k.noKeyError(flag)
 	}
 
-	for _, err := range k.unusable {
+	for _, err := range k.unusableErrs {
 		cmdflags.Verbosef(k.call, "%v", err)
 	}
 
@@ -117,18 +117,18 @@ func (k *keyring) choose(flag string, known *localstate.Plane) (ssh.Signer, erro
 
 	var list []string
 	for _, c := range all {
-		list = append(list, fmt.Sprintf("%s %s (%s)", c.signer.PublicKey().Type(), ssh.FingerprintSHA256(c.signer.PublicKey()), c.from))
+		list = append(list, fmt.Sprintf("%s %s (%s)", c.signer.PublicKey().Type(), ssh.FingerprintSHA256(c.signer.PublicKey()), c.origin))
 	}
 
 	return nil, fault.New(fault.Usage, "which_key", "found %d keys; choose one with %s", len(all), flag).WithHint("%s", strings.Join(list, "\n"))
 }
 
-// noKey explains that no key can sign. It suggests ssh-keygen only if there is no key file, because ssh-keygen offers to
+// noKeyError explains that no key can sign. It suggests ssh-keygen only if there is no key file, because ssh-keygen offers to
 // overwrite one.
-func (k *keyring) noKey(flag string) error {
-	if len(k.unusable) > 0 {
-		f := fault.New(fault.Usage, "no_key", "no SSH key can sign: %v", k.unusable[0])
-		hint := fleetssh.AddCommand(runtime.GOOS, k.unusableFiles...)
+func (k *keyring) noKeyError(flag string) error {
+	if len(k.unusableErrs) > 0 {
+		f := fault.New(fault.Usage, "no_key", "no SSH key can sign: %v", k.unusableErrs[0])
+		hint := fleetssh.SSHAddCommand(runtime.GOOS, k.unusableFiles...)
 		if k.agentErr != nil {
 			return f.WithHint("cannot connect to the ssh-agent: %s; start it, and run %s", k.agentErr, hint)
 		}

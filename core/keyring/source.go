@@ -27,27 +27,27 @@ import (
 // Source is a flag or variable that names a key. It reads a file only once, so the file can be a pipe. It is safe for
 // concurrent use.
 type Source struct {
-	setting string                 // the flag or the variable, for messages
-	path    string                 // empty unless the value is a path
-	read    func() ([]byte, error) // nil unless the value is a path or a key
-	wanted  []string               // fingerprints; they count only if "read" is nil
+	settingName  string                 // the flag or the variable, for messages
+	path         string                 // empty unless the value is a path
+	read         func() ([]byte, error) // nil unless the value is a path or a key
+	fingerprints []string               // fingerprints; they count only if "read" is nil
 }
 
 // NewSource takes a path, a fingerprint or "". With "", it stands for a key among "invited", or else for the login key.
 func NewSource(setting, value string, invited ...string) *Source {
 	if value == "" {
-		return &Source{setting: setting, wanted: invited}
+		return &Source{settingName: setting, fingerprints: invited}
 	}
 	if fingerprint := strings.TrimSuffix(value, "="); wire.IsFingerprint(fingerprint) {
-		return &Source{setting: setting, wanted: []string{fingerprint}}
+		return &Source{settingName: setting, fingerprints: []string{fingerprint}}
 	}
 	read := func() ([]byte, error) { return textfile.ReadFile(value, MaxFile) }
-	return &Source{setting: setting, path: value, read: sync.OnceValues(read)}
+	return &Source{settingName: setting, path: value, read: sync.OnceValues(read)}
 }
 
-// InVariable returns the source for a variable that contains the private key itself.
-func InVariable(variable string, content func() ([]byte, error)) *Source {
-	return &Source{setting: variable, read: content}
+// NewEnvSource returns the source for a variable that contains the private key itself.
+func NewEnvSource(variable string, content func() ([]byte, error)) *Source {
+	return &Source{settingName: variable, read: content}
 }
 
 // File returns the absolute path at which a later command finds the key, or "" if there is none.
@@ -66,9 +66,9 @@ func (s *Source) File() string {
 func (s *Source) Origin() string {
 	switch {
 	case s.path != "":
-		return s.setting + " (" + s.path + ")"
+		return s.settingName + " (" + s.path + ")"
 	case s.read != nil:
-		return "the content of " + s.setting
+		return "the content of " + s.settingName
 	}
 	return "the ssh-agent or one of ssh's default key files"
 }
@@ -95,19 +95,19 @@ func (s *Source) Open(c *command.Call, known *localstate.Plane) (key ssh.Signer,
 func (s *Source) openIn(keys *keyring, known *localstate.Plane) (ssh.Signer, error) {
 	switch {
 	case s.read != nil:
-		return keys.named(s)
-	case len(s.wanted) > 0:
-		return keys.find(s.setting, s.wanted, known)
+		return keys.signerFor(s)
+	case len(s.fingerprints) > 0:
+		return keys.find(s.settingName, s.fingerprints, known)
 	}
-	return keys.choose(s.setting, known)
+	return keys.chooseDefault(s.settingName, known)
 }
 
-func (s *Source) namesKey() bool { return s.read != nil || len(s.wanted) > 0 }
+func (s *Source) specifiesKey() bool { return s.read != nil || len(s.fingerprints) > 0 }
 
 // Fingerprint returns the fingerprint of the named key, or "" if that is unknown. It asks no ssh-agent.
 func (s *Source) Fingerprint() string {
-	if len(s.wanted) == 1 {
-		return s.wanted[0]
+	if len(s.fingerprints) == 1 {
+		return s.fingerprints[0]
 	}
 	if s.read == nil {
 		return ""
@@ -115,7 +115,7 @@ func (s *Source) Fingerprint() string {
 
 	text, _ := s.read() // Open reports the error
 	public := publicKeyIn(text)
-	if public == nil && s.File() != "" && secret.IsIn(string(text)) { // PEM and PKCS #8 encrypt the public key too
+	if public == nil && s.File() != "" && secret.AppearsIn(string(text)) { // PEM and PKCS #8 encrypt the public key too
 		text, _ = textfile.ReadFile(s.path+".pub", MaxFile)
 		public = publicKeyIn(text)
 	}
@@ -128,7 +128,7 @@ func (s *Source) Fingerprint() string {
 }
 
 // signer parses the private key. For a public key, an encrypted key or a security key, it returns the key in the ssh-agent.
-func (s *Source) signer(inAgents []candidate) (ssh.Signer, error) {
+func (s *Source) signer(agentKeys []candidate) (ssh.Signer, error) {
 	text, err := s.read()
 	if err != nil {
 		return nil, fmt.Errorf("cannot read the key: %w", err)
@@ -139,26 +139,26 @@ func (s *Source) signer(inAgents []candidate) (ssh.Signer, error) {
 		return key, nil
 	}
 
-	if key := withFingerprint(inAgents, s.Fingerprint()); key != nil {
+	if key := findByFingerprint(agentKeys, s.Fingerprint()); key != nil {
 		return key, nil
 	}
 	if s.path == "" { // the parser's error can quote the content
-		return nil, fault.Usagef("%s does not contain a complete, unencrypted private key", s.setting).
+		return nil, fault.Usagef("%s does not contain a complete, unencrypted private key", s.settingName).
 			WithHint("preserve the key file's line breaks, or encode the file with base64")
 	}
 
-	if foreign := fleetssh.ForeignKeyIn(text); foreign != nil { // planes and machines could not verify its signatures
+	if foreign := fleetssh.ParseForeignKey(text); foreign != nil { // planes and machines could not verify its signatures
 		return nil, fmt.Errorf("cannot sign with %s: the key type %.64q is not supported; use an Ed25519, ECDSA or RSA key", s.path, foreign.Type())
 	}
 
-	load := "load this key into ssh-agent first: " + fleetssh.AddCommand(runtime.GOOS, s.path)
+	load := "load this key into ssh-agent first: " + fleetssh.SSHAddCommand(runtime.GOOS, s.path)
 	switch public := publicKeyIn(text); {
 	case errors.As(err, new(*ssh.PassphraseMissingError)):
 		if s.Fingerprint() == "" {
 			load += "\n" + fleetssh.PublicFileHint(s.path)
 		}
 		return nil, fault.New(fault.Failure, "key_encrypted", "%s is encrypted", s.path).WithHint("%s", load)
-	case public != nil && !secret.IsIn(string(text)):
+	case public != nil && !secret.AppearsIn(string(text)):
 		return nil, fault.New(fault.Failure, "key_not_in_agent", "the private key for %s is not in the ssh-agent", s.path)
 	case public != nil && strings.HasPrefix(public.Type(), "sk-"):
 		return nil, fault.New(fault.Failure, "key_not_in_agent", "the security key %s is not in the ssh-agent", s.path).WithHint("%s", load)
@@ -197,8 +197,8 @@ func publicKeyIn(text []byte) ssh.PublicKey {
 	return withoutCertificate(public)
 }
 
-// NameRefused adds the key that was tried to a server's refusal. It returns other errors unchanged.
-func NameRefused(err error, tried ssh.PublicKey, invited []string) error {
+// AnnotateRefusal adds the key that was tried to a server's refusal. It returns other errors unchanged.
+func AnnotateRefusal(err error, tried ssh.PublicKey, invited []string) error {
 	if !slices.Contains([]string{wire.CodeUnauthorized, "depot_refused", "invitation_ended"}, fault.CodeOf(err)) {
 		return err
 	}

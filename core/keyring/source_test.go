@@ -62,7 +62,7 @@ func TestFileOfSecurityKeySignsOnlyWithTouch(t *testing.T) {
 		h := newKeyHome(t)
 		h.write(t, "sk", string(securityKeyFile()))
 		h.write(t, ".ssh/config", "IdentityAgent "+h.serve(t, securityAgent{flags: flags})+"\n")
-		key, done, err := Login(h.call, "--key", h.dir+"/sk", nil)
+		key, done, err := OpenLoginKey(h.call, "--key", h.dir+"/sk", nil)
 		if err != nil {
 			t.Fatal(err)
 		}

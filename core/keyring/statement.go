@@ -25,7 +25,7 @@ func SignStatement(c *command.Call, p *localstate.Plane, file string, text []byt
 		return "", fault.Usagef("cannot sign the statement: %s", err)
 	}
 
-	key, done, err := Login(c, "--key", file, p)
+	key, done, err := OpenLoginKey(c, "--key", file, p)
 	if err != nil {
 		return "", err
 	}

@@ -28,17 +28,17 @@ type Admitter struct {
 // the key and retries.
 func (t Admitter) Admit(ctx context.Context, r wire.AdmitRequest) (wire.AdmitAnswer, error) {
 	a, err := t.Client.Admit(ctx, r)
-	if !WantsTouch(err) {
+	if !IsTouchRequired(err) {
 		return a, err
 	}
-	if r.Touch, err = Touch(ctx, t.Call, t.Plane, t.Client, wire.AdmitSubject(r.InstallationDigest, r.CredentialDigest)); err != nil {
+	if r.Touch, err = SignWithTouch(ctx, t.Call, t.Plane, t.Client, wire.AdmitSubject(r.InstallationDigest, r.CredentialDigest)); err != nil {
 		return a, err
 	}
 	return t.Client.Admit(ctx, r)
 }
 
-// WantsTouch reports whether the plane has asked for the signature of a security key.
-func WantsTouch(err error) bool {
+// IsTouchRequired reports whether the plane has asked for the signature of a security key.
+func IsTouchRequired(err error) bool {
 	var f *fault.Error
 	return errors.As(err, &f) && f.Code == wire.CodeTouchRequired
 }
@@ -47,14 +47,14 @@ func WantsTouch(err error) bool {
 // ssh-agent must hold exactly one security key. done() closes the connection to the ssh-agent.
 func securityKey(c *command.Call, p *localstate.Plane) (key ssh.Signer, done func(), err error) {
 	ring := openKeyring(c)
-	if !slices.ContainsFunc(ring.inAgents, isSecurityKey) {
+	if !slices.ContainsFunc(ring.agentKeys, isSecurityKey) {
 		ring.addConfigured()
 	}
 
 	done = ring.close
 	var keys []ssh.Signer
 	var names []string
-	for _, held := range ring.inAgents {
+	for _, held := range ring.agentKeys {
 		if !isSecurityKey(held) {
 			continue
 		}
@@ -85,8 +85,8 @@ func securityKey(c *command.Call, p *localstate.Plane) (key ssh.Signer, done fun
 	return nil, nil, f
 }
 
-// Touch asks the person to touch a security key, and returns the key's signature for `subject`.
-func Touch(ctx context.Context, c *command.Call, p *localstate.Plane, client *planeclient.Client, subject string) (*wire.Touch, error) {
+// SignWithTouch asks the person to touch a security key, and returns the key's signature for `subject`.
+func SignWithTouch(ctx context.Context, c *command.Call, p *localstate.Plane, client *planeclient.Client, subject string) (*wire.Touch, error) {
 	key, done, err := securityKey(c, p)
 	if err != nil {
 		return nil, err

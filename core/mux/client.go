@@ -17,27 +17,27 @@ import (
 
 // Server is a client's handle to a running fleet-host. Its methods are safe for concurrent use.
 type Server struct {
-	build  Build
-	note   func(string)                            // receives messages for the person; may be nil
-	stderr io.Writer                               // receives the diagnostic output in Answer.Said; may be nil
-	again  func(context.Context) (net.Conn, error) // connects to another fleet-host after this one has ended; may be nil
+	build     Build
+	onNote    func(string)                            // receives messages for the person; may be nil
+	stderr    io.Writer                               // receives the diagnostic output in Answer.HelperOutput; may be nil
+	reconnect func(context.Context) (net.Conn, error) // connects to another fleet-host after this one has ended; may be nil
 
-	command string // see Hello.Command
+	commandID string // see Hello.Command
 
-	mu     sync.Mutex
-	socket string
-	own    *private // the private fleet-host, or nil if a shared one is used
-	ready  net.Conn // an open connection that no request has used yet
+	mu             sync.Mutex
+	socket         string
+	privateProcess *privateProcess // the private fleet-host, or nil if a shared one is used
+	idleConn       net.Conn        // an open connection that no request has used yet
 }
 
-// Shared reports whether this fleet-host process is shared with other commands, rather than private.
-func (s *Server) Shared() bool {
+// IsShared reports whether this fleet-host process is shared with other commands, rather than private.
+func (s *Server) IsShared() bool {
 	s.mu.Lock()
 	defer s.mu.Unlock()
-	return s.own == nil
+	return s.privateProcess == nil
 }
 
-func (s *Server) where() string {
+func (s *Server) socketPath() string {
 	s.mu.Lock()
 	defer s.mu.Unlock()
 	return s.socket
@@ -47,25 +47,25 @@ func (s *Server) where() string {
 func (s *Server) Close() error {
 	s.mu.Lock()
 	defer s.mu.Unlock()
-	if s.ready != nil {
-		s.ready.Close()
-		s.ready = nil
+	if s.idleConn != nil {
+		s.idleConn.Close()
+		s.idleConn = nil
 	}
-	if s.own != nil {
-		return s.own.close()
+	if s.privateProcess != nil {
+		return s.privateProcess.close()
 	}
 	return nil
 }
 
 func (s *Server) dial(ctx context.Context) (net.Conn, error) {
 	s.mu.Lock()
-	conn := s.ready
-	s.ready = nil
+	conn := s.idleConn
+	s.idleConn = nil
 	s.mu.Unlock()
 	if conn != nil {
 		return conn, nil
 	}
-	return connect(ctx, s.where())
+	return connect(ctx, s.socketPath())
 }
 
 // connect connects to fleet-host, and verifies that it runs under the same account. The socket's directory has
@@ -75,7 +75,7 @@ func connect(ctx context.Context, path string) (net.Conn, error) {
 	if err != nil {
 		return nil, err
 	}
-	if err := socket.CheckServer(conn.(*net.UnixConn), os.Getuid()); err != nil {
+	if err := socket.CheckServerUID(conn.(*net.UnixConn), os.Getuid()); err != nil {
 		conn.Close()
 		return nil, fault.New(fault.Refused, "mux_foreign", "cannot use the shared connections: %w", err).
 			WithHint("set XDG_RUNTIME_DIR to a new directory that only you can open")
@@ -83,33 +83,33 @@ func connect(ctx context.Context, path string) (net.Conn, error) {
 	return conn, nil
 }
 
-// Route is a callback that returns a host's resolved SSH configuration. It is called only if fleet-host needs
+// RouteFunc is a callback that returns a host's resolved SSH configuration. It is called only if fleet-host needs
 // the configuration.
-type Route func() *sshconfig.Chain
+type RouteFunc func() *sshconfig.Chain
 
-// errGone means that fleet-host ended before it accepted the request. fleet-host has done nothing,
+// errServerGone means that fleet-host ended before it accepted the request. fleet-host has done nothing,
 // so the request can be sent to another fleet-host.
-var errGone = errors.New("fleet-host exited")
+var errServerGone = errors.New("fleet-host exited")
 
 // Do sends a Hello and returns the final Answer. For OpStream, it also returns the
 // connection. An Answer.Error is returned as a fault.Error. If a shared fleet-host has ended or is
 // older than this program, Do starts another one, at most twice.
-func (s *Server) Do(ctx context.Context, h Hello, route Route) (net.Conn, *Answer, error) {
+func (s *Server) Do(ctx context.Context, h Hello, route RouteFunc) (net.Conn, *Answer, error) {
 	h.Build = s.build
-	h.Command = s.command
-	h.Verbose = s.note != nil
-	h.Hears = s.stderr != nil
+	h.Command = s.commandID
+	h.Verbose = s.onNote != nil
+	h.WantsHelperOutput = s.stderr != nil
 
 	conn, err := s.dial(ctx)
 	for try := 0; ; try++ {
 		var a *Answer
 		if err == nil {
-			a, err = s.ask(ctx, conn, h, route)
+			a, err = s.request(ctx, conn, h, route)
 			if err == nil {
 				return conn, a, nil
 			}
 			conn.Close()
-			if !errors.Is(err, errGone) {
+			if !errors.Is(err, errServerGone) {
 				return nil, nil, err
 			}
 		}
@@ -117,21 +117,21 @@ func (s *Server) Do(ctx context.Context, h Hello, route Route) (net.Conn, *Answe
 		if ctx.Err() != nil {
 			return nil, nil, ctx.Err()
 		}
-		if try > 1 || s.again == nil {
+		if try > 1 || s.reconnect == nil {
 			return nil, nil, fault.New(fault.Unreachable, "mux", "cannot reach fleet-host: %w", err)
 		}
-		conn, err = s.again(ctx)
+		conn, err = s.reconnect(ctx)
 	}
 }
 
-// ask sends the Hello request and returns the final Answer. It gives up if the context ends or if a shared
+// request sends the Hello request and returns the final Answer. It gives up if the context ends or if a shared
 // fleet-host stops responding.
-func (s *Server) ask(parent context.Context, conn net.Conn, h Hello, route Route) (*Answer, error) {
+func (s *Server) request(parent context.Context, conn net.Conn, h Hello, route RouteFunc) (*Answer, error) {
 	ctx, cancel := context.WithCancel(parent)
 	defer cancel()
 
-	slow := time.AfterFunc(frozenAfter, func() {
-		if s.Shared() && s.frozen(ctx) {
+	slow := time.AfterFunc(frozenTimeout, func() {
+		if s.IsShared() && s.isFrozen(ctx) {
 			cancel()
 		}
 	})
@@ -150,28 +150,28 @@ func (s *Server) ask(parent context.Context, conn net.Conn, h Hello, route Route
 		WithHint("use --no-mux to run the command without shared connections")
 }
 
-// frozenAfter is how long a request waits before the client checks whether fleet-host is frozen. It is also
+// frozenTimeout is how long a request waits before the client checks whether fleet-host is frozen. It is also
 // the timeout for that check.
-const frozenAfter = 5 * time.Second
+const frozenTimeout = 5 * time.Second
 
-// frozen reports whether fleet-host fails to answer a status request in time. Other requests can take
+// isFrozen reports whether fleet-host fails to answer a status request in time. Other requests can take
 // minutes, but a status request never waits for a machine.
-func (s *Server) frozen(ctx context.Context) bool {
-	conn, err := connect(ctx, s.where())
+func (s *Server) isFrozen(ctx context.Context) bool {
+	conn, err := connect(ctx, s.socketPath())
 	if err != nil {
 		return false
 	}
 	defer conn.Close()
-	conn.SetDeadline(time.Now().Add(frozenAfter))
+	conn.SetDeadline(time.Now().Add(frozenTimeout))
 	if err = WriteMessage(conn, Hello{Op: OpStatus}); err == nil {
 		_, err = conn.Read(make([]byte, 1))
 	}
 	return errors.Is(err, os.ErrDeadlineExceeded)
 }
 
-func (s *Server) exchange(conn net.Conn, h Hello, route Route) (*Answer, error) {
+func (s *Server) exchange(conn net.Conn, h Hello, route RouteFunc) (*Answer, error) {
 	if WriteMessage(conn, h) != nil {
-		return nil, errGone
+		return nil, errServerGone
 	}
 
 	for first := true; ; first = false {
@@ -179,22 +179,22 @@ func (s *Server) exchange(conn net.Conn, h Hello, route Route) (*Answer, error) 
 		err := ReadMessage(conn, &a)
 		switch {
 		case err != nil && first:
-			return nil, errGone
+			return nil, errServerGone
 		case errors.Is(err, io.EOF), errors.Is(err, io.ErrUnexpectedEOF):
 			return nil, fault.New(fault.Unreachable, "mux", "fleet-host exited before responding")
 		case err != nil:
 			return nil, fault.New(fault.Unreachable, "mux", "cannot read the response from fleet-host: %w", err)
 		case a.Superseded:
-			return nil, errGone
+			return nil, errServerGone
 		case a.Note != "":
-			if s.note != nil {
-				s.note(a.Note)
+			if s.onNote != nil {
+				s.onNote(a.Note)
 			}
-		case len(a.Said) > 0:
+		case len(a.HelperOutput) > 0:
 			if s.stderr != nil {
-				cmp.Or(h.Stderr, s.stderr).Write(a.Said)
+				cmp.Or(h.Stderr, s.stderr).Write(a.HelperOutput)
 			}
-		case a.Need:
+		case a.NeedsRoute:
 			if route == nil {
 				return nil, fault.New(fault.Failure, "mux", "fleet-host asked for an SSH configuration that this command has not resolved")
 			}
@@ -219,9 +219,9 @@ func (s *Server) Call(ctx context.Context, h Hello) (*Answer, error) {
 	return a, conn.Close()
 }
 
-// AskAsIs is like Call, but never replaces an older fleet-host. It modifies s, so the caller must not
+// CallWithoutUpgrade is like Call, but never replaces an older fleet-host. It modifies s, so the caller must not
 // use s for another request.
-func (s *Server) AskAsIs(ctx context.Context, h Hello) (*Answer, error) {
-	s.build, s.again = Build{}, nil
+func (s *Server) CallWithoutUpgrade(ctx context.Context, h Hello) (*Answer, error) {
+	s.build, s.reconnect = Build{}, nil
 	return s.Call(ctx, h)
 }

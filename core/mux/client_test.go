@@ -36,7 +36,7 @@ func TestBannerGoesToItsOwnRequest(t *testing.T) {
 	go func() {
 		defer server.Close()
 		ReadMessage(server, new(Hello))
-		WriteMessage(server, Answer{Said: []byte("banner")})
+		WriteMessage(server, Answer{HelperOutput: []byte("banner")})
 		WriteMessage(server, Answer{})
 	}()
 

@@ -8,9 +8,9 @@ import (
 	"golang.org/x/sys/unix"
 )
 
-// Take receives one byte, and returns the file descriptor that is attached to it (see SCM_RIGHTS in unix(7)). It returns
+// ReceiveFile receives one byte, and returns the file descriptor that is attached to it (see SCM_RIGHTS in unix(7)). It returns
 // nil if there is none.
-func Take(conn *net.UnixConn) (*os.File, error) {
+func ReceiveFile(conn *net.UnixConn) (*os.File, error) {
 	b := make([]byte, 1)
 	oob := make([]byte, unix.CmsgSpace(4*4))
 	n, oobn, flags, _, err := conn.ReadMsgUnix(b, oob)

@@ -20,13 +20,13 @@ func TestFleetHostOfAnotherAccountIsRefused(t *testing.T) {
 
 	o := Options{Program: "/nonexistent", Socket: filepath.Join(dir, "s")}
 	foreign.Listen(t, o.Socket)
-	for _, o.MayStart = range []bool{false, true} {
-		if _, err := Open(t.Context(), o); !errors.Is(err, socket.ErrForeign) || fault.Of(err).Hint == "" {
-			t.Errorf("Open, which may start fleet-host: %t: %v", o.MayStart, err)
+	for _, o.MayStartShared = range []bool{false, true} {
+		if _, err := Open(t.Context(), o); !errors.Is(err, socket.ErrForeignOwner) || fault.Of(err).Hint == "" {
+			t.Errorf("Open, which may start fleet-host: %t: %v", o.MayStartShared, err)
 		}
 	}
 
-	if _, err := Running(t.Context(), o); !errors.Is(err, socket.ErrForeign) {
+	if _, err := Running(t.Context(), o); !errors.Is(err, socket.ErrForeignOwner) {
 		t.Errorf("Running: %v", err)
 	}
 }

@@ -32,7 +32,7 @@ func OptionsOf(c *factory.Call) (Options, error) {
 	}
 
 	o := Options{Program: program, Version: c.Version, Socket: clipath.MuxSocket(c.Getenv, dir, program),
-		Private: cmdflags.GlobalsOf(c.Call).NoMux, MayStart: hasTerminal(), Stderr: c.Stderr.Raw()}
+		Private: cmdflags.GlobalsOf(c.Call).NoMux, MayStartShared: hasTerminal(), Stderr: c.Stderr.Raw()}
 	if d.Job != nil { // the shared connections belong to the account's owner
 		o.Private = true
 		o.Env = []string{"XDG_STATE_HOME=" + filepath.Dir(state), factory.InviteVariable + "="}
@@ -41,9 +41,9 @@ func OptionsOf(c *factory.Call) (Options, error) {
 
 	world := []string{program, state, c.Getenv("HOME"), c.Getenv("XDG_DATA_HOME"), c.Getenv("XDG_CONFIG_HOME"), c.Getenv("FLEET_PLUGIN_DIR")}
 	sum := sha256.Sum256([]byte(strings.Join(world, "\x00")))
-	o.Former = filepath.Join(dir, "mux-"+hex.EncodeToString(sum[:8])+".sock")
+	o.LegacySocket = filepath.Join(dir, "mux-"+hex.EncodeToString(sum[:8])+".sock")
 	if cmdflags.GlobalsOf(c.Call).Verbose {
-		o.Note = func(text string) { c.Notef("%s", text) }
+		o.OnNote = func(text string) { c.Notef("%s", text) }
 	}
 
 	return o, nil

@@ -59,7 +59,7 @@ func printOptions(t *testing.T) {
 
 	run := factory.Run(func(_ context.Context, c *factory.Call) error {
 		o, err := OptionsOf(c)
-		fmt.Println("may start:", o.MayStart)
+		fmt.Println("may start:", o.MayStartShared)
 		return err
 	})
 	app := command.App{Name: "fleet", Flags: cmdflags.CommonFlags(), Commands: []*command.Command{{Name: "exec", Run: run}}}

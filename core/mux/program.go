@@ -24,5 +24,5 @@ func Executable() (string, error) {
 
 // BuildOf identifies the fleet-host executable at the given path, which was installed together with a program of this version.
 func BuildOf(program, version string) Build {
-	return Build{Version: version, Program: clipath.BuildOf(program)}
+	return Build{Version: version, Program: clipath.BuildID(program)}
 }

@@ -48,10 +48,10 @@ const MaxMessage = 256 << 10
 
 // Hello is a client's first message.
 type Hello struct {
-	Op      string `json:"op"`
-	Build   Build  `json:"build"`
-	Verbose bool   `json:"verbose,omitempty"` // requests verbose messages (Answer.Note)
-	Hears   bool   `json:"hears,omitempty"`   // requests the error output of helper programs (Answer.Said)
+	Op                string `json:"op"`
+	Build             Build  `json:"build"`
+	Verbose           bool   `json:"verbose,omitempty"` // requests verbose messages (Answer.Note)
+	WantsHelperOutput bool   `json:"hears,omitempty"`   // requests the error output of helper programs (Answer.HelperOutput)
 
 	// Command is the same random text in all requests of one command.
 	Command string `json:"command,omitempty"`
@@ -75,7 +75,7 @@ type Hello struct {
 	// Questions is the socket at which the client answers a proxy command's questions (see package askpass), or "".
 	Questions string `json:"questions,omitempty"`
 	// Banners applies if this request starts a login.
-	Banners sshconfig.Banners `json:"banners,omitempty"`
+	Banners sshconfig.BannerPolicy `json:"banners,omitempty"`
 	// Stderr, if set, replaces Options.Stderr for this request, so that the output appears under the right machine.
 	Stderr io.Writer `json:"-"`
 
@@ -87,14 +87,14 @@ type Hello struct {
 	Artifacts string `json:"artifacts,omitempty"`
 }
 
-// Answer is a reply from fleet-host. It is the final reply to a request unless "Note", "Said", "Need" or
+// Answer is a reply from fleet-host. It is the final reply to a request unless "Note", "HelperOutput", "NeedsRoute" or
 // "Superseded" is set.
 type Answer struct {
 	Note string `json:"note,omitempty"` // a diagnostic message, shown with -v
-	// Said holds the error output from a connection helper, such as a ProxyCommand.
-	Said []byte `json:"said,omitempty"`
-	// Need, if true, asks the client to send its resolved SSH configuration (sshconfig.Chain) next.
-	Need bool `json:"need,omitempty"`
+	// HelperOutput holds the error output from a connection helper, such as a ProxyCommand.
+	HelperOutput []byte `json:"said,omitempty"`
+	// NeedsRoute, if true, asks the client to send its resolved SSH configuration (sshconfig.Chain) next.
+	NeedsRoute bool `json:"need,omitempty"`
 	// Superseded means that the client is newer than this fleet-host. The client has to start a new
 	// fleet-host. The old one exits when its other clients have finished.
 	Superseded bool `json:"superseded,omitempty"`
@@ -147,7 +147,7 @@ var ErrMalformed = errors.New("malformed message")
 // ReadMessage reads exactly one message. It does not read ahead, because the bytes that follow may
 // belong to a stream.
 func ReadMessage(r io.Reader, v any) error {
-	b, err := ReadText(r, MaxMessage)
+	b, err := ReadRawMessage(r, MaxMessage)
 	if err != nil {
 		return err
 	}
@@ -157,15 +157,15 @@ func ReadMessage(r io.Reader, v any) error {
 	return nil
 }
 
-// ReadText is like ReadMessage, but returns the raw message. "most" is the size limit in bytes.
-func ReadText(r io.Reader, most int) ([]byte, error) {
+// ReadRawMessage is like ReadMessage, but returns the raw message. "limit" is the size limit in bytes.
+func ReadRawMessage(r io.Reader, limit int) ([]byte, error) {
 	var size [4]byte
 	if _, err := io.ReadFull(r, size[:]); err != nil {
 		return nil, err
 	}
 
 	n := binary.BigEndian.Uint32(size[:])
-	if int64(n) > int64(most) {
+	if int64(n) > int64(limit) {
 		return nil, fmt.Errorf("%w: %d bytes", ErrMalformed, n)
 	}
 
@@ -178,8 +178,8 @@ func ReadText(r io.Reader, most int) ([]byte, error) {
 	return b, err
 }
 
-// Exit converts an error to its wire form, as used in Answer.Error. Exit(nil) returns nil.
-func Exit(err error) *wire.CLIErrorDetail {
+// ErrorToWire converts an error to its wire form, as used in Answer.Error. ErrorToWire(nil) returns nil.
+func ErrorToWire(err error) *wire.CLIErrorDetail {
 	if err == nil {
 		return nil
 	}

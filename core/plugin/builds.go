@@ -53,7 +53,7 @@ func (c *Catalog) BuildsFor(goos, goarch string) (builds []Build, leftOut []stri
 	for _, f := range found {
 		e := f.Entry
 		isActiveFile := e.File != "" && f.State != StateShadowed
-		if f.Own || f.Kind == sdk.KindTransport || !isActiveFile || !e.Description.ActsOn(goos, goarch) {
+		if f.IsBundled || f.Kind == sdk.KindTransport || !isActiveFile || !e.Description.ActsOn(goos, goarch) {
 			continue
 		}
 
@@ -97,10 +97,10 @@ func (c *Catalog) ReadBuild(b Build) ([]byte, error) {
 	const hint = "install the plugin again with fleet plugin install"
 	program, err := readBounded(b.Path)
 	if err != nil {
-		return nil, c.problem(CodeAltered, b.Path, b.Entry.Description.Version, "cannot be read: %s", describeError(err)).WithHint(hint)
+		return nil, c.pluginError(CodeAltered, b.Path, b.Entry.Description.Version, "cannot be read: %s", describeError(err)).WithHint(hint)
 	}
 	if hashOf(program) != b.Entry.SHA256 {
-		return nil, c.problem(CodeAltered, b.Path, b.Entry.Description.Version, "has changed since it was installed").WithHint(hint)
+		return nil, c.pluginError(CodeAltered, b.Path, b.Entry.Description.Version, "has changed since it was installed").WithHint(hint)
 	}
 	return program, nil
 }
@@ -135,15 +135,15 @@ func platformOf(program []byte) string {
 	return ""
 }
 
-// givenBuild is a file that a person installs.
-type givenBuild struct {
+// buildFile is a file that a person installs.
+type buildFile struct {
 	path    string
 	program []byte
 }
 
 // readBuilds reads the builds of one plugin. A single file is the build for this computer, whatever its format is.
-func readBuilds(paths []string) (own givenBuild, others map[string]givenBuild, err error) {
-	others = map[string]givenBuild{}
+func readBuilds(paths []string) (own buildFile, others map[string]buildFile, err error) {
+	others = map[string]buildFile{}
 	for _, path := range paths {
 		program, err := readBounded(path)
 		if err != nil {
@@ -161,7 +161,7 @@ func readBuilds(paths []string) (own givenBuild, others map[string]givenBuild, e
 		if first, twice := others[platform]; twice {
 			return own, nil, fault.Usagef("builds %s and %s both target platform %s", first.path, path, platform)
 		}
-		others[platform] = givenBuild{path, program}
+		others[platform] = buildFile{path, program}
 	}
 
 	own, found := others[ownPlatform]
@@ -175,7 +175,7 @@ func readBuilds(paths []string) (own givenBuild, others map[string]givenBuild, e
 }
 
 // replaceBuilds stores the builds for other platforms beside a plugin, and removes all former builds.
-func replaceBuilds(plugin string, builds map[string]givenBuild) (err error) {
+func replaceBuilds(plugin string, builds map[string]buildFile) (err error) {
 	for _, platform := range slices.AppendSeq(slices.Collect(maps.Values(elfPlatforms)), maps.Values(machOPlatforms)) {
 		if b, given := builds[platform]; given {
 			err = durable.WriteFile(buildPath(plugin, platform), b.program, 0o644)

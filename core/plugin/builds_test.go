@@ -91,8 +91,8 @@ func TestOldCopyThatHidesNewerPluginIsReported(t *testing.T) {
 			}
 		}
 
-		locked, _ := os.ReadFile(packager.PersonLock)
-		os.WriteFile(system.PersonLock, bytes.ReplaceAll(locked, []byte("1.0.0"), []byte(c.packaged)), 0o644)
+		locked, _ := os.ReadFile(packager.PersonLockFile)
+		os.WriteFile(system.PersonLockFile, bytes.ReplaceAll(locked, []byte("1.0.0"), []byte(c.packaged)), 0o644)
 		catalog.Dirs = append(catalog.Dirs, system.Dirs[1])
 
 		builds, warnings, err := catalog.BuildsFor(runtime.GOOS, runtime.GOARCH)

@@ -15,15 +15,15 @@ type Service struct {
 	sdk.ServiceManager
 }
 
-// Managers lists the service manager plugins for a platform.
-type Managers struct {
+// ServiceManagerList lists the service manager plugins for a platform.
+type ServiceManagerList struct {
 	Names   []string // those that fleet runs
 	Refused []string // "NAME: REASON" for each one that fleet refuses to run
 }
 
 // ServiceManagers returns the service manager plugins that support the platform, and those whose platforms are unknown
 // because fleet refuses to run them.
-func ServiceManagers(found []Found, goos, goarch string) (m Managers) {
+func ServiceManagers(found []Found, goos, goarch string) (m ServiceManagerList) {
 	for _, f := range found {
 		switch {
 		case f.Kind != sdk.KindService:
@@ -81,13 +81,13 @@ func (c *Catalog) launchProbe(ctx context.Context, f Found) (*Probe, error) {
 // Transport is a running transport plugin.
 type Transport struct {
 	*Process
-	connection string // identifies the connection in a shared process; empty if the process is not shared
-	sockets    string // see Dir
-	end        func() error
+	connectionID string // identifies the connection in a shared process; empty if the process is not shared
+	socketDir    string // see SocketDir
+	closeFunc    func() error
 }
 
 // Close stops the plugin. In a shared process, it ends only this connection.
-func (t *Transport) Close() error { return t.end() }
+func (t *Transport) Close() error { return t.closeFunc() }
 
 // LaunchTransport starts the transport plugin with this name, such as direct. th can be nil
 // if the transport needs no TransportHost.
@@ -107,5 +107,5 @@ func (c *Catalog) launchTransport(ctx context.Context, f Found, th sdk.Transport
 	if err != nil {
 		return nil, err
 	}
-	return &Transport{Process: p, sockets: p.dir.path, end: p.Close}, nil
+	return &Transport{Process: p, socketDir: p.dir.path, closeFunc: p.Close}, nil
 }

@@ -37,20 +37,20 @@ type TestCheckDoc struct {
 type TestHost struct {
 	Name string // the host name as the person typed it; empty for this machine
 	Host sdk.Host
-	// Service prepares the machine for a test service, and Clean removes everything that the test left behind. If
+	// PrepareService prepares the machine for a test service, and CleanUp removes everything that the test left behind. If
 	// both are nil, the test changes nothing on the machine.
-	Service func(ctx context.Context, m *Service) (conformance.ServiceEnv, error)
-	Clean   func(ctx context.Context) error
-	// Hops starts local jump hosts for the test. If it is nil, the checks that need jump hosts are skipped.
-	Hops func() (Hops, error)
-	// Relay returns a shell command that connects its standard input and output to
+	PrepareService func(ctx context.Context, m *Service) (conformance.ServiceEnv, error)
+	CleanUp        func(ctx context.Context) error
+	// StartJumpHosts starts local jump hosts for the test. If it is nil, the checks that need jump hosts are skipped.
+	StartJumpHosts func() (JumpHosts, error)
+	// ProxyCommand returns a shell command that connects its standard input and output to
 	// an address. If it is nil, the checks that need a ProxyCommand are skipped.
-	Relay func(host string, port int) string
-	// Options are passed to a transport with every target.
-	Options map[string]string
-	// Reach logs in to the machine over a connection that the transport opens. If it is nil,
+	ProxyCommand func(host string, port int) string
+	// TransportOptions are passed to a transport with every target.
+	TransportOptions map[string]string
+	// LogIn logs in to the machine over a connection that the transport opens. If it is nil,
 	// the transport is tested only with servers on this machine.
-	Reach func(ctx context.Context, d conformance.Dialer) error
+	LogIn func(ctx context.Context, d conformance.Dialer) error
 }
 
 // Test runs the conformance tests for the plugin at path. The plugin does not have to be
@@ -92,12 +92,12 @@ func (c *Catalog) Test(ctx context.Context, path string, host TestHost) (TestDoc
 	p := f.doc()
 	p.Locked = false
 	doc.Plugin = &p
-	if code, why, _ := c.speaks(d); code != "" {
+	if code, why, _ := c.checkProtocol(d); code != "" {
 		outcome("fleet supports the plugin's protocol", errors.New(why))
 		return doc, ctx.Err()
 	}
 
-	end, err := c.tryOut(ctx, f, host, add, outcome)
+	end, err := c.runChecks(ctx, f, host, add, outcome)
 	if !outcome("the plugin starts in time", err) {
 		return doc, ctx.Err()
 	}
@@ -106,8 +106,8 @@ func (c *Catalog) Test(ctx context.Context, path string, host TestHost) (TestDoc
 	return doc, ctx.Err()
 }
 
-// tryOut starts the plugin and runs the checks for that kind of plugin. The returned function stops the plugin.
-func (c *Catalog) tryOut(
+// runChecks starts the plugin and runs the checks for that kind of plugin. The returned function stops the plugin.
+func (c *Catalog) runChecks(
 	ctx context.Context, f Found, host TestHost, add func(...conformance.Check), outcome func(string, error) bool,
 ) (end func() error, err error) {
 	d := f.Entry.Description
@@ -118,9 +118,9 @@ func (c *Catalog) tryOut(
 			return nil, err
 		}
 		add(conformance.Probe(ctx, probe, conformance.ProbeEnv{Description: d, Host: host.Host})...)
-		return probe.endsByItself, nil
+		return probe.checkCleanExit, nil
 	case sdk.KindTransport:
-		return c.tryTransport(ctx, f, host, add, outcome)
+		return c.runTransportChecks(ctx, f, host, add, outcome)
 	}
 
 	s, err := c.launchService(ctx, f)
@@ -134,37 +134,37 @@ func (c *Catalog) tryOut(
 	}
 
 	env := conformance.ServiceEnv{Host: host.Host, Facts: facts, Spec: exampleSpec(ctx, s, facts)}
-	if host.Service != nil {
-		env, err = host.Service(ctx, s)
-		defer func() { outcome("the plugin leaves nothing behind", cleanUp(ctx, s, env, host.Clean)) }()
+	if host.PrepareService != nil {
+		env, err = host.PrepareService(ctx, s)
+		defer func() { outcome("the plugin leaves nothing behind", cleanUp(ctx, s, env, host.CleanUp)) }()
 		if !outcome("the machine is ready for a test service", err) {
-			return s.endsByItself, nil
+			return s.checkCleanExit, nil
 		}
 	}
 
 	env.Description = d
 	add(conformance.Service(ctx, s, env)...)
-	return s.endsByItself, nil
+	return s.checkCleanExit, nil
 }
 
-// Hops is a set of running jump hosts, together with a TransportHost that trusts their host keys.
-type Hops interface {
+// JumpHosts is a set of running jump hosts, together with a TransportHost that trusts their host keys.
+type JumpHosts interface {
 	sdk.TransportHost
 	conformance.Hops
 	Close() error
 }
 
-// tryTransport tests each connection method in the transport's Description.Ways.
-func (c *Catalog) tryTransport(
+// runTransportChecks tests each connection method in the transport's Description.Ways.
+func (c *Catalog) runTransportChecks(
 	ctx context.Context, f Found, host TestHost, add func(...conformance.Check), outcome func(string, error) bool,
 ) (end func() error, err error) {
-	if err := CheckOptions(f.Entry.Description, host.Options); err != nil {
+	if err := CheckOptions(f.Entry.Description, host.TransportOptions); err != nil {
 		return nil, err
 	}
 
-	var hops Hops
-	if host.Hops != nil {
-		if hops, err = host.Hops(); err != nil {
+	var hops JumpHosts
+	if host.StartJumpHosts != nil {
+		if hops, err = host.StartJumpHosts(); err != nil {
 			return nil, err
 		}
 	}
@@ -198,10 +198,10 @@ func (c *Catalog) tryTransport(
 		case way == sdk.WayJumps && hops != nil:
 			prefix = "through jump hosts: "
 			complete = func(t *sdk.Target) { t.Jumps = hops.Hops() }
-		case way == sdk.WayProgram && hops != nil && host.Relay != nil:
+		case way == sdk.WayProgram && hops != nil && host.ProxyCommand != nil:
 			prefix = "through a program: "
 			complete = func(t *sdk.Target) {
-				t.Proxy = sdk.Proxy{Command: host.Relay(t.Hop.Host, t.Hop.Port), Environ: os.Environ(), Dir: "/"}
+				t.Proxy = sdk.Proxy{Command: host.ProxyCommand(t.Hop.Host, t.Hop.Port), Environ: os.Environ(), Dir: "/"}
 			}
 		default:
 			add(conformance.Check{Name: "connecting with " + way, OK: true, Skipped: true, Detail: "this connection method cannot be tested here"})
@@ -216,29 +216,29 @@ func (c *Catalog) tryTransport(
 			}
 		}
 
-		checks := conformance.Transport(ctx, dialer{t, host.Options}, env)
+		checks := conformance.Transport(ctx, dialer{t, host.TransportOptions}, env)
 		for i := range checks {
 			checks[i].Name = prefix + checks[i].Name
 		}
 
 		add(checks...)
-		if host.Reach != nil {
-			outcome(prefix+"SSH works over the connection", host.Reach(ctx, completed{dialer{t, host.Options}, complete}))
+		if host.LogIn != nil {
+			outcome(prefix+"SSH works over the connection", host.LogIn(ctx, targetFillingDialer{dialer{t, host.TransportOptions}, complete}))
 		}
 	}
 
-	return func() error { return errors.Join(t.endsByItself(), done()) }, nil
+	return func() error { return errors.Join(t.checkCleanExit(), done()) }, nil
 }
 
-// completed wraps a transport under test. It adds jump hosts or a ProxyCommand to any target that has neither.
-type completed struct {
+// targetFillingDialer wraps a transport under test. It adds jump hosts or a ProxyCommand to any target that has neither.
+type targetFillingDialer struct {
 	dialer
-	complete func(*sdk.Target)
+	fillTarget func(*sdk.Target)
 }
 
-func (d completed) Dial(ctx context.Context, t sdk.Target) (net.Conn, error) {
+func (d targetFillingDialer) Dial(ctx context.Context, t sdk.Target) (net.Conn, error) {
 	if len(t.Jumps) == 0 && t.Proxy.Command == "" {
-		d.complete(&t)
+		d.fillTarget(&t)
 	}
 	return d.dialer.Dial(ctx, t)
 }
@@ -291,11 +291,11 @@ func exampleSpec(ctx context.Context, m sdk.ServiceManager, f sdk.Facts) sdk.Spe
 	return spec
 }
 
-// endsByItself closes the plugin. It returns an error if the plugin did not exit with status
+// checkCleanExit closes the plugin. It returns an error if the plugin did not exit with status
 // 0, for example because it had to be killed.
-func (p *Process) endsByItself() error {
+func (p *Process) checkCleanExit() error {
 	err := p.Close()
-	if how := p.proc.ended(); how != "exit status 0" && err == nil {
+	if how := p.proc.describeExit(); how != "exit status 0" && err == nil {
 		err = errors.New("the plugin did not exit with status 0 when fleet stopped it: " + how)
 	}
 	return err

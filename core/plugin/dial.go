@@ -19,25 +19,25 @@ import (
 // connection. If `detached` is true, the connection works without the plugin, as direct TCP connections do.
 // Otherwise the plugin must run until the connection is closed.
 func (t *Transport) Dial(ctx context.Context, target sdk.Target) (conn net.Conn, detached bool, err error) {
-	path := filepath.Join(t.sockets, "h"+rand.Text()[:8])
+	path := filepath.Join(t.socketDir, "h"+rand.Text()[:8])
 	l, err := socket.ListenPrivate(path)
 	if err != nil {
 		return nil, false, fmt.Errorf("cannot receive the transport's connection: %w", err)
 	}
 	defer l.Close() // Close removes the socket too
 
-	type taken struct {
+	type acceptResult struct {
 		conn net.Conn
 		err  error
 	}
 
-	got := make(chan taken, 1)
+	got := make(chan acceptResult, 1)
 	go func() { // this goroutine ends when l closes or its deadline has passed
-		conn, err := takeOver(l)
-		got <- taken{conn, err}
+		conn, err := acceptTargetConn(l)
+		got <- acceptResult{conn, err}
 	}()
 
-	_, detached, err = sdk.RemoteDial(ctx, sdk.ForConnection(t, t.connection), target, path)
+	_, detached, err = sdk.RemoteDial(ctx, sdk.ForConnection(t, t.connectionID), target, path)
 	if err == nil {
 		// A short deadline is enough, because the plugin passes the connection before it replies to RemoteDial.
 		_ = l.SetDeadline(time.Now().Add(time.Second))
@@ -53,20 +53,20 @@ func (t *Transport) Dial(ctx context.Context, target sdk.Target) (conn net.Conn,
 		}
 		return nil, false, err
 	case r.err != nil:
-		return nil, false, t.c.problem(CodeGarbled, t.found.Path, t.found.Entry.Description.Version, "did not pass the connection to fleet: %s", r.err).
+		return nil, false, t.catalog.pluginError(CodeGarbled, t.found.Path, t.found.Entry.Description.Version, "did not pass the connection to fleet: %s", r.err).
 			WithHint("upgrade the plugin, or report the problem to its vendor")
 	}
 
 	return r.conn, detached, nil
 }
 
-// Dir returns a private directory whose path is short enough for sockets. The directory is removed by
+// SocketDir returns a private directory whose path is short enough for sockets. The directory is removed by
 // Close.
-func (t *Transport) Dir() string { return t.sockets }
+func (t *Transport) SocketDir() string { return t.socketDir }
 
-// takeOver waits until the plugin connects to l, and returns the connection to the target. The plugin either
+// acceptTargetConn waits until the plugin connects to l, and returns the connection to the target. The plugin either
 // passes that connection as a file descriptor or relays its data.
-func takeOver(l *net.UnixListener) (net.Conn, error) {
+func acceptTargetConn(l *net.UnixListener) (net.Conn, error) {
 	u, err := l.AcceptUnix()
 	if err != nil {
 		return nil, err
@@ -80,7 +80,7 @@ func takeOver(l *net.UnixListener) (net.Conn, error) {
 		return nil, err
 	}
 
-	fds, err := descriptors(oob[:oobn])
+	fds, err := parseDescriptors(oob[:oobn])
 	if err == nil && n == 1 && b[0] == sdk.HandoverStream && len(fds) == 0 {
 		return u, u.SetReadDeadline(time.Time{})
 	}
@@ -99,7 +99,7 @@ func takeOver(l *net.UnixListener) (net.Conn, error) {
 	return nil, errors.Join(err, errors.New("the plugin sent neither a file descriptor nor a stream"))
 }
 
-func descriptors(oob []byte) (fds []int, err error) {
+func parseDescriptors(oob []byte) (fds []int, err error) {
 	if len(oob) == 0 {
 		return nil, nil
 	}

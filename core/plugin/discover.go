@@ -25,30 +25,30 @@ import (
 type Dir struct {
 	Path   string
 	Source string // where the path came from, such as an environment variable; for display
-	// Own means that the directory belongs to fleet's installation. The build puts a plugins.lock there to list
+	// IsBundled means that the directory belongs to fleet's installation. The build puts a plugins.lock there to list
 	// fleet's own plugins.
-	Own bool
+	IsBundled bool
 }
 
 // Catalog is a set of plugin directories and lock files. The zero value has no plugins.
 type Catalog struct {
-	Dirs       []Dir  // earlier directories take precedence
-	PersonLock string // path of the person's plugins.lock, or "" if there is no such file
-	InstallDir string // Install copies plugins to this directory
-	RunBase    string // a private directory with a short path, for plugin sockets; defaults to a directory in /tmp
-	// KeepDir is a directory in which verified copies of plugins are kept for later processes. Its parent must exist.
+	Dirs           []Dir  // earlier directories take precedence
+	PersonLockFile string // path of the person's plugins.lock, or "" if there is no such file
+	InstallDir     string // Install copies plugins to this directory
+	SocketBaseDir  string // a private directory with a short path, for plugin sockets; defaults to a directory in /tmp
+	// CacheDir is a directory in which verified copies of plugins are kept for later processes. Its parent must exist.
 	// If it is empty or unusable, each process makes its own copies.
-	KeepDir string
-	Version string // version of the program that hosts the plugins
-	Log     hclog.Logger
+	CacheDir string
+	Version  string // version of the program that hosts the plugins
+	Log      hclog.Logger
 	// Stderr receives the lines that plugins write to os.Stderr or with package log. They may hold secrets. It can be nil.
-	Stderr io.Writer
-	Limits Limits
+	Stderr   io.Writer
+	Timeouts Timeouts
 
-	public bool // true if InstallDir and PersonLock are shared by all users
+	isSystemWide bool // true if InstallDir and PersonLockFile are shared by all users
 
-	sealed  sealedImages
-	keeping sync.Mutex // held while a copy in KeepDir is checked or written
+	sealedImages sealedImages
+	cacheMu      sync.Mutex // held while a copy in CacheDir is checked or written
 }
 
 func (c *Catalog) log() hclog.Logger {
@@ -60,20 +60,20 @@ func (c *Catalog) log() hclog.Logger {
 
 // Environment holds the values from which ForPerson derives the plugin directories.
 type Environment struct {
-	Getenv     func(string) string
-	Executable string // absolute path of the running program
-	StateDir   string // fleet's state directory
-	RunBase    string
+	Getenv        func(string) string
+	Executable    string // absolute path of the running program
+	StateDir      string // fleet's state directory
+	SocketBaseDir string
 }
 
-// KeptDirName is the name of Catalog.KeepDir in the person's state directory and in the agent's data directory.
-const KeptDirName = "verified-plugins"
+// CacheDirName is the name of Catalog.CacheDir in the person's state directory and in the agent's data directory.
+const CacheDirName = "verified-plugins"
 
 // ForPerson returns the catalog for fleet on a workstation.
 func ForPerson(e Environment) *Catalog {
-	c := &Catalog{PersonLock: filepath.Join(e.StateDir, lock.FileName), RunBase: e.RunBase}
+	c := &Catalog{PersonLockFile: filepath.Join(e.StateDir, lock.FileName), SocketBaseDir: e.SocketBaseDir}
 	if runtime.GOOS != "linux" { // only Linux has sealed copies, and macOS scans every new program
-		c.KeepDir = filepath.Join(e.StateDir, KeptDirName)
+		c.CacheDir = filepath.Join(e.StateDir, CacheDirName)
 	}
 
 	if d := e.Getenv("FLEET_PLUGIN_DIR"); d != "" {
@@ -94,21 +94,21 @@ func ForPerson(e Environment) *Catalog {
 		c.Dirs = append(c.Dirs, Dir{Path: c.InstallDir, Source: source})
 	}
 
-	c.Dirs = append(c.Dirs, besideExecutable(e.Executable), Dir{Path: clipath.SystemRoot + SystemDir, Source: "system", Own: true})
+	c.Dirs = append(c.Dirs, dirOfExecutable(e.Executable), Dir{Path: clipath.SystemRoot + SystemDir, Source: "system", IsBundled: true})
 	return c
 }
 
 // ForMachine returns the catalog for an installed version of the agent. The catalog searches only the
 // executable's directory.
 func ForMachine(executable, runBase string) *Catalog {
-	return &Catalog{Dirs: []Dir{besideExecutable(executable)}, RunBase: runBase}
+	return &Catalog{Dirs: []Dir{dirOfExecutable(executable)}, SocketBaseDir: runBase}
 }
 
-func besideExecutable(executable string) Dir {
+func dirOfExecutable(executable string) Dir {
 	if real, err := filepath.EvalSymlinks(executable); err == nil {
 		executable = real
 	}
-	return Dir{Path: filepath.Dir(executable), Source: "beside the executable", Own: true}
+	return Dir{Path: filepath.Dir(executable), Source: "beside the executable", IsBundled: true}
 }
 
 // The possible outcomes for a directory or file that Discover looks at.
@@ -123,20 +123,20 @@ const (
 
 // Found is a file with a plugin's name (fleet-KIND-NAME). State says whether fleet accepts it.
 type Found struct {
-	Kind  sdk.Kind
-	Name  string
-	Path  string
-	State string // taken | shadowed | refused
-	Why   string
-	Own   bool       // the plugin ships with fleet
-	Entry lock.Entry // the entry for this file in plugins.lock; zero if there is none
+	Kind      sdk.Kind
+	Name      string
+	Path      string
+	State     string // taken | shadowed | refused
+	Why       string
+	IsBundled bool       // the plugin ships with fleet
+	Entry     lock.Entry // the entry for this file in plugins.lock; zero if there is none
 
 	code string // error code if the file was refused
 	hint string
 }
 
-// Tried records the outcome for one directory or file that Discover looked at.
-type Tried struct {
+// SearchedPath records the outcome for one directory or file that Discover looked at.
+type SearchedPath struct {
 	Path   string
 	Source string
 	State  string
@@ -145,16 +145,16 @@ type Tried struct {
 
 // Discover searches every directory without executing anything. If a lock file cannot be read, Discover returns
 // an error and marks the plugins that depend on that file as refused.
-func (c *Catalog) Discover() ([]Found, []Tried, error) {
-	person, err := c.personLock()
+func (c *Catalog) Discover() ([]Found, []SearchedPath, error) {
+	person, err := c.readPersonLock()
 	var found []Found
-	var tried []Tried
+	var tried []SearchedPath
 
-	taken := map[string]string{}
+	acceptResult := map[string]string{}
 	for _, d := range c.Dirs {
 		entries, readErr := os.ReadDir(d.Path)
 		if readErr != nil {
-			t := Tried{Path: d.Path, Source: d.Source, State: StateRefused, Why: describeError(readErr)}
+			t := SearchedPath{Path: d.Path, Source: d.Source, State: StateRefused, Why: describeError(readErr)}
 			if errors.Is(readErr, fs.ErrNotExist) {
 				t.State = StateAbsent
 			}
@@ -162,11 +162,11 @@ func (c *Catalog) Discover() ([]Found, []Tried, error) {
 			continue
 		}
 
-		tried = append(tried, Tried{Path: d.Path, Source: d.Source, State: StateSearched})
+		tried = append(tried, SearchedPath{Path: d.Path, Source: d.Source, State: StateSearched})
 		own, vendors := lock.Lock{}, person
-		if d.Own {
+		if d.IsBundled {
 			var ownErr, systemErr error
-			vendors, systemErr = withSystem(person, d.Path)
+			vendors, systemErr = mergeSystemLock(person, d.Path)
 			own, ownErr = lock.Read(filepath.Join(d.Path, lock.FileName))
 			err = errors.Join(err, ownErr, systemErr)
 		}
@@ -181,38 +181,38 @@ func (c *Catalog) Discover() ([]Found, []Tried, error) {
 			if !ok {
 				// The executable's directory also holds unrelated programs, so report a file there only if its name
 				// starts with "fleet-".
-				if !d.Own || strings.HasPrefix(e.Name(), "fleet-") {
-					tried = append(tried, Tried{Path: p, Source: d.Source, State: StateIgnored, Why: "the name does not have the form fleet-KIND-NAME"})
+				if !d.IsBundled || strings.HasPrefix(e.Name(), "fleet-") {
+					tried = append(tried, SearchedPath{Path: p, Source: d.Source, State: StateIgnored, Why: "the name does not have the form fleet-KIND-NAME"})
 				}
 				continue
 			}
 
-			f := c.check(Found{Kind: kind, Name: name, Path: p}, own, vendors)
+			f := c.classify(Found{Kind: kind, Name: name, Path: p}, own, vendors)
 			if f.State == StateTaken {
-				if first, dup := taken[e.Name()]; dup {
+				if first, dup := acceptResult[e.Name()]; dup {
 					f.State, f.Why = StateShadowed, first+" has precedence"
 				} else {
-					taken[e.Name()] = p
+					acceptResult[e.Name()] = p
 				}
 			}
 
 			found = append(found, f)
-			tried = append(tried, Tried{Path: p, Source: d.Source, State: f.State, Why: f.Why})
+			tried = append(tried, SearchedPath{Path: p, Source: d.Source, State: f.State, Why: f.Why})
 		}
 	}
 
 	return found, tried, err
 }
 
-func (c *Catalog) personLock() (lock.Lock, error) {
-	if c.PersonLock == "" {
+func (c *Catalog) readPersonLock() (lock.Lock, error) {
+	if c.PersonLockFile == "" {
 		return lock.Lock{Schema: lock.Schema}, nil
 	}
-	return readOurLock(c.PersonLock)
+	return readTrustedLock(c.PersonLockFile)
 }
 
-// check decides whether fleet accepts a file as a plugin. It does not open the file.
-func (c *Catalog) check(f Found, own, person lock.Lock) Found {
+// classify decides whether fleet accepts a file as a plugin. It does not open the file.
+func (c *Catalog) classify(f Found, own, person lock.Lock) Found {
 	base := filepath.Base(f.Path)
 	refuse := func(code, why, hint string) Found {
 		f.State, f.Why, f.code, f.hint = StateRefused, why, code, hint
@@ -220,18 +220,18 @@ func (c *Catalog) check(f Found, own, person lock.Lock) Found {
 	}
 
 	if e, ok := own.Get(base); ok {
-		f.Own, f.Entry = true, e
+		f.IsBundled, f.Entry = true, e
 	} else if e, ok := person.Get(base); ok {
 		f.Entry = e
 	}
 
-	if err := runnable(f.Path); err != nil {
-		return refuse(CodeNotTaken, err.Error(), hintOurs)
+	if err := checkRunnable(f.Path); err != nil {
+		return refuse(CodeNotTaken, err.Error(), ownershipHint)
 	}
 
 	// Check who can change the lock file. Its parent directories need no check, because runnable has covered them.
-	if f.Own {
-		if err := notOthers(filepath.Join(filepath.Dir(f.Path), lock.FileName)); err != nil {
+	if f.IsBundled {
+		if err := checkNotWritableByOthers(filepath.Join(filepath.Dir(f.Path), lock.FileName)); err != nil {
 			return refuse(CodeNotTaken, err.Error(), "the lock file must be owned by you or root, and must not be writable by anyone else")
 		}
 	}
@@ -239,7 +239,7 @@ func (c *Catalog) check(f Found, own, person lock.Lock) Found {
 	if f.Entry.File == "" {
 		return refuse(CodeNotTaken, "no plugins.lock lists it", "if you trust it, run: fleet plugin install "+f.Path)
 	}
-	if code, why, hint := c.speaks(f.Entry.Description); code != "" {
+	if code, why, hint := c.checkProtocol(f.Entry.Description); code != "" {
 		return refuse(code, why, hint)
 	}
 
@@ -247,8 +247,8 @@ func (c *Catalog) check(f Found, own, person lock.Lock) Found {
 	return f
 }
 
-// speaks returns an error code if the plugin and this version of fleet have no protocol in common.
-func (c *Catalog) speaks(d sdk.Description) (code, why, hint string) {
+// checkProtocol returns an error code if the plugin and this version of fleet have no protocol in common.
+func (c *Catalog) checkProtocol(d sdk.Description) (code, why, hint string) {
 	ours := d.Kind.Protocol()
 	newest := 0
 	for _, p := range d.Protocols {
@@ -270,12 +270,12 @@ func (c *Catalog) speaks(d sdk.Description) (code, why, hint string) {
 	return CodeTooOld, fmt.Sprintf("it supports %s, but this version of fleet supports only %s", theirs, ours), "upgrade the plugin"
 }
 
-// hintOurs explains which files fleet accepts as plugins.
-const hintOurs = "the plugin and all its parent directories must be owned by you or root, and must not be writable by anyone else"
+// ownershipHint explains which files fleet accepts as plugins.
+const ownershipHint = "the plugin and all its parent directories must be owned by you or root, and must not be writable by anyone else"
 
-// runnable returns an error if fleet must not run the file because of its type, mode or
+// checkRunnable returns an error if fleet must not run the file because of its type, mode or
 // owner.
-func runnable(path string) error {
+func checkRunnable(path string) error {
 	st, err := os.Stat(path) // follow symbolic links, because the target is what would run
 	if err != nil {
 		return errors.New(describeError(err))
@@ -286,12 +286,12 @@ func runnable(path string) error {
 	if st.Mode().Perm()&0o111 == 0 {
 		return errors.New("not executable")
 	}
-	return onlyOurs(path)
+	return checkPathOwnership(path)
 }
 
-// onlyOurs returns an error if anyone other than this account or root could change or replace the file. It
+// checkPathOwnership returns an error if anyone other than this account or root could change or replace the file. It
 // checks the file and every directory above it, both before and after resolving symbolic links.
-func onlyOurs(path string) error {
+func checkPathOwnership(path string) error {
 	abs, err := filepath.Abs(path)
 	if err != nil {
 		return err
@@ -307,7 +307,7 @@ func onlyOurs(path string) error {
 		for {
 			if !checked[p] {
 				checked[p] = true
-				if err := notOthers(p); err != nil {
+				if err := checkNotWritableByOthers(p); err != nil {
 					return err
 				}
 			}
@@ -322,31 +322,31 @@ func onlyOurs(path string) error {
 	return nil
 }
 
-// notOthers returns an error if anyone other than this account or root can change the file or directory p. It
+// checkNotWritableByOthers returns an error if anyone other than this account or root can change the file or directory p. It
 // accepts a writable directory with the sticky bit, such as /tmp, because other accounts can add files there
 // but cannot replace ours.
-func notOthers(p string) error {
+func checkNotWritableByOthers(p string) error {
 	st, err := os.Lstat(p)
 	if err != nil {
 		return err
 	}
 	if st.Mode()&fs.ModeSymlink != 0 {
-		return ownedByUs(p, st) // the mode of a symbolic link has no effect; onlyOurs also checks the link's directory
+		return checkOwner(p, st) // the mode of a symbolic link has no effect; checkPathOwnership also checks the link's directory
 	}
 
 	perm, sticky := st.Mode().Perm(), st.IsDir() && st.Mode()&fs.ModeSticky != 0
 	byGroup := perm&0o020 != 0
 	if sys, ok := st.Sys().(*syscall.Stat_t); byGroup && !sticky && perm&0o002 == 0 && ok {
-		byGroup = !administrators(runtime.GOOS, sys.Gid) && !privateGroup(sys.Gid)
+		byGroup = !isAdminGroup(runtime.GOOS, sys.Gid) && !isPrivateGroup(sys.Gid)
 	}
 	if (byGroup || perm&0o002 != 0) && !sticky {
 		return fmt.Errorf("other accounts can write to %s (mode %04o)", p, perm)
 	}
 
-	return ownedByUs(p, st)
+	return checkOwner(p, st)
 }
 
-func ownedByUs(p string, st fs.FileInfo) error {
+func checkOwner(p string, st fs.FileInfo) error {
 	sys, ok := st.Sys().(*syscall.Stat_t)
 	if !ok {
 		return fmt.Errorf("cannot find the owner of %s", p)
@@ -389,7 +389,7 @@ func (c *Catalog) Find(kind sdk.Kind, name string) (Found, error) {
 		if lockErr != nil && refused.Entry.File == "" {
 			why, hint = "a lock file cannot be read: "+lockErr.Error(), "repair or remove the lock file, then install the plugin again"
 		}
-		return Found{}, c.problem(refused.code, refused.Path, refused.Entry.Description.Version, "is not allowed to run: %s", why).WithHint("%s", hint)
+		return Found{}, c.pluginError(refused.code, refused.Path, refused.Entry.Description.Version, "is not allowed to run: %s", why).WithHint("%s", hint)
 	}
 
 	var dirs []string
@@ -400,7 +400,7 @@ func (c *Catalog) Find(kind sdk.Kind, name string) (Found, error) {
 	}
 
 	hint := "fleet plugin ls shows the paths that fleet searches"
-	if !slices.ContainsFunc(found, func(f Found) bool { return f.Own }) {
+	if !slices.ContainsFunc(found, func(f Found) bool { return f.IsBundled }) {
 		hint = "fleet's own plugins are missing, as they are after go install; run make install in fleet's source directory"
 	}
 
@@ -408,8 +408,8 @@ func (c *Catalog) Find(kind sdk.Kind, name string) (Found, error) {
 		WithHint("%s", hint)
 }
 
-// Named returns the names of the plugins of one kind. It omits plugins that fleet refuses to run.
-func (c *Catalog) Named(kind sdk.Kind) ([]string, error) {
+// NamesOfKind returns the names of the plugins of one kind. It omits plugins that fleet refuses to run.
+func (c *Catalog) NamesOfKind(kind sdk.Kind) ([]string, error) {
 	found, _, err := c.Discover()
 	var names []string
 	for _, f := range found {

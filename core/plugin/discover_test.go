@@ -118,7 +118,7 @@ func TestPluginBelowWritableDirectoryIsRefused(t *testing.T) { // R40
 func TestUnlockedPluginDoesNotRun(t *testing.T) { // R40
 	c, d := home(t)
 	path := withBad(t, c, "fine")
-	if err := os.Remove(c.PersonLock); err != nil {
+	if err := os.Remove(c.PersonLockFile); err != nil {
 		t.Fatal(err)
 	}
 
@@ -149,13 +149,13 @@ func TestUnsupportedProtocolErrorSaysWhatToUpgrade(t *testing.T) { // R41
 	} {
 		c, _ := home(t)
 		path := withBad(t, c, "fine")
-		l, err := lock.Read(c.PersonLock)
+		l, err := lock.Read(c.PersonLockFile)
 		if err != nil {
 			t.Fatal(err)
 		}
 
 		l.Plugins[0].Description.Protocols = []string{v.speaks}
-		if err := lock.Write(c.PersonLock, l); err != nil {
+		if err := lock.Write(c.PersonLockFile, l); err != nil {
 			t.Fatal(err)
 		}
 
@@ -170,9 +170,9 @@ func TestUnsupportedProtocolErrorSaysWhatToUpgrade(t *testing.T) { // R41
 
 func TestPluginsOfUnsafeOrTruncatedLockAreRefused(t *testing.T) { // R40
 	for name, spoil := range map[string]func(c *plugin.Catalog) error{
-		"writable": func(c *plugin.Catalog) error { return os.Chmod(c.PersonLock, 0o666) },
+		"writable": func(c *plugin.Catalog) error { return os.Chmod(c.PersonLockFile, 0o666) },
 		"truncated": func(c *plugin.Catalog) error {
-			return os.Truncate(c.PersonLock, 100)
+			return os.Truncate(c.PersonLockFile, 100)
 		},
 	} {
 		c, _ := home(t)
@@ -273,9 +273,9 @@ func TestInstallRefusesOtherFilesAndFirstPartyNames(t *testing.T) { // R40, R41
 		put("fleet-probe-text", []byte("hello\n")):                                  plugin.CodeNotStarted,
 		put("not-a-plugin", b):                                                      fault.CodeUsage,
 	} {
-		c.Limits.Describe = 30 * time.Second
+		c.Timeouts.Describe = 30 * time.Second
 		if code == plugin.CodeSlow {
-			c.Limits.Describe = time.Second
+			c.Timeouts.Describe = time.Second
 		}
 		_, err := c.Install(timeoutContext(t, time.Minute), path)
 		var e *fault.Error
@@ -323,7 +323,7 @@ func TestFirstPartyPluginsPassConformanceChecks(t *testing.T) {
 
 func TestBadPluginsFailConformanceChecks(t *testing.T) {
 	c, d := home(t)
-	c.Limits.Start, c.Limits.Call = 2*time.Second, time.Second
+	c.Timeouts.Start, c.Timeouts.Call = 2*time.Second, time.Second
 	for _, way := range []string{"crash", "call-crash", "call-unlisted", "call-undescribed"} {
 		doc, err := c.Test(timeoutContext(t, time.Minute), withBad(t, c, way), plugin.TestHost{Host: here(t)})
 		if err != nil || doc.OK {

@@ -26,8 +26,8 @@ type image struct {
 // interpreter can open it too.
 func anonymousPath(fd int) string { return fmt.Sprintf("/proc/%d/fd/%d", os.Getpid(), fd) }
 
-// again returns another reference to an anonymous image. Each reference is closed on its own.
-func (i *image) again() (*image, error) {
+// dup returns another reference to an anonymous image. Each reference is closed on its own.
+func (i *image) dup() (*image, error) {
 	fd, err := unix.FcntlInt(i.file.Fd(), unix.F_DUPFD_CLOEXEC, 0)
 	if err != nil {
 		return nil, err
@@ -42,7 +42,7 @@ func (i *image) close() {
 }
 
 // openPlugin opens a plugin's file, and returns its stamp.
-func openPlugin(path string) (*os.File, stamp, error) {
+func openPlugin(path string) (*os.File, fileStamp, error) {
 	f, err := os.OpenFile(path, os.O_RDONLY|syscall.O_NONBLOCK, 0) // without O_NONBLOCK, opening a FIFO would wait
 	if err != nil {
 		return nil, "", err
@@ -58,12 +58,12 @@ func openPlugin(path string) (*os.File, stamp, error) {
 		return nil, "", err
 	}
 
-	return f, stamp(fmt.Sprintln(st.Dev, st.Ino, st.Size, st.Mtim.Nano(), st.Ctim.Nano())), nil
+	return f, fileStamp(fmt.Sprintln(st.Dev, st.Ino, st.Size, st.Mtim.Nano(), st.Ctim.Nano())), nil
 }
 
-// stamp identifies one state of one file. It contains the time of the last status change, which every write moves and
+// fileStamp identifies one state of one file. It contains the time of the last status change, which every write moves and
 // no program can set.
-type stamp string
+type fileStamp string
 
 // newImage copies a file and computes its hash. On Linux, the copy is an anonymous
 // file that nobody can change. On other systems, it is a file in the private

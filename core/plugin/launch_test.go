@@ -110,9 +110,9 @@ func TestFailedStartGivesOneClearError(t *testing.T) { // R41
 			t.Parallel()
 			c, d := home(t)
 			path := withBad(t, c, f.way)
-			c.Limits.Start = 30 * time.Second
+			c.Timeouts.Start = 30 * time.Second
 			if f.way == "hang" || f.way == "deaf" {
-				c.Limits.Start = 5 * time.Second // short, but long enough for the plugin's process to start
+				c.Timeouts.Start = 5 * time.Second // short, but long enough for the plugin's process to start
 			}
 			_, err := c.LaunchProbe(timeoutContext(t, 30*time.Second), "bad-"+f.way)
 			clear(t, err, f.code, path, f.says)
@@ -163,9 +163,9 @@ func TestFailedCallGivesOneClearError(t *testing.T) { // R41
 			c, d := home(t)
 			path := withBad(t, c, f.way)
 
-			c.Limits.Call = 30 * time.Second
+			c.Timeouts.Call = 30 * time.Second
 			if f.code == plugin.CodeSlow {
-				c.Limits.Call = time.Second
+				c.Timeouts.Call = time.Second
 			}
 
 			p, err := c.LaunchProbe(timeoutContext(t, 30*time.Second), "bad-"+f.way)
@@ -222,7 +222,7 @@ func TestUnconfirmedHostRunsOnlyListedCommands(t *testing.T) { // R2
 		sdk.PhaseUnconfirmed: false, sdk.PhaseExamine: false, sdk.PhaseChange: true, sdk.PhaseResident: true, "": false,
 	} {
 		h := here(t)
-		h.F.Phase = phase
+		h.HostFacts.Phase = phase
 		_, err := p.Probe(timeoutContext(t, 30*time.Second), h)
 		if allowed != (err == nil) || !allowed && !errors.Is(err, sdk.ErrDenied) {
 			t.Errorf("phase %q: %v", phase, err)
@@ -282,15 +282,15 @@ func victim() {
 	case "transport":
 		_, err = c.LaunchTransport(ctx, name, nil)
 	case "starting":
-		c.Limits.Start = time.Hour
+		c.Timeouts.Start = time.Hour
 		fmt.Println("up")
 		_, err = c.LaunchProbe(ctx, name)
 	case "calling":
 		var p *plugin.Probe
 		if p, err = c.LaunchProbe(ctx, name); err == nil {
 			fmt.Println("up")
-			f, _ := localhost.Gather()
-			_, err = p.Probe(ctx, &localhost.Host{F: f})
+			f, _ := localhost.GatherFacts()
+			_, err = p.Probe(ctx, &localhost.Host{HostFacts: f})
 		}
 	}
 	if err != nil {

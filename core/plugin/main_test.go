@@ -83,13 +83,13 @@ func catalogIn(d string) *plugin.Catalog {
 	return &plugin.Catalog{
 		Dirs: []plugin.Dir{
 			{Path: filepath.Join(d, "mine"), Source: "test"},
-			{Path: filepath.Join(d, "own"), Source: "test", Own: true},
+			{Path: filepath.Join(d, "own"), Source: "test", IsBundled: true},
 		},
-		PersonLock: filepath.Join(d, "state", lock.FileName),
-		InstallDir: filepath.Join(d, "mine"),
-		RunBase:    filepath.Join(d, "run"),
-		Version:    "9.9.9",
-		Limits:     plugin.Limits{Start: 30 * time.Second, Describe: 30 * time.Second},
+		PersonLockFile: filepath.Join(d, "state", lock.FileName),
+		InstallDir:     filepath.Join(d, "mine"),
+		SocketBaseDir:  filepath.Join(d, "run"),
+		Version:        "9.9.9",
+		Timeouts:       plugin.Timeouts{Start: 30 * time.Second, Describe: 30 * time.Second},
 	}
 }
 
@@ -122,7 +122,7 @@ func withBad(t testing.TB, c *plugin.Catalog, way string) string {
 	}
 
 	sum := sha(b)
-	if err := lock.Write(c.PersonLock, lock.Lock{Plugins: []lock.Entry{{File: file, SHA256: sum, Description: sdk.Description{
+	if err := lock.Write(c.PersonLockFile, lock.Lock{Plugins: []lock.Entry{{File: file, SHA256: sum, Description: sdk.Description{
 		Schema: sdk.SchemaDescription, Kind: sdk.KindProbe, Name: "bad-" + way, Version: "6.6.6", Protocols: []string{"fleet.probe.v1"},
 	}}}}); err != nil {
 		t.Fatal(err)
@@ -133,12 +133,12 @@ func withBad(t testing.TB, c *plugin.Catalog, way string) string {
 
 func here(t testing.TB) *localhost.Host {
 	t.Helper()
-	f, err := localhost.Gather()
+	f, err := localhost.GatherFacts()
 	if err != nil {
 		t.Fatal(err)
 	}
 	f.DataDir = "/tmp"
-	return &localhost.Host{F: f}
+	return &localhost.Host{HostFacts: f}
 }
 
 // processesOf returns the process IDs of the running plugins and of their child processes, for the catalog whose

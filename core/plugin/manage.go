@@ -75,10 +75,10 @@ func (c *Catalog) List() (ListDoc, error) {
 func (f Found) doc() PluginDoc {
 	doc := PluginDoc{
 		File: filepath.Base(f.Path), Kind: string(f.Kind), Name: f.Name, Path: f.Path,
-		State: f.State, Why: f.Why, FirstParty: f.Own, Locked: f.Entry.File != "",
+		State: f.State, Why: f.Why, FirstParty: f.IsBundled, Locked: f.Entry.File != "",
 		SHA256: f.Entry.SHA256, Version: f.Entry.Description.Version, Summary: f.Entry.Description.Summary,
 	}
-	if doc.Locked && !f.Own && f.Kind != sdk.KindTransport {
+	if doc.Locked && !f.IsBundled && f.Kind != sdk.KindTransport {
 		doc.Platforms = platforms(f.Entry)
 	}
 	return doc
@@ -94,7 +94,7 @@ func (c *Catalog) Lookup(what string) (Found, error) {
 
 	var hits []Found
 	for _, f := range found {
-		if f.State != StateShadowed && isCalled(filepath.Base(f.Path), what) {
+		if f.State != StateShadowed && matchesName(filepath.Base(f.Path), what) {
 			if i := slices.IndexFunc(hits, func(h Found) bool { return h.Kind == f.Kind && h.Name == f.Name }); i < 0 {
 				hits = append(hits, f)
 			} else if f.State == StateTaken {
@@ -111,16 +111,16 @@ func (c *Catalog) Lookup(what string) (Found, error) {
 		return hits[0], nil
 	}
 
-	return Found{}, ambiguous(what, len(hits), filepath.Base(hits[0].Path))
+	return Found{}, ambiguousError(what, len(hits), filepath.Base(hits[0].Path))
 }
 
-// isCalled reports whether `word` names the plugin file, as fleet-KIND-NAME, KIND-NAME or NAME.
-func isCalled(file, word string) bool {
+// matchesName reports whether `word` names the plugin file, as fleet-KIND-NAME, KIND-NAME or NAME.
+func matchesName(file, word string) bool {
 	_, name, ok := sdk.ParseFileName(file)
 	return ok && (word == file || "fleet-"+word == file || word == name)
 }
 
-func ambiguous(word string, plugins int, example string) error {
+func ambiguousError(word string, plugins int, example string) error {
 	return fault.Usagef("%q matches %d plugins; use the file name, such as %s", word, plugins, example)
 }
 
@@ -138,9 +138,9 @@ func (c *Catalog) describe(ctx context.Context, path, shown string) (sdk.Descrip
 		return sdk.Description{}, "", fault.Usagef("the file name %q must have the form fleet-KIND-NAME, where KIND is transport, service or probe", file)
 	}
 
-	if err := runnable(path); err != nil {
-		return sdk.Description{}, "", c.problem(CodeNotTaken, shown, "", "is not allowed to run: %s", err).
-			WithHint(hintOurs)
+	if err := checkRunnable(path); err != nil {
+		return sdk.Description{}, "", c.pluginError(CodeNotTaken, shown, "", "is not allowed to run: %s", err).
+			WithHint(ownershipHint)
 	}
 
 	dir, err := c.newRunDir()
@@ -151,7 +151,7 @@ func (c *Catalog) describe(ctx context.Context, path, shown string) (sdk.Descrip
 
 	img, err := newImage(path, dir.path)
 	if err != nil {
-		return sdk.Description{}, "", c.problem(CodeNotStarted, shown, "", "cannot be read: %s", err)
+		return sdk.Description{}, "", c.pluginError(CodeNotStarted, shown, "", "cannot be read: %s", err)
 	}
 	defer img.close()
 
@@ -161,7 +161,7 @@ func (c *Catalog) describe(ctx context.Context, path, shown string) (sdk.Descrip
 
 func (c *Catalog) describeImage(ctx context.Context, path string, img *image) (sdk.Description, error) {
 	file := filepath.Base(path)
-	allowed := c.Limits.withDefaults().Describe
+	allowed := c.Timeouts.withDefaults().Describe
 	ctx, cancel := context.WithTimeout(ctx, allowed)
 	defer cancel()
 
@@ -175,11 +175,11 @@ func (c *Catalog) describeImage(ctx context.Context, path string, img *image) (s
 	}
 
 	if err := p.Start(ctx); err != nil {
-		return sdk.Description{}, c.problem(CodeNotStarted, path, "", "cannot be started: %s", err).
+		return sdk.Description{}, c.pluginError(CodeNotStarted, path, "", "cannot be started: %s", err).
 			WithHint("check that the file was built for this system")
 	}
 
-	words := &tail{max: 8 << 10}
+	words := &tailBuffer{max: 8 << 10}
 	drained := make(chan struct{})
 	go func() { // this goroutine ends when process.wait closes the pipe, after the plugin has exited
 		defer close(drained)
@@ -210,10 +210,10 @@ func (c *Catalog) describeImage(ctx context.Context, path string, img *image) (s
 
 	switch {
 	case late:
-		return sdk.Description{}, c.problem(CodeSlow, path, "", "did not print its description within %s", allowed).
+		return sdk.Description{}, c.pluginError(CodeSlow, path, "", "did not print its description within %s", allowed).
 			WithHint("check that the file is a fleet plugin")
-	case p.state != nil && len(text) <= sdk.MaxDescription:
-		return sdk.Description{}, c.problem(CodeCrashed, path, "", "did not print its description (%s); %s", p.ended(), stderrTail(words.String())).
+	case p.waitErr != nil && len(text) <= sdk.MaxDescription:
+		return sdk.Description{}, c.pluginError(CodeCrashed, path, "", "did not print its description (%s); %s", p.describeExit(), stderrTail(words.String())).
 			WithHint("check that the file is a fleet plugin; if it is, it might need a newer SDK")
 	}
 
@@ -222,7 +222,7 @@ func (c *Catalog) describeImage(ctx context.Context, path string, img *image) (s
 		err = fmt.Errorf("it describes a different plugin, %s", d.FileName())
 	}
 	if err != nil {
-		return sdk.Description{}, c.problem(CodeGarbled, path, d.Version, "printed an invalid description: %s", err).
+		return sdk.Description{}, c.pluginError(CodeGarbled, path, d.Version, "printed an invalid description: %s", err).
 			WithHint("check that the file is a fleet plugin")
 	}
 
@@ -241,7 +241,7 @@ func (p *process) await(ctx context.Context) {
 // refuses a plugin that has the same name as one of fleet's own. Further paths are the same plugin for other platforms,
 // in any order. They replace all builds that were installed before.
 func (c *Catalog) Install(ctx context.Context, path string, more ...string) (PluginDoc, error) {
-	if c.InstallDir == "" || c.PersonLock == "" {
+	if c.InstallDir == "" || c.PersonLockFile == "" {
 		return PluginDoc{}, errors.New("cannot install a plugin: HOME is not set")
 	}
 
@@ -254,14 +254,14 @@ func (c *Catalog) Install(ctx context.Context, path string, more ...string) (Plu
 	if err != nil {
 		return PluginDoc{}, err
 	}
-	if slices.ContainsFunc(found, func(f Found) bool { return f.Own && filepath.Base(f.Path) == file }) {
+	if slices.ContainsFunc(found, func(f Found) bool { return f.IsBundled && filepath.Base(f.Path) == file }) {
 		return PluginDoc{}, fault.New(fault.Refused, CodeNotTaken, "cannot install %s: fleet has a built-in plugin with this name", file)
 	}
 
 	if err := c.makeDir(c.InstallDir); err != nil {
 		return PluginDoc{}, fmt.Errorf("cannot create the plugin directory: %w", err)
 	}
-	if err := os.MkdirAll(filepath.Dir(c.PersonLock), 0o700); err != nil {
+	if err := os.MkdirAll(filepath.Dir(c.PersonLockFile), 0o700); err != nil {
 		return PluginDoc{}, fmt.Errorf("cannot create the state directory: %w", err)
 	}
 
@@ -288,8 +288,8 @@ func (c *Catalog) Install(ctx context.Context, path string, more ...string) (Plu
 		return PluginDoc{}, err
 	}
 
-	if code, why, hint := c.speaks(d); code != "" {
-		return PluginDoc{}, c.problem(code, path, d.Version, "is not allowed to run: %s", why).WithHint("%s", hint)
+	if code, why, hint := c.checkProtocol(d); code != "" {
+		return PluginDoc{}, c.pluginError(code, path, d.Version, "is not allowed to run: %s", why).WithHint("%s", hint)
 	}
 
 	// Update plugins.lock before replacing the plugin file. After a crash between the two steps, the old file no
@@ -299,7 +299,7 @@ func (c *Catalog) Install(ctx context.Context, path string, more ...string) (Plu
 		entry.Builds[platform] = hashOf(b.program)
 	}
 
-	if err := c.changeLock(func(l lock.Lock) lock.Lock { return l.With(entry) }); err != nil {
+	if err := c.updateLockFile(func(l lock.Lock) lock.Lock { return l.With(entry) }); err != nil {
 		return PluginDoc{}, err
 	}
 
@@ -336,7 +336,7 @@ func readBounded(path string) ([]byte, error) {
 // Remove deletes a vendor's plugin from the person's plugin directory and from plugins.lock. It accepts the
 // same names as Lookup.
 func (c *Catalog) Remove(what string) error {
-	l, err := c.personLock()
+	l, err := c.readPersonLock()
 	if err != nil {
 		return err
 	}
@@ -354,13 +354,13 @@ func (c *Catalog) Remove(what string) error {
 		}
 	}
 
-	files = slices.DeleteFunc(files, func(file string) bool { return !isCalled(file, what) })
+	files = slices.DeleteFunc(files, func(file string) bool { return !matchesName(file, what) })
 	if len(files) > 1 {
-		return ambiguous(what, len(files), files[0])
+		return ambiguousError(what, len(files), files[0])
 	}
 
 	if len(files) == 0 || c.InstallDir == "" {
-		if f, err := c.Lookup(what); err == nil && !f.Own && filepath.Dir(f.Path) == clipath.SystemRoot+SystemDir {
+		if f, err := c.Lookup(what); err == nil && !f.IsBundled && filepath.Dir(f.Path) == clipath.SystemRoot+SystemDir {
 			return fault.New(fault.NotFound, CodeMissing, "plugin %q is installed for all users", what).WithHint("sudo fleet plugin rm --system %s", what)
 		}
 		return fault.New(fault.NotFound, CodeMissing, "plugin %q is not installed", what).
@@ -373,39 +373,39 @@ func (c *Catalog) Remove(what string) error {
 		return fmt.Errorf("cannot remove the plugin: %w", err)
 	}
 
-	return c.changeLock(func(l lock.Lock) lock.Lock { return l.Without(file) })
+	return c.updateLockFile(func(l lock.Lock) lock.Lock { return l.Without(file) })
 }
 
-// changeLock changes the person's plugins.lock. It holds a file lock, so that two processes
+// updateLockFile changes the person's plugins.lock. It holds a file lock, so that two processes
 // cannot overwrite each other's change.
-func (c *Catalog) changeLock(change func(lock.Lock) lock.Lock) error {
-	guard := c.PersonLock + ".lock"
-	if c.public {
+func (c *Catalog) updateLockFile(change func(lock.Lock) lock.Lock) error {
+	guard := c.PersonLockFile + ".lock"
+	if c.isSystemWide {
 		guard = "/var/run/fleet-plugins.lock" // a file that only root can open and that a reboot removes
 	}
 
 	f, err := os.OpenFile(guard, os.O_CREATE|os.O_RDWR, 0o600)
 	if err != nil {
-		return fmt.Errorf("cannot change %s: %w", c.PersonLock, err)
+		return fmt.Errorf("cannot change %s: %w", c.PersonLockFile, err)
 	}
 	defer f.Close()
 
-	if err := filelock.Wait(context.Background(), f, 10*time.Second, 20*time.Millisecond); err != nil {
-		return fmt.Errorf("cannot change %s: %w", c.PersonLock, err)
+	if err := filelock.WaitLock(context.Background(), f, 10*time.Second, 20*time.Millisecond); err != nil {
+		return fmt.Errorf("cannot change %s: %w", c.PersonLockFile, err)
 	}
 
-	l, err := c.personLock()
+	l, err := c.readPersonLock()
 	if err != nil {
 		return err
 	}
 
-	if l = change(l); c.public && len(l.Plugins) == 0 { // uninstalling a vendor's package must leave nothing behind
+	if l = change(l); c.isSystemWide && len(l.Plugins) == 0 { // uninstalling a vendor's package must leave nothing behind
 		defer os.Remove(c.InstallDir) // fails harmlessly if the directory is not empty, as during a concurrent Install
-		return durable.Remove(c.PersonLock)
+		return durable.Remove(c.PersonLockFile)
 	}
 
-	if err := lock.Write(c.PersonLock, l); err != nil {
-		return fmt.Errorf("cannot write %s: %w", c.PersonLock, err)
+	if err := lock.Write(c.PersonLockFile, l); err != nil {
+		return fmt.Errorf("cannot write %s: %w", c.PersonLockFile, err)
 	}
 
 	return nil

@@ -9,10 +9,10 @@ import (
 
 func TestOnlyMacAdministratorsCountAsRoot(t *testing.T) { // R40
 	const staff = 20
-	if !administrators("darwin", macAdmin) || !administrators("darwin", macWheel) {
+	if !isAdminGroup("darwin", macAdmin) || !isAdminGroup("darwin", macWheel) {
 		t.Error("a directory of Homebrew is refused")
 	}
-	if administrators("darwin", staff) || administrators("linux", macAdmin) || administrators("linux", macWheel) {
+	if isAdminGroup("darwin", staff) || isAdminGroup("linux", macAdmin) || isAdminGroup("linux", macWheel) {
 		t.Error("another group counts as root")
 	}
 }

@@ -11,23 +11,23 @@ import (
 	"fleet.example/fleet/plugins/sdk"
 )
 
-// idleTime is how long a plugin in a Pool keeps running without a user.
-const idleTime = 10 * time.Second
+// idleTimeout is how long a plugin in a Pool keeps running without a user.
+const idleTimeout = 10 * time.Second
 
 // Pool runs one process for all users of a plugin. It is safe for concurrent use.
 //
 //   - Each request searches the catalog, so a plugin that was removed or replaced gets no new users.
 //   - A process that has exited or has stopped answering gets no new users. The next request starts another one.
-//   - A process is stopped idleTime after its last user has left, and by Close at the latest.
+//   - A process is stopped idleTimeout after its last user has left, and by Close at the latest.
 //   - A transport that is no sdk.SharedTransport gets a process for each connection.
 type Pool struct {
 	Catalog *Catalog
 
-	mu      sync.Mutex
-	closed  bool
-	current map[poolKey]*worker // the processes that accept new users
-	running map[*worker]bool
-	single  map[poolKey]bool // the transports that cannot be shared
+	mu          sync.Mutex
+	closed      bool
+	accepting   map[poolKey]*worker // the processes that accept new users
+	running     map[*worker]bool
+	unshareable map[poolKey]bool // the transports that cannot be shared
 }
 
 type poolKey struct{ path, sha256 string }
@@ -38,15 +38,15 @@ type worker struct {
 	key  poolKey
 
 	// The user that starts the process sets these fields before it closes `ready`.
-	ready   chan struct{}
-	process *Process
-	service sdk.ServiceManager
-	hosts   *transportHosts // nil unless the plugin is a shared transport
-	failure error           // why the process did not start, unless its user gave up
+	ready    chan struct{}
+	process  *Process
+	service  sdk.ServiceManager
+	hosts    *transportHosts // nil unless the plugin is a shared transport
+	startErr error           // why the process did not start, unless its user gave up
 
 	// Pool.mu guards these fields.
-	users int
-	idle  *time.Timer
+	users     int
+	idleTimer *time.Timer
 }
 
 // SharedService is one user's access to a service manager plugin.
@@ -86,7 +86,7 @@ func (p *Pool) Service(ctx context.Context, name string) (*SharedService, error)
 // acquire returns a running process and counts the caller as its user. If there is none, it calls start().
 func (p *Pool) acquire(ctx context.Context, f Found, start func(*worker) error) (*worker, error) {
 	for {
-		w, isNew, err := p.join(poolKey{f.Path, f.Entry.SHA256})
+		w, isNew, err := p.addUser(poolKey{f.Path, f.Entry.SHA256})
 		if err != nil {
 			return nil, err
 		}
@@ -100,19 +100,19 @@ func (p *Pool) acquire(ctx context.Context, f Found, start func(*worker) error) 
 			return nil, errors.Join(ctx.Err(), w.release())
 		}
 
-		if p.accepts(w) && w.works() {
+		if p.isAccepting(w) && w.isHealthy() {
 			return w, nil
 		}
 
 		w.retire()
 		_ = w.release() // the process is of no use, so its end does not matter to the caller
-		if w.failure != nil {
-			return nil, w.failure
+		if w.startErr != nil {
+			return nil, w.startErr
 		}
 	}
 }
 
-func (p *Pool) join(key poolKey) (w *worker, isNew bool, err error) {
+func (p *Pool) addUser(key poolKey) (w *worker, isNew bool, err error) {
 	p.mu.Lock()
 	defer p.mu.Unlock()
 
@@ -120,41 +120,41 @@ func (p *Pool) join(key poolKey) (w *worker, isNew bool, err error) {
 		return nil, false, errors.New("cannot start a plugin: fleet is exiting")
 	}
 
-	if w := p.current[key]; w != nil {
+	if w := p.accepting[key]; w != nil {
 		w.users++
 		return w, false, nil
 	}
 
-	if p.current == nil {
-		p.current, p.running = map[poolKey]*worker{}, map[*worker]bool{}
-		p.single = map[poolKey]bool{}
+	if p.accepting == nil {
+		p.accepting, p.running = map[poolKey]*worker{}, map[*worker]bool{}
+		p.unshareable = map[poolKey]bool{}
 	}
 
 	w = &worker{pool: p, key: key, ready: make(chan struct{}), users: 1}
 	p.running[w] = true
-	if !p.single[key] {
-		p.current[key] = w
+	if !p.unshareable[key] {
+		p.accepting[key] = w
 	}
 
 	return w, true, nil
 }
 
-func (p *Pool) accepts(w *worker) bool {
+func (p *Pool) isAccepting(w *worker) bool {
 	p.mu.Lock()
 	defer p.mu.Unlock()
-	return p.current[w.key] == w
+	return p.accepting[w.key] == w
 }
 
-// works reports whether a started process can serve another user. A service manager that has missed a deadline may be
-// frozen. A transport misses deadlines whenever a host is down, so hangUp tests it instead.
-func (w *worker) works() bool {
-	if w.process == nil || w.process.proc.ended() != "" {
+// isHealthy reports whether a started process can serve another user. A service manager that has missed a deadline may be
+// frozen. A transport misses deadlines whenever a host is down, so closeConnection tests it instead.
+func (w *worker) isHealthy() bool {
+	if w.process == nil || w.process.proc.describeExit() != "" {
 		return false
 	}
-	return w.service == nil || !w.process.late.Load()
+	return w.service == nil || !w.process.missedDeadline.Load()
 }
 
-// m.start starts the process. If that fails, it releases the worker.
+// w.start starts the process. If that fails, it releases the worker.
 func (w *worker) start(ctx context.Context, start func(*worker) error) error {
 	err := start(w)
 	if err == nil {
@@ -163,7 +163,7 @@ func (w *worker) start(ctx context.Context, start func(*worker) error) error {
 	}
 
 	if ctx.Err() == nil {
-		w.failure = err
+		w.startErr = err
 	}
 
 	w.retire()
@@ -177,8 +177,8 @@ func (w *worker) retire() {
 	p := w.pool
 	p.mu.Lock()
 	defer p.mu.Unlock()
-	if p.current[w.key] == w {
-		delete(p.current, w.key)
+	if p.accepting[w.key] == w {
+		delete(p.accepting, w.key)
 	}
 }
 
@@ -187,12 +187,12 @@ func (w *worker) release() error {
 	p := w.pool
 	p.mu.Lock()
 	w.users--
-	unused, retired := w.users == 0, p.current[w.key] != w
+	unused, retired := w.users == 0, p.accepting[w.key] != w
 	if unused && !retired {
-		if w.idle != nil {
-			w.idle.Stop()
+		if w.idleTimer != nil {
+			w.idleTimer.Stop()
 		}
-		w.idle = time.AfterFunc(idleTime, w.stopIfUnused)
+		w.idleTimer = time.AfterFunc(idleTimeout, w.stopIfUnused)
 	}
 	p.mu.Unlock()
 
@@ -206,9 +206,9 @@ func (w *worker) release() error {
 func (w *worker) stopIfUnused() {
 	p := w.pool
 	p.mu.Lock()
-	unused := w.users == 0 && p.current[w.key] == w
+	unused := w.users == 0 && p.accepting[w.key] == w
 	if unused {
-		delete(p.current, w.key)
+		delete(p.accepting, w.key)
 	}
 	p.mu.Unlock()
 
@@ -220,7 +220,7 @@ func (w *worker) stopIfUnused() {
 	}
 }
 
-// m.stop waits for the start, which has a deadline, and then stops the process.
+// w.stop waits for the start, which has a deadline, and then stops the process.
 func (w *worker) stop() (err error) {
 	<-w.ready
 	if w.process != nil {
@@ -236,7 +236,7 @@ func (w *worker) stop() (err error) {
 func (p *Pool) Close() error {
 	p.mu.Lock()
 	p.closed = true
-	clear(p.current)
+	clear(p.accepting)
 	all := slices.Collect(maps.Keys(p.running))
 	p.mu.Unlock()
 

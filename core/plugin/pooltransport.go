@@ -25,7 +25,7 @@ func (p *Pool) Transport(ctx context.Context, name string, th sdk.TransportHost)
 		return nil, err
 	}
 	if w.hosts == nil {
-		return &Transport{Process: w.process, sockets: w.process.dir.path, end: sync.OnceValue(w.release)}, nil
+		return &Transport{Process: w.process, socketDir: w.process.dir.path, closeFunc: sync.OnceValue(w.release)}, nil
 	}
 
 	sockets, err := os.MkdirTemp(w.process.dir.path, "c")
@@ -36,8 +36,8 @@ func (p *Pool) Transport(ctx context.Context, name string, th sdk.TransportHost)
 
 	id := rand.Text()
 	w.hosts.byConnection.Store(id, th)
-	end := func() error { return errors.Join(w.hangUp(id), rmtree.Remove(sockets), w.release()) }
-	return &Transport{Process: w.process, connection: id, sockets: sockets, end: sync.OnceValue(end)}, nil
+	end := func() error { return errors.Join(w.closeConnection(id), rmtree.Remove(sockets), w.release()) }
+	return &Transport{Process: w.process, connectionID: id, socketDir: sockets, closeFunc: sync.OnceValue(end)}, nil
 }
 
 // startTransport starts a transport, and asks whether it can be shared. If not, th serves all of its calls.
@@ -49,7 +49,7 @@ func (w *worker) startTransport(ctx context.Context, f Found, th sdk.TransportHo
 	}
 
 	w.process = t.Process
-	asking, cancel := context.WithTimeout(ctx, t.c.Limits.withDefaults().Start)
+	asking, cancel := context.WithTimeout(ctx, t.catalog.Timeouts.withDefaults().Start)
 	defer cancel()
 
 	shared, err := sdk.RemoteShares(asking, t)
@@ -64,17 +64,17 @@ func (w *worker) startTransport(ctx context.Context, f Found, th sdk.TransportHo
 	// An older plugin does not know the call. If the plugin is broken instead, Dial reports that.
 	hosts.byConnection.Store("", th)
 	w.pool.mu.Lock()
-	w.pool.single[w.key] = asking.Err() == nil && t.proc.ended() == ""
+	w.pool.unshareable[w.key] = asking.Err() == nil && t.proc.describeExit() == ""
 	w.pool.mu.Unlock()
 
 	w.retire()
 	return nil
 }
 
-// hangUp tells a shared transport that a connection has ended. A process that does not answer gets no new users.
-func (w *worker) hangUp(id string) error {
+// closeConnection tells a shared transport that a connection has ended. A process that does not answer gets no new users.
+func (w *worker) closeConnection(id string) error {
 	w.hosts.byConnection.Delete(id)
-	ctx, cancel := context.WithTimeout(context.Background(), w.process.c.Limits.withDefaults().Stop)
+	ctx, cancel := context.WithTimeout(context.Background(), w.process.catalog.Timeouts.withDefaults().Stop)
 	defer cancel()
 	err := sdk.RemoteHangUp(ctx, w.process.conn, id)
 	if err != nil {
@@ -92,7 +92,7 @@ type transportHosts struct {
 	byConnection sync.Map // of sdk.TransportHost
 }
 
-func (h *transportHosts) of(ctx context.Context) sdk.TransportHost {
+func (h *transportHosts) hostFor(ctx context.Context) sdk.TransportHost {
 	if th, ok := h.byConnection.Load(sdk.CallingConnection(ctx)); ok {
 		return th.(sdk.TransportHost)
 	}
@@ -100,27 +100,27 @@ func (h *transportHosts) of(ctx context.Context) sdk.TransportHost {
 }
 
 func (h *transportHosts) Resolve(ctx context.Context, alias string) (sdk.Resolved, error) {
-	return h.of(ctx).Resolve(ctx, alias)
+	return h.hostFor(ctx).Resolve(ctx, alias)
 }
 
 func (h *transportHosts) HostKeyAlgorithms(ctx context.Context, hop string) ([]string, error) {
-	return h.of(ctx).HostKeyAlgorithms(ctx, hop)
+	return h.hostFor(ctx).HostKeyAlgorithms(ctx, hop)
 }
 
 func (h *transportHosts) VerifyHostKey(ctx context.Context, hop string, key []byte, remote string) error {
-	return h.of(ctx).VerifyHostKey(ctx, hop, key, remote)
+	return h.hostFor(ctx).VerifyHostKey(ctx, hop, key, remote)
 }
 
 func (h *transportHosts) AgentSocket(ctx context.Context, hop string) (string, error) {
-	return h.of(ctx).AgentSocket(ctx, hop)
+	return h.hostFor(ctx).AgentSocket(ctx, hop)
 }
 
 func (h *transportHosts) Progress(ctx context.Context, message string) {
-	h.of(ctx).Progress(ctx, message)
+	h.hostFor(ctx).Progress(ctx, message)
 }
 
-func (h *transportHosts) Output(ctx context.Context, data []byte) { h.of(ctx).Output(ctx, data) }
+func (h *transportHosts) Output(ctx context.Context, data []byte) { h.hostFor(ctx).Output(ctx, data) }
 
 func (h *transportHosts) Lost(ctx context.Context, hop, reason string) {
-	h.of(ctx).Lost(ctx, hop, reason)
+	h.hostFor(ctx).Lost(ctx, hop, reason)
 }

@@ -19,9 +19,9 @@ func TestCopiesAndSocketsRequirePrivateDirectory(t *testing.T) { // R40
 		if err := os.Chmod(dir, mode); err != nil {
 			t.Fatal(err)
 		}
-		c := &Catalog{KeepDir: dir, RunBase: dir}
-		if _, err := c.runBase(); (err == nil) != want || c.canKeep() != want {
-			t.Errorf("mode %o: got error %v, keeps copies %t; want usable %t", mode, err, c.canKeep(), want)
+		c := &Catalog{CacheDir: dir, SocketBaseDir: dir}
+		if _, err := c.socketBaseDir(); (err == nil) != want || c.canCache() != want {
+			t.Errorf("mode %o: got error %v, keeps copies %t; want usable %t", mode, err, c.canCache(), want)
 		}
 	}
 }
@@ -33,8 +33,8 @@ func TestKeptCopyIsHashedAgain(t *testing.T) { // R40
 		if err := os.WriteFile(f.Path, []byte(content), 0o700); err != nil {
 			t.Fatal(err)
 		}
-		c := &Catalog{KeepDir: t.TempDir()}
-		if img, err := c.keptImage(f); (img != nil) != want {
+		c := &Catalog{CacheDir: t.TempDir()}
+		if img, err := c.cachedImage(f); (img != nil) != want {
 			t.Errorf("%s: got image %v, error %v", content, img, err)
 		}
 	}

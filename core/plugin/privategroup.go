@@ -12,16 +12,16 @@ const (
 	macAdmin = 80
 )
 
-// administrators reports whether all members of a group can become root. That is known only on macOS, where Homebrew
+// isAdminGroup reports whether all members of a group can become root. That is known only on macOS, where Homebrew
 // makes its directories writable for the group admin.
-func administrators(goos string, gid uint32) bool {
+func isAdminGroup(goos string, gid uint32) bool {
 	return goos == "darwin" && (gid == macWheel || gid == macAdmin)
 }
 
-// privateGroup reports whether the account is the only member of a group. Many systems give each account its own
+// isPrivateGroup reports whether the account is the only member of a group. Many systems give each account its own
 // group and the umask 002, which makes files group-writable without exposing them to other accounts. Groups that
 // are missing from /etc/group, such as LDAP groups, are never considered private.
-func privateGroup(gid uint32) bool {
+func isPrivateGroup(gid uint32) bool {
 	passwd, err := os.ReadFile("/etc/passwd")
 	if err != nil {
 		return false
@@ -30,12 +30,12 @@ func privateGroup(gid uint32) bool {
 	if err != nil {
 		return false
 	}
-	return onlyMember(string(passwd), string(group), uint32(os.Geteuid()), gid)
+	return isOnlyMember(string(passwd), string(group), uint32(os.Geteuid()), gid)
 }
 
-// onlyMember reports whether the account uid is the only member of the group gid. `passwd` and `group` are the
+// isOnlyMember reports whether the account uid is the only member of the group gid. `passwd` and `group` are the
 // contents of /etc/passwd and /etc/group.
-func onlyMember(passwd, group string, uid, gid uint32) bool {
+func isOnlyMember(passwd, group string, uid, gid uint32) bool {
 	want := strconv.FormatUint(uint64(gid), 10)
 	me := ""
 	for line := range strings.Lines(passwd) {

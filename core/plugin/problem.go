@@ -20,9 +20,9 @@ const (
 	CodeNotStarted = "plugin_not_started"
 )
 
-// problem returns the error for a failed plugin. The text starts with the plugin's file, its
+// pluginError returns the error for a failed plugin. The text starts with the plugin's file, its
 // version and fleet's version.
-func (c *Catalog) problem(code, file, version, format string, args ...any) *fault.Error {
+func (c *Catalog) pluginError(code, file, version, format string, args ...any) *fault.Error {
 	if version == "" {
 		version = "unknown version"
 	} else {

@@ -15,19 +15,19 @@ import (
 	"fleet.example/fleet/plugins/sdk"
 )
 
-// longestBase limits the path length of Catalog.RunBase, in bytes. Socket paths under that directory must fit in
+// maxSocketBaseLen limits the path length of Catalog.SocketBaseDir, in bytes. Socket paths under that directory must fit in
 // sun_path, which holds 103 bytes on darwin.
-const longestBase = 40
+const maxSocketBaseLen = 40
 
 // runDir is the directory for the sockets of one running plugin. The host process holds a
-// lock on the file runLock in this directory. If the file is not locked, the host process
+// lock on the file runLockName in this directory. If the file is not locked, the host process
 // has died.
 type runDir struct {
 	path     string
-	openFile *os.File
+	lockFile *os.File
 }
 
-const runLock = "host"
+const runLockName = "host"
 
 // newRunDir creates a directory for the sockets of one plugin. It also removes the
 // directories that dead host processes have left behind.
@@ -40,13 +40,13 @@ func (c *Catalog) newRunDir() (*runDir, error) {
 		return nil, fmt.Errorf("cannot create a directory for the plugin's sockets: %w", err)
 	}
 
-	// Lock the file under a temporary name, and then rename it to runLock. If it were created as runLock, another
+	// Lock the file under a temporary name, and then rename it to runLockName. If it were created as runLockName, another
 	// process could find it not yet locked and remove the directory.
-	making := filepath.Join(path, runLock+".new")
+	making := filepath.Join(path, runLockName+".new")
 	f, err := os.OpenFile(making, os.O_CREATE|os.O_RDWR, 0o600)
 	if err == nil {
-		if err = filelock.Try(f); err == nil {
-			err = os.Rename(making, filepath.Join(path, runLock))
+		if err = filelock.TryLock(f); err == nil {
+			err = os.Rename(making, filepath.Join(path, runLockName))
 		}
 		if err != nil {
 			f.Close()
@@ -57,12 +57,12 @@ func (c *Catalog) newRunDir() (*runDir, error) {
 		return nil, fmt.Errorf("cannot lock %s: %w", path, err)
 	}
 
-	return &runDir{path: path, openFile: f}, nil
+	return &runDir{path: path, lockFile: f}, nil
 }
 
 func (c *Catalog) makeRunDir() (string, error) {
-	base, err := c.runBase()
-	if errors.Is(err, errTaken) {
+	base, err := c.socketBaseDir()
+	if errors.Is(err, errOtherOwner) {
 		// Another account created the base directory first. Fall back to a run directory directly in /tmp,
 		// which remove() cleans up as usual.
 		return os.MkdirTemp("/tmp", sdk.RunDirPrefix)
@@ -75,24 +75,24 @@ func (c *Catalog) makeRunDir() (string, error) {
 }
 
 func (d *runDir) remove() error {
-	return errors.Join(rmtree.Remove(d.path), d.openFile.Close())
+	return errors.Join(rmtree.Remove(d.path), d.lockFile.Close())
 }
 
-// FitsRunBase reports whether a path is short enough for Catalog.RunBase.
-func FitsRunBase(dir string) bool { return dir != "" && len(dir) <= longestBase }
+// FitsSocketBase reports whether a path is short enough for Catalog.SocketBaseDir.
+func FitsSocketBase(dir string) bool { return dir != "" && len(dir) <= maxSocketBaseLen }
 
-// runBase returns a private base directory with a short path, and creates it if
+// socketBaseDir returns a private base directory with a short path, and creates it if
 // necessary.
-func (c *Catalog) runBase() (string, error) {
-	base := c.RunBase
-	if !FitsRunBase(base) {
+func (c *Catalog) socketBaseDir() (string, error) {
+	base := c.SocketBaseDir
+	if !FitsSocketBase(base) {
 		base = filepath.Join("/tmp", "fleet-"+strconv.Itoa(os.Geteuid()))
 	}
 
 	if err := os.Mkdir(base, 0o700); err != nil && !errors.Is(err, fs.ErrExist) {
 		return "", err
 	}
-	if err := onlyOursDir(base); err != nil {
+	if err := checkOwnDir(base); err != nil {
 		return "", err
 	}
 
@@ -107,18 +107,18 @@ func (c *Catalog) runBase() (string, error) {
 	return base, nil
 }
 
-// errTaken means that a directory belongs to another account.
-var errTaken = errors.New("belongs to another account")
+// errOtherOwner means that a directory belongs to another account.
+var errOtherOwner = errors.New("belongs to another account")
 
-// onlyOursDir returns an error if the directory does not belong to this account. Unlike
-// onlyOurs, it does not accept root as the owner.
-func onlyOursDir(dir string) error {
+// checkOwnDir returns an error if the directory does not belong to this account. Unlike
+// checkPathOwnership, it does not accept root as the owner.
+func checkOwnDir(dir string) error {
 	st, err := os.Lstat(dir)
 	if err != nil {
 		return err
 	}
 	if sys, ok := st.Sys().(*syscall.Stat_t); !ok || sys.Uid != uint32(os.Geteuid()) {
-		return fmt.Errorf("%s %w", dir, errTaken)
+		return fmt.Errorf("%s %w", dir, errOtherOwner)
 	}
 	return nil
 }
@@ -137,11 +137,11 @@ func sweepRunDirs(base string) {
 		}
 
 		dir := filepath.Join(base, e.Name())
-		f, err := os.OpenFile(filepath.Join(dir, runLock), os.O_RDWR, 0)
+		f, err := os.OpenFile(filepath.Join(dir, runLockName), os.O_RDWR, 0)
 		if err != nil {
 			continue
 		}
-		if filelock.Try(f) == nil {
+		if filelock.TryLock(f) == nil {
 			_ = rmtree.Remove(dir)
 		}
 

@@ -16,7 +16,7 @@ func TestSweepKeepsNewDirectories(t *testing.T) { // R41
 	}
 	t.Cleanup(func() { os.RemoveAll(base) })
 
-	c := &Catalog{RunBase: base}
+	c := &Catalog{SocketBaseDir: base}
 	var wg sync.WaitGroup
 	for range 8 {
 		wg.Go(func() {
@@ -53,7 +53,7 @@ func TestTakenBaseDoesNotStopPlugins(t *testing.T) {
 		}
 	}
 
-	d, err := (&Catalog{RunBase: base}).newRunDir()
+	d, err := (&Catalog{SocketBaseDir: base}).newRunDir()
 	if err != nil {
 		t.Fatal(err)
 	}

@@ -76,8 +76,8 @@ func TestFinalStderrReachesOnlyTheLocalLog(t *testing.T) {
 }
 
 func TestFullStderrLogStartsOver(t *testing.T) {
-	log := plugin.StderrLog{Data: t.TempDir()}
-	file := filepath.Join(log.Data, "log", "plugins.log")
+	log := plugin.StderrLog{DataDir: t.TempDir()}
+	file := filepath.Join(log.DataDir, "log", "plugins.log")
 	if err := os.Mkdir(filepath.Dir(file), 0o700); err != nil {
 		t.Fatal(err)
 	}

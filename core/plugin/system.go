@@ -19,22 +19,22 @@ const vendorsLock = "vendors.lock"
 // ForSystem returns a catalog that installs and removes plugins for all users. dir is usually SystemDir. The
 // catalog needs no home directory, because package manager scripts may run without one.
 func ForSystem(executable, dir string) *Catalog {
-	return &Catalog{Dirs: []Dir{besideExecutable(executable), {Path: dir, Source: "system", Own: true}},
-		InstallDir: dir, PersonLock: filepath.Join(dir, vendorsLock), public: true}
+	return &Catalog{Dirs: []Dir{dirOfExecutable(executable), {Path: dir, Source: "system", IsBundled: true}},
+		InstallDir: dir, PersonLockFile: filepath.Join(dir, vendorsLock), isSystemWide: true}
 }
 
-// withSystem returns the person's lock plus the entries of the vendors.lock file in dir.
-func withSystem(person lock.Lock, dir string) (lock.Lock, error) {
-	system, err := readOurLock(filepath.Join(dir, vendorsLock))
+// mergeSystemLock returns the person's lock plus the entries of the vendors.lock file in dir.
+func mergeSystemLock(person lock.Lock, dir string) (lock.Lock, error) {
+	system, err := readTrustedLock(filepath.Join(dir, vendorsLock))
 	for _, e := range system.Plugins {
 		person = person.With(e)
 	}
 	return person, err
 }
 
-// readOurLock reads a lock file. It fails if anyone other than this account or root can change the file.
-func readOurLock(path string) (lock.Lock, error) {
-	if err := onlyOurs(path); err != nil && !errors.Is(err, fs.ErrNotExist) {
+// readTrustedLock reads a lock file. It fails if anyone other than this account or root can change the file.
+func readTrustedLock(path string) (lock.Lock, error) {
+	if err := checkPathOwnership(path); err != nil && !errors.Is(err, fs.ErrNotExist) {
 		return lock.Lock{}, err
 	}
 	return lock.Read(path)
@@ -43,7 +43,7 @@ func readOurLock(path string) (lock.Lock, error) {
 // makeDir creates a directory and its parents. For a system-wide catalog, it makes them world-readable
 // regardless of the umask.
 func (c *Catalog) makeDir(dir string) error {
-	if _, err := os.Stat(dir); !c.public || !errors.Is(err, fs.ErrNotExist) {
+	if _, err := os.Stat(dir); !c.isSystemWide || !errors.Is(err, fs.ErrNotExist) {
 		return os.MkdirAll(dir, 0o700)
 	}
 	if err := c.makeDir(filepath.Dir(dir)); err != nil {

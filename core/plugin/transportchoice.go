@@ -69,9 +69,9 @@ func CheckOptions(d sdk.Description, options map[string]string) error {
 	return nil
 }
 
-// CheckWays refuses a target that needs a way to connect that a transport does not declare. The transport might
+// CheckConnectMethods refuses a target that needs a way to connect that a transport does not declare. The transport might
 // bypass the jump hosts or the ProxyCommand, and reach another machine.
-func CheckWays(d sdk.Description, t sdk.Target) error {
+func CheckConnectMethods(d sdk.Description, t sdk.Target) error {
 	lacks := func(way string) bool { return !slices.Contains(d.Ways, way) }
 	var problem string
 	switch {

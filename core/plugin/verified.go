@@ -21,7 +21,7 @@ import (
 // The invariant (R40): fleet executes only a copy that it has hashed, and that cannot have changed since.
 //
 //   - A sealed copy cannot change at all. It serves until this process ends.
-//   - A kept copy is a file in Catalog.KeepDir, which only this account can open. It serves other processes too. It is
+//   - A kept copy is a file in Catalog.CacheDir, which only this account can open. It serves other processes too. It is
 //     hashed again whenever its stamp differs from the one that was recorded with its hash. A crash can lose a record,
 //     which costs one more hash. It cannot leave a record for an incomplete copy, because the copy is flushed first.
 //   - If neither is possible, each start gets a copy of its own in runDir.
@@ -29,25 +29,25 @@ import (
 // The plugin's own file is never executed. It is hashed again when its stamp changes, so that an altered file is
 // reported although a good copy exists.
 func (c *Catalog) verifiedImage(f Found, runDir string) (*image, error) {
-	if c.canKeep() {
+	if c.canCache() {
 		if err := c.Verify(f); err != nil {
 			return nil, err
 		}
-		img, err := c.keptImage(f)
+		img, err := c.cachedImage(f)
 		if err == nil {
 			return img, nil
 		}
 		c.log().Debug("cannot keep a copy of the plugin", "file", f.Path, "error", err) // for example, the disk is full
 	}
 
-	img, err := c.sealed.image(f, runDir)
+	img, err := c.sealedImages.image(f, runDir)
 	if err != nil {
-		return nil, c.unreadable(f, err)
+		return nil, c.unreadableError(f, err)
 	}
 
 	if img.sha256 != f.Entry.SHA256 {
 		img.close()
-		return nil, c.altered(f, img.sha256)
+		return nil, c.alteredError(f, img.sha256)
 	}
 
 	return img, nil
@@ -56,31 +56,31 @@ func (c *Catalog) verifiedImage(f Found, runDir string) (*image, error) {
 // Verify returns an error unless the plugin's file has the hash in its lock file.
 func (c *Catalog) Verify(f Found) error {
 	record := ""
-	if c.canKeep() {
-		record = filepath.Join(c.KeepDir, f.Entry.SHA256+".source")
+	if c.canCache() {
+		record = filepath.Join(c.CacheDir, f.Entry.SHA256+".source")
 	}
 
-	sum, err := c.hashOnce(f.Path, f.Entry.SHA256, record)
+	sum, err := c.cachedHash(f.Path, f.Entry.SHA256, record)
 	if err != nil {
-		return c.unreadable(f, err)
+		return c.unreadableError(f, err)
 	}
 	if sum != f.Entry.SHA256 {
-		return c.altered(f, sum)
+		return c.alteredError(f, sum)
 	}
 
 	return nil
 }
 
-func (c *Catalog) unreadable(f Found, err error) error {
-	return c.problem(CodeNotStarted, f.Path, f.Entry.Description.Version, "cannot be read: %s", err)
+func (c *Catalog) unreadableError(f Found, err error) error {
+	return c.pluginError(CodeNotStarted, f.Path, f.Entry.Description.Version, "cannot be read: %s", err)
 }
 
-func (c *Catalog) altered(f Found, sum string) error {
+func (c *Catalog) alteredError(f Found, sum string) error {
 	hint := "if you trust the new file, run: fleet plugin install " + f.Path
-	if f.Own {
+	if f.IsBundled {
 		hint = "reinstall fleet, because this plugin is part of it"
 	}
-	return c.problem(CodeAltered, f.Path, f.Entry.Description.Version,
+	return c.pluginError(CodeAltered, f.Path, f.Entry.Description.Version,
 		"has changed since it was recorded in plugins.lock: its SHA-256 is %s, not %s", sum, f.Entry.SHA256).WithHint("%s", hint)
 }
 
@@ -92,7 +92,7 @@ type sealedImages struct {
 
 type sealedImage struct {
 	*image
-	source stamp
+	sourceStamp fileStamp
 }
 
 // image returns a copy of the plugin. The caller must compare its hash with the lock file, and close it.
@@ -107,8 +107,8 @@ func (s *sealedImages) image(f Found, runDir string) (*image, error) {
 	defer s.mu.Unlock()
 
 	known, ok := s.byHash[f.Entry.SHA256]
-	if ok && known.source == source {
-		return known.again()
+	if ok && known.sourceStamp == source {
+		return known.dup()
 	}
 
 	img, err := newImage(f.Path, runDir)
@@ -123,35 +123,35 @@ func (s *sealedImages) image(f Found, runDir string) (*image, error) {
 	}
 
 	s.byHash[img.sha256] = sealedImage{img, source}
-	return img.again()
+	return img.dup()
 }
 
-// canKeep creates KeepDir, and reports whether it is a directory that no other account can open or replace.
-func (c *Catalog) canKeep() bool {
-	if c.KeepDir == "" {
+// canCache creates CacheDir, and reports whether it is a directory that no other account can open or replace.
+func (c *Catalog) canCache() bool {
+	if c.CacheDir == "" {
 		return false
 	}
-	if err := os.Mkdir(c.KeepDir, 0o700); err != nil && !errors.Is(err, fs.ErrExist) {
+	if err := os.Mkdir(c.CacheDir, 0o700); err != nil && !errors.Is(err, fs.ErrExist) {
 		return false
 	}
-	st, err := os.Lstat(c.KeepDir)
+	st, err := os.Lstat(c.CacheDir)
 	isPrivateDir := err == nil && st.IsDir() && st.Mode().Perm()&0o077 == 0
-	return isPrivateDir && onlyOursDir(c.KeepDir) == nil && onlyOurs(c.KeepDir) == nil
+	return isPrivateDir && checkOwnDir(c.CacheDir) == nil && checkPathOwnership(c.CacheDir) == nil
 }
 
-// keptImage returns the plugin's copy in KeepDir. It writes the copy only if there is no intact one.
-func (c *Catalog) keptImage(f Found) (*image, error) {
-	c.keeping.Lock()
-	defer c.keeping.Unlock()
+// cachedImage returns the plugin's copy in CacheDir. It writes the copy only if there is no intact one.
+func (c *Catalog) cachedImage(f Found) (*image, error) {
+	c.cacheMu.Lock()
+	defer c.cacheMu.Unlock()
 
 	want := f.Entry.SHA256
-	path := filepath.Join(c.KeepDir, want)
-	sum, err := c.hashOnce(path, want, path+".copy")
+	path := filepath.Join(c.CacheDir, want)
+	sum, err := c.cachedHash(path, want, path+".copy")
 	if err != nil || sum != want {
 		if err := writeCopy(f.Path, path); err != nil {
 			return nil, err
 		}
-		sum, err = c.hashOnce(path, want, path+".copy")
+		sum, err = c.cachedHash(path, want, path+".copy")
 	}
 
 	switch {
@@ -195,33 +195,33 @@ func replaceProgram(src io.Reader, to string) error {
 // maxRecord is the size limit for the record of a stamp, in bytes.
 const maxRecord = 256
 
-// hashOnce returns the hash of a file. The file `record` holds the stamp with which the file last had the hash `want`.
-// While the file has that stamp, hashOnce does not read it. If `record` is "", nothing is recorded.
-func (c *Catalog) hashOnce(path, want, record string) (string, error) {
+// cachedHash returns the hash of a file. The file `record` holds the stamp with which the file last had the hash `want`.
+// While the file has that stamp, cachedHash does not read it. If `record` is "", nothing is recorded.
+func (c *Catalog) cachedHash(path, want, record string) (string, error) {
 	f, now, err := openPlugin(path)
 	if err != nil {
 		return "", err
 	}
 	defer f.Close()
 
-	if before, err := durable.ReadPrivate(record, maxRecord); err == nil && stamp(before) == now {
+	if before, err := durable.ReadPrivate(record, maxRecord); err == nil && fileStamp(before) == now {
 		return want, nil
 	}
 
 	sum, err := copyHashed(io.Discard, f)
 	if err == nil && sum == want && record != "" {
 		_ = os.WriteFile(record, []byte(now), 0o600) // a missing or partial record only costs another hash
-		c.sweepKept()
+		c.sweepCache()
 	}
 
 	return sum, err
 }
 
-// unfinishedAge is the age at which a temporary copy counts as abandoned.
-const unfinishedAge = time.Hour
+// abandonedCopyAge is the age at which a temporary copy counts as abandoned.
+const abandonedCopyAge = time.Hour
 
-// sweepKept removes the abandoned files in KeepDir, and those of plugins that no lock file lists.
-func (c *Catalog) sweepKept() {
+// sweepCache removes the abandoned files in CacheDir, and those of plugins that no lock file lists.
+func (c *Catalog) sweepCache() {
 	found, _, err := c.Discover()
 	if err != nil {
 		return
@@ -232,13 +232,13 @@ func (c *Catalog) sweepKept() {
 		listed[f.Entry.SHA256] = true
 	}
 
-	entries, _ := os.ReadDir(c.KeepDir) // a file that stays is removed the next time
+	entries, _ := os.ReadDir(c.CacheDir) // a file that stays is removed the next time
 	for _, e := range entries {
 		sum, suffix, _ := strings.Cut(e.Name(), ".")
 		info, err := e.Info()
-		abandoned := err == nil && strings.HasPrefix(suffix, "new-") && time.Since(info.ModTime()) > unfinishedAge
+		abandoned := err == nil && strings.HasPrefix(suffix, "new-") && time.Since(info.ModTime()) > abandonedCopyAge
 		if abandoned || !listed[sum] {
-			_ = os.Remove(filepath.Join(c.KeepDir, e.Name()))
+			_ = os.Remove(filepath.Join(c.CacheDir, e.Name()))
 		}
 	}
 }

@@ -83,16 +83,16 @@ func TestOneSealedCopyServesManyStarts(t *testing.T) { // R40
 func TestKeptCopyServesLaterProcesses(t *testing.T) { // R40
 	first, d := home(t)
 	path := withBad(t, first, "fine")
-	kept := filepath.Join(d, plugin.KeptDirName)
+	kept := filepath.Join(d, plugin.CacheDirName)
 
 	later := func() *plugin.Catalog {
 		return &plugin.Catalog{
-			Dirs:       first.Dirs,
-			PersonLock: first.PersonLock,
-			RunBase:    first.RunBase,
-			Version:    first.Version,
-			Limits:     first.Limits,
-			KeepDir:    kept,
+			Dirs:           first.Dirs,
+			PersonLockFile: first.PersonLockFile,
+			SocketBaseDir:  first.SocketBaseDir,
+			Version:        first.Version,
+			Timeouts:       first.Timeouts,
+			CacheDir:       kept,
 		}
 	}
 

@@ -3,7 +3,7 @@ package secret
 import "testing"
 
 func FuzzParseDigest(f *testing.F) {
-	f.Add(Of("x").Digest().Hex())
+	f.Add(FromString("x").Digest().Hex())
 	f.Add("AB")
 	f.Fuzz(func(t *testing.T, s string) {
 		d, err := ParseDigest(s)

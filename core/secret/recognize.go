@@ -5,12 +5,12 @@ import (
 	"strings"
 )
 
-// marks occur in private keys: PEM, PEM and OpenSSH's format in base64, PuTTY and age.
-var marks = []string{"-----BEGIN", "LS0tLS1CRUdJT", "b3BlbnNzaC1rZXk", "PuTTY-User-Key-File", "AGE-SECRET-KEY-"}
+// privateKeyMarkers occur in private keys: PEM, PEM and OpenSSH's format in base64, PuTTY and age.
+var privateKeyMarkers = []string{"-----BEGIN", "LS0tLS1CRUdJT", "b3BlbnNzaC1rZXk", "PuTTY-User-Key-File", "AGE-SECRET-KEY-"}
 
-// IsIn reports whether a text contains a private key, or a secret from New. Such a text must not be printed.
-func IsIn(text string) bool {
-	for _, mark := range marks {
+// AppearsIn reports whether a text contains a private key, or a secret from New. Such a text must not be printed.
+func AppearsIn(text string) bool {
+	for _, mark := range privateKeyMarkers {
 		if strings.Contains(text, mark) {
 			return true
 		}

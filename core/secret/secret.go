@@ -33,9 +33,9 @@ func New(prefix string) Text {
 	return Text{prefix + base64.RawURLEncoding.EncodeToString(b[:])}
 }
 
-// Of wraps s as a secret. It trims surrounding white space, because secrets read from files often end in a
+// FromString wraps s as a secret. It trims surrounding white space, because secrets read from files often end in a
 // newline.
-func Of(s string) Text { return Text{strings.TrimSpace(s)} }
+func FromString(s string) Text { return Text{strings.TrimSpace(s)} }
 
 // Reveal returns the secret itself.
 func (t Text) Reveal() string { return t.s }

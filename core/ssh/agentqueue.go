@@ -28,8 +28,8 @@ type AgentQueues struct {
 	bySocket sync.Map // of *agentQueue
 }
 
-// of returns the queue of an ssh-agent. If q is nil, that queue is not shared.
-func (q *AgentQueues) of(socket string) *agentQueue {
+// forSocket returns the queue of an ssh-agent. If q is nil, that queue is not shared.
+func (q *AgentQueues) forSocket(socket string) *agentQueue {
 	if q == nil {
 		return new(agentQueue)
 	}
@@ -38,46 +38,46 @@ func (q *AgentQueues) of(socket string) *agentQueue {
 }
 
 type agentQueue struct {
-	signing  atomic.Int32              // signatures that have no response yet
-	advanced atomic.Pointer[time.Time] // when the last one succeeded
-	refused  atomic.Pointer[time.Time] // when the last one failed
+	pendingSignatures atomic.Int32              // signatures that have no response yet
+	lastSignedAt      atomic.Pointer[time.Time] // when the last one succeeded
+	lastRefusedAt     atomic.Pointer[time.Time] // when the last one failed
 }
 
 // isBusy reports whether the ssh-agent is signing, or has had no time to serve the requests behind a refused signature.
 func (q *agentQueue) isBusy() bool {
-	if q.signing.Load() > 0 {
+	if q.pendingSignatures.Load() > 0 {
 		return true
 	}
-	last := q.refused.Load()
+	last := q.lastRefusedAt.Load()
 	return last != nil && time.Since(*last) < queuePollInterval
 }
 
-func (q *agentQueue) advance() { q.advanced.Store(new(time.Now())) }
+func (q *agentQueue) markSigned() { q.lastSignedAt.Store(new(time.Now())) }
 
 // agentWaiter applies time limits to one login's requests to an ssh-agent.
 type agentWaiter struct {
-	queue  *agentQueue
-	behind atomic.Pointer[time.Time] // when the login last waited behind another one
+	queue        *agentQueue
+	lastQueuedAt atomic.Pointer[time.Time] // when the login last waited behind another one
 }
 
-// ask runs a request that needs no touch.
-func (w *agentWaiter) ask(conn io.Closer, request func()) error {
+// runRequest runs a request that needs no touch.
+func (w *agentWaiter) runRequest(conn io.Closer, request func()) error {
 	return w.await(conn, agentTimeout, request, w.queue.isBusy)
 }
 
 // sign runs a request for a signature. Other open signatures do not extend its limit, or they would wait for each other.
 func (w *agentWaiter) sign(conn io.Closer, request func() error) error {
-	w.queue.signing.Add(1)
-	defer w.queue.signing.Add(-1)
+	w.queue.pendingSignatures.Add(1)
+	defer w.queue.pendingSignatures.Add(-1)
 
 	var err error
 	if timeout := w.await(conn, handshakeTimeout, func() { err = request() }, func() bool { return false }); timeout != nil {
 		return timeout
 	}
 	if err == nil {
-		w.queue.advance()
+		w.queue.markSigned()
 	} else {
-		w.queue.refused.Store(new(time.Now()))
+		w.queue.lastRefusedAt.Store(new(time.Now()))
 	}
 	return err
 }
@@ -103,28 +103,28 @@ func (w *agentWaiter) await(conn io.Closer, limit time.Duration, request func(),
 		}
 
 		held := isHeld() // read first, because a signature advances the queue before it leaves
-		if last := w.queue.advanced.Load(); last != nil && last.After(since) {
+		if last := w.queue.lastSignedAt.Load(); last != nil && last.After(since) {
 			since = *last
-			w.behind.Store(last)
+			w.lastQueuedAt.Store(last)
 		}
 		if held {
-			w.behind.Store(new(time.Now()))
+			w.lastQueuedAt.Store(new(time.Now()))
 		}
 
 		isLate := !held && time.Since(since) >= limit
 		if isLate || time.Since(began) >= maxAgentWait {
 			conn.Close()
 			<-done
-			return agentSilent(limit)
+			return agentTimeoutError(limit)
 		}
 	}
 }
 
-func agentSilent(limit time.Duration) error { return fmt.Errorf("no response within %v", limit) }
+func agentTimeoutError(limit time.Duration) error { return fmt.Errorf("no response within %v", limit) }
 
 // timeLeft returns what remains of a time limit that starts again after each wait behind another login.
 func (w *agentWaiter) timeLeft(limit time.Duration) time.Duration {
-	if last := w.behind.Load(); last != nil {
+	if last := w.lastQueuedAt.Load(); last != nil {
 		return time.Until(last.Add(limit))
 	}
 	return 0

@@ -60,7 +60,7 @@ func TestWaitBehindOwnSignaturesDoesNotCount(t *testing.T) { // R32
 
 				for range tt.logins {
 					logins.Go(func() {
-						w := agentWaiter{queue: queues.of("socket")}
+						w := agentWaiter{queue: queues.forSocket("socket")}
 						conn := slowAgentConn{serving, make(chan struct{})}
 						sign := func() error {
 							conn.request(tt.sign)()
@@ -70,7 +70,7 @@ func TestWaitBehindOwnSignaturesDoesNotCount(t *testing.T) { // R32
 							return nil
 						}
 
-						if w.ask(conn, conn.request(tt.list)) != nil || w.sign(conn, sign) != nil {
+						if w.runRequest(conn, conn.request(tt.list)) != nil || w.sign(conn, sign) != nil {
 							failed.Add(1)
 						} else if time.Since(began) > handshakeTimeout && w.timeLeft(handshakeTimeout) <= 0 {
 							t.Error("the handshake timed out during the wait")
@@ -100,7 +100,7 @@ func TestRequestBehindRefusedSignatureIsServed(t *testing.T) {
 		})
 		synctest.Wait()
 
-		if err := second.ask(conn, conn.request(queuePollInterval/2)); err != nil {
+		if err := second.runRequest(conn, conn.request(queuePollInterval/2)); err != nil {
 			t.Errorf("got %v, want a response", err)
 		}
 	})

@@ -35,8 +35,8 @@ type AgentSocket struct {
 	machine string
 	notef   func(string, ...any)
 
-	mu     sync.Mutex
-	bridge bool // always use the bridge program, for example because the server forbids socket forwarding
+	mu        sync.Mutex
+	useBridge bool // always use the bridge program, for example because the server forbids socket forwarding
 }
 
 // NewAgentSocket returns an AgentSocket for the installation that d describes. "machine" is the name to use
@@ -44,7 +44,7 @@ type AgentSocket struct {
 func NewAgentSocket(c *Conn, d agentpath.Dirs, machine string, notef func(string, ...any)) *AgentSocket {
 	// Always use the bridge program for sockets in /tmp, where another account could create the directory
 	// while agentd is down. Unlike the SSH server, the bridge verifies who is listening on the socket.
-	return &AgentSocket{conn: c, dirs: d, machine: machine, notef: notef, bridge: strings.HasPrefix(d.Runtime, agentpath.SharedRuntime)}
+	return &AgentSocket{conn: c, dirs: d, machine: machine, notef: notef, useBridge: strings.HasPrefix(d.Runtime, agentpath.SharedRuntimePrefix)}
 }
 
 // agentDialTimeout is the time limit for opening one stream.
@@ -58,7 +58,7 @@ func (a *AgentSocket) Dial(ctx context.Context) (net.Conn, error) {
 // DialChannel is like Dial, but tries only a direct SSH channel. If the server refuses the channel,
 // DialChannel neither diagnoses the cause nor falls back to the bridge program.
 func (a *AgentSocket) DialChannel(ctx context.Context) (net.Conn, error) {
-	if a.conn.ThroughSudo() {
+	if a.conn.UsesSudo() {
 		return a.conn.DialUnix(ctx, agentpath.AgentSocket)
 	}
 	return a.conn.DialUnix(ctx, path.Join(a.dirs.Runtime, agentpath.AgentSocket))
@@ -71,12 +71,12 @@ func (a *AgentSocket) dial(ctx context.Context, socket string) (net.Conn, error)
 	if a.conn.IsRelay() {
 		return a.dialAtRelay(ctx, socket)
 	}
-	if a.conn.ThroughSudo() {
+	if a.conn.UsesSudo() {
 		return a.dialThroughSudo(ctx, socket)
 	}
 
 	a.mu.Lock()
-	bridge := a.bridge
+	bridge := a.useBridge
 	a.mu.Unlock()
 
 	if !bridge {
@@ -103,7 +103,7 @@ func (a *AgentSocket) dial(ctx context.Context, socket string) (net.Conn, error)
 		case err != nil:
 			return nil, err
 		case why == RefusedMissing:
-			return nil, a.down()
+			return nil, a.agentDownError()
 		case why == RefusedExhausted:
 			// Use a bridge for this stream only, because the server may have a free channel again by the time
 			// the next stream is opened.
@@ -111,7 +111,7 @@ func (a *AgentSocket) dial(ctx context.Context, socket string) (net.Conn, error)
 		default:
 			a.notef("the SSH server refuses channels to UNIX sockets (%s: %s), so fleet uses a bridge program on the machine", why, refused.Message)
 			a.mu.Lock()
-			a.bridge = true
+			a.useBridge = true
 			a.mu.Unlock()
 		}
 	}
@@ -138,14 +138,14 @@ case $d in "$3"*) [ -e "$d" ] && { [ -L "$d" ] || [ ! -O "$d" ]; } && exit 6 ;; 
 // as one digit before the stream begins. The check and the bridge run in one script, because a separate check
 // would cost a round trip for each stream.
 func (a *AgentSocket) dialBridge(ctx context.Context, socket string) (net.Conn, error) {
-	s := hostshell.Script{Args: []string{a.dirs.Data, path.Join(a.dirs.Runtime, socket), agentpath.SharedRuntime}, Body: socketScript + `s=$?
+	s := hostshell.Script{Args: []string{a.dirs.Data, path.Join(a.dirs.Runtime, socket), agentpath.SharedRuntimePrefix}, Body: socketScript + `s=$?
 printf %s "$s"
 [ "$s" = 0 ] && exec "$1/current/agentd" bridge --data "$1"`}
 	if socket == agentpath.MintSocket {
 		s.Body += " --mint"
 	}
 
-	conn, err := a.conn.Stream(ctx, s)
+	conn, err := a.conn.OpenStream(ctx, s)
 	if err != nil {
 		return nil, err
 	}
@@ -169,24 +169,24 @@ printf %s "$s"
 	return conn, nil
 }
 
-// Bridged reports whether each stream needs a bridge program on the machine.
-func (a *AgentSocket) Bridged() bool {
+// UsesBridge reports whether each stream needs a bridge program on the machine.
+func (a *AgentSocket) UsesBridge() bool {
 	a.mu.Lock()
 	defer a.mu.Unlock()
-	return a.bridge
+	return a.useBridge
 }
 
 // checkSocket is called after the server has refused a channel to the socket. It returns nil if the
 // socket exists, and otherwise an error that says what is wrong.
 func (a *AgentSocket) checkSocket(ctx context.Context, socket string) error {
 	r, err := a.conn.Run(ctx, hostshell.Script{
-		Args: []string{a.dirs.Data, path.Join(a.dirs.Runtime, socket), agentpath.SharedRuntime, "refused"},
+		Args: []string{a.dirs.Data, path.Join(a.dirs.Runtime, socket), agentpath.SharedRuntimePrefix, "refused"},
 		Body: socketScript,
 	})
 	if err != nil {
 		return err
 	}
-	return a.socketError(r.Exit)
+	return a.socketError(r.ExitCode)
 }
 
 // socketError returns the error for an exit status of socketScript.
@@ -195,24 +195,24 @@ func (a *AgentSocket) socketError(status int) error {
 	case 0:
 		return nil
 	case 3:
-		if a.conn.ThroughSudo() {
-			return a.conn.noGateway("")
+		if a.conn.UsesSudo() {
+			return a.conn.noGatewayError("")
 		}
 		return fault.New(fault.NotFound, "not_installed", "no agent is installed for %s", a.conn.Config).
-			WithHint("%s", hostshell.CommandLine(append([]string{"fleet", "install"}, a.conn.params.Args...)))
+			WithHint("%s", hostshell.CommandLine(append([]string{"fleet", "install"}, a.conn.params.TrustArgs...)))
 	case 4:
-		return AgentStopped(a.conn, a.machine)
+		return AgentStoppedError(a.conn, a.machine)
 	case 6:
 		return fault.New(fault.Refused, "foreign_socket", "another account created the agent's socket directory at %s: %s", a.conn.Config, a.dirs.Runtime).
 			WithHint("remove the directory as root, and start the agent")
 	default:
-		return a.down()
+		return a.agentDownError()
 	}
 }
 
-// AgentStopped returns the error for an agent that a person stopped. "machine" is the name to use in the
+// AgentStoppedError returns the error for an agent that a person stopped. "machine" is the name to use in the
 // hint, and can be empty.
-func AgentStopped(c *Conn, machine string) error {
+func AgentStoppedError(c *Conn, machine string) error {
 	return fault.New(fault.Refused, "stopped", "the agent at %s was stopped by a user", c.Config).WithHint("%s", startHint(machine))
 }
 
@@ -223,15 +223,15 @@ func startHint(machine string) string {
 	return "fleet start " + machine
 }
 
-func (a *AgentSocket) down() error {
+func (a *AgentSocket) agentDownError() error {
 	return fault.New(fault.Unreachable, "agent_down", "the agent at %s is not running", a.conn.Config).WithHint("%s", startHint(a.machine))
 }
 
-// Mint returns a new API token. If a workspace is given, the token is limited to that workspace.
-func (a *AgentSocket) Mint(ctx context.Context, workspace string) (secret.Text, error) {
+// MintToken returns a new API token. If a workspace is given, the token is limited to that workspace.
+func (a *AgentSocket) MintToken(ctx context.Context, workspace string) (secret.Text, error) {
 	var minted wire.TokenMinted
-	err := a.askMint(ctx, call{http.MethodPost, wire.PathTokens, wire.TokenMint{Workspace: workspace}, &minted})
-	return secret.Of(minted.Token), err
+	err := a.sendMintRequests(ctx, mintRequest{http.MethodPost, wire.PathTokens, wire.TokenMint{Workspace: workspace}, &minted})
+	return secret.FromString(minted.Token), err
 }
 
 // MintAndIdentify returns a new API token, and the identity of the agent. It sends both requests at
@@ -240,21 +240,21 @@ func (a *AgentSocket) MintAndIdentify(ctx context.Context) (secret.Text, *wire.I
 	var id wire.Identity
 	request := wire.TokenMint{By: wire.Actor{Name: a.Person, Source: wire.SourceClaimed}}
 	var minted wire.TokenMinted
-	err := a.askMint(ctx, call{http.MethodGet, wire.PathIdentity, nil, &id}, call{http.MethodPost, wire.PathTokens, request, &minted})
-	return secret.Of(minted.Token), &id, err
+	err := a.sendMintRequests(ctx, mintRequest{http.MethodGet, wire.PathIdentity, nil, &id}, mintRequest{http.MethodPost, wire.PathTokens, request, &minted})
+	return secret.FromString(minted.Token), &id, err
 }
 
-// call is one request to mint.sock, the agentd socket that issues API tokens.
-type call struct {
+// mintRequest is one request to mint.sock, the agentd socket that issues API tokens.
+type mintRequest struct {
 	method, path string
 	in, out      any
 }
 
-// maxMint is the maximum length of an answer on mint.sock, in bytes.
-const maxMint = 64 << 10
+// maxMintResponse is the maximum length of an answer on mint.sock, in bytes.
+const maxMintResponse = 64 << 10
 
-// askMint pipelines requests to agentd's token socket: it sends them all before it reads the responses.
-func (a *AgentSocket) askMint(ctx context.Context, calls ...call) error {
+// sendMintRequests pipelines requests to agentd's token socket: it sends them all before it reads the responses.
+func (a *AgentSocket) sendMintRequests(ctx context.Context, calls ...mintRequest) error {
 	ctx, cancel := context.WithTimeout(ctx, agentDialTimeout)
 	defer cancel()
 
@@ -292,7 +292,7 @@ func (a *AgentSocket) askMint(ctx context.Context, calls ...call) error {
 			err = ctx.Err()
 		}
 		if a.conn.IsRelay() {
-			return fault.New(fault.Unreachable, "agent_down", "cannot get a token from the agent of %s: %w", a.conn.relay, err)
+			return fault.New(fault.Unreachable, "agent_down", "cannot get a token from the agent of %s: %w", a.conn.relayMachine, err)
 		}
 		return fault.New(fault.Unreachable, "agent_down", "cannot get a token from the agent at %s: %w", a.conn.Config, err).
 			WithHint("SSH works, but the agent is not responding; to restart it, run fleet restart %s", cmp.Or(a.machine, "MACHINE"))
@@ -309,7 +309,7 @@ func (a *AgentSocket) askMint(ctx context.Context, calls ...call) error {
 			return lost(err)
 		}
 
-		b, err := io.ReadAll(io.LimitReader(resp.Body, maxMint))
+		b, err := io.ReadAll(io.LimitReader(resp.Body, maxMintResponse))
 		resp.Body.Close()
 		if err != nil {
 			return lost(err)

@@ -11,11 +11,11 @@ import (
 // machine, because only that program checks who is listening.
 func TestSocketInSharedDirectoryNeedsBridge(t *testing.T) {
 	for home, want := range map[string]bool{"/home/ops": false, "/home/" + strings.Repeat("a", 80): true} {
-		d, err := agentpath.Resolve(agentpath.Facts{Scope: agentpath.User, Account: "ops", UID: 1000, Home: home})
+		d, err := agentpath.Resolve(agentpath.Facts{Scope: agentpath.ScopeUser, Account: "ops", UID: 1000, Home: home})
 		if err != nil {
 			t.Fatal(err)
 		}
-		if got := NewAgentSocket(nil, d, "", nil).Bridged(); got != want {
+		if got := NewAgentSocket(nil, d, "", nil).UsesBridge(); got != want {
 			t.Errorf("%s: bridge %t, want %t", d.Runtime, got, want)
 		}
 	}

@@ -37,7 +37,7 @@ func setAlgorithms(conf *ssh.ClientConfig, c *sshconfig.Config) error {
 			continue
 		}
 		var err error
-		if *l.to, err = choose(c, l.keyword, l.asked, slices.Concat(l.good, l.extra)); err != nil {
+		if *l.to, err = filterSupported(c, l.keyword, l.asked, slices.Concat(l.good, l.extra)); err != nil {
 			return err
 		}
 	}
@@ -54,8 +54,8 @@ func preferredFirst(exchanges []string) []string {
 	return exchanges
 }
 
-// choose returns the configured algorithms that fleet supports, or an error if there are none.
-func choose(c *sshconfig.Config, keyword string, asked, supported []string) ([]string, error) {
+// filterSupported returns the configured algorithms that fleet supports, or an error if there are none.
+func filterSupported(c *sshconfig.Config, keyword string, asked, supported []string) ([]string, error) {
 	var out []string
 	for _, a := range asked {
 		if slices.Contains(supported, a) {
@@ -79,9 +79,9 @@ func choose(c *sshconfig.Config, keyword string, asked, supported []string) ([]s
 // defaultExchangesHint does not name ML-KEM in the option, because an ssh before 9.9 refuses a configuration with that name.
 const defaultExchangesHint = "to offer the default key exchanges, which include ML-KEM, set KexAlgorithms +curve25519-sha256 for this host, above your own list"
 
-// noCommonExchange explains a handshake that has failed with this text, which ends with the server's key exchanges.
-func noCommonExchange(c *sshconfig.Config, text string) error {
-	err := unreachable(c, errors.New(text))
+// noCommonKexError explains a handshake that has failed with this text, which ends with the server's key exchanges.
+func noCommonKexError(c *sshconfig.Config, text string) error {
+	err := unreachableError(c, errors.New(text))
 	_, offered, _ := strings.Cut(text, "peer offered")
 	if strings.Contains(offered, ssh.KeyExchangeMLKEM768X25519) {
 		return fault.Of(err).WithHint("%s", defaultExchangesHint)
@@ -105,10 +105,10 @@ func checkPublicKeyAllowed(c *sshconfig.Config) error {
 		WithHint("allow publickey for this host in the ssh configuration, or add -o PubkeyAuthentication=yes -o PreferredAuthentications=publickey")
 }
 
-// signerFor limits a signer to the signature algorithms that PubkeyAcceptedAlgorithms
+// restrictSigner limits a signer to the signature algorithms that PubkeyAcceptedAlgorithms
 // allows. If no algorithm is left, it returns nil and the reason. RSA always signs with
 // SHA-2.
-func signerFor(s ssh.Signer, c *sshconfig.Config) (ssh.Signer, string) {
+func restrictSigner(s ssh.Signer, c *sshconfig.Config) (ssh.Signer, string) {
 	key := s.PublicKey()
 	if bits := rsaBits(key); bits > 0 && bits < c.RequiredRSASize {
 		return nil, fmt.Sprintf("it has %d bits, but RequiredRSASize is %d", bits, c.RequiredRSASize)
@@ -150,7 +150,7 @@ func signerFor(s ssh.Signer, c *sshconfig.Config) (ssh.Signer, string) {
 }
 
 func rsaBits(key ssh.PublicKey) int {
-	if k, ok := hostkey.Plain(key).(ssh.CryptoPublicKey); ok {
+	if k, ok := hostkey.UnwrapCertificate(key).(ssh.CryptoPublicKey); ok {
 		if r, ok := k.CryptoPublicKey().(*rsa.PublicKey); ok {
 			return r.N.BitLen()
 		}
@@ -168,9 +168,9 @@ func checkHostKeySize(c *sshconfig.Config, key ssh.PublicKey) error {
 	return nil
 }
 
-// signedAsAllowed reports whether CASignatureAlgorithms allows the signature algorithm
+// isCASignatureAllowed reports whether CASignatureAlgorithms allows the signature algorithm
 // of a host certificate. SHA-1 is allowed only if it is configured.
-func signedAsAllowed(c *sshconfig.Config, key ssh.PublicKey) bool {
+func isCASignatureAllowed(c *sshconfig.Config, key ssh.PublicKey) bool {
 	cert, ok := key.(*ssh.Certificate)
 	if !ok || cert.Signature == nil {
 		return true
@@ -195,8 +195,8 @@ func keepaliveTimes(c *sshconfig.Config) (interval, timeout time.Duration) {
 	return interval, timeout
 }
 
-// algorithms returns the key exchanges, ciphers and MACs to offer to a host.
-func algorithms(c *sshconfig.Config) (kex, ciphers, macs []string, err error) {
+// offeredAlgorithms returns the key exchanges, ciphers and MACs to offer to a host.
+func offeredAlgorithms(c *sshconfig.Config) (kex, ciphers, macs []string, err error) {
 	var conf ssh.ClientConfig
 	if err := setAlgorithms(&conf, c); err != nil {
 		return nil, nil, nil, err

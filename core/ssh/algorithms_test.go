@@ -155,7 +155,7 @@ func TestKeysAreOfferedAsConfigured(t *testing.T) {
 		"Ed25519 is not in the list":            {ed, []string{ssh.KeyAlgoRSASHA512}, 0, nil, false},
 		"only Ed25519 certificates are allowed": {ed, []string{ssh.CertAlgoED25519v01}, 0, nil, false},
 	} {
-		s, why := signerFor(c.key, &sshconfig.Config{PubkeyAcceptedAlgorithms: c.asked, RequiredRSASize: c.bits})
+		s, why := restrictSigner(c.key, &sshconfig.Config{PubkeyAcceptedAlgorithms: c.asked, RequiredRSASize: c.bits})
 		if (s != nil) != c.taken || (why == "") != c.taken {
 			t.Errorf("%s: signerFor: got %v, why %q; want either a signer or a reason, as this case requires", what, s, why)
 		}
@@ -213,12 +213,12 @@ func TestCASignatureAlgorithmsAreEnforced(t *testing.T) {
 		"SHA-1, asked for": {[]string{ssh.KeyAlgoRSA}, ssh.KeyAlgoRSA, true},
 		"not in the list":  {[]string{ssh.KeyAlgoED25519}, ssh.KeyAlgoRSASHA256, false},
 	} {
-		if ok := signedAsAllowed(&sshconfig.Config{CASignatureAlgorithms: c.asked}, cert(c.format)); ok != c.ok {
+		if ok := isCASignatureAllowed(&sshconfig.Config{CASignatureAlgorithms: c.asked}, cert(c.format)); ok != c.ok {
 			t.Errorf("%s: signedAsAllowed: got %v, want %v", what, ok, c.ok)
 		}
 	}
 
-	if ed, _ := signers(t); !signedAsAllowed(&sshconfig.Config{}, ed.PublicKey()) {
+	if ed, _ := signers(t); !isCASignatureAllowed(&sshconfig.Config{}, ed.PublicKey()) {
 		t.Error("a plain key counts as a certificate")
 	}
 }

@@ -10,70 +10,70 @@ import (
 	"golang.org/x/crypto/ssh"
 )
 
-// arrivals wraps a connection to notify waiters of incoming data.
-type arrivals struct {
+// activityConn wraps a connection to notify waiters of incoming data.
+type activityConn struct {
 	net.Conn
-	mu   sync.Mutex
-	next chan struct{} // closed when more bytes arrive; nil if nobody waits
-	last time.Time     // when bytes last arrived
-	bulk time.Time     // the time of the last write of at least bulkWrite bytes
+	mu              sync.Mutex
+	nextRead        chan struct{} // closed when more bytes arrive; nil if nobody waits
+	lastReadAt      time.Time     // when bytes last arrived
+	lastBulkWriteAt time.Time     // the time of the last write of at least minBulkWrite bytes
 }
 
-// bulkWrite is the smallest write, in bytes, that is treated as part of an upload.
-const bulkWrite = 8 << 10
+// minBulkWrite is the smallest write, in bytes, that is treated as part of an upload.
+const minBulkWrite = 8 << 10
 
-func (a *arrivals) Write(b []byte) (int, error) {
-	if len(b) >= bulkWrite {
+func (a *activityConn) Write(b []byte) (int, error) {
+	if len(b) >= minBulkWrite {
 		a.mu.Lock()
-		a.bulk = time.Now()
+		a.lastBulkWriteAt = time.Now()
 		a.mu.Unlock()
 	}
 	return a.Conn.Write(b)
 }
 
-// Uploading reports whether the connection has carried an upload in the last minute. If so, keepalives may be
+// IsUploading reports whether the connection has carried an upload in the last minute. If so, keepalives may be
 // delayed, because they queue behind the uploaded data.
-func (c *Conn) Uploading() bool {
-	c.arrivals.mu.Lock()
-	defer c.arrivals.mu.Unlock()
-	return time.Since(c.arrivals.bulk) < time.Minute
+func (c *Conn) IsUploading() bool {
+	c.activity.mu.Lock()
+	defer c.activity.mu.Unlock()
+	return time.Since(c.activity.lastBulkWriteAt) < time.Minute
 }
 
-func (a *arrivals) Read(b []byte) (int, error) {
+func (a *activityConn) Read(b []byte) (int, error) {
 	n, err := a.Conn.Read(b)
 	a.mu.Lock()
 	defer a.mu.Unlock()
 	if n > 0 {
-		a.last = time.Now()
+		a.lastReadAt = time.Now()
 	}
-	if n > 0 && a.next != nil {
-		close(a.next)
-		a.next = nil
+	if n > 0 && a.nextRead != nil {
+		close(a.nextRead)
+		a.nextRead = nil
 	}
 	return n, err
 }
 
-// maxQueued is how long the answer to a keepalive may wait behind other data.
-const maxQueued = 10 * time.Minute
+// maxKeepaliveQueueTime is how long the answer to a keepalive may wait behind other data.
+const maxKeepaliveQueueTime = 10 * time.Minute
 
 // timeLeft returns how much longer to wait for the answer to a keepalive. Any arriving data is a sign of life, because on
 // a slow link the answer queues behind a copy.
-func (a *arrivals) timeLeft(asked time.Time, timeout time.Duration) time.Duration {
+func (a *activityConn) timeLeft(asked time.Time, timeout time.Duration) time.Duration {
 	a.mu.Lock()
 	defer a.mu.Unlock()
-	return min(timeout-time.Since(a.last), maxQueued-time.Since(asked))
+	return min(timeout-time.Since(a.lastReadAt), maxKeepaliveQueueTime-time.Since(asked))
 }
 
-// NextArrival returns a channel that is closed when the server sends anything. Until then, all calls
+// NextData returns a channel that is closed when the server sends anything. Until then, all calls
 // return the same channel.
-func (c *Conn) NextArrival() <-chan struct{} {
-	a := c.arrivals
+func (c *Conn) NextData() <-chan struct{} {
+	a := c.activity
 	a.mu.Lock()
 	defer a.mu.Unlock()
-	if a.next == nil {
-		a.next = make(chan struct{})
+	if a.nextRead == nil {
+		a.nextRead = make(chan struct{})
 	}
-	return a.next
+	return a.nextRead
 }
 
 // Ping sends a keepalive now, using the usual keepalive timeout (see CheckAlive).
@@ -108,7 +108,7 @@ func (c *Conn) RoundTrip() time.Duration { return c.rtt }
 
 // TimedOutAt returns when an unanswered keepalive closed the connection, or the zero time.
 func (c *Conn) TimedOutAt() time.Time {
-	if at := c.timedOut.Load(); at != nil {
+	if at := c.timedOutAt.Load(); at != nil {
 		return *at
 	}
 	return time.Time{}

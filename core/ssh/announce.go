@@ -12,19 +12,19 @@ import (
 // (OpenSSH PROTOCOL, section 2.5).
 const hostKeysRequest = "hostkeys-00@openssh.com"
 
-// maxAnnounced is the maximum number of keys that fleet reads from a hostKeysRequest.
-const maxAnnounced = 64
+// maxAnnouncedKeys is the maximum number of keys that fleet reads from a hostKeysRequest.
+const maxAnnouncedKeys = 64
 
-// noteHostKeys forwards the server's global requests. If the server announces additional host keys, they are
+// logAnnouncedKeys forwards the server's global requests. If the server announces additional host keys, they are
 // shown under -v. They are not pinned, because only a person can confirm a key (R2).
-func (c *Conn) noteHostKeys(in <-chan *ssh.Request) <-chan *ssh.Request {
+func (c *Conn) logAnnouncedKeys(in <-chan *ssh.Request) <-chan *ssh.Request {
 	out := make(chan *ssh.Request)
 	go func() { // this goroutine ends with the connection, because x/crypto/ssh then closes the channel
 		defer close(out)
 		for r := range in {
 			if r.Type == hostKeysRequest {
 				for _, k := range announcedKeys(r.Payload) {
-					if string(k.Marshal()) != string(hostkey.Plain(c.Key).Marshal()) {
+					if string(k.Marshal()) != string(hostkey.UnwrapCertificate(c.HostKey).Marshal()) {
 						c.notef("%s announces an additional host key: %s; it is not pinned", c.HostKeyID, hostkey.Describe(k))
 					}
 				}
@@ -39,7 +39,7 @@ func (c *Conn) noteHostKeys(in <-chan *ssh.Request) <-chan *ssh.Request {
 // announcedKeys returns the host keys in a server's request. It skips keys of unknown types,
 // and stops at the first incomplete entry.
 func announcedKeys(payload []byte) (keys []ssh.PublicKey) {
-	for range maxAnnounced {
+	for range maxAnnouncedKeys {
 		if len(payload) < 4 {
 			return keys
 		}

@@ -31,14 +31,14 @@ func (d deafServer) Close() error {
 
 func TestArrivingDataKeepsConnectionAlive(t *testing.T) {
 	const timeout = 15 * time.Second
-	for dataFor, want := range map[time.Duration]time.Duration{0: timeout, time.Minute: time.Minute + timeout, time.Hour: maxQueued} {
+	for dataFor, want := range map[time.Duration]time.Duration{0: timeout, time.Minute: time.Minute + timeout, time.Hour: maxKeepaliveQueueTime} {
 		synctest.Test(t, func(t *testing.T) {
 			near, far := net.Pipe()
-			c := &Conn{arrivals: &arrivals{Conn: near}, client: &ssh.Client{Conn: deafServer{closed: make(chan struct{})}}, notef: t.Logf}
+			c := &Conn{activity: &activityConn{Conn: near}, client: &ssh.Client{Conn: deafServer{closed: make(chan struct{})}}, notef: t.Logf}
 			var wg sync.WaitGroup
 			defer wg.Wait()
 
-			wg.Go(func() { io.Copy(io.Discard, c.arrivals) })
+			wg.Go(func() { io.Copy(io.Discard, c.activity) })
 			wg.Go(func() {
 				defer far.Close()
 				for range dataFor / time.Second {

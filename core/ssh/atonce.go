@@ -9,13 +9,13 @@ import (
 	"fleet.example/fleet/core/system/hostshell"
 )
 
-// runAtOnce is like Run, but puts the first script of a connection into the command line of its shell. That saves a round
+// runInline is like Run, but puts the first script of a connection into the command line of its shell. That saves a round
 // trip, and the process that reads the script.
 //
 // Other accounts can see a command line, so the script must have no secret. It must be safe to repeat, have no input, and
-// set Timeout and MaxStdout. Its body must follow the rules of the constant "command".
-func (c *Conn) runAtOnce(ctx context.Context, s hostshell.Script) (*hostshell.Result, error) {
-	if !c.sessions.none() || slices.ContainsFunc(s.Args, needsQuotes) {
+// set Timeout and MaxStdout. Its body must follow the rules of shellCommand.
+func (c *Conn) runInline(ctx context.Context, s hostshell.Script) (*hostshell.Result, error) {
+	if !c.sessions.isEmpty() || slices.ContainsFunc(s.Args, needsQuotes) {
 		return c.Run(ctx, s)
 	}
 	if err := c.checkConfirmed(); err != nil {
@@ -24,11 +24,11 @@ func (c *Conn) runAtOnce(ctx context.Context, s hostshell.Script) (*hostshell.Re
 
 	ctx, cancel := context.WithTimeout(ctx, s.Timeout)
 	defer cancel()
-	defer c.endWith(ctx)()
+	defer c.closeIfStuck(ctx)()
 
-	end := mark()
-	sh, err := c.openShellWith(ctx, inCommandLine(s, end))
-	if err != nil && !c.sessions.none() { // another script has taken the server's only session
+	end := newMark()
+	sh, err := c.openShellWith(ctx, inlineScript(s, end))
+	if err != nil && !c.sessions.isEmpty() { // another script has taken the server's only session
 		return c.Run(ctx, s)
 	}
 	if err != nil {
@@ -38,10 +38,10 @@ func (c *Conn) runAtOnce(ctx context.Context, s hostshell.Script) (*hostshell.Re
 	stop := context.AfterFunc(ctx, sh.close)
 	defer stop()
 
-	r, err := sh.result(end, s.MaxStdout)
+	r, err := sh.readResult(end, s.MaxStdout)
 	if err != nil {
 		sh.close()
-		return nil, c.lost(ctx, err, sh)
+		return nil, c.scriptError(ctx, err, sh)
 	}
 
 	if stop() {
@@ -51,8 +51,8 @@ func (c *Conn) runAtOnce(ctx context.Context, s hostshell.Script) (*hostshell.Re
 	return r, nil
 }
 
-// inCommandLine returns a script as the first commands of a shell. shell.result reads its output up to the mark "end".
-func inCommandLine(s hostshell.Script, end string) string {
+// inlineScript returns a script as the first commands of a shell. shell.readResult reads its output up to the mark "end".
+func inlineScript(s hostshell.Script, end string) string {
 	return fmt.Sprintf(`(set -- %s; %s) </dev/null; printf "\n%s %%s\n" "$?"; printf "\n%[3]s\n" >&2; `, strings.Join(s.Args, " "), s.Body, end)
 }
 

@@ -36,26 +36,26 @@ const agentTimeout = 15 * time.Second
 
 // auth collects the SSH keys to offer when logging in to one destination.
 type auth struct {
-	config   *sshconfig.Config
-	notef    func(string, ...any)
-	provider string // see sshconfig.Chain.PKCS11Providers
-	jump     bool   // the destination is a jump host
-	waiter   agentWaiter
+	config         *sshconfig.Config
+	notef          func(string, ...any)
+	pkcs11Provider string // see sshconfig.Chain.PKCS11Providers
+	isJumpHost     bool   // the destination is a jump host
+	waiter         agentWaiter
 
 	connMu sync.Mutex // protects conn and closed; never held during a wait for the ssh-agent
 	conn   net.Conn
 	closed bool
 
-	mu          sync.Mutex // protects the fields below
-	agent       agent.ExtendedAgent
-	binding     []byte // an encoded sshlogin.Binding for the ssh-agent, or nil
-	files       map[string]keyFile
-	encrypted   []string // how to load each key file that has a passphrase
-	expired     []string // see expiryHints
-	unused      []string // why each skipped key file was unusable
-	agentErr    error
-	interrupted bool     // a signal ended the read of a file, so the login must not go on
-	offered     []string // the path or fingerprint of each offered key
+	mu             sync.Mutex // protects the fields below
+	agent          agent.ExtendedAgent
+	binding        []byte // an encoded sshlogin.Binding for the ssh-agent, or nil
+	files          map[string]keyFile
+	encryptedHints []string // how to load each key file that has a passphrase
+	expiredHints   []string // see expiryHints
+	skipReasons    []string // why each skipped key file was unusable
+	agentErr       error
+	interrupted    bool     // a signal ended the read of a file, so the login must not go on
+	offered        []string // the path or fingerprint of each offered key
 }
 
 func (a *auth) close() {
@@ -101,7 +101,7 @@ func (a *auth) signers() ([]ssh.Signer, error) {
 
 	addFiles := func() {
 		for _, f := range a.config.IdentityFiles {
-			if s := a.file(f, agentKeys); s != nil {
+			if s := a.signerForFile(f, agentKeys); s != nil {
 				files[string(s.PublicKey().Marshal())] = f
 				add(s)
 			}
@@ -113,7 +113,7 @@ func (a *auth) signers() ([]ssh.Signer, error) {
 	} else {
 		for _, f := range a.config.IdentityFiles {
 			if pub := a.readPublic(f); pub != nil {
-				if s := pick(agentKeys, pub); s != nil {
+				if s := findSigner(agentKeys, pub); s != nil {
 					add(s)
 				}
 			}
@@ -132,10 +132,10 @@ func (a *auth) signers() ([]ssh.Signer, error) {
 
 	now := time.Now()
 	out = expiredLast(out, now)[:min(len(out), maxKeys)]
-	out = expiredLast(a.acceptable(a.withCertificates(out, agentKeys)), now)
+	out = expiredLast(a.filterAllowed(a.withCertificates(out, agentKeys)), now)
 	for _, f := range a.config.IdentityFiles {
-		if cert, ok := a.readPublic(f).(*ssh.Certificate); ok && pick(out, cert) == nil {
-			a.skip("the certificate %s has no usable private key: name the key with IdentityFile, or load it into ssh-agent", f)
+		if cert, ok := a.readPublic(f).(*ssh.Certificate); ok && findSigner(out, cert) == nil {
+			a.noteSkipped("the certificate %s has no usable private key: name the key with IdentityFile, or load it into ssh-agent", f)
 		}
 	}
 
@@ -143,7 +143,7 @@ func (a *auth) signers() ([]ssh.Signer, error) {
 		return nil, fault.ErrReadInterrupted
 	}
 
-	a.expired = expiryHints(out, now)
+	a.expiredHints = expiryHints(out, now)
 	a.offered = nil
 	for _, s := range out {
 		name := files[string(s.PublicKey().Marshal())]
@@ -156,11 +156,11 @@ func (a *auth) signers() ([]ssh.Signer, error) {
 	return out, nil
 }
 
-// acceptable removes the keys that the configuration does not allow.
-func (a *auth) acceptable(keys []ssh.Signer) []ssh.Signer {
+// filterAllowed removes the keys that the configuration does not allow.
+func (a *auth) filterAllowed(keys []ssh.Signer) []ssh.Signer {
 	var out []ssh.Signer
 	for _, k := range keys {
-		s, why := signerFor(k, a.config)
+		s, why := restrictSigner(k, a.config)
 		if s == nil {
 			a.notef("the key %s is not offered: %s", hostkey.Describe(k.PublicKey()), why)
 			continue
@@ -183,12 +183,12 @@ func (a *auth) agentKeys() ([]ssh.Signer, error) {
 		a.agent = agent.NewClient(conn)
 	}
 
-	if err := a.bind(conn); err != nil {
+	if err := a.sendBinding(conn); err != nil {
 		return nil, err
 	}
 
 	var keys []ssh.Signer
-	if timeout := a.waiter.ask(conn, func() { keys, err = a.agent.Signers() }); timeout != nil {
+	if timeout := a.waiter.runRequest(conn, func() { keys, err = a.agent.Signers() }); timeout != nil {
 		return nil, timeout
 	}
 	for i, key := range keys {
@@ -197,19 +197,19 @@ func (a *auth) agentKeys() ([]ssh.Signer, error) {
 	return keys, err
 }
 
-// bindTo names the session for which the ssh-agent is asked to sign. It must be called before signers.
-func (a *auth) bindTo(binding []byte) {
+// setBinding names the session for which the ssh-agent is asked to sign. It must be called before signers.
+func (a *auth) setBinding(binding []byte) {
 	a.mu.Lock()
 	defer a.mu.Unlock()
 	a.binding = binding
 }
 
-// bind sends the binding to the ssh-agent. As in ssh, a refusal is no error, because many agents do not know the request.
-func (a *auth) bind(conn net.Conn) error {
+// sendBinding sends the binding to the ssh-agent. As in ssh, a refusal is no error, because many agents do not know the request.
+func (a *auth) sendBinding(conn net.Conn) error {
 	if a.binding == nil {
 		return nil
 	}
-	return a.waiter.ask(conn, func() { a.agent.Extension(sshlogin.BindExtension, a.binding) })
+	return a.waiter.runRequest(conn, func() { a.agent.Extension(sshlogin.BindExtension, a.binding) })
 }
 
 func (a *auth) agentConn() (_ net.Conn, err error) {
@@ -232,7 +232,7 @@ func AgentKeys(conn net.Conn, client agent.Agent, signFor time.Duration) ([]ssh.
 	keys, err := client.Signers()
 	if err != nil && !time.Now().Before(deadline) {
 		conn.Close() // a late response must not pass for the response to the next request
-		return nil, agentSilent(agentTimeout)
+		return nil, agentTimeoutError(agentTimeout)
 	}
 	conn.SetDeadline(time.Now().Add(signFor))
 	return keys, err
@@ -245,9 +245,9 @@ type keyFile struct {
 	public ssh.PublicKey // set once the private key is parsed
 }
 
-// read returns a key file's content. It caches the result, because the file may be a pipe that can be read
+// readKeyFile returns a key file's content. It caches the result, because the file may be a pipe that can be read
 // only once. After a signal it reads no further file, because that file could block too.
-func (a *auth) read(path string) ([]byte, error) {
+func (a *auth) readKeyFile(path string) ([]byte, error) {
 	if a.interrupted {
 		return nil, fault.ErrReadInterrupted
 	}
@@ -275,46 +275,46 @@ func ParsePrivateKey(text []byte) (ssh.Signer, error) {
 // maxKeyFile is the maximum size of a key or certificate file, in bytes.
 const maxKeyFile = 1 << 20
 
-// file returns the signer for an identity file, or nil. It prefers the ssh-agent's copy of the key to the
+// signerForFile returns the signer for an identity file, or nil. It prefers the ssh-agent's copy of the key to the
 // file itself. A file that contains only a public key works if the ssh-agent holds the private key.
-func (a *auth) file(path string, agentKeys []ssh.Signer) ssh.Signer {
+func (a *auth) signerForFile(path string, agentKeys []ssh.Signer) ssh.Signer {
 	pub := a.readPublic(path)
 	if pub != nil {
-		if s := pick(agentKeys, pub); s != nil {
+		if s := findSigner(agentKeys, pub); s != nil {
 			return s
 		}
 	}
 
-	b, err := a.read(path)
+	b, err := a.readKeyFile(path)
 	if err != nil {
 		if !errors.Is(err, fs.ErrNotExist) || a.config.IdentityFileSet {
-			a.skip("cannot read the key %s: %v", path, err)
+			a.noteSkipped("cannot read the key %s: %v", path, err)
 		}
 		return nil
 	}
 
 	if pub != nil && parsePublic(b) != nil {
 		if CertificateOf(pub) == nil { // a certificate's key can be in another file
-			a.skip("%s is a public key, and the ssh-agent does not hold its private key", path)
+			a.noteSkipped("%s is a public key, and the ssh-agent does not hold its private key", path)
 		}
 		return nil
 	}
 
 	st, err := os.Stat(path)
 	if err != nil {
-		a.skip("cannot read the mode of the key %s: %v", path, err)
+		a.noteSkipped("cannot read the mode of the key %s: %v", path, err)
 		return nil
 	}
 
 	// Like OpenSSH, check permissions only on files that this account owns. This allows a secret mounted into
 	// a container, which typically has another owner and is group-readable.
 	if sys, ok := st.Sys().(*syscall.Stat_t); st.Mode().Perm()&0o077 != 0 && (!ok || int(sys.Uid) == os.Getuid()) {
-		a.skip("the key %s is not used because other accounts can access it (mode %04o)", path, st.Mode().Perm())
+		a.noteSkipped("the key %s is not used because other accounts can access it (mode %04o)", path, st.Mode().Perm())
 		return nil
 	}
 
 	s, err := ParsePrivateKey(b)
-	foreign := ForeignKeyIn(b)
+	foreign := ParseForeignKey(b)
 	var needs *ssh.PassphraseMissingError
 	switch {
 	case err == nil:
@@ -322,25 +322,25 @@ func (a *auth) file(path string, agentKeys []ssh.Signer) ssh.Signer {
 		return s
 	case errors.As(err, &needs):
 		if needs.PublicKey != nil {
-			if s := pick(agentKeys, needs.PublicKey); s != nil {
+			if s := findSigner(agentKeys, needs.PublicKey); s != nil {
 				return s
 			}
 		}
-		hint := fmt.Sprintf("%s is encrypted: load this key into ssh-agent first (%s)", path, AddCommand(runtime.GOOS, path))
+		hint := fmt.Sprintf("%s is encrypted: load this key into ssh-agent first (%s)", path, SSHAddCommand(runtime.GOOS, path))
 		if a.config.IdentitiesOnly && pub == nil && needs.PublicKey == nil {
 			hint += "\n" + PublicFileHint(path)
 		}
-		a.encrypted = append(a.encrypted, hint)
+		a.encryptedHints = append(a.encryptedHints, hint)
 	case isSecurityKeyFile(b):
-		a.skip("%s is a security key: load it into ssh-agent first (%s)", path, AddCommand(runtime.GOOS, path))
+		a.noteSkipped("%s is a security key: load it into ssh-agent first (%s)", path, SSHAddCommand(runtime.GOOS, path))
 	case foreign != nil:
-		if s := pick(agentKeys, foreign); s != nil {
+		if s := findSigner(agentKeys, foreign); s != nil {
 			return s
 		}
-		a.skip("%s has the key type %.64q, which fleet can use only through ssh-agent: load it first (%s)",
-			path, foreign.Type(), AddCommand(runtime.GOOS, strings.TrimSuffix(path, ".pub")))
+		a.noteSkipped("%s has the key type %.64q, which fleet can use only through ssh-agent: load it first (%s)",
+			path, foreign.Type(), SSHAddCommand(runtime.GOOS, strings.TrimSuffix(path, ".pub")))
 	default:
-		a.skip("cannot use the key %s: %v", path, err)
+		a.noteSkipped("cannot use the key %s: %v", path, err)
 	}
 
 	return nil
@@ -353,17 +353,17 @@ func isSecurityKeyFile(text []byte) bool {
 	return block != nil && (hasType(ssh.KeyAlgoSKED25519) || hasType(ssh.KeyAlgoSKECDSA256))
 }
 
-// skip records why a key file cannot be used. The reason is shown under -v, and as a
+// noteSkipped records why a key file cannot be used. The reason is shown under -v, and as a
 // hint if the login fails.
-func (a *auth) skip(format string, args ...any) {
-	a.unused = append(a.unused, fmt.Sprintf(format, args...))
+func (a *auth) noteSkipped(format string, args ...any) {
+	a.skipReasons = append(a.skipReasons, fmt.Sprintf(format, args...))
 	a.notef(format, args...)
 }
 
 // readPublic reads a public key or certificate from the file or from FILE.pub.
 func (a *auth) readPublic(path string) ssh.PublicKey {
 	for _, name := range []string{path, path + ".pub"} {
-		if b, err := a.read(name); err == nil {
+		if b, err := a.readKeyFile(name); err == nil {
 			if pub := parsePublic(b); pub != nil {
 				return pub
 			}
@@ -380,7 +380,7 @@ func parsePublic(b []byte) ssh.PublicKey {
 	return pub
 }
 
-func pick(keys []ssh.Signer, pub ssh.PublicKey) ssh.Signer {
+func findSigner(keys []ssh.Signer, pub ssh.PublicKey) ssh.Signer {
 	if i := indexOf(keys, pub); i >= 0 {
 		return keys[i]
 	}
@@ -393,9 +393,9 @@ func PublicFileHint(file string) string {
 		hostshell.CommandLine([]string{file}), hostshell.CommandLine([]string{file + ".pub"}))
 }
 
-// AddCommand tells how to load key files into the ssh-agent on a system. A Mac's ssh-agent is empty after each boot, even
+// SSHAddCommand tells how to load key files into the ssh-agent on a system. A Mac's ssh-agent is empty after each boot, even
 // if the keychain has the passphrases.
-func AddCommand(goos string, files ...string) string {
+func SSHAddCommand(goos string, files ...string) string {
 	add := "ssh-add " + hostshell.CommandLine(files)
 	if goos == "darwin" {
 		return "ssh-add --apple-load-keychain, or " + add
@@ -408,9 +408,9 @@ func (a *auth) likelyCauses() []string {
 	a.mu.Lock()
 	defer a.mu.Unlock()
 
-	lines := slices.Clone(a.expired)
-	if a.provider != "" {
-		lines = append(lines, "fleet does not use PKCS11Provider, so load the token into ssh-agent: ssh-add -s "+hostshell.CommandLine([]string{a.provider}))
+	lines := slices.Clone(a.expiredHints)
+	if a.pkcs11Provider != "" {
+		lines = append(lines, "fleet does not use PKCS11Provider, so load the token into ssh-agent: ssh-add -s "+hostshell.CommandLine([]string{a.pkcs11Provider}))
 		if a.config.IdentitiesOnly {
 			lines = append(lines, "with IdentitiesOnly, also save the token's line from ssh-add -L to a file, and name that file in IdentityFile")
 		}
@@ -418,21 +418,21 @@ func (a *auth) likelyCauses() []string {
 	return lines
 }
 
-// hint suggests how to fix a refused login. The parameter keyRefused is true if the server accepts public
+// refusalHint suggests how to fix a refused login. The parameter keyRefused is true if the server accepts public
 // keys, but refused all that were offered.
-func (a *auth) hint(keyRefused bool) string {
+func (a *auth) refusalHint(keyRefused bool) string {
 	a.mu.Lock()
 	defer a.mu.Unlock()
 
 	switch {
 	case len(a.config.MissingIdentities) > 0:
 		return fmt.Sprintf("key file %s does not exist: restore it, or specify another key with IdentityFile in ~/.ssh/config", a.config.MissingIdentities[0])
-	case len(a.encrypted) > 0:
-		return a.encrypted[0]
+	case len(a.encryptedHints) > 0:
+		return a.encryptedHints[0]
 	case len(a.offered) == 0 && a.agentErr != nil:
 		return "no SSH key is available, and fleet cannot connect to the ssh-agent: " + a.agentErr.Error()
-	case len(a.unused) > 0:
-		return strings.Join(a.unused, "\n")
+	case len(a.skipReasons) > 0:
+		return strings.Join(a.skipReasons, "\n")
 	case len(a.offered) == 0:
 		return "no SSH key is available: set IdentityFile in ~/.ssh/config, load a key into ssh-agent, or create one with ssh-keygen and add its public key to the account's authorized_keys on the host"
 	case keyRefused && len(a.offered) == 1:

@@ -12,11 +12,11 @@ import (
 // maxHeldBanners limits the banners that one connection holds back, in bytes.
 const maxHeldBanners = 128 << 10
 
-// bannerFilter applies sshconfig.Banners to the output of one connection. A transport plugin sends the banners of jump
+// bannerFilter applies sshconfig.BannerPolicy to the output of one connection. A transport plugin sends the banners of jump
 // hosts along with its other output, each in a single write. It is safe for concurrent use.
 type bannerFilter struct {
 	out  io.Writer
-	show sshconfig.Banners
+	mode sshconfig.BannerPolicy
 
 	mu   sync.Mutex
 	held []byte
@@ -26,19 +26,19 @@ func (f *bannerFilter) Write(text []byte) (int, error) {
 	f.mu.Lock()
 	defer f.mu.Unlock()
 
-	showsURL := f.show == sshconfig.BannersIfSlowWithURL && bytes.Contains(text, []byte("://"))
-	if f.show == sshconfig.BannersIfSlow || showsURL || !sshlogin.IsBanner(text) {
+	showsURL := f.mode == sshconfig.BannersIfSlowWithURL && bytes.Contains(text, []byte("://"))
+	if f.mode == sshconfig.BannersIfSlow || showsURL || !sshlogin.IsBanner(text) {
 		return f.out.Write(text)
 	}
 
-	if f.show != sshconfig.BannersNever && len(f.held)+len(text) <= maxHeldBanners {
+	if f.mode != sshconfig.BannersNever && len(f.held)+len(text) <= maxHeldBanners {
 		f.held = append(f.held, text...)
 	}
 	return len(text), nil
 }
 
-// end shows the held banners if the login failed.
-func (f *bannerFilter) end(failed bool) {
+// finish shows the held banners if the login failed.
+func (f *bannerFilter) finish(failed bool) {
 	f.mu.Lock()
 	defer f.mu.Unlock()
 

@@ -13,7 +13,7 @@ func TestWhoSeesBannerOfSlowLogin(t *testing.T) {
 	const legal, url = "Authorized use only", "Visit https://login.invalid"
 	for _, tt := range []struct {
 		name         string
-		show         sshconfig.Banners
+		show         sshconfig.BannerPolicy
 		text         string
 		failed, want bool
 	}{
@@ -27,13 +27,13 @@ func TestWhoSeesBannerOfSlowLogin(t *testing.T) {
 	} {
 		t.Run(tt.name, func(t *testing.T) {
 			var out strings.Builder
-			filter := &bannerFilter{out: &out, show: tt.show}
+			filter := &bannerFilter{out: &out, mode: tt.show}
 			io.WriteString(filter, "message from a proxy command\n")
 
 			banner := sshlogin.Banner{Server: "web", Show: Params{Output: filter}.showBanner}
 			banner.Add(tt.text)
 			banner.End(true) // releases the text, as a stall does
-			filter.end(tt.failed)
+			filter.finish(tt.failed)
 
 			if got := out.String(); strings.Contains(got, tt.text) != tt.want || !strings.Contains(got, "proxy command") {
 				t.Errorf("got %q, want the proxy command's line, and banner = %v", got, tt.want)

@@ -20,7 +20,7 @@ func TestBridgeNeedsOneSession(t *testing.T) {
 	var said []string
 	o.params.Notef = func(format string, args ...any) { said = append(said, fmt.Sprintf(format, args...)) }
 
-	runtime, err := os.MkdirTemp("/tmp", filepath.Base(agentpath.SharedRuntime))
+	runtime, err := os.MkdirTemp("/tmp", filepath.Base(agentpath.SharedRuntimePrefix))
 	if err != nil {
 		t.Fatal(err)
 	}

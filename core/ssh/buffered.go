@@ -13,8 +13,8 @@ const (
 	bulkReadAhead  = 128 << 10
 )
 
-// buffered adds a read buffer to c, to reduce the number of system calls. The buffer grows once a read has filled it.
-func buffered(c net.Conn) net.Conn {
+// newBufferedConn adds a read buffer to c, to reduce the number of system calls. The buffer grows once a read has filled it.
+func newBufferedConn(c net.Conn) net.Conn {
 	return &bufferedConn{Conn: c, r: bufio.NewReaderSize(c, firstReadAhead)}
 }
 

@@ -25,7 +25,7 @@ func TestReadBufferGrowsAndLosesNothing(t *testing.T) {
 	rand.NewChaCha8([32]byte{}).Read(sent)
 	conn := &countedConn{from: bytes.NewReader(sent)}
 	var got bytes.Buffer
-	_, err := io.CopyBuffer(struct{ io.Writer }{&got}, buffered(conn), make([]byte, 4<<10))
+	_, err := io.CopyBuffer(struct{ io.Writer }{&got}, newBufferedConn(conn), make([]byte, 4<<10))
 	if err != nil || !bytes.Equal(got.Bytes(), sent) {
 		t.Fatalf("got %d of %d bytes, or other bytes: %v", got.Len(), len(sent), err)
 	}

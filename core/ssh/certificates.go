@@ -20,8 +20,8 @@ func CertificateOf(key ssh.PublicKey) *ssh.Certificate {
 	return cert
 }
 
-// Expiry returns when a certificate expires, or the zero time if key is a plain key or is valid forever.
-func Expiry(key ssh.PublicKey) time.Time {
+// CertificateExpiry returns when a certificate expires, or the zero time if key is a plain key or is valid forever.
+func CertificateExpiry(key ssh.PublicKey) time.Time {
 	cert := CertificateOf(key)
 	if cert == nil || cert.ValidBefore > math.MaxInt64/2 { // time.Unix would overflow
 		return time.Time{}
@@ -43,20 +43,20 @@ func (a *auth) withCertificates(keys, agentKeys []ssh.Signer) []ssh.Signer {
 	}
 
 	var offers []ssh.Signer
-	if !a.jump {
+	if !a.isJumpHost {
 		offers = a.certificatesIn(files, keys)
 	}
 	for _, key := range keys {
-		keepsPlace := !a.jump && key.PublicKey().Type() == ssh.CertAlgoRSAv01
+		keepsPlace := !a.isJumpHost && key.PublicKey().Type() == ssh.CertAlgoRSAv01
 		if keepsPlace || CertificateOf(key.PublicKey()) == nil {
-			offers = appendNew(offers, key)
+			offers = appendIfMissing(offers, key)
 		}
 	}
 
 	fromFiles := a.certificatesIn(slices.Concat(files, a.config.IdentityFiles), slices.Concat(keys, agentKeys))
-	asSSH := a.inOrderOfSSH(slices.Concat(keys, fromFiles), agentKeys)
+	asSSH := a.sortLikeOpenSSH(slices.Concat(keys, fromFiles), agentKeys)
 	for rank, cert := range asSSH {
-		if pick(offers, cert.PublicKey()) != nil {
+		if findSigner(offers, cert.PublicKey()) != nil {
 			continue
 		}
 		at := len(offers)
@@ -77,25 +77,25 @@ func (a *auth) certificatesIn(files []string, keys []ssh.Signer) []ssh.Signer {
 			continue
 		}
 
-		if key := pick(keys, cert.Key); key != nil {
+		if key := findSigner(keys, cert.Key); key != nil {
 			if signer, err := ssh.NewCertSigner(cert, key); err == nil {
-				out = appendNew(out, signer)
+				out = appendIfMissing(out, signer)
 			}
-		} else if inAgent := pick(keys, cert); inAgent != nil {
-			out = appendNew(out, inAgent)
+		} else if inAgent := findSigner(keys, cert); inAgent != nil {
+			out = appendIfMissing(out, inAgent)
 		}
 	}
 
 	return out
 }
 
-// inOrderOfSSH sorts keys as ssh offers them: CertificateFile, the identity files that the ssh-agent holds, its other
+// sortLikeOpenSSH sorts keys as ssh offers them: CertificateFile, the identity files that the ssh-agent holds, its other
 // keys, and then each remaining identity file, followed by its certificate.
-func (a *auth) inOrderOfSSH(keys, agentKeys []ssh.Signer) []ssh.Signer {
+func (a *auth) sortLikeOpenSSH(keys, agentKeys []ssh.Signer) []ssh.Signer {
 	var out, identities []ssh.Signer
 	appendKey := func(list []ssh.Signer, pub ssh.PublicKey) []ssh.Signer {
-		if key := pick(keys, pub); key != nil {
-			return appendNew(list, key)
+		if key := findSigner(keys, pub); key != nil {
+			return appendIfMissing(list, key)
 		}
 		return list
 	}
@@ -110,7 +110,7 @@ func (a *auth) inOrderOfSSH(keys, agentKeys []ssh.Signer) []ssh.Signer {
 		out = appendKey(out, a.readPublic(f))
 	}
 	for _, key := range agentKeys {
-		if pick(identities, key.PublicKey()) != nil {
+		if findSigner(identities, key.PublicKey()) != nil {
 			out = appendKey(out, key.PublicKey())
 		}
 	}
@@ -129,7 +129,7 @@ func indexOf(keys []ssh.Signer, pub ssh.PublicKey) int {
 	return slices.IndexFunc(keys, func(s ssh.Signer) bool { return bytes.Equal(s.PublicKey().Marshal(), wanted) })
 }
 
-func appendNew(keys []ssh.Signer, key ssh.Signer) []ssh.Signer {
+func appendIfMissing(keys []ssh.Signer, key ssh.Signer) []ssh.Signer {
 	if indexOf(keys, key.PublicKey()) >= 0 {
 		return keys
 	}
@@ -137,7 +137,7 @@ func appendNew(keys []ssh.Signer, key ssh.Signer) []ssh.Signer {
 }
 
 func hasExpired(key ssh.Signer, now time.Time) bool {
-	end := Expiry(key.PublicKey())
+	end := CertificateExpiry(key.PublicKey())
 	return !end.IsZero() && !now.Before(end)
 }
 
@@ -160,7 +160,7 @@ func expiryHints(keys []ssh.Signer, now time.Time) []string {
 	var lines []string
 	for _, key := range keys {
 		if hasExpired(key, now) {
-			end := Expiry(key.PublicKey())
+			end := CertificateExpiry(key.PublicKey())
 			lines = append(lines, fmt.Sprintf("your certificate %q expired at %s (%s ago): renew it, and try again",
 				CertificateOf(key.PublicKey()).KeyId, printable.Time(end), printable.Age(now.Sub(end))))
 		}

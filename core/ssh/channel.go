@@ -28,7 +28,7 @@ func (c *Conn) dialUnix(ctx context.Context, path string) (net.Conn, error) {
 	}
 	conn, err := client.DialContext(ctx, "unix", path)
 	if err == nil {
-		c.channels.Add(1)
+		c.channelsOpened.Add(1)
 	}
 	return conn, err
 }
@@ -43,14 +43,14 @@ func (c *Conn) TryUnix(ctx context.Context, path string) error {
 	return conn.Close()
 }
 
-// Refusal is the reason why a server refused a channel to a UNIX socket.
-type Refusal string
+// ChannelRefusal is the reason why a server refused a channel to a UNIX socket.
+type ChannelRefusal string
 
 const (
-	RefusedMissing   Refusal = "missing"   // nothing listens at the path, or the account has no access to it
-	RefusedTooLong   Refusal = "too long"  // the path is too long for a socket address
-	RefusedForbidden Refusal = "forbidden" // the server does not allow such channels
-	RefusedExhausted Refusal = "exhausted" // the server cannot open another channel on this connection
+	RefusedMissing   ChannelRefusal = "missing"   // nothing listens at the path, or the account has no access to it
+	RefusedTooLong   ChannelRefusal = "too long"  // the path is too long for a socket address
+	RefusedForbidden ChannelRefusal = "forbidden" // the server does not allow such channels
+	RefusedExhausted ChannelRefusal = "exhausted" // the server cannot open another channel on this connection
 )
 
 // maxSocketPath maps the output of uname -s to the maximum length of a socket path (unix(7)).
@@ -65,7 +65,7 @@ var maxSocketPath = map[string]int{"Linux": 107, "Darwin": 103}
 //   - If such a channel has worked on this connection before, the server has run out of resources. The same
 //     applies if the server reports a shortage or cannot start another program.
 //   - Otherwise, the server forbids such channels.
-func (c *Conn) WhyRefused(ctx context.Context, path string, err error) (Refusal, error) {
+func (c *Conn) WhyRefused(ctx context.Context, path string, err error) (ChannelRefusal, error) {
 	refused := new(ssh.OpenChannelError)
 	if !errors.As(err, &refused) {
 		return "", err
@@ -91,7 +91,7 @@ fi`})
 		return RefusedMissing, nil
 	case refused.Reason == ssh.Prohibited || refused.Reason == ssh.UnknownChannelType:
 		return RefusedForbidden, nil
-	case refused.Reason == ssh.ResourceShortage || c.channels.Load() > 0:
+	case refused.Reason == ssh.ResourceShortage || c.channelsOpened.Load() > 0:
 		return RefusedExhausted, nil
 	}
 

@@ -33,29 +33,29 @@ type Params struct {
 	Config *sshconfig.Config
 	Dial   Dialer
 	Pins   *hostkey.Store
-	// Chain names the jump hosts that lead to this host, as in hostkey.Server. It is empty for a
+	// JumpChain names the jump hosts that lead to this host, as in hostkey.Server. It is empty for a
 	// direct connection.
-	Chain string
-	// Args holds the arguments that identify this host in a suggested `fleet trust` command.
-	Args []string
+	JumpChain string
+	// TrustArgs holds the arguments that identify this host in a suggested `fleet trust` command.
+	TrustArgs []string
 	// DialTimeout is the time limit for the Dialer. If it is 0, the configured ConnectTimeout applies, or 20
 	// seconds by default.
 	DialTimeout time.Duration
 	// If IgnorePins is true, Dial connects to the host even if another key is pinned for it,
 	// because the person is about to replace that pin.
 	IgnorePins bool
-	// search compares the host key with --fingerprint before the login. It can be nil.
-	search *keySearch
-	// If keyOnly is true, Dial returns the error keySeen instead of logging in.
-	keyOnly bool
+	// keySearch compares the host key with --fingerprint before the login. It can be nil.
+	keySearch *keySearch
+	// If hostKeyOnly is true, Dial returns the error hostKeySeenError instead of logging in.
+	hostKeyOnly bool
 	// Notef receives the messages that a person sees under -v. It can be nil.
 	Notef func(format string, args ...any)
 	// Output receives the server's banner if the login stalls or fails. It can be nil.
 	Output io.Writer
-	// provider is the host's PKCS11Provider, for hints.
-	provider string
-	// agents can be nil.
-	agents *AgentQueues
+	// pkcs11Provider is the host's PKCS11Provider, for hints.
+	pkcs11Provider string
+	// agentQueues can be nil.
+	agentQueues *AgentQueues
 }
 
 const (
@@ -77,39 +77,39 @@ const (
 type Conn struct {
 	Config    *sshconfig.Config
 	HostKeyID hostkey.Server
-	Key       ssh.PublicKey // the host key or its certificate
+	HostKey   ssh.PublicKey // the host key or its certificate
 	Pinned    bool          // the key was already pinned
 	Evidence  []hostkey.Evidence
 	LoginKey  ssh.PublicKey // the user's key or certificate that the server accepted; can be nil
 
-	relay     string // the machine's name if this is a relay, which has no peer and no pins
-	peer      *Peer
-	client    *ssh.Client
-	stream    net.Conn // the byte stream that the Dialer opened
-	arrivals  *arrivals
-	pins      *hostkey.Store
-	notef     func(string, ...any)
-	confirmed atomic.Bool
-	keyed     chan struct{} // closed after the first key exchange
-	closed    chan struct{} // closed by Close
-	ended     chan struct{} // closed when the connection has ended for any reason
-	timedOut  atomic.Pointer[time.Time]
-	closing   sync.Once
-	wg        sync.WaitGroup
+	relayMachine string // the machine's name if this is a relay, which has no peer and no pins
+	peer         *Peer
+	client       *ssh.Client
+	stream       net.Conn // the byte stream that the Dialer opened
+	activity     *activityConn
+	pins         *hostkey.Store
+	notef        func(string, ...any)
+	confirmed    atomic.Bool
+	kexDone      chan struct{} // closed after the first key exchange
+	closed       chan struct{} // closed by Close
+	ended        chan struct{} // closed when the connection has ended for any reason
+	timedOutAt   atomic.Pointer[time.Time]
+	closeOnce    sync.Once
+	wg           sync.WaitGroup
 
-	rtt     time.Duration // the round-trip time, measured during the handshake
-	shellMu sync.Mutex
-	idle    *shell
+	rtt       time.Duration // the round-trip time, measured during the handshake
+	shellMu   sync.Mutex
+	idleShell *shell
 
-	root     rootAccess
-	params   Params
-	siblings chan struct{}
-	sessions sessions
-	channels atomic.Int32 // how many UNIX socket channels have been opened
+	root           rootAccess
+	params         Params
+	siblingSlots   chan struct{}
+	sessions       sessionCounter
+	channelsOpened atomic.Int32 // how many UNIX socket channels have been opened
 }
 
 // Dial connects, compares the host key with the pins, and logs in. It also succeeds if no key is pinned yet;
-// see Pinned and Confirm.
+// see Pinned and ConfirmHostKey.
 func Dial(ctx context.Context, p Params) (c *Conn, err error) {
 	err = sshlogin.Retry(ctx, func() error {
 		c, err = dial(ctx, p)
@@ -132,22 +132,22 @@ func Dial(ctx context.Context, p Params) (c *Conn, err error) {
 }
 
 func dial(ctx context.Context, p Params) (*Conn, error) {
-	c := &Conn{Config: p.Config, HostKeyID: hostkey.Server{Name: p.Config.HostKeyName(), Chain: p.Chain}, params: p, pins: p.Pins, notef: p.Notef,
-		siblings: make(chan struct{}, maxSiblings), sessions: sessions{changed: make(chan struct{}, 1)},
-		keyed: make(chan struct{}), closed: make(chan struct{})}
+	c := &Conn{Config: p.Config, HostKeyID: hostkey.Server{Name: p.Config.HostKeyName(), Chain: p.JumpChain}, params: p, pins: p.Pins, notef: p.Notef,
+		siblingSlots: make(chan struct{}, maxSiblings), sessions: sessionCounter{changed: make(chan struct{}, 1)},
+		kexDone: make(chan struct{}), closed: make(chan struct{})}
 	if c.notef == nil {
 		c.notef = func(string, ...any) {}
 	}
 
-	peer, err := newPeer(p.Config, c.HostKeyID, p.Pins, p.IgnorePins, p.agents, c.notef)
+	peer, err := newPeer(p.Config, c.HostKeyID, p.Pins, p.IgnorePins, p.agentQueues, c.notef)
 	if err != nil {
 		return nil, err
 	}
 	defer peer.Close()
 	defer context.AfterFunc(ctx, peer.Close)() // on cancellation, unblock any pending ssh-agent request
 
-	c.peer, peer.search, peer.Args = peer, p.search, p.Args
-	peer.auth.provider = p.provider
+	c.peer, peer.keySearch, peer.TrustArgs = peer, p.keySearch, p.TrustArgs
+	peer.auth.pkcs11Provider = p.pkcs11Provider
 	banner := &sshlogin.Banner{Server: p.Config.String(), Show: p.showBanner}
 	login := &sshlogin.Login{}
 	var keyErr error
@@ -157,22 +157,22 @@ func dial(ctx context.Context, p Params) (*Conn, error) {
 		// The callback runs again at every later key exchange, while other goroutines read c and
 		// peer. As in ssh, the server must then present the same key.
 		HostKeyCallback: func(_ string, _ net.Addr, key ssh.PublicKey) error {
-			if c.Key != nil {
-				if !bytes.Equal(hostkey.Plain(c.Key).Marshal(), hostkey.Plain(key).Marshal()) {
-					return fmt.Errorf("the host key changed during the connection: expected %s got %s", hostkey.Describe(c.Key), hostkey.Describe(key))
+			if c.HostKey != nil {
+				if !bytes.Equal(hostkey.UnwrapCertificate(c.HostKey).Marshal(), hostkey.UnwrapCertificate(key).Marshal()) {
+					return fmt.Errorf("the host key changed during the connection: expected %s got %s", hostkey.Describe(c.HostKey), hostkey.Describe(key))
 				}
 				return nil
 			}
 
-			close(c.keyed)
+			close(c.kexDone)
 			if p.Config.ProxyCommand != "" { // its ssh may have just used the same ssh-agent
-				peer.auth.waiter.queue.advance()
+				peer.auth.waiter.queue.markSigned()
 			}
-			if keyErr = peer.CheckKey(key); keyErr == nil && p.keyOnly {
-				keyErr = keySeen{peer}
+			if keyErr = peer.CheckKey(key); keyErr == nil && p.hostKeyOnly {
+				keyErr = hostKeySeenError{peer}
 			}
 
-			c.Key, c.Pinned, c.Evidence = key, peer.Pinned, peer.Evidence
+			c.HostKey, c.Pinned, c.Evidence = key, peer.Pinned, peer.Evidence
 			return keyErr
 		},
 		ClientVersion:  "SSH-2.0-fleet",
@@ -203,21 +203,21 @@ func dial(ctx context.Context, p Params) (*Conn, error) {
 
 	cancel()
 	if err != nil {
-		return nil, unreachable(p.Config, err)
+		return nil, unreachableError(p.Config, err)
 	}
 
 	c.stream = raw
-	c.arrivals = &arrivals{Conn: quickAck(raw)}
-	identified := &sshlogin.Conn{Conn: buffered(c.arrivals)}
+	c.activity = &activityConn{Conn: quickAck(raw)}
+	identified := &sshlogin.Conn{Conn: newBufferedConn(c.activity)}
 	login.Signers = func() ([]ssh.Signer, error) {
-		peer.auth.bindTo(identified.Binding(login.SessionID()))
-		return peer.Keys()
+		peer.auth.setBinding(identified.Binding(login.SessionID()))
+		return peer.LoginKeys()
 	}
 
 	timed := &rttConn{Conn: identified}
 	raw = timed
 	err = c.handshake(ctx, raw, conf)
-	err = proxyLoginOf(c.stream).end(err)
+	err = proxyLoginOf(c.stream).finish(err)
 	banner.End(err != nil && ctx.Err() == nil)
 	if err != nil {
 		raw.Close()
@@ -239,18 +239,18 @@ func dial(ctx context.Context, p Params) (*Conn, error) {
 	}
 
 	c.LoginKey = login.Accepted()
-	c.start(timed.roundTrip())
+	c.startMonitoring(timed.roundTrip())
 	return c, nil
 }
 
 func (p Params) showBanner(text string) {
 	if p.Output != nil {
-		io.WriteString(printable.Lines(p.Output), text)
+		io.WriteString(printable.NewWriter(p.Output), text)
 	}
 }
 
-// start begins to watch a connection that has logged in.
-func (c *Conn) start(roundTrip time.Duration) {
+// startMonitoring begins to watch a connection that has logged in.
+func (c *Conn) startMonitoring(roundTrip time.Duration) {
 	c.rtt = roundTrip
 	c.confirmed.Store(c.Pinned)
 	c.ended = make(chan struct{})
@@ -261,7 +261,7 @@ func (c *Conn) start(roundTrip time.Duration) {
 	c.wg.Go(c.keepalive)
 }
 
-func unreachable(c *sshconfig.Config, err error) error {
+func unreachableError(c *sshconfig.Config, err error) error {
 	if f := new(fault.Error); errors.As(err, &f) {
 		return err
 	}
@@ -306,15 +306,15 @@ func (c *Conn) handshake(ctx context.Context, raw net.Conn, conf *ssh.ClientConf
 	timer := time.NewTimer(limit)
 	defer timer.Stop()
 
-	keyed := c.keyed
+	keyed := c.kexDone
 	var why error
 	for why == nil {
 		select {
 		case r := <-done:
 			if r.err != nil {
-				return c.explain(r.err)
+				return c.explainHandshakeError(r.err)
 			}
-			c.client = ssh.NewClient(r.conn, r.chans, c.noteHostKeys(r.reqs))
+			c.client = ssh.NewClient(r.conn, r.chans, c.logAnnouncedKeys(r.reqs))
 			return nil
 		case <-keyed:
 			keyed, limit = nil, handshakeTimeout
@@ -336,7 +336,7 @@ func (c *Conn) handshake(ctx context.Context, raw net.Conn, conf *ssh.ClientConf
 		return why
 	}
 
-	return unreachable(c.Config, why)
+	return unreachableError(c.Config, why)
 }
 
 // loginTimeLeft returns what remains of a time limit after the waits that do not count toward it.
@@ -348,22 +348,22 @@ func (c *Conn) loginTimeLeft(limit time.Duration) time.Duration {
 	return max(left, c.peer.auth.waiter.timeLeft(limit))
 }
 
-// explain adds an exit code and a hint to a handshake error.
-func (c *Conn) explain(err error) error {
+// explainHandshakeError adds an exit code and a hint to a handshake error.
+func (c *Conn) explainHandshakeError(err error) error {
 	text := strings.TrimPrefix(err.Error(), "ssh: handshake failed: ")
 	switch {
 	case errors.Is(err, fault.ErrReadInterrupted):
 		return fault.ErrReadInterrupted
 	case sshlogin.Refused(err) != nil, sshlogin.TooManyKeys(err):
-		return c.peer.Refused(text)
+		return c.peer.LoginRefusedError(text)
 	case c.Lost() != nil:
 		return c.Lost()
 	case strings.Contains(text, "no common algorithm for host key"):
-		return c.peer.noCommonAlgorithm(strings.TrimPrefix(text, "ssh: "))
+		return c.peer.noCommonAlgorithmError(strings.TrimPrefix(text, "ssh: "))
 	case strings.Contains(text, "no common algorithm for key exchange"):
-		return noCommonExchange(c.Config, text)
+		return noCommonKexError(c.Config, text)
 	default:
-		return unreachable(c.Config, errors.New(text))
+		return unreachableError(c.Config, errors.New(text))
 	}
 }
 
@@ -397,7 +397,7 @@ func (c *Conn) keepalive() {
 // Close ends the connection and waits for its goroutines.
 func (c *Conn) Close() error {
 	var err error
-	c.closing.Do(func() {
+	c.closeOnce.Do(func() {
 		close(c.closed)
 		err = c.client.Close()
 	})
@@ -425,9 +425,9 @@ func (c *Conn) CheckAlive(timeout time.Duration) bool {
 			}
 			return err == nil
 		case <-time.After(left):
-			if left = c.arrivals.timeLeft(asked, timeout); left <= 0 {
+			if left = c.activity.timeLeft(asked, timeout); left <= 0 {
 				c.notef("no response from %s within %s, closing the connection", c.Config, timeout)
-				c.timedOut.Store(new(time.Now()))
+				c.timedOutAt.Store(new(time.Now()))
 			}
 		case <-c.closed:
 			left = 0
@@ -439,11 +439,11 @@ func (c *Conn) CheckAlive(timeout time.Duration) bool {
 	return false
 }
 
-// endWith makes sure that an operation ends soon after ctx is done. Some x/crypto/ssh calls, such as opening
+// closeIfStuck makes sure that an operation ends soon after ctx is done. Some x/crypto/ssh calls, such as opening
 // a channel, wait for the server and cannot be interrupted. If the operation is still running one keepalive
-// timeout after ctx is done, endWith closes the connection. The caller must call ended() when the operation
+// timeout after ctx is done, closeIfStuck closes the connection. The caller must call ended() when the operation
 // returns.
-func (c *Conn) endWith(ctx context.Context) (ended func()) {
+func (c *Conn) closeIfStuck(ctx context.Context) (ended func()) {
 	done := make(chan struct{})
 	stop := context.AfterFunc(ctx, func() {
 		_, timeout := keepaliveTimes(c.Config)
@@ -471,14 +471,14 @@ func (c *Conn) StillPinned() bool {
 	if err != nil {
 		return false
 	}
-	ok, err := hostkey.Check(c.HostKeyID, pins, c.Key)
+	ok, err := hostkey.CheckPinned(c.HostKeyID, pins, c.HostKey)
 	return ok && err == nil
 }
 
-// Confirm pins the host key and makes the connection usable. The pin also records how the person
+// ConfirmHostKey pins the host key and makes the connection usable. The pin also records how the person
 // confirmed the key (see hostkey.Pin.By).
-func (c *Conn) Confirm(ctx context.Context, by string) error {
-	if err := c.peer.Confirm(ctx, by); err != nil {
+func (c *Conn) ConfirmHostKey(ctx context.Context, by string) error {
+	if err := c.peer.ConfirmHostKey(ctx, by); err != nil {
 		return err
 	}
 	c.confirmed.Store(true)
@@ -490,28 +490,28 @@ func (c *Conn) checkConfirmed() error {
 	if c.confirmed.Load() {
 		return nil
 	}
-	return Unconfirmed(c)
+	return UnconfirmedError(c)
 }
 
-// Unconfirmed returns the error for a connection whose host key is not confirmed.
-func Unconfirmed(c *Conn) error { return unconfirmedKey(c.SeenKey()) }
+// UnconfirmedError returns the error for a connection whose host key is not confirmed.
+func UnconfirmedError(c *Conn) error { return unconfirmedKeyError(c.SeenKey()) }
 
-func unconfirmedKey(k hostkey.SeenKey) error { return unconfirmed(k, trustCommand(k)) }
+func unconfirmedKeyError(k hostkey.SeenKey) error { return unconfirmedWithHint(k, trustCommand(k)) }
 
-// unconfirmed returns the error for a host key that is not confirmed. The hint contains the given
+// unconfirmedWithHint returns the error for a host key that is not confirmed. The hint contains the given
 // command, which confirms the key.
-func unconfirmed(k hostkey.SeenKey, confirm string) *fault.Error {
+func unconfirmedWithHint(k hostkey.SeenKey, confirm string) *fault.Error {
 	server := k.HostKeyID.String()
-	if k.Jump {
+	if k.IsJumpHost {
 		server = "jump host " + server
 	}
 	known := ""
-	if k.Unchanged {
+	if k.PinnedOnOtherRoute {
 		known = "this key is already pinned for another route, so --trust unchanged accepts it; to do that for all your links: fleet trust --all --trust unchanged\nor "
 	}
 	return fault.New(fault.HostKey, "host_key_unknown", "host key unknown: %s: got %s", server, hostkey.Describe(k.Key)).
 		WithHint("%scompare this fingerprint with the output of ssh-keygen -lf %s on the host, then confirm the key:\n%s",
-			known, hostkey.PublicFile(k.Key), confirm)
+			known, hostkey.DefaultPublicKeyPath(k.Key), confirm)
 }
 
 // SeenKey returns the host key and what fleet knows about it.

@@ -80,7 +80,7 @@ func (o side) dial(t *testing.T) *fleetssh.Conn {
 func (o side) confirmed(t *testing.T) *fleetssh.Conn {
 	t.Helper()
 	c := o.dial(t)
-	if err := c.Confirm(t.Context(), hostkey.ByPrompt); err != nil {
+	if err := c.ConfirmHostKey(t.Context(), hostkey.ByPrompt); err != nil {
 		t.Fatal(err)
 	}
 	return c
@@ -94,7 +94,7 @@ func TestOnlyProbesRunBeforeConfirmation(t *testing.T) { // R2
 	}
 
 	f, err := c.Facts(t.Context())
-	if err != nil || f.GOOS != runtime.GOOS || f.UID != os.Getuid() || f.Supported() != nil {
+	if err != nil || f.GOOS != runtime.GOOS || f.UID != os.Getuid() || f.CheckSupported() != nil {
 		t.Fatalf("Facts: got %+v, error %v; want this system and UID, and a supported host", f, err)
 	}
 
@@ -102,17 +102,17 @@ func TestOnlyProbesRunBeforeConfirmation(t *testing.T) { // R2
 	_, err1 := c.Run(t.Context(), hostshell.Script{Body: "true"})
 	_, err2 := c.Upload(t.Context(), target, strings.NewReader("x"), 1, nil)
 	_, err3 := c.DialUnix(t.Context(), "/nonexistent")
-	_, err4 := c.Stream(t.Context(), hostshell.Script{Body: "cat"})
-	_, err5 := c.ReadOnly(t.Context(), hostshell.Script{Body: "cat", Input: []byte("x")})
+	_, err4 := c.OpenStream(t.Context(), hostshell.Script{Body: "cat"})
+	_, err5 := c.RunReadOnly(t.Context(), hostshell.Script{Body: "cat", Input: []byte("x")})
 
-	_, err6 := c.ReadOnly(t.Context(), hostshell.Script{Body: "cat", Stdin: strings.NewReader("x")})
+	_, err6 := c.RunReadOnly(t.Context(), hostshell.Script{Body: "cat", Stdin: strings.NewReader("x")})
 	for i, err := range []error{err1, err2, err3, err4, err5, err6} {
 		if f := fault.Of(err); f == nil || f.Exit != fault.HostKey || !strings.Contains(f.Hint, "SHA256:") {
 			t.Errorf("%d: err = %v", i+1, err)
 		}
 	}
 
-	if err := c.Confirm(t.Context(), hostkey.ByPrompt); err != nil {
+	if err := c.ConfirmHostKey(t.Context(), hostkey.ByPrompt); err != nil {
 		t.Fatal(err)
 	}
 	if _, err := c.Run(t.Context(), hostshell.Script{Body: "true"}); err != nil {
@@ -218,14 +218,14 @@ func TestScriptsReturnOutputAndExitStatus(t *testing.T) {
 				}
 				tc.want = pid
 			}
-			if string(r.Stdout) != tc.want || r.Exit != tc.exit || tc.exit != 0 && r.Err().Error() != tc.err {
-				t.Errorf("stdout %.80q, exit %d, stderr %q", r.Stdout, r.Exit, r.Stderr)
+			if string(r.Stdout) != tc.want || r.ExitCode != tc.exit || tc.exit != 0 && r.Err().Error() != tc.err {
+				t.Errorf("stdout %.80q, exit %d, stderr %q", r.Stdout, r.ExitCode, r.Stderr)
 			}
 		})
 	}
 
 	r, err := c.Run(t.Context(), hostshell.Script{Body: "head -c 100000 /dev/zero", MaxStdout: 1000})
-	if err != nil || len(r.Stdout) != 1000 || !r.Truncated || r.Exit != 0 {
+	if err != nil || len(r.Stdout) != 1000 || !r.Truncated || r.ExitCode != 0 {
 		t.Errorf("%d bytes, truncated %v, %v", len(r.Stdout), r.Truncated, err)
 	}
 
@@ -257,7 +257,7 @@ func TestScriptsWithForcedCommandsAndNoise(t *testing.T) {
 			}
 			c := operator(t, server(t, "ForceCommand "+file)).confirmed(t)
 			r, err := c.Run(t.Context(), hostshell.Script{Body: "cat; exit 5", Input: []byte("x\ny")})
-			if err != nil || string(r.Stdout) != "x\ny" || r.Exit != 5 {
+			if err != nil || string(r.Stdout) != "x\ny" || r.ExitCode != 5 {
 				t.Fatalf(`Run: got %+v, error %v; want "x\ny" and exit 5`, r, err)
 			}
 		})
@@ -346,7 +346,7 @@ func TestStreamAndUnixChannelCarryData(t *testing.T) {
 		t.Fatal(err)
 	}
 
-	stream, err := c.Stream(t.Context(), hostshell.Script{Body: "exec cat"})
+	stream, err := c.OpenStream(t.Context(), hostshell.Script{Body: "exec cat"})
 	if err != nil {
 		t.Fatal(err)
 	}

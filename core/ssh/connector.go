@@ -19,26 +19,26 @@ import (
 type Connector struct {
 	Resolver sshconfig.Resolver
 	Pins     *hostkey.Store
-	// Transport starts the named transport plugin. "th" serves the plugin's callbacks.
-	Transport func(ctx context.Context, name string, th sdk.TransportHost) (Transport, error)
+	// StartTransport starts the named transport plugin. "th" serves the plugin's callbacks.
+	StartTransport func(ctx context.Context, name string, th sdk.TransportHost) (Transport, error)
 	// Refusals keeps a command from repeating a login that a jump host has refused.
 	Refusals CommandRefusals
-	// Agents lets parallel logins wait for each other at an ssh-agent. It can be nil.
-	Agents *AgentQueues
+	// AgentQueues lets parallel logins wait for each other at an ssh-agent. It can be nil.
+	AgentQueues *AgentQueues
 	// Prompts relays the questions of a proxy command.
 	Prompts ProxyPrompts
-	// Ask asks the person whether a host key is correct. It is nil in non-interactive runs.
-	Ask func(ctx context.Context, seen hostkey.SeenKey) (bool, error)
-	// JumpKey, if set, is called with the host key of every jump host. "by" says how the key was confirmed,
+	// AskHostKey asks the person whether a host key is correct. It is nil in non-interactive runs.
+	AskHostKey func(ctx context.Context, seen hostkey.SeenKey) (bool, error)
+	// OnJumpKey, if set, is called with the host key of every jump host. "by" says how the key was confirmed,
 	// and is empty if it was already pinned. err is set if the key was refused.
-	JumpKey func(seen hostkey.SeenKey, by string, err error)
+	OnJumpKey func(seen hostkey.SeenKey, by string, err error)
 	// Notef receives the messages that a person sees under -v.
 	Notef func(format string, args ...any)
 	// Output receives the standard error of programs that carry the connection, such as a
 	// ProxyCommand, and the banners of logins that stall or fail. It must escape them.
 	Output io.Writer
 	// Banners selects among those banners.
-	Banners sshconfig.Banners
+	Banners sshconfig.BannerPolicy
 }
 
 // Confirmation holds the options for confirming new host keys. It applies to the target and to all jump
@@ -46,31 +46,31 @@ type Connector struct {
 type Confirmation struct {
 	Fingerprints []hostkey.Fingerprint
 	Trust        string // "" | known_hosts | cert-authority
-	// If Unpinned is true, a confirmed key is accepted only for this connection, and no pin is
+	// If SkipPinning is true, a confirmed key is accepted only for this connection, and no pin is
 	// stored.
-	Unpinned bool
-	// If Replace is true, the target's pin is ignored, because the person is about to replace it.
+	SkipPinning bool
+	// If ReplacePin is true, the target's pin is ignored, because the person is about to replace it.
 	// The keys of jump hosts are still compared with their pins.
-	Replace bool
-	// Command returns the current command line with another --fingerprint. If it is nil, hints suggest `fleet trust`
+	ReplacePin bool
+	// RetryCommand returns the current command line with another --fingerprint. If it is nil, hints suggest `fleet trust`
 	// instead.
-	Command func(fingerprint string) string
+	RetryCommand func(fingerprint string) string
 
-	keyOnly bool // only fetch the host key, without logging in (see Connector.HostKey)
+	hostKeyOnly bool // only fetch the host key, without logging in (see Connector.FetchHostKey)
 }
 
-// confirms returns the command with which the person can confirm a host key.
-func (c *Confirmation) confirms(seen hostkey.SeenKey) string {
-	if c.Command == nil {
+// confirmCommand returns the command with which the person can confirm a host key.
+func (c *Confirmation) confirmCommand(seen hostkey.SeenKey) string {
+	if c.RetryCommand == nil {
 		return trustCommand(seen)
 	}
-	return c.Command(seen.FlagValue())
+	return c.RetryCommand(seen.FingerprintFlagValue())
 }
 
 // Connect resolves a destination and dials it. Before fleet logs in to a jump host, the jump host's key must be
 // pinned, or confirmed with the options in c (R2). If c is nil, every jump host's key must already be pinned. The
 // target is different: Connect succeeds even if its key is new, and the caller must then confirm that key with
-// Decide.
+// DecideHostKey.
 func (k *Connector) Connect(ctx context.Context, host string, flags sshconfig.Flags, c *Confirmation) (*Conn, error) {
 	chain, err := k.Resolver.Chain(ctx, host, flags)
 	if err != nil {
@@ -86,33 +86,33 @@ func (k *Connector) Connect(ctx context.Context, host string, flags sshconfig.Fl
 
 // ConnectChain is like Connect, but its destination is already resolved.
 func (k *Connector) ConnectChain(ctx context.Context, chain *sshconfig.Chain, c *Confirmation) (*Conn, error) {
-	output := &bannerFilter{out: cmp.Or(k.Output, io.Discard), show: k.Banners}
+	output := &bannerFilter{out: cmp.Or(k.Output, io.Discard), mode: k.Banners}
 	conn, err := k.dialChain(ctx, chain, c, output)
-	output.end(err != nil && !errors.Is(err, context.Canceled) && !errors.As(err, new(keySeen)))
+	output.finish(err != nil && !errors.Is(err, context.Canceled) && !errors.As(err, new(hostKeySeenError)))
 	return conn, err
 }
 
 func (k *Connector) dialChain(ctx context.Context, chain *sshconfig.Chain, c *Confirmation, output io.Writer) (*Conn, error) {
-	route := &Route{Chain: chain, Pins: k.Pins, Launch: k.Transport, Refusals: k.Refusals, JumpKey: k.JumpKey, Notef: k.Notef, Output: output}
+	route := &Route{Chain: chain, Pins: k.Pins, StartTransport: k.StartTransport, Refusals: k.Refusals, OnJumpKey: k.OnJumpKey, Notef: k.Notef, Output: output}
 	route.Prompts = k.Prompts
-	route.agents = k.Agents
+	route.agentQueues = k.AgentQueues
 	hostKeyIDs := HostKeyIDs(chain)
-	params := Params{Config: chain.Target, Pins: k.Pins, Notef: k.Notef, Chain: hostKeyIDs[len(hostKeyIDs)-1].Chain,
+	params := Params{Config: chain.Target, Pins: k.Pins, Notef: k.Notef, JumpChain: hostKeyIDs[len(hostKeyIDs)-1].Chain,
 		Dial: func(ctx context.Context, _ *sshconfig.Config) (net.Conn, error) { return route.Dial(ctx) }}
 	params.Output = output
-	params.agents = k.Agents
-	params.provider = chain.PKCS11Providers[chain.Target.Alias]
+	params.agentQueues = k.AgentQueues
+	params.pkcs11Provider = chain.PKCS11Providers[chain.Target.Alias]
 	if n := len(chain.Args); n > 0 {
-		params.Args = chain.Args[n-1]
+		params.TrustArgs = chain.Args[n-1]
 	}
 
 	if c != nil {
 		if err := c.checkHops(chain); err != nil {
 			return nil, err
 		}
-		route.Unpinned = c.Unpinned
-		route.Decide = func(ctx context.Context, seen hostkey.SeenKey) (string, error) { return k.Decide(ctx, seen, *c) }
-		params.IgnorePins, params.keyOnly = c.Replace, c.keyOnly
+		route.SkipPinning = c.SkipPinning
+		route.DecideHostKey = func(ctx context.Context, seen hostkey.SeenKey) (string, error) { return k.DecideHostKey(ctx, seen, *c) }
+		params.IgnorePins, params.hostKeyOnly = c.ReplacePin, c.hostKeyOnly
 	}
 
 	params.DialTimeout = route.DialTimeout()
@@ -120,15 +120,15 @@ func (k *Connector) dialChain(ctx context.Context, chain *sshconfig.Chain, c *Co
 		return Dial(ctx, params)
 	}
 
-	search := &keySearch{given: c.Fingerprints, servers: map[hostkey.Server]searched{}}
-	route.search, params.search = search, search
-	jumps := &jumpReports{report: k.JumpKey}
-	if k.JumpKey != nil {
-		route.JumpKey = jumps.add
+	search := &keySearch{fingerprints: c.Fingerprints, servers: map[hostkey.Server]searchState{}}
+	route.keySearch, params.keySearch = search, search
+	jumps := &jumpKeyReporter{report: k.OnJumpKey}
+	if k.OnJumpKey != nil {
+		route.OnJumpKey = jumps.add
 	}
 
 	conn, err := search.dial(ctx, func() (*Conn, error) { return Dial(ctx, params) })
-	jumps.end(err)
+	jumps.finish(err)
 	return conn, err
 }
 
@@ -136,28 +136,28 @@ func (k *Connector) dialChain(ctx context.Context, chain *sshconfig.Chain, c *Co
 func (c *Confirmation) checkHops(chain *sshconfig.Chain) error {
 	var hops [][]string
 	for _, hop := range chain.Hops() {
-		hops = append(hops, namesOf(hop))
+		hops = append(hops, hostNames(hop))
 	}
 	return hostkey.CheckHops(c.Fingerprints, hops)
 }
 
-// Decide decides whether to accept a key that is not pinned yet. The key can be confirmed by a
+// DecideHostKey decides whether to accept a key that is not pinned yet. The key can be confirmed by a
 // fingerprint on the command line, by evidence that the person accepts with --trust, or by the
-// person's answer to a question. Decide returns which of these confirmed the key, or an error if
+// person's answer to a question. DecideHostKey returns which of these confirmed the key, or an error if
 // none did (R2).
-func (k *Connector) Decide(ctx context.Context, seen hostkey.SeenKey, c Confirmation) (by string, err error) {
+func (k *Connector) DecideHostKey(ctx context.Context, seen hostkey.SeenKey, c Confirmation) (by string, err error) {
 	if same, err := hostkey.CompareFingerprints(c.Fingerprints, seen); same || err != nil {
 		return hostkey.ByFingerprint, err
 	}
-	if c.Trust == hostkey.ByUnchanged && seen.Unchanged {
+	if c.Trust == hostkey.ByUnchanged && seen.PinnedOnOtherRoute {
 		return hostkey.ByUnchanged, nil
 	}
 	if c.Trust != "" && c.Trust != hostkey.ByUnchanged { // a new jump host still needs the person
-		return byEvidence(seen, c)
+		return acceptByEvidence(seen, c)
 	}
 
-	if k.Ask != nil {
-		yes, err := k.Ask(ctx, seen)
+	if k.AskHostKey != nil {
+		yes, err := k.AskHostKey(ctx, seen)
 		if err != nil {
 			return "", err
 		}
@@ -167,7 +167,7 @@ func (k *Connector) Decide(ctx context.Context, seen hostkey.SeenKey, c Confirma
 		return "", fault.New(fault.HostKey, "host_key_unknown", "host key of %s was not confirmed", seen.HostKeyID)
 	}
 
-	f := unconfirmed(seen, c.confirms(seen))
+	f := unconfirmedWithHint(seen, c.confirmCommand(seen))
 	for _, ev := range seen.Evidence {
 		f.Hint += fmt.Sprintf("\n%s", ev)
 		if ev.Kind != hostkey.EvidenceOther {
@@ -178,8 +178,8 @@ func (k *Connector) Decide(ctx context.Context, seen hostkey.SeenKey, c Confirma
 	return "", f
 }
 
-// byEvidence accepts a host key if the source named by --trust (known_hosts or cert-authority) confirms it.
-func byEvidence(seen hostkey.SeenKey, c Confirmation) (string, error) {
+// acceptByEvidence accepts a host key if the source named by --trust (known_hosts or cert-authority) confirms it.
+func acceptByEvidence(seen hostkey.SeenKey, c Confirmation) (string, error) {
 	trust := c.Trust
 	if trust != hostkey.ByKnownHosts && trust != hostkey.ByCertAuthority {
 		return "", fault.Usagef("--trust must be known_hosts or cert-authority, not %q", trust)
@@ -192,7 +192,7 @@ func byEvidence(seen hostkey.SeenKey, c Confirmation) (string, error) {
 		}
 	}
 
-	hint := unconfirmed(seen, c.confirms(seen)).Hint
+	hint := unconfirmedWithHint(seen, c.confirmCommand(seen)).Hint
 	for _, ev := range seen.Evidence {
 		if ev.Kind == trust {
 			return trust, nil

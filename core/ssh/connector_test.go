@@ -58,7 +58,7 @@ func TestTrustSaysWhyThereIsNoEvidence(t *testing.T) { // R2
 			t.Fatal(err)
 		}
 
-		_, err = (&Connector{}).Decide(t.Context(), p.SeenKey(), Confirmation{Trust: c.trust})
+		_, err = (&Connector{}).DecideHostKey(t.Context(), p.SeenKey(), Confirmation{Trust: c.trust})
 		if f := fault.Of(err); f == nil || f.Code != "host_key_unknown" || !strings.Contains(f.Msg, c.why) || !strings.Contains(f.Hint, c.hint) {
 			t.Errorf(`%s: Decide: got %+v, want a fault with code "host_key_unknown", message containing %q and hint containing %q`, name, f, c.why, c.hint)
 		}
@@ -108,9 +108,9 @@ func TestChangedKeyWithCertificateNeedsNoFingerprint(t *testing.T) { // R2
 		t.Fatal(err)
 	}
 
-	p.Args = []string{"box", "-p", "22"}
+	p.TrustArgs = []string{"box", "-p", "22"}
 	changed, _ := signers(t)
-	for _, err := range []error{p.CheckKey(changed.PublicKey()), p.noCommonAlgorithm("no common algorithm")} {
+	for _, err := range []error{p.CheckKey(changed.PublicKey()), p.noCommonAlgorithmError("no common algorithm")} {
 		if f := fault.Of(err); f == nil || f.Exit != fault.HostKey || !strings.HasSuffix(f.Hint, "\nfleet trust box -p 22 --trust cert-authority") {
 			t.Errorf("changed key: got %+v, want a host key fault with a hint to trust the certificate authority", f)
 		}
@@ -119,7 +119,7 @@ func TestChangedKeyWithCertificateNeedsNoFingerprint(t *testing.T) { // R2
 
 func TestHostKeyTypeErrorNamesPinAndConfiguration(t *testing.T) { // R2
 	p := &Peer{Config: &sshconfig.Config{HostName: "box", Port: 22, User: "dana", HostKeyAlgorithms: []string{ssh.KeyAlgoRSASHA512}},
-		pins: []hostkey.Pin{{Type: ssh.KeyAlgoED25519}}, Args: []string{"box", "-i", "a key"}}
+		pins: []hostkey.Pin{{Type: ssh.KeyAlgoED25519}}, TrustArgs: []string{"box", "-i", "a key"}}
 	_, err := p.HostKeyAlgorithms()
 	f := fault.Of(err)
 	if f == nil || !strings.HasSuffix(f.Msg, "its pinned host key has the type ssh-ed25519, but HostKeyAlgorithms allows only rsa-sha2-512") ||
@@ -127,7 +127,7 @@ func TestHostKeyTypeErrorNamesPinAndConfiguration(t *testing.T) { // R2
 		t.Errorf("%+v", f)
 	}
 
-	f = fault.Of(p.noCommonAlgorithm("no common algorithm for host key; we offered: [ssh-ed25519]"))
+	f = fault.Of(p.noCommonAlgorithmError("no common algorithm for host key; we offered: [ssh-ed25519]"))
 	if !strings.HasSuffix(f.Msg, "no longer has a host key of the pinned type ssh-ed25519: no common algorithm for host key; we offered: [ssh-ed25519]") {
 		t.Errorf("noCommonAlgorithm: got %+v, want a message that names the pinned type", f)
 	}

@@ -47,10 +47,10 @@ func TestWhatConfirmsNewHostKey(t *testing.T) { // R2
 	} {
 		k := new(Connector)
 		if c.answer != "" {
-			k.Ask = func(context.Context, hostkey.SeenKey) (bool, error) { return c.answer == "yes", nil }
+			k.AskHostKey = func(context.Context, hostkey.SeenKey) (bool, error) { return c.answer == "yes", nil }
 		}
-		seen := hostkey.SeenKey{Key: numberedKey(1), Names: []string{"box"}, Evidence: c.evidence, Unchanged: c.unchanged}
-		if _, err := k.Decide(t.Context(), seen, Confirmation{Trust: c.trust}); fault.CodeOf(err) != c.want {
+		seen := hostkey.SeenKey{Key: numberedKey(1), Names: []string{"box"}, Evidence: c.evidence, PinnedOnOtherRoute: c.unchanged}
+		if _, err := k.DecideHostKey(t.Context(), seen, Confirmation{Trust: c.trust}); fault.CodeOf(err) != c.want {
 			t.Errorf("%s: got %v, want code %q", name, err, c.want)
 		}
 	}
@@ -64,7 +64,7 @@ func TestTransportIsServedOnlyInOrderAndWhileDialing(t *testing.T) { // R2, R40
 		Notef: t.Logf,
 	}
 
-	route.Decide = func(context.Context, hostkey.SeenKey) (string, error) { return hostkey.ByPrompt, nil }
+	route.DecideHostKey = func(context.Context, hostkey.SeenKey) (string, error) { return hostkey.ByPrompt, nil }
 	h, err := newTransportHost(route)
 	if err != nil {
 		t.Fatal(err)

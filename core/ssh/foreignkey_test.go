@@ -43,23 +43,23 @@ func TestForeignKeyWorksThroughAgent(t *testing.T) {
 		}
 
 		a := &auth{config: &sshconfig.Config{}, notef: t.Logf, files: map[string]keyFile{}}
-		signer := a.file(path, nil)
-		if said := strings.Join(a.unused, "\n"); signer != nil || !strings.Contains(said, "ssh-add") || !strings.Contains(said, key.Type()) {
+		signer := a.signerForFile(path, nil)
+		if said := strings.Join(a.skipReasons, "\n"); signer != nil || !strings.Contains(said, "ssh-add") || !strings.Contains(said, key.Type()) {
 			t.Errorf("%s: got %q, want the type and ssh-add", name, said)
 		}
-		if a.file(path, []ssh.Signer{heldKey{public: key}}) == nil {
+		if a.signerForFile(path, []ssh.Signer{heldKey{public: key}}) == nil {
 			t.Errorf("%s: the ssh-agent's copy is not used", name)
 		}
 	}
 }
 
-func FuzzForeignKeyIn(f *testing.F) {
+func FuzzParseForeignKey(f *testing.F) {
 	_, files := foreignKey()
 	f.Add(files["id"])
 	f.Add(files["id.pub"])
 	f.Add([]byte("ssh-ed25519 AAAAC3NzaC1lZDI1NTE5AAAAIAAAAAAAAAAAAAAAAAAAAAAAAAAAAAAAAAAAAAAAAAAA"))
 	f.Fuzz(func(t *testing.T, text []byte) {
-		if key := ForeignKeyIn(text); key != nil && key.Type() == ssh.KeyAlgoED25519 {
+		if key := ParseForeignKey(text); key != nil && key.Type() == ssh.KeyAlgoED25519 {
 			t.Error("a supported key counts as foreign")
 		}
 	})

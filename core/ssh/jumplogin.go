@@ -34,67 +34,67 @@ func (l jumpLogin) digest() (string, error) {
 	return hex.EncodeToString(h.Sum(nil)), err
 }
 
-// nameLogins sets hop.login and hop.account of each jump host.
-func (h *transportHost) nameLogins() error {
+// assignLoginIDs sets hop.loginID and hop.accountID of each jump host.
+func (h *transportHost) assignLoginIDs() error {
 	chain := h.route.Chain
 	var before hop
-	for _, one := range h.list {
+	for _, one := range h.hops {
 		algorithms, _ := one.peer.HostKeyAlgorithms() // the transport gets the error when it asks for them
-		login := jumpLogin{Before: before.login, Config: one.conf, Environ: chain.Environ, Dir: chain.Dir, Pins: one.peer.pins, Algorithms: algorithms}
-		account := jumpLogin{Before: before.account, Config: one.conf}
+		login := jumpLogin{Before: before.loginID, Config: one.conf, Environ: chain.Environ, Dir: chain.Dir, Pins: one.peer.pins, Algorithms: algorithms}
+		account := jumpLogin{Before: before.accountID, Config: one.conf}
 		var loginErr, accountErr error
-		one.login, loginErr = login.digest()
-		one.account, accountErr = account.digest()
+		one.loginID, loginErr = login.digest()
+		one.accountID, accountErr = account.digest()
 		if err := errors.Join(loginErr, accountErr); err != nil {
 			return err
 		}
-		before.login, before.account = one.login, one.account
+		before.loginID, before.accountID = one.loginID, one.accountID
 	}
 
 	return nil
 }
 
-// refusalTime is how long a command does not try a jump host again after a refusal. With its defaults, fail2ban bans
+// refusalTTL is how long a command does not try a jump host again after a refusal. With its defaults, fail2ban bans
 // an address after five failures in ten minutes.
-const refusalTime = 3 * time.Minute
+const refusalTTL = 3 * time.Minute
 
-// Refusals remembers the jump hosts that have refused a command's login, or whose host key has changed. The command's
+// RefusalCache remembers the jump hosts that have refused a command's login, or whose host key has changed. The command's
 // other connections then fail with the same code and hint, without contacting the jump host. The next command tries again,
 // because the person may have removed the cause. The zero value is ready to use.
-type Refusals struct {
-	mu     sync.Mutex
-	recent map[refusalKey]refusal
-	turns  map[string]chan struct{} // by command; closed when the turn ends
+type RefusalCache struct {
+	mu            sync.Mutex
+	recent        map[refusalKey]refusal
+	turnByCommand map[string]chan struct{} // by command; closed when the turn ends
 }
 
 type refusalKey struct{ command, account string }
 
 type refusal struct {
-	err   fault.Error
-	at    time.Time
-	lasts time.Duration
+	err       fault.Error
+	refusedAt time.Time
+	ttl       time.Duration
 }
 
-func (r refusal) expired() bool { return time.Since(r.at) > r.lasts }
+func (r refusal) expired() bool { return time.Since(r.refusedAt) > r.ttl }
 
-// CommandRefusals is one command's part of Refusals. The zero value remembers nothing.
+// CommandRefusals is one command's part of RefusalCache. The zero value remembers nothing.
 type CommandRefusals struct {
-	all     *Refusals
+	cache   *RefusalCache
 	command string
 }
 
-// Of returns the refusals of a command. If the command's ID is empty, nothing is remembered.
-func (r *Refusals) Of(command string) CommandRefusals {
+// ForCommand returns the refusals of a command. If the command's ID is empty, nothing is remembered.
+func (r *RefusalCache) ForCommand(command string) CommandRefusals {
 	if command == "" {
 		return CommandRefusals{}
 	}
 	return CommandRefusals{r, command}
 }
 
-func (c CommandRefusals) add(one *hop, err error) { c.remember(one.account, err, refusalTime) }
+func (c CommandRefusals) rememberHop(one *hop, err error) { c.remember(one.accountID, err, refusalTTL) }
 
-func (c CommandRefusals) remember(account string, err error, lasts time.Duration) {
-	r := c.all
+func (c CommandRefusals) remember(account string, err error, ttl time.Duration) {
+	r := c.cache
 	if r == nil {
 		return
 	}
@@ -109,12 +109,12 @@ func (c CommandRefusals) remember(account string, err error, lasts time.Duration
 
 	key := refusalKey{c.command, account}
 	if _, known := r.recent[key]; !known {
-		r.recent[key] = refusal{*fault.Of(err), time.Now(), lasts}
+		r.recent[key] = refusal{*fault.Of(err), time.Now(), ttl}
 	}
 }
 
 func (c CommandRefusals) find(account string) *fault.Error {
-	r := c.all
+	r := c.cache
 	if r == nil {
 		return nil
 	}
@@ -127,9 +127,9 @@ func (c CommandRefusals) find(account string) *fault.Error {
 	return &last.err
 }
 
-// at returns the remembered error of a jump host, or nil.
-func (c CommandRefusals) at(one *hop) error {
-	last := c.find(one.account)
+// findHop returns the remembered error of a jump host, or nil.
+func (c CommandRefusals) findHop(one *hop) error {
+	last := c.find(one.accountID)
 	if last == nil {
 		return nil
 	}
@@ -140,14 +140,14 @@ func (c CommandRefusals) at(one *hop) error {
 
 // takeTurn waits until no other login of the command has an answer that a server may still reject (see proxyLogin).
 func (c CommandRefusals) takeTurn(ctx context.Context) (end func(), err error) {
-	r := c.all
+	r := c.cache
 	if r == nil {
 		return func() {}, nil
 	}
 
 	r.mu.Lock()
-	for r.turns[c.command] != nil {
-		other := r.turns[c.command]
+	for r.turnByCommand[c.command] != nil {
+		other := r.turnByCommand[c.command]
 		r.mu.Unlock()
 		select {
 		case <-other:
@@ -158,14 +158,14 @@ func (c CommandRefusals) takeTurn(ctx context.Context) (end func(), err error) {
 	}
 	defer r.mu.Unlock()
 
-	if r.turns == nil {
-		r.turns = map[string]chan struct{}{}
+	if r.turnByCommand == nil {
+		r.turnByCommand = map[string]chan struct{}{}
 	}
-	r.turns[c.command] = make(chan struct{})
+	r.turnByCommand[c.command] = make(chan struct{})
 	return func() {
 		r.mu.Lock()
 		defer r.mu.Unlock()
-		close(r.turns[c.command])
-		delete(r.turns, c.command)
+		close(r.turnByCommand[c.command])
+		delete(r.turnByCommand, c.command)
 	}, nil
 }

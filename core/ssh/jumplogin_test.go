@@ -30,7 +30,7 @@ func sharingWorld(t *testing.T, jump, target *loopback.Server) (*world, *atomic.
 	}
 	transport, logins := &proxyjump.Transport{}, new(atomic.Int32)
 	t.Cleanup(func() { transport.Close() })
-	w.route.Launch = func(_ context.Context, _ string, th sdk.TransportHost) (fleetssh.Transport, error) {
+	w.route.StartTransport = func(_ context.Context, _ string, th sdk.TransportHost) (fleetssh.Transport, error) {
 		dir, err := os.MkdirTemp(w.dir, "")
 		return lent{here{transport, countingHost{th, logins}, dir}}, err
 	}
@@ -71,7 +71,7 @@ func TestCommandDoesNotRepeatRefusedLogin(t *testing.T) {
 	jump, target := sshServer(t, ""), sshServer(t, "")
 	w, logins := sharingWorld(t, jump, target)
 	w.route.Chain.Jumps[0].IdentityFiles = []string{target.KeyPath()}
-	var refusals fleetssh.Refusals
+	var refusals fleetssh.RefusalCache
 
 	mustBeRefused := func() {
 		_, err := w.dial()
@@ -81,7 +81,7 @@ func TestCommandDoesNotRepeatRefusedLogin(t *testing.T) {
 	}
 
 	for i, command := range []string{"first", "second"} {
-		w.route.Refusals = refusals.Of(command)
+		w.route.Refusals = refusals.ForCommand(command)
 		var dials sync.WaitGroup
 		for range 8 {
 			dials.Go(mustBeRefused)

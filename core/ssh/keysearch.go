@@ -19,18 +19,18 @@ import (
 // the fingerprint. If the server already has a pin, the login uses the pinned key, and the pin is left
 // unchanged. The search terminates because each connection either rules out a key type or finds the key.
 type keySearch struct {
-	given []hostkey.Fingerprint
+	fingerprints []hostkey.Fingerprint
 
-	mu        sync.Mutex
-	servers   map[hostkey.Server]searched
-	again     bool            // fleet rejected the last connection, but another attempt may succeed
-	searching *hostkey.Server // the server whose keys have not matched so far; nil if there is none
+	mu          sync.Mutex
+	servers     map[hostkey.Server]searchState
+	shouldRetry bool            // fleet rejected the last connection, but another attempt may succeed
+	unmatched   *hostkey.Server // the server whose keys have not matched so far; nil if there is none
 }
 
-type searched struct {
-	tried  []string // the algorithms of the keys that did not match
-	found  bool
-	usePin bool // a key matched, but a different key is pinned for the server
+type searchState struct {
+	triedAlgorithms []string // the algorithms of the keys that did not match
+	found           bool
+	usePin          bool // a key matched, but a different key is pinned for the server
 }
 
 // dial calls connect repeatedly, until the host keys match the fingerprints or a retry cannot help.
@@ -40,11 +40,11 @@ func (s *keySearch) dial(ctx context.Context, connect func() (*Conn, error)) (*C
 	for {
 		conn, err := connect()
 		s.mu.Lock()
-		again := s.again
-		if s.searching != at {
-			at, first = s.searching, err
+		again := s.shouldRetry
+		if s.unmatched != at {
+			at, first = s.unmatched, err
 		}
-		s.again = false
+		s.shouldRetry = false
 		s.mu.Unlock()
 
 		switch {
@@ -59,16 +59,16 @@ func (s *keySearch) dial(ctx context.Context, connect func() (*Conn, error)) (*C
 	}
 }
 
-// ruledOut returns the host key algorithms that have already been tried without a match. If the result is not
+// triedAlgorithms returns the host key algorithms that have already been tried without a match. If the result is not
 // empty, fleet offers all remaining algorithms, even to a server with a pin.
-func (s *keySearch) ruledOut(hostKeyID hostkey.Server, pinned bool) []string {
+func (s *keySearch) triedAlgorithms(hostKeyID hostkey.Server, pinned bool) []string {
 	if s == nil {
 		return nil
 	}
 	s.mu.Lock()
 	defer s.mu.Unlock()
 	if at := s.servers[hostKeyID]; !at.found || !pinned {
-		return slices.Clone(at.tried)
+		return slices.Clone(at.triedAlgorithms)
 	}
 	return nil
 }
@@ -83,28 +83,28 @@ func (s *keySearch) check(seen hostkey.SeenKey, pinned bool) error {
 	defer s.mu.Unlock()
 
 	at := s.servers[seen.HostKeyID]
-	_, err := hostkey.CompareFingerprints(s.given, seen)
+	_, err := hostkey.CompareFingerprints(s.fingerprints, seen)
 	switch algorithms := hostkey.AlgorithmsOfKey(seen.Key); {
 	case at.usePin && pinned:
 		return nil
-	case at.found || slices.Contains(at.tried, algorithms[0]):
+	case at.found || slices.Contains(at.triedAlgorithms, algorithms[0]):
 		return err
 	case err != nil:
-		at.tried = append(at.tried, algorithms...)
-		s.again, s.searching = true, cmp.Or(s.searching, &seen.HostKeyID)
-	case pinned && len(at.tried) > 0:
+		at.triedAlgorithms = append(at.triedAlgorithms, algorithms...)
+		s.shouldRetry, s.unmatched = true, cmp.Or(s.unmatched, &seen.HostKeyID)
+	case pinned && len(at.triedAlgorithms) > 0:
 		at.found, at.usePin = true, true
-		s.again, s.searching, err = true, nil, errors.New("fleet must reconnect and verify the pinned host key before it logs in")
+		s.shouldRetry, s.unmatched, err = true, nil, errors.New("fleet must reconnect and verify the pinned host key before it logs in")
 	default:
-		at.found, s.searching = true, nil
+		at.found, s.unmatched = true, nil
 	}
 
 	s.servers[seen.HostKeyID] = at
 	return err
 }
 
-// jumpReports ensures that Connector.JumpKey is called only once per jump host, even if keySearch reconnects.
-type jumpReports struct {
+// jumpKeyReporter ensures that Connector.OnJumpKey is called only once per jump host, even if keySearch reconnects.
+type jumpKeyReporter struct {
 	report func(seen hostkey.SeenKey, by string, err error)
 
 	mu       sync.Mutex
@@ -112,7 +112,7 @@ type jumpReports struct {
 	refused  *hostkey.SeenKey // the first key that was refused at the current jump host
 }
 
-func (j *jumpReports) add(seen hostkey.SeenKey, by string, err error) {
+func (j *jumpKeyReporter) add(seen hostkey.SeenKey, by string, err error) {
 	j.mu.Lock()
 	defer j.mu.Unlock()
 	switch {
@@ -124,8 +124,8 @@ func (j *jumpReports) add(seen hostkey.SeenKey, by string, err error) {
 	}
 }
 
-// end reports err for the jump host whose key was refused, if any.
-func (j *jumpReports) end(err error) {
+// finish reports err for the jump host whose key was refused, if any.
+func (j *jumpKeyReporter) finish(err error) {
 	j.mu.Lock()
 	defer j.mu.Unlock()
 	if err != nil && j.refused != nil {

@@ -26,13 +26,13 @@ func (a *AgentSocket) LoginToken(ctx context.Context) (secret.Text, error) {
 		args = append(args, a.Person)
 	}
 
-	r, err := a.conn.runAtOnce(ctx, hostshell.Script{Args: args, Timeout: agentDialTimeout, MaxStdout: 256,
+	r, err := a.conn.runInline(ctx, hostshell.Script{Args: args, Timeout: agentDialTimeout, MaxStdout: 256,
 		Body: `[ -x "$1/current/agentd" ] || exit 2; export ` + wire.ClaimedPersonVariable +
 			`="$3"; exec "$1/current/agentd" login --process $$ --data "$1" --runtime "$2"`})
 	if err != nil {
 		return secret.Text{}, err
 	}
-	if r.Exit != 0 {
+	if r.ExitCode != 0 {
 		return secret.Text{}, LoginErr(r)
 	}
 
@@ -41,7 +41,7 @@ func (a *AgentSocket) LoginToken(ctx context.Context) (secret.Text, error) {
 		return secret.Text{}, errors.New("agentd login printed no token")
 	}
 
-	return secret.Of(words[0]), nil
+	return secret.FromString(words[0]), nil
 }
 
 // gatewayToken asks the gateway for the token, which saves a shell and a start of agentd. The token is empty without a
@@ -51,12 +51,12 @@ func (c *Conn) gatewayToken(ctx context.Context) secret.Text {
 	if gateway == nil {
 		return secret.Text{}
 	}
-	defer c.endWith(ctx)()
+	defer c.closeIfStuck(ctx)()
 	granted, token, err := gateway.SendRequest(wire.GatewayLogin, true, nil)
 	if err != nil || !granted {
 		return secret.Text{}
 	}
-	return secret.Of(string(token))
+	return secret.FromString(string(token))
 }
 
 // LoginErr interprets the result of running `agentd login`. It returns nil if the command succeeded, or if
@@ -64,9 +64,9 @@ func (c *Conn) gatewayToken(ctx context.Context) secret.Text {
 func LoginErr(r *hostshell.Result) error {
 	switch {
 	// A crash of the Go runtime has the same exit code as a usage error (2), so check standard error too.
-	case r.Exit == fault.Usage && strings.Contains(r.Stderr, "runtime."):
+	case r.ExitCode == fault.Usage && strings.Contains(r.Stderr, "runtime."):
 		return errors.New("agentd login crashed, probably because the login's memory or process limits are too low")
-	case r.Exit == 0, r.Exit == fault.Usage:
+	case r.ExitCode == 0, r.ExitCode == fault.Usage:
 		return nil
 	}
 	return r.Err()

@@ -73,7 +73,7 @@ func TestRefusedTokenIsAnError(t *testing.T) {
 	} {
 		dir := t.TempDir()
 		serveMint(t, dir, 1, answer)
-		_, err := fleetssh.NewAgentSocket(c, agentpath.Dirs{Runtime: dir}, "", t.Logf).Mint(t.Context(), "")
+		_, err := fleetssh.NewAgentSocket(c, agentpath.Dirs{Runtime: dir}, "", t.Logf).MintToken(t.Context(), "")
 		if f := fault.Of(err); f == nil || f.Code != code {
 			t.Errorf("%q: %v, want %s", answer, err, code)
 		}

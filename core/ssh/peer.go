@@ -18,28 +18,28 @@ import (
 
 // Peer makes the decisions about one SSH server: which host key algorithms to offer, whether to accept the
 // host key, and which keys to log in with. The target and each jump host have their own Peer. Call CheckKey
-// before Confirm, which pins the key that was checked last. HostKeyAlgorithms, Keys and Close are safe for
+// before ConfirmHostKey, which pins the key that was checked last. HostKeyAlgorithms, LoginKeys and Close are safe for
 // concurrent use, because a transport plugin can trigger them at any time. The other methods are not.
 type Peer struct {
-	Config    *sshconfig.Config
-	HostKeyID hostkey.Server
-	Args      []string // the arguments that select this server in a `fleet trust` command
-	Jump      bool     // the server is a jump host
-	Key       ssh.PublicKey
-	Pinned    bool
-	Evidence  []hostkey.Evidence
+	Config     *sshconfig.Config
+	HostKeyID  hostkey.Server
+	TrustArgs  []string // the arguments that select this server in a `fleet trust` command
+	IsJumpHost bool     // the server is a jump host
+	HostKey    ssh.PublicKey
+	Pinned     bool
+	Evidence   []hostkey.Evidence
 
-	search *keySearch // nil if the person gave no fingerprint
-	store  *hostkey.Store
-	pins   []hostkey.Pin
-	known  []hostkey.Line
-	auth   *auth
+	keySearch       *keySearch // nil if the person gave no fingerprint
+	store           *hostkey.Store
+	pins            []hostkey.Pin
+	knownHostsLines []hostkey.KnownHostsLine
+	auth            *auth
 }
 
 // newPeer loads a server's known_hosts lines and, unless ignorePins is set, its pins.
 func newPeer(c *sshconfig.Config, hostKeyID hostkey.Server, store *hostkey.Store, ignorePins bool, agents *AgentQueues, notef func(string, ...any)) (*Peer, error) {
 	p := &Peer{Config: c, HostKeyID: hostKeyID, store: store, auth: &auth{config: c, notef: notef}}
-	p.auth.waiter.queue = agents.of(c.IdentityAgent)
+	p.auth.waiter.queue = agents.forSocket(c.IdentityAgent)
 	if err := checkPublicKeyAllowed(c); err != nil {
 		return nil, err
 	}
@@ -51,7 +51,7 @@ func newPeer(c *sshconfig.Config, hostKeyID hostkey.Server, store *hostkey.Store
 		}
 	}
 
-	if p.known, err = hostkey.ReadKnownHosts(c.KnownHosts(), hostKeyID.Name); err != nil {
+	if p.knownHostsLines, err = hostkey.ReadKnownHosts(c.KnownHostsFiles(), hostKeyID.Name); err != nil {
 		return nil, err
 	}
 
@@ -67,13 +67,13 @@ func (p *Peer) HostKeyAlgorithms() ([]string, error) {
 	if p.Config.HostKeyAlgorithms != nil {
 		good, weak := ssh.SupportedAlgorithms(), ssh.InsecureAlgorithms()
 		var err error
-		if configured, err = choose(p.Config, "HostKeyAlgorithms", p.Config.HostKeyAlgorithms, slices.Concat(good.HostKeys, weak.HostKeys)); err != nil {
+		if configured, err = filterSupported(p.Config, "HostKeyAlgorithms", p.Config.HostKeyAlgorithms, slices.Concat(good.HostKeys, weak.HostKeys)); err != nil {
 			return nil, err
 		}
 	}
 
-	if tried := p.search.ruledOut(p.HostKeyID, len(p.pins) > 0); len(tried) > 0 {
-		rest := slices.DeleteFunc(hostkey.AlgorithmsWithoutPin(configured, p.known), func(a string) bool { return slices.Contains(tried, a) })
+	if tried := p.keySearch.triedAlgorithms(p.HostKeyID, len(p.pins) > 0); len(tried) > 0 {
+		rest := slices.DeleteFunc(hostkey.AlgorithmsWithoutPin(configured, p.knownHostsLines), func(a string) bool { return slices.Contains(tried, a) })
 		if len(rest) == 0 {
 			return nil, errors.New("no other type of host key is allowed")
 		}
@@ -81,7 +81,7 @@ func (p *Peer) HostKeyAlgorithms() ([]string, error) {
 	}
 
 	if len(p.pins) == 0 {
-		return hostkey.AlgorithmsWithoutPin(configured, p.known), nil
+		return hostkey.AlgorithmsWithoutPin(configured, p.knownHostsLines), nil
 	}
 
 	pinned := hostkey.Algorithms(p.pins)
@@ -104,7 +104,7 @@ func (p *Peer) HostKeyAlgorithms() ([]string, error) {
 	return nil, fault.New(fault.HostKey, "host_key_type", "cannot connect to %s: its pinned host key has the type %s, but HostKeyAlgorithms allows only %s",
 		p.Config, p.pinnedTypes(), strings.Join(p.Config.HostKeyAlgorithms, ",")).
 		WithHint("add %s to HostKeyAlgorithms, or pin a key of an allowed type:\n%s",
-			pinned[0], trustCommand(hostkey.SeenKey{Host: p.Config.String(), Args: p.Args}))
+			pinned[0], trustCommand(hostkey.SeenKey{Host: p.Config.String(), TrustArgs: p.TrustArgs}))
 }
 
 func (p *Peer) pinnedTypes() string {
@@ -115,22 +115,22 @@ func (p *Peer) pinnedTypes() string {
 	return strings.Join(types, " or ")
 }
 
-// noCommonAlgorithm builds the error to return when the server supports none of the offered host key types.
+// noCommonAlgorithmError builds the error to return when the server supports none of the offered host key types.
 // "text" is the SSH library's error message.
-func (p *Peer) noCommonAlgorithm(text string) error {
+func (p *Peer) noCommonAlgorithmError(text string) error {
 	if len(p.pins) == 0 {
 		return fault.New(fault.HostKey, "host_key_type", "%s has no host key of a type that HostKeyAlgorithms allows: %s", p.HostKeyID, text).
 			WithHint("add one of the server's host key types to HostKeyAlgorithms")
 	}
 	return fault.New(fault.HostKey, "host_key_type", "%s no longer has a host key of the pinned type %s: %s", p.HostKeyID, p.pinnedTypes(), text).
-		WithHint("%s", p.pinAgain())
+		WithHint("%s", p.repinHint())
 }
 
 // CheckKey checks the host key that the server presented. It returns an error if the key is revoked or too short, or
 // if it contradicts a pin or a --fingerprint value. It is not an error if no key is pinned. The caller then decides
 // whether to accept the key.
 func (p *Peer) CheckKey(key ssh.PublicKey) error {
-	p.Key = key
+	p.HostKey = key
 	if err := checkHostKeySize(p.Config, key); err != nil {
 		return err
 	}
@@ -139,30 +139,30 @@ func (p *Peer) CheckKey(key ssh.PublicKey) error {
 		return err
 	}
 
-	evidence, err := hostkey.FindEvidence(p.known, p.HostKeyID.Name, key, time.Now())
+	evidence, err := hostkey.FindEvidence(p.knownHostsLines, p.HostKeyID.Name, key, time.Now())
 	if err != nil {
 		return err
 	}
-	if !signedAsAllowed(p.Config, key) {
+	if !isCASignatureAllowed(p.Config, key) {
 		evidence = slices.DeleteFunc(evidence, func(e hostkey.Evidence) bool { return e.Kind == hostkey.EvidenceAuthority })
 	}
 
 	p.Evidence = evidence
-	if err := p.search.check(p.SeenKey(), len(p.pins) > 0); err != nil {
+	if err := p.keySearch.check(p.SeenKey(), len(p.pins) > 0); err != nil {
 		return err
 	}
 
-	p.Pinned, err = hostkey.Check(p.HostKeyID, p.pins, key)
+	p.Pinned, err = hostkey.CheckPinned(p.HostKeyID, p.pins, key)
 	if f := fault.Of(err); f != nil {
-		return f.WithHint("%s", p.pinAgain())
+		return f.WithHint("%s", p.repinHint())
 	}
 
 	return nil
 }
 
-// pinAgain returns the hint for a host whose key has changed. If the old key was confirmed by a certificate,
+// repinHint returns the hint for a host whose key has changed. If the old key was confirmed by a certificate,
 // the hint suggests confirming the new key the same way.
-func (p *Peer) pinAgain() string {
+func (p *Peer) repinHint() string {
 	k := p.SeenKey()
 	if slices.ContainsFunc(p.pins, func(pin hostkey.Pin) bool { return pin.By == hostkey.ByCertAuthority }) {
 		k.Key = nil
@@ -174,44 +174,44 @@ func (p *Peer) pinAgain() string {
 // trustCommand returns the command that pins the key. If the server has not presented a key
 // yet, the command shows the key and asks the person.
 func trustCommand(k hostkey.SeenKey) string {
-	words := append([]string{"fleet", "trust"}, k.Args...)
-	if k.Args == nil {
+	words := append([]string{"fleet", "trust"}, k.TrustArgs...)
+	if k.TrustArgs == nil {
 		words = append(words, k.Host)
 	}
 	if k.Key != nil {
-		words = append(words, "--fingerprint", ssh.FingerprintSHA256(hostkey.Plain(k.Key)))
+		words = append(words, "--fingerprint", ssh.FingerprintSHA256(hostkey.UnwrapCertificate(k.Key)))
 	}
 	return hostshell.CommandLine(words)
 }
 
-// Keys returns the keys to log in with, in the order in which they are offered.
-func (p *Peer) Keys() ([]ssh.Signer, error) { return p.auth.signers() }
+// LoginKeys returns the keys to log in with, in the order in which they are offered.
+func (p *Peer) LoginKeys() ([]ssh.Signer, error) { return p.auth.signers() }
 
 // Close closes the connection to the ssh-agent.
 func (p *Peer) Close() { p.auth.close() }
 
 // SeenKey returns the key that CheckKey was called with.
 func (p *Peer) SeenKey() hostkey.SeenKey {
-	return hostkey.SeenKey{HostKeyID: p.HostKeyID, Key: p.Key, Evidence: p.Evidence, KnownHosts: p.Config.KnownHosts(),
-		Host: p.Config.String(), Names: namesOf(p.Config), Jump: p.Jump, Args: p.Args, Unchanged: p.isUnchanged()}
+	return hostkey.SeenKey{HostKeyID: p.HostKeyID, Key: p.HostKey, Evidence: p.Evidence, KnownHostsFiles: p.Config.KnownHostsFiles(),
+		Host: p.Config.String(), Names: hostNames(p.Config), IsJumpHost: p.IsJumpHost, TrustArgs: p.TrustArgs, PinnedOnOtherRoute: p.isPinnedOnOtherRoute()}
 }
 
-func (p *Peer) isUnchanged() bool {
-	if p.store == nil || p.Key == nil {
+func (p *Peer) isPinnedOnOtherRoute() bool {
+	if p.store == nil || p.HostKey == nil {
 		return false
 	}
 	pins, err := p.store.Pins(p.HostKeyID)
-	return err == nil && len(pins) == 0 && p.store.PinnedOnOtherRoute(p.HostKeyID, p.Key)
+	return err == nil && len(pins) == 0 && p.store.PinnedOnOtherRoute(p.HostKeyID, p.HostKey)
 }
 
-// Confirm pins the key. The pin also records how the person confirmed the key (see hostkey.Pin.By).
-func (p *Peer) Confirm(ctx context.Context, by string) error {
-	return p.store.Set(ctx, p.HostKeyID, hostkey.Plain(p.Key), by)
+// ConfirmHostKey pins the key. The pin also records how the person confirmed the key (see hostkey.Pin.By).
+func (p *Peer) ConfirmHostKey(ctx context.Context, by string) error {
+	return p.store.Set(ctx, p.HostKeyID, hostkey.UnwrapCertificate(p.HostKey), by)
 }
 
-// namesOf returns the names that can identify a host in HOP=SHA256:…. These are its alias, host key name and
+// hostNames returns the names that can identify a host in HOP=SHA256:…. These are its alias, host key name and
 // address, optionally with brackets, port and user as in a ProxyJump.
-func namesOf(c *sshconfig.Config) []string {
+func hostNames(c *sshconfig.Config) []string {
 	names := []string{c.Alias, c.HostKeyName(), c.HostName}
 	port := strconv.Itoa(c.Port)
 	for _, host := range []string{c.Alias, c.HostName} {
@@ -241,10 +241,10 @@ const viaTransport = "transport:"
 func HostKeyIDs(c *sshconfig.Chain) []hostkey.Server {
 	var hostKeyIDs []hostkey.Server
 	var before []string
-	if t := c.Target.Transport; t != nil && !t.IsOwn() {
+	if t := c.Target.Transport; t != nil && !t.IsBuiltIn() {
 		before = append(before, viaTransport+t.Name)
 	}
-	if c.First().ProxyCommand != "" {
+	if c.FirstHop().ProxyCommand != "" {
 		before = append(before, viaCommand)
 	}
 

@@ -22,12 +22,12 @@ type ProxyPrompts struct {
 	// Program is the path of a program that calls askpass.Main. If it is empty, questions are not relayed.
 	Program string
 	// Ask is nil if nobody can answer.
-	Ask askpass.Ask
+	Ask askpass.AskFunc
 }
 
 const (
-	// proxyRefusalTime is meant to outlast the command. The mux does not learn when a command ends.
-	proxyRefusalTime = 24 * time.Hour
+	// proxyRefusalTTL is meant to outlast the command. The mux does not learn when a command ends.
+	proxyRefusalTTL = 24 * time.Hour
 	// maxQuestions is how many questions the servers of one proxy command can ask.
 	maxQuestions = 16
 )
@@ -38,39 +38,39 @@ const (
 // ends, the login therefore holds the command's turn, and the questions of other logins wait. A repeated question means
 // that the answer was rejected. After that, or after an unanswered question, the command avoids the bastion.
 type proxyLogin struct {
-	route *Route
-	stop  func() // closes the socket; nil without one
+	route       *Route
+	closeSocket func() // closes the socket; nil without one
 
-	asking   sync.Mutex // held during a server's question; protects the next three fields
+	askMu    sync.Mutex // held during a server's question; protects the next three fields
 	endTurn  func()
 	answered []askpass.Question
 	failure  error
 
-	mu         sync.Mutex
-	open       int // questions that wait for an answer
-	lastAnswer time.Time
-	denied     bool // the proxy command printed that a login was refused
+	mu            sync.Mutex
+	openQuestions int // questions that wait for an answer
+	lastAnswerAt  time.Time
+	denied        bool // the proxy command printed that a login was refused
 }
 
-// forwarding matches the part of an ssh command that names the target.
-const forwarding = `\s-[a-zA-Z]*W\s*\S+|\s(nc|ncat|netcat|socat)\s.*`
+// forwardingPattern matches the part of an ssh command that names the target.
+const forwardingPattern = `\s-[a-zA-Z]*W\s*\S+|\s(nc|ncat|netcat|socat)\s.*`
 
-// bastionOf returns the same text for proxy commands that log in to the same bastion. A script can choose a different
+// bastionKey returns the same text for proxy commands that log in to the same bastion. A script can choose a different
 // bastion for each host, so its bastion is recognized only by its question.
-func bastionOf(command string) string {
+func bastionKey(command string) string {
 	program, _, _ := strings.Cut(command, " ")
 	if filepath.Base(program) == "ssh" {
-		command = regexp.MustCompile(forwarding).ReplaceAllString(command, "")
+		command = regexp.MustCompile(forwardingPattern).ReplaceAllString(command, "")
 	}
 	return "command " + command
 }
 
 func questionKey(q askpass.Question) string { return "question " + q.Prompt }
 
-func (l *proxyLogin) bastion() string { return bastionOf(l.route.Chain.First().ProxyCommand) }
+func (l *proxyLogin) bastionKey() string { return bastionKey(l.route.Chain.FirstHop().ProxyCommand) }
 
-// check returns an error if the command has given up on the bastion or question with this key.
-func (l *proxyLogin) check(key string) error {
+// checkRefused returns an error if the command has given up on the bastion or question with this key.
+func (l *proxyLogin) checkRefused(key string) error {
 	last := l.route.Refusals.find(key)
 	if last == nil {
 		return nil
@@ -78,7 +78,7 @@ func (l *proxyLogin) check(key string) error {
 	return fault.New(last.Exit, last.Code, "%s", last.Msg).WithHint("%s", last.Hint)
 }
 
-// listen makes the target's proxy command, if any, send its questions to a socket in dir. The caller must call end.
+// listen makes the target's proxy command, if any, send its questions to a socket in dir. The caller must call finish.
 func (l *proxyLogin) listen(dir string, target *sdk.Target) (err error) {
 	prompts := l.route.Prompts
 	if target.Proxy.Command == "" || prompts.Program == "" || dir == "" {
@@ -90,26 +90,26 @@ func (l *proxyLogin) listen(dir string, target *sdk.Target) (err error) {
 	if len(target.Jumps) > 0 && target.Jumps[0].ConnectTimeout == 0 && prompts.Ask != nil {
 		target.Jumps[0].ConnectTimeout = handshakeTimeout // the transport cannot see that the user is typing
 	}
-	l.stop, err = askpass.Serve(path, l.answer)
+	l.closeSocket, err = askpass.Serve(path, l.answer)
 	return err
 }
 
 func (l *proxyLogin) answer(ctx context.Context, q askpass.Question) (answer askpass.Answer, err error) {
-	l.countOpen(1)
-	defer l.countOpen(-1)
+	l.addOpenQuestions(1)
+	defer l.addOpenQuestions(-1)
 	if !q.IsFromServer() {
 		return l.askUser(ctx, q)
 	}
 
-	l.asking.Lock()
-	defer l.asking.Unlock()
+	l.askMu.Lock()
+	defer l.askMu.Unlock()
 	if l.endTurn == nil && l.route.Prompts.Ask != nil {
 		if l.endTurn, err = l.route.Refusals.takeTurn(ctx); err != nil {
 			return nil, err
 		}
 	}
 
-	if err := l.check(questionKey(q)); err != nil {
+	if err := l.checkRefused(questionKey(q)); err != nil {
 		l.failure = err
 		return nil, err
 	}
@@ -119,9 +119,9 @@ func (l *proxyLogin) answer(ctx context.Context, q askpass.Question) (answer ask
 
 	answer, err = l.askUser(ctx, q)
 	switch {
-	case errors.Is(err, askpass.ErrNobody) && q.InvitesEmptyAnswer():
+	case errors.Is(err, askpass.ErrNoUser) && q.AcceptsEmptyAnswer():
 		answer = askpass.Answer{}
-	case errors.Is(err, askpass.ErrNobody):
+	case errors.Is(err, askpass.ErrNoUser):
 		return nil, l.fail(q, "but fleet cannot prompt here; no answer was sent")
 	case err != nil:
 		return nil, l.fail(q, "but fleet got no answer; nothing was sent")
@@ -134,7 +134,7 @@ const answerRejected = "and rejected the answer; fleet does not retry, to avoid 
 
 func (l *proxyLogin) askUser(ctx context.Context, q askpass.Question) (askpass.Answer, error) {
 	if l.route.Prompts.Ask == nil {
-		return nil, askpass.ErrNobody
+		return nil, askpass.ErrNoUser
 	}
 	return l.route.Prompts.Ask(ctx, q)
 }
@@ -142,16 +142,16 @@ func (l *proxyLogin) askUser(ctx context.Context, q askpass.Question) (askpass.A
 // fail records that the login ended at a question. The caller holds l.asking.
 func (l *proxyLogin) fail(q askpass.Question, why string) error {
 	l.failure = fault.New(fault.Unreachable, wire.CodeAuthFailed, "the bastion asked %q, %s", strings.TrimSpace(q.Prompt), why).
-		WithHint("%s", masterRecipe("BASTION"))
-	l.route.Refusals.remember(questionKey(q), l.failure, proxyRefusalTime)
+		WithHint("%s", controlMasterHint("BASTION"))
+	l.route.Refusals.remember(questionKey(q), l.failure, proxyRefusalTTL)
 	return l.failure
 }
 
-func (l *proxyLogin) countOpen(change int) {
+func (l *proxyLogin) addOpenQuestions(change int) {
 	l.mu.Lock()
 	defer l.mu.Unlock()
-	l.open += change
-	l.lastAnswer = time.Now()
+	l.openQuestions += change
+	l.lastAnswerAt = time.Now()
 }
 
 // timeLeft returns what remains of a time limit that starts again after each question. l can be nil.
@@ -162,14 +162,14 @@ func (l *proxyLogin) timeLeft(limit time.Duration) time.Duration {
 
 	l.mu.Lock()
 	defer l.mu.Unlock()
-	if l.open > 0 {
+	if l.openQuestions > 0 {
 		return limit
 	}
-	return time.Until(l.lastAnswer.Add(limit))
+	return time.Until(l.lastAnswerAt.Add(limit))
 }
 
-// noteOutput looks for a refusal in the proxy command's output, because a server need not repeat its question.
-func (l *proxyLogin) noteOutput(text string) {
+// scanOutput looks for a refusal in the proxy command's output, because a server need not repeat its question.
+func (l *proxyLogin) scanOutput(text string) {
 	l.mu.Lock()
 	defer l.mu.Unlock()
 	l.denied = l.denied || strings.Contains(text, "Permission denied (") || strings.Contains(text, sshlogin.TooMany)
@@ -182,20 +182,20 @@ func (l *proxyLogin) wasDenied() bool {
 }
 
 func (l *proxyLogin) stopListening() {
-	if l.stop != nil {
-		l.stop()
+	if l.closeSocket != nil {
+		l.closeSocket()
 	}
 }
 
-// end stops relaying questions. It returns the dial's error, or a better one if a question was the cause. l can be nil.
-func (l *proxyLogin) end(dialErr error) error {
+// finish stops relaying questions. It returns the dial's error, or a better one if a question was the cause. l can be nil.
+func (l *proxyLogin) finish(dialErr error) error {
 	if l == nil {
 		return dialErr
 	}
 	l.stopListening()
 
-	l.asking.Lock()
-	defer l.asking.Unlock()
+	l.askMu.Lock()
+	defer l.askMu.Unlock()
 	if l.endTurn != nil {
 		defer l.endTurn()
 	}
@@ -209,6 +209,6 @@ func (l *proxyLogin) end(dialErr error) error {
 	if l.failure == nil {
 		return dialErr
 	}
-	l.route.Refusals.remember(l.bastion(), l.failure, proxyRefusalTime)
+	l.route.Refusals.remember(l.bastionKey(), l.failure, proxyRefusalTTL)
 	return l.failure
 }

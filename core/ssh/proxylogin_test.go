@@ -23,7 +23,7 @@ func TestProxyCommandsOfOneBastion(t *testing.T) {
 		{"script", "pick-gate a", "pick-gate b", false},
 	} {
 		t.Run(tt.name, func(t *testing.T) {
-			if got := bastionOf(tt.a) == bastionOf(tt.b); got != tt.want {
+			if got := bastionKey(tt.a) == bastionKey(tt.b); got != tt.want {
 				t.Errorf("same bastion: got %v, want %v", got, tt.want)
 			}
 		})
@@ -72,7 +72,7 @@ func TestSecondProxyLoginWaitsForOutcomeOfFirst(t *testing.T) { // R32
 		t.Run(tt.name, func(t *testing.T) {
 			synctest.Test(t, func(t *testing.T) {
 				asks := 0
-				route := &Route{Refusals: new(Refusals).Of("command"), Chain: &sshconfig.Chain{Target: &sshconfig.Config{ProxyCommand: "ssh gate"}}}
+				route := &Route{Refusals: new(RefusalCache).ForCommand("command"), Chain: &sshconfig.Chain{Target: &sshconfig.Config{ProxyCommand: "ssh gate"}}}
 				route.Prompts.Ask = func(context.Context, askpass.Question) (askpass.Answer, error) {
 					asks++
 					return nil, nil
@@ -89,11 +89,11 @@ func TestSecondProxyLoginWaitsForOutcomeOfFirst(t *testing.T) { // R32
 				if tt.repeats {
 					first.answer(t.Context(), code)
 				}
-				first.noteOutput(tt.output)
-				first.end(tt.dialErr)
+				first.scanOutput(tt.output)
+				first.finish(tt.dialErr)
 				synctest.Wait()
 
-				avoided := second.check(second.bastion()) != nil
+				avoided := second.checkRefused(second.bastionKey()) != nil
 				if asks != tt.wantAsks || avoided != (tt.wantAsks == 1) {
 					t.Errorf("got %d questions and avoided = %v, want %d questions", asks, avoided, tt.wantAsks)
 				}

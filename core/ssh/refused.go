@@ -13,8 +13,8 @@ import (
 	"fleet.example/fleet/plugins/sdk/sshlogin"
 )
 
-// Refused returns the error for a refused login, given the error text of the handshake.
-func (p *Peer) Refused(text string) error {
+// LoginRefusedError returns the error for a refused login, given the error text of the handshake.
+func (p *Peer) LoginRefusedError(text string) error {
 	text = strings.TrimPrefix(text, "ssh: handshake failed: ")
 	hints := p.auth.likelyCauses()
 	if strings.Contains(text, sshlogin.TooMany) {
@@ -24,15 +24,15 @@ func (p *Peer) Refused(text string) error {
 	} else {
 		// The text ends with "Permission denied (METHODS)" only if the server refused all offered keys.
 		// In all other cases, sshlogin.Refusal adds a reason after the closing parenthesis.
-		hints = append(hints, p.withPasswordHint(p.auth.hint(strings.HasSuffix(text, ")")), text))
+		hints = append(hints, p.withPasswordHint(p.auth.refusalHint(strings.HasSuffix(text, ")")), text))
 	}
 
 	return fault.New(fault.Unreachable, wire.CodeAuthFailed, "cannot log in to %s: %s", p.Config, text).
 		WithHint("%s", strings.TrimSpace(strings.Join(hints, "\n")))
 }
 
-// masterRecipe tells how to reach machines through a bastion that requires a password or code.
-func masterRecipe(bastion string) string {
+// controlMasterHint tells how to reach machines through a bastion that requires a password or code.
+func controlMasterHint(bastion string) string {
 	return fmt.Sprintf(`to enter the bastion's password or code only once, set in ~/.ssh/config:
   for %[1]s: ControlMaster auto, ControlPath ~/.ssh/master-%%C and ControlPersist 8h
   for the hosts behind it, in place of any ProxyJump: ProxyCommand ssh -o BatchMode=yes -W %%h:%%p %[1]s
@@ -48,8 +48,8 @@ func (p *Peer) withPasswordHint(keyHint, text string) string {
 	offersPassword := slices.Contains(methods, "password") || slices.Contains(methods, "keyboard-interactive")
 
 	recipe := ""
-	if p.Jump && offersPassword {
-		recipe = "\n" + masterRecipe(p.Config.Alias)
+	if p.IsJumpHost && offersPassword {
+		recipe = "\n" + controlMasterHint(p.Config.Alias)
 	}
 	if !offersPassword || strings.Contains(reason, "accept") { // the host has the key already
 		return strings.TrimSpace(keyHint + recipe)

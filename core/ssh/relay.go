@@ -19,8 +19,8 @@ const (
 	// relayKeyExchangeTimeout limits the key exchange. The depot may join a stream that the machine has lost, and a new attempt is
 	// then quicker than waiting.
 	relayKeyExchangeTimeout = 10 * time.Second
-	// relayKeepalive is shorter than that of a link, because the depot may not pass on the loss of the machine's side.
-	relayKeepalive = 15 * time.Second
+	// relayKeepaliveInterval is shorter than that of a link, because the depot may not pass on the loss of the machine's side.
+	relayKeepaliveInterval = 15 * time.Second
 )
 
 // DialRelay logs in over the stream that join() returns. The connection has only channels to the agent.
@@ -37,8 +37,8 @@ func DialRelay(ctx context.Context, m *wire.RelayPass, join func(context.Context
 }
 
 func logInAtRelay(ctx context.Context, stream net.Conn, m *wire.RelayPass, authority ssh.PublicKey) (*Conn, error) {
-	c := &Conn{Pinned: true, relay: m.Name, stream: stream, arrivals: &arrivals{Conn: stream}, notef: func(string, ...any) {},
-		Config: &sshconfig.Config{HostName: m.Name, ServerAliveInterval: relayKeepalive}, closed: make(chan struct{})}
+	c := &Conn{Pinned: true, relayMachine: m.Name, stream: stream, activity: &activityConn{Conn: stream}, notef: func(string, ...any) {},
+		Config: &sshconfig.Config{HostName: m.Name, ServerAliveInterval: relayKeepaliveInterval}, closed: make(chan struct{})}
 	signer, err := ssh.NewSignerFromKey(ed25519.NewKeyFromSeed(m.Seed))
 	if err != nil {
 		return nil, err
@@ -52,7 +52,7 @@ func logInAtRelay(ctx context.Context, stream net.Conn, m *wire.RelayPass, autho
 		ClientVersion:     "SSH-2.0-fleet",
 		HostKeyAlgorithms: []string{ssh.CertAlgoED25519v01},
 		HostKeyCallback: func(_ string, _ net.Addr, key ssh.PublicKey) error {
-			if !provesMachine(key, authority, m.HostKey) {
+			if !isMachineHostKey(key, authority, m.HostKey) {
 				return errOtherKey
 			}
 			stream.SetDeadline(time.Time{})
@@ -69,7 +69,7 @@ func logInAtRelay(ctx context.Context, stream net.Conn, m *wire.RelayPass, autho
 
 	stop := context.AfterFunc(limited, func() { stream.Close() })
 	stream.SetDeadline(time.Now().Add(relayKeyExchangeTimeout))
-	timed := &rttConn{Conn: buffered(c.arrivals)}
+	timed := &rttConn{Conn: newBufferedConn(c.activity)}
 	conn, channels, requests, err := ssh.NewClientConn(timed, m.Name, conf) // it closes the stream after an error
 	stop()
 
@@ -83,12 +83,12 @@ func logInAtRelay(ctx context.Context, stream net.Conn, m *wire.RelayPass, autho
 	}
 
 	c.client = ssh.NewClient(conn, channels, requests)
-	c.start(timed.roundTrip())
+	c.startMonitoring(timed.roundTrip())
 	return c, nil
 }
 
-// provesMachine reports whether a host key has a certificate of the relay's authority, and is the recorded key, if there is one.
-func provesMachine(key, authority ssh.PublicKey, recorded string) bool {
+// isMachineHostKey reports whether a host key has a certificate of the relay's authority, and is the recorded key, if there is one.
+func isMachineHostKey(key, authority ssh.PublicKey, recorded string) bool {
 	cert, isCert := key.(*ssh.Certificate)
 	if !isCert || cert.CertType != ssh.HostCert || !bytes.Equal(cert.SignatureKey.Marshal(), authority.Marshal()) {
 		return false
@@ -100,13 +100,13 @@ func provesMachine(key, authority ssh.PublicKey, recorded string) bool {
 }
 
 // IsRelay reports whether DialRelay has opened the connection.
-func (c *Conn) IsRelay() bool { return c.relay != "" }
+func (c *Conn) IsRelay() bool { return c.relayMachine != "" }
 
 // dialAtRelay opens a stream to one of the agent's sockets, which the machine knows by their names.
 func (a *AgentSocket) dialAtRelay(ctx context.Context, socket string) (net.Conn, error) {
 	conn, err := a.conn.DialUnix(ctx, socket)
 	if refused, isRefusal := errors.AsType[*ssh.OpenChannelError](err); isRefusal {
-		return nil, fault.New(fault.Unreachable, "agent_down", "cannot reach the agent of %s: %s", a.conn.relay, refused.Message)
+		return nil, fault.New(fault.Unreachable, "agent_down", "cannot reach the agent of %s: %s", a.conn.relayMachine, refused.Message)
 	}
 	return conn, err
 }

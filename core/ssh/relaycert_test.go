@@ -26,12 +26,12 @@ func TestRelayHostKeyRequiresValidCertificate(t *testing.T) { // R50
 			t.Fatal(err)
 		}
 		cert.Signature.Blob[0] ^= c.flip
-		if got := provesMachine(cert, public, ""); got != (name == "valid") {
+		if got := isMachineHostKey(cert, public, ""); got != (name == "valid") {
 			t.Errorf("%s: got accepted %t", name, got)
 		}
 	}
 
-	if provesMachine(public, public, "") {
+	if isMachineHostKey(public, public, "") {
 		t.Error("a key without a certificate is accepted")
 	}
 }

@@ -20,8 +20,8 @@ import (
 const (
 	// krlMagic is the start of a key revocation list (OpenSSH PROTOCOL.krl).
 	krlMagic = "SSHKRL\n\x00"
-	// maxRevoked is the maximum size of a RevokedHostKeys file, in bytes.
-	maxRevoked = 64 << 20
+	// maxRevokedFileSize is the maximum size of a RevokedHostKeys file, in bytes.
+	maxRevokedFileSize = 64 << 20
 	// krlTimeout limits how long ssh-keygen searches a revocation list.
 	krlTimeout = 10 * time.Second
 )
@@ -30,7 +30,7 @@ const (
 // unreadable or malformed file is also an error, because it might list the key.
 func checkRevoked(c *sshconfig.Config, key ssh.PublicKey) error {
 	for _, file := range c.RevokedHostKeys {
-		is, err := revoked(file, key)
+		is, err := isRevoked(file, key)
 		switch {
 		case err != nil:
 			return fault.New(fault.HostKey, "host_key_revoked", "cannot connect to %s: RevokedHostKeys: %w", c, err)
@@ -41,21 +41,21 @@ func checkRevoked(c *sshconfig.Config, key ssh.PublicKey) error {
 	return nil
 }
 
-// revoked reports whether a file revokes the key. For a certificate, it also checks the
+// isRevoked reports whether a file revokes the key. For a certificate, it also checks the
 // authority's key.
-func revoked(file string, key ssh.PublicKey) (bool, error) {
+func isRevoked(file string, key ssh.PublicKey) (bool, error) {
 	f, err := textfile.Open(file)
 	if err != nil {
 		return false, err
 	}
 	defer f.Close()
 
-	b, err := io.ReadAll(io.LimitReader(f, maxRevoked+1))
+	b, err := io.ReadAll(io.LimitReader(f, maxRevokedFileSize+1))
 	if err != nil {
 		return false, err
 	}
-	if len(b) > maxRevoked {
-		return false, fmt.Errorf("%s is larger than %d bytes", file, maxRevoked)
+	if len(b) > maxRevokedFileSize {
+		return false, fmt.Errorf("%s is larger than %d bytes", file, maxRevokedFileSize)
 	}
 	if bytes.HasPrefix(b, []byte(krlMagic)) {
 		return inKRL(file, key)
@@ -74,7 +74,7 @@ func revoked(file string, key ssh.PublicKey) (bool, error) {
 		}
 
 		same := func(k ssh.PublicKey) bool {
-			return bytes.Equal(hostkey.Plain(listed).Marshal(), hostkey.Plain(k).Marshal())
+			return bytes.Equal(hostkey.UnwrapCertificate(listed).Marshal(), hostkey.UnwrapCertificate(k).Marshal())
 		}
 		if cert, ok := key.(*ssh.Certificate); same(key) || (ok && same(cert.SignatureKey)) {
 			return true, nil

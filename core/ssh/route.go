@@ -25,8 +25,8 @@ type Transport interface {
 	// Dial connects to the target. If "detached" is true, the connection works without the plugin. Otherwise
 	// the plugin relays the data, and the connection ends when the plugin exits.
 	Dial(ctx context.Context, t sdk.Target) (conn net.Conn, detached bool, err error)
-	// Dir returns a private directory that is removed by Close.
-	Dir() string
+	// SocketDir returns a private directory that is removed by Close.
+	SocketDir() string
 	// Close frees everything that the plugin holds for the connection.
 	Close() error
 }
@@ -35,25 +35,25 @@ type Transport interface {
 type Route struct {
 	Chain *sshconfig.Chain
 	Pins  *hostkey.Store
-	// Decide is called when a jump host presents a key that is not pinned. It returns how the key was
-	// confirmed, or an error to refuse it. If Decide is nil, every such key is refused.
-	Decide func(ctx context.Context, seen hostkey.SeenKey) (by string, err error)
-	// search compares the keys of jump hosts with --fingerprint. It can be nil.
-	search *keySearch
-	// agents can be nil.
-	agents *AgentQueues
-	// If Unpinned is true, a key that Decide confirms is accepted only for this connection, and no
+	// DecideHostKey is called when a jump host presents a key that is not pinned. It returns how the key was
+	// confirmed, or an error to refuse it. If DecideHostKey is nil, every such key is refused.
+	DecideHostKey func(ctx context.Context, seen hostkey.SeenKey) (by string, err error)
+	// keySearch compares the keys of jump hosts with --fingerprint. It can be nil.
+	keySearch *keySearch
+	// agentQueues can be nil.
+	agentQueues *AgentQueues
+	// If SkipPinning is true, a key that DecideHostKey confirms is accepted only for this connection, and no
 	// pin is stored.
-	Unpinned bool
-	// JumpKey, if set, is called with the host key of every jump host. "by" says how the key was confirmed,
+	SkipPinning bool
+	// OnJumpKey, if set, is called with the host key of every jump host. "by" says how the key was confirmed,
 	// and is empty if it was already pinned. err is set if the key was refused.
-	JumpKey func(seen hostkey.SeenKey, by string, err error)
+	OnJumpKey func(seen hostkey.SeenKey, by string, err error)
 	// Refusals keeps a command from repeating a login that a jump host has refused.
 	Refusals CommandRefusals
 	// Prompts relays the questions of a proxy command.
 	Prompts ProxyPrompts
-	// Launch returns a transport plugin by name, for one connection.
-	Launch func(ctx context.Context, name string, th sdk.TransportHost) (Transport, error)
+	// StartTransport returns a transport plugin by name, for one connection.
+	StartTransport func(ctx context.Context, name string, th sdk.TransportHost) (Transport, error)
 	// Notef receives verbose (-v) messages. Output receives the standard error of helper programs such as a
 	// ProxyCommand, which is shown even without -v.
 	Notef  func(format string, args ...any)
@@ -69,7 +69,7 @@ func targetOf(c *sshconfig.Chain) (sdk.Target, error) {
 		t.Options = chosen.Options
 	}
 
-	first := c.First()
+	first := c.FirstHop()
 	for i, hop := range c.Hops() {
 		h := sdk.Hop{ID: targetID, Host: hop.HostName, Port: hop.Port, User: hop.User, ConnectTimeout: hop.ConnectTimeout}
 		if i == len(c.Jumps) {
@@ -78,7 +78,7 @@ func targetOf(c *sshconfig.Chain) (sdk.Target, error) {
 		}
 		h.ID = fmt.Sprintf("jump-%d", i+1)
 		var err error
-		if h.KeyExchanges, h.Ciphers, h.MACs, err = algorithms(hop); err != nil {
+		if h.KeyExchanges, h.Ciphers, h.MACs, err = offeredAlgorithms(hop); err != nil {
 			return t, err
 		}
 		t.Jumps = append(t.Jumps, h)
@@ -86,42 +86,42 @@ func targetOf(c *sshconfig.Chain) (sdk.Target, error) {
 
 	t.AddressFamily, t.BindAddress, t.ConnectTimeout = first.AddressFamily, first.BindAddress, first.ConnectTimeout
 	if first.ProxyCommand != "" {
-		t.Proxy = sdk.Proxy{Command: first.ProxyCommand, PassesDescriptor: first.ProxyFD, Environ: environ(c), Dir: c.Dir}
+		t.Proxy = sdk.Proxy{Command: first.ProxyCommand, PassesDescriptor: first.ProxyFD, Environ: proxyEnviron(c), Dir: c.Dir}
 	}
 
 	return t, nil
 }
 
-// environ returns the environment of a proxy command. As in ssh, SSH_AUTH_SOCK points to the configured
+// proxyEnviron returns the environment of a proxy command. As in ssh, SSH_AUTH_SOCK points to the configured
 // ssh-agent.
-func environ(c *sshconfig.Chain) []string {
+func proxyEnviron(c *sshconfig.Chain) []string {
 	env := c.Environ
 	if env == nil {
 		env = os.Environ()
 	}
 	const agent = "SSH_AUTH_SOCK="
 	env = slices.DeleteFunc(slices.Clone(env), func(kv string) bool { return strings.HasPrefix(kv, agent) })
-	if sock := c.First().IdentityAgent; sock != "" {
+	if sock := c.FirstHop().IdentityAgent; sock != "" {
 		env = append(env, agent+sock)
 	}
 	return env
 }
 
 const (
-	// hopTime is the time limit for connecting and logging in to one hop. It leaves time to touch a hardware
+	// hopTimeout is the time limit for connecting and logging in to one hop. It leaves time to touch a hardware
 	// key.
-	hopTime = 80 * time.Second
-	// answerTime is how long fleet waits for a person to confirm one key.
-	answerTime = 5 * time.Minute
+	hopTimeout = 80 * time.Second
+	// confirmTimeout is how long fleet waits for a person to confirm one key.
+	confirmTimeout = 5 * time.Minute
 )
 
 // DialTimeout returns the time limit for Dial. Without jump hosts it returns 0, which selects the default.
 func (r *Route) DialTimeout() time.Duration {
 	limit := time.Duration(0)
 	for _, hop := range r.Chain.Jumps {
-		limit += max(hopTime, hop.ConnectTimeout+hopTime)
-		if r.Decide != nil {
-			limit += answerTime
+		limit += max(hopTimeout, hop.ConnectTimeout+hopTimeout)
+		if r.DecideHostKey != nil {
+			limit += confirmTimeout
 		}
 	}
 	return limit
@@ -140,23 +140,23 @@ func (r *Route) Dial(ctx context.Context) (net.Conn, error) {
 		return nil, err
 	}
 
-	for i, one := range h.list {
-		if err := r.Refusals.at(one); err != nil {
+	for i, one := range h.hops {
+		if err := r.Refusals.findHop(one); err != nil {
 			return nil, err
 		}
-		target.Jumps[i].Login = one.login
+		target.Jumps[i].Login = one.loginID
 	}
 
-	if err := h.proxy.check(h.proxy.bastion()); err != nil {
+	if err := h.proxy.checkRefused(h.proxy.bastionKey()); err != nil {
 		return nil, err
 	}
 
-	t, err := r.Launch(ctx, r.Chain.TransportName(), h)
+	t, err := r.StartTransport(ctx, r.Chain.TransportName(), h)
 	if err != nil {
 		return nil, err
 	}
 
-	h.dir = t.Dir()
+	h.dir = t.SocketDir()
 	if err := h.proxy.listen(h.dir, &target); err != nil {
 		return nil, errors.Join(err, t.Close())
 	}
@@ -164,10 +164,10 @@ func (r *Route) Dial(ctx context.Context) (net.Conn, error) {
 	conn, detached, err := t.Dial(ctx, target)
 	h.close()
 	if err != nil {
-		err = h.explain(ctx, err)
+		err = h.explainDialError(ctx, err)
 	}
 	if err != nil || detached {
-		err = h.proxy.end(err)
+		err = h.proxy.finish(err)
 		// A detached connection works without the plugin, so release the plugin now.
 		if closeErr := t.Close(); closeErr != nil {
 			r.Notef("cannot stop the transport plugin: %v", closeErr)
@@ -175,7 +175,7 @@ func (r *Route) Dial(ctx context.Context) (net.Conn, error) {
 		return conn, err
 	}
 
-	return &pluginConn{Conn: conn, host: h, transport: t, hungUp: make(chan struct{})}, nil
+	return &pluginConn{Conn: conn, host: h, transport: t, closed: make(chan struct{})}, nil
 }
 
 // pluginConn is a stream that runs through a transport plugin.
@@ -183,9 +183,9 @@ type pluginConn struct {
 	net.Conn
 	host      *transportHost
 	transport Transport
-	close     sync.Once
-	hungUp    chan struct{}
-	ended     atomic.Bool // a read or a write has failed
+	closeOnce sync.Once
+	closed    chan struct{}
+	ioFailed  atomic.Bool // a read or a write has failed
 }
 
 // proxyLoginOf returns the login of the proxy command under a stream, or nil.
@@ -196,19 +196,19 @@ func proxyLoginOf(stream net.Conn) *proxyLogin {
 	return nil
 }
 
-// When a stream ends, fleet waits this long to learn why. lostTime applies to the proxyjump plugin, which
-// reports the reason before it ends the stream. programTime applies to a proxy command, which must first exit
+// When a stream ends, fleet waits this long to learn why. lossReportTimeout applies to the proxyjump plugin, which
+// reports the reason before it ends the stream. proxyExitTimeout applies to a proxy command, which must first exit
 // and close its standard error.
 const (
-	lostTime    = 300 * time.Millisecond
-	programTime = 5 * time.Second
+	lossReportTimeout = 300 * time.Millisecond
+	proxyExitTimeout  = 5 * time.Second
 )
 
 // Read reads from the stream. Before it returns an error, it waits for the plugin to report the cause.
 func (s *pluginConn) Read(b []byte) (int, error) {
 	n, err := s.Conn.Read(b)
 	if err != nil {
-		s.endsWith(err)
+		s.handleIOError(err)
 	}
 	return n, err
 }
@@ -218,14 +218,14 @@ func (s *pluginConn) Read(b []byte) (int, error) {
 func (s *pluginConn) Write(b []byte) (int, error) {
 	n, err := s.Conn.Write(b)
 	if err != nil {
-		s.endsWith(err)
+		s.handleIOError(err)
 	}
 	return n, err
 }
 
-func (s *pluginConn) endsWith(err error) {
+func (s *pluginConn) handleIOError(err error) {
 	if !errors.Is(err, os.ErrDeadlineExceeded) {
-		s.ended.Store(true)
+		s.ioFailed.Store(true)
 		s.awaitLossReport()
 	}
 }
@@ -233,15 +233,15 @@ func (s *pluginConn) endsWith(err error) {
 // awaitLossReport waits until the transport plugin has reported why the stream ended. It does not wait if
 // this process has closed the stream.
 func (s *pluginConn) awaitLossReport() {
-	timeout := lostTime
-	if s.ended.Load() && s.host.route.Chain.First().ProxyCommand != "" {
-		timeout = programTime
+	timeout := lossReportTimeout
+	if s.ioFailed.Load() && s.host.route.Chain.FirstHop().ProxyCommand != "" {
+		timeout = proxyExitTimeout
 	}
 	timer := time.NewTimer(timeout)
 	defer timer.Stop()
 	select {
 	case <-s.host.lost:
-	case <-s.hungUp:
+	case <-s.closed:
 	case <-timer.C:
 	}
 }
@@ -249,14 +249,14 @@ func (s *pluginConn) awaitLossReport() {
 // Lost returns an error that names the hop at which the stream was lost, or nil.
 func (s *pluginConn) Lost() error {
 	s.awaitLossReport()
-	return s.host.lostAt()
+	return s.host.lostError()
 }
 
 // Close closes the stream and releases its plugin.
 func (s *pluginConn) Close() error {
 	var err error
-	s.close.Do(func() {
-		close(s.hungUp)
+	s.closeOnce.Do(func() {
+		close(s.closed)
 		s.host.proxy.stopListening() // dial ends the login, because only it knows the outcome
 		err = s.Conn.Close()
 		if closeErr := s.transport.Close(); closeErr != nil {
@@ -266,10 +266,10 @@ func (s *pluginConn) Close() error {
 	return err
 }
 
-// explain turns the error of a failed dial into one with an exit code and a hint.
-func (h *transportHost) explain(ctx context.Context, err error) error {
+// explainDialError turns the error of a failed dial into one with an exit code and a hint.
+func (h *transportHost) explainDialError(ctx context.Context, err error) error {
 	h.mu.Lock()
-	failed, at, reason := h.failed, h.lostHop, h.reason
+	failed, at, reason := h.firstErr, h.lostHop, h.lostReason
 	h.mu.Unlock()
 
 	target := h.route.Chain.Target
@@ -281,7 +281,7 @@ func (h *transportHost) explain(ctx context.Context, err error) error {
 	case at == nil:
 		return err
 	case at.refusedLogin(reason):
-		return at.peer.Refused(reason)
+		return at.peer.LoginRefusedError(reason)
 	}
 
 	if f := fault.Of(err); f != nil && strings.HasPrefix(f.Code, "plugin_") {

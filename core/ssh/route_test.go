@@ -49,7 +49,7 @@ func (h here) Dial(ctx context.Context, t sdk.Target) (net.Conn, bool, error) {
 	return conn, tcp, err
 }
 
-func (h here) Dir() string { return h.dir }
+func (h here) SocketDir() string { return h.dir }
 
 func (h here) Close() error {
 	if c, ok := h.Transport.(io.Closer); ok {
@@ -103,12 +103,12 @@ func newWorld(t *testing.T, servers ...*loopback.Server) *world {
 	}
 
 	w.route = fleetssh.Route{Chain: c, Pins: pins, Notef: t.Logf, Output: &w.said,
-		JumpKey: func(m hostkey.SeenKey, by string, err error) {
+		OnJumpKey: func(m hostkey.SeenKey, by string, err error) {
 			w.mu.Lock()
 			defer w.mu.Unlock()
 			w.keys = append(w.keys, fmt.Sprintf("%s %q %v", m.Names[0], by, err == nil))
 		},
-		Launch: func(_ context.Context, name string, th sdk.TransportHost) (fleetssh.Transport, error) {
+		StartTransport: func(_ context.Context, name string, th sdk.TransportHost) (fleetssh.Transport, error) {
 			switch name {
 			case "proxyjump":
 				return here{&proxyjump.Transport{}, th, dir}, nil
@@ -142,7 +142,7 @@ func (w *world) must() net.Conn {
 }
 
 func (w *world) yes() {
-	w.route.Decide = func(context.Context, hostkey.SeenKey) (string, error) { return hostkey.ByPrompt, nil }
+	w.route.DecideHostKey = func(context.Context, hostkey.SeenKey) (string, error) { return hostkey.ByPrompt, nil }
 }
 
 func key(t *testing.T, s *loopback.Server) ssh.PublicKey {
@@ -202,7 +202,7 @@ func TestJumpHostsArePinnedPerChain(t *testing.T) { // R2
 		t.Errorf("chains: got %v, want none for the first jump host, and the first for the second", chains)
 	}
 
-	w.route.Decide = func(_ context.Context, m hostkey.SeenKey) (string, error) {
+	w.route.DecideHostKey = func(_ context.Context, m hostkey.SeenKey) (string, error) {
 		t.Errorf("fleet asked again about the pinned key of %s", m.HostKeyID)
 		return "", nil
 	}
@@ -212,7 +212,7 @@ func TestJumpHostsArePinnedPerChain(t *testing.T) { // R2
 func TestUnpinnedDialPinsNothing(t *testing.T) {
 	w := newWorld(t, sshServer(t, ""), sshServer(t, ""))
 	w.yes()
-	w.route.Unpinned = true
+	w.route.SkipPinning = true
 	w.must()
 	if entries, err := w.pins.List(); err != nil || len(entries) != 0 {
 		t.Errorf("List: got entries %+v, error %v; want no entries and no error", entries, err)
@@ -298,7 +298,7 @@ func TestKnownHostsEvidenceForJumpHost(t *testing.T) { // R2
 		}
 
 		got := ""
-		w.route.Decide = func(_ context.Context, m hostkey.SeenKey) (string, error) {
+		w.route.DecideHostKey = func(_ context.Context, m hostkey.SeenKey) (string, error) {
 			if len(m.Evidence) == 1 {
 				got = m.Evidence[0].Kind
 			}
@@ -451,7 +451,7 @@ func TestProxyCommandEndIsReported(t *testing.T) {
 		t.Run(what, func(t *testing.T) {
 			w := newWorld(t, target)
 			w.route.Chain.Target.ProxyCommand = "sh -c '" + command + "'"
-			_, err := fleetssh.Dial(t.Context(), fleetssh.Params{Config: w.route.Chain.Target, Pins: w.pins, Chain: "ProxyCommand",
+			_, err := fleetssh.Dial(t.Context(), fleetssh.Params{Config: w.route.Chain.Target, Pins: w.pins, JumpChain: "ProxyCommand",
 				Dial: func(ctx context.Context, _ *sshconfig.Config) (net.Conn, error) { return w.route.Dial(ctx) }})
 			if f := fault.Of(err); f == nil || f.Exit != fault.Unreachable || !strings.Contains(f.Msg, `ended: exit status 4; its last output was "because"`) {
 				t.Errorf("Dial: got %v, want an unreachable fault with the command's exit status and last output", err)

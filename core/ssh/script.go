@@ -22,8 +22,8 @@ import (
 // Scripts without streamed input share one channel and run one after the other, so the login shell's start-up
 // files, which can be slow, run only once.
 
-// maxNoise is how many bytes of a login shell's output are skipped before the start mark, at most.
-const maxNoise = 1 << 20
+// maxStartupOutput is how many bytes of a login shell's output are skipped before the start mark, at most.
+const maxStartupOutput = 1 << 20
 
 // Run runs a script. A nonzero exit status is a result, not an error.
 func (c *Conn) Run(ctx context.Context, s hostshell.Script) (*hostshell.Result, error) {
@@ -50,24 +50,24 @@ func (c *Conn) run(ctx context.Context, s hostshell.Script) (*hostshell.Result, 
 
 	ctx, cancel := context.WithTimeout(ctx, timeout)
 	defer cancel()
-	defer c.endWith(ctx)()
+	defer c.closeIfStuck(ctx)()
 
 	limit := s.MaxStdout
 	if limit == 0 {
 		limit = hostshell.DefaultMaxStdout
 	}
 	if s.Stdin != nil {
-		return c.runAlone(ctx, s, limit)
+		return c.runInOwnChannel(ctx, s, limit)
 	}
 
-	sh, kept, err := c.takeShell(ctx)
+	sh, reused, err := c.takeShell(ctx)
 	if err != nil {
 		return nil, err
 	}
 
 	stop := context.AfterFunc(ctx, sh.close)
 	r, err := sh.exec(s, limit)
-	if kept && errors.Is(err, errNotStarted) && stop() {
+	if reused && errors.Is(err, errNotStarted) && stop() {
 		// The reused shell exited while it was idle, so this script did not start. Run the script in a new shell.
 		sh.close()
 		if sh, err = c.openShell(ctx); err != nil {
@@ -81,7 +81,7 @@ func (c *Conn) run(ctx context.Context, s hostshell.Script) (*hostshell.Result, 
 		if err == nil {
 			return r, nil // ctx was canceled, but the script had already finished, so its result is valid
 		}
-		return nil, c.lost(ctx, err, sh)
+		return nil, c.scriptError(ctx, err, sh)
 	}
 
 	c.putShell(sh)
@@ -94,7 +94,7 @@ var errNotStarted = errors.New("the script did not start")
 
 // exec runs one script. The shell can run another one afterwards.
 func (sh *shell) exec(s hostshell.Script, limit int64) (*hostshell.Result, error) {
-	end, err := sh.send(scriptText(s), s.Args)
+	end, err := sh.startScript(scriptText(s), s.Args)
 	if err != nil {
 		return nil, fmt.Errorf("%w: %w", errNotStarted, err)
 	}
@@ -107,16 +107,16 @@ func (sh *shell) exec(s hostshell.Script, limit int64) (*hostshell.Result, error
 		}
 	}
 
-	return sh.result(end, limit)
+	return sh.readResult(end, limit)
 }
 
-// result reads the output and the exit status of the script that has this end mark.
-func (sh *shell) result(end string, limit int64) (r *hostshell.Result, err error) {
+// readResult reads the output and the exit status of the script that has this end mark.
+func (sh *shell) readResult(end string, limit int64) (r *hostshell.Result, err error) {
 	r = &hostshell.Result{}
-	if err := sh.collect(r, end, limit); err != nil {
+	if err := sh.collectOutput(r, end, limit); err != nil {
 		return nil, err
 	}
-	if r.Stderr, err = sh.stderr.upTo(end); err != nil {
+	if r.Stderr, err = sh.stderr.awaitMark(end); err != nil {
 		return nil, err
 	}
 	return r, nil
@@ -131,14 +131,14 @@ func scriptText(s hostshell.Script) string {
 		// that input as the next script.
 		return fmt.Sprintf("head -c %d | {\n%s\nr=$?; cat >/dev/null; exit $r; }", s.StdinSize, body)
 	case len(s.Input) > 0:
-		return "{\n" + printed(s.Input) + "} 2>/dev/null | " + body
+		return "{\n" + printfCommands(s.Input) + "} 2>/dev/null | " + body
 	}
 	return body + " </dev/null"
 }
 
-// printed returns shell commands that print b. It splits b into chunks, because printf may be an external
+// printfCommands returns shell commands that print b. It splits b into chunks, because printf may be an external
 // program, and the kernel limits the length of arguments.
-func printed(b []byte) string {
+func printfCommands(b []byte) string {
 	var out strings.Builder
 	for part := range slices.Chunk(b, 16<<10) {
 		out.WriteString("printf '")
@@ -159,9 +159,9 @@ func printed(b []byte) string {
 	return out.String()
 }
 
-// runAlone runs a script with streamed input in its own channel.
-func (c *Conn) runAlone(ctx context.Context, s hostshell.Script, limit int64) (*hostshell.Result, error) {
-	sh, kept, err := c.ownShell(ctx)
+// runInOwnChannel runs a script with streamed input in its own channel.
+func (c *Conn) runInOwnChannel(ctx context.Context, s hostshell.Script, limit int64) (*hostshell.Result, error) {
+	sh, reused, err := c.exclusiveShell(ctx)
 	if err != nil {
 		return nil, err
 	}
@@ -169,11 +169,11 @@ func (c *Conn) runAlone(ctx context.Context, s hostshell.Script, limit int64) (*
 	stop := context.AfterFunc(ctx, sh.close)
 	defer stop()
 
-	if kept && s.StdinSize > 0 {
+	if reused && s.StdinSize > 0 {
 		r, err := sh.exec(s, limit)
 		if err != nil {
 			sh.close()
-			return nil, c.lost(ctx, err, sh)
+			return nil, c.scriptError(ctx, err, sh)
 		}
 		if stop() {
 			c.putShell(sh)
@@ -182,9 +182,9 @@ func (c *Conn) runAlone(ctx context.Context, s hostshell.Script, limit int64) (*
 	}
 	defer sh.close()
 
-	end, err := sh.send("(\n"+hostshell.SignalTraps+s.Body+"\n)", s.Args)
+	end, err := sh.startScript("(\n"+hostshell.SignalTraps+s.Body+"\n)", s.Args)
 	if err != nil {
-		return nil, c.lost(ctx, err, sh)
+		return nil, c.scriptError(ctx, err, sh)
 	}
 
 	copied := make(chan error, 1)
@@ -195,23 +195,23 @@ func (c *Conn) runAlone(ctx context.Context, s hostshell.Script, limit int64) (*
 	}()
 
 	r := &hostshell.Result{}
-	if err := sh.collect(r, end, limit); err != nil {
-		return nil, c.lost(ctx, err, sh)
+	if err := sh.collectOutput(r, end, limit); err != nil {
+		return nil, c.scriptError(ctx, err, sh)
 	}
 
-	if r.Stderr, err = sh.stderr.upTo(end); err != nil {
-		return nil, c.lost(ctx, err, sh)
+	if r.Stderr, err = sh.stderr.awaitMark(end); err != nil {
+		return nil, c.scriptError(ctx, err, sh)
 	}
 
 	sh.close()
-	if err := <-copied; err != nil && r.Exit == 0 && !errors.Is(err, io.EOF) {
+	if err := <-copied; err != nil && r.ExitCode == 0 && !errors.Is(err, io.EOF) {
 		return nil, fmt.Errorf("cannot send the input of a script to %s: %w", c.Config, err)
 	}
 
 	return r, nil
 }
 
-func (c *Conn) lost(ctx context.Context, err error, sh *shell) error {
+func (c *Conn) scriptError(ctx context.Context, err error, sh *shell) error {
 	if cause := ctx.Err(); errors.Is(cause, context.DeadlineExceeded) {
 		return fault.New(fault.Unreachable, "timeout", "timed out waiting for %s", c.Config)
 	} else if cause != nil {
@@ -223,9 +223,9 @@ func (c *Conn) lost(ctx context.Context, err error, sh *shell) error {
 	return fault.New(fault.Unreachable, "ssh", "cannot run a command on %s: %w", c.Config, err)
 }
 
-// ReadOnly runs a script that changes nothing. It works even before the host key is confirmed (R2), unless the script
+// RunReadOnly runs a script that changes nothing. It works even before the host key is confirmed (R2), unless the script
 // has input. The caller must use it only for fleet's own probes and for commands that a plugin declared in advance.
-func (c *Conn) ReadOnly(ctx context.Context, s hostshell.Script) (*hostshell.Result, error) {
+func (c *Conn) RunReadOnly(ctx context.Context, s hostshell.Script) (*hostshell.Result, error) {
 	if s.Stdin != nil || len(s.Input) > 0 {
 		return c.Run(ctx, s)
 	}
@@ -234,12 +234,12 @@ func (c *Conn) ReadOnly(ctx context.Context, s hostshell.Script) (*hostshell.Res
 
 // Facts collects the facts about the host. It only reads, so it can be called before the host key
 // is confirmed.
-func (c *Conn) Facts(ctx context.Context, asks ...hostshell.Ask) (*hostshell.Facts, error) {
+func (c *Conn) Facts(ctx context.Context, asks ...hostshell.ExtraFact) (*hostshell.Facts, error) {
 	return hostshell.CollectFacts(ctx, c, asks)
 }
 
-// Sudo reports whether sudo works without a password.
-func (c *Conn) Sudo(ctx context.Context) (bool, error) {
+// HasPasswordlessSudo reports whether sudo works without a password.
+func (c *Conn) HasPasswordlessSudo(ctx context.Context) (bool, error) {
 	r, err := c.run(ctx, hostshell.Script{Body: `exec sudo -n true`, Timeout: 30 * time.Second})
-	return err == nil && r.Exit == 0, err
+	return err == nil && r.ExitCode == 0, err
 }

@@ -102,7 +102,7 @@ func TestServerWithOneSessionIsSupported(t *testing.T) {
 	// Each stream has its own connection.
 	var streams []net.Conn
 	for range 3 {
-		s, err := c.Stream(t.Context(), hostshell.Script{Body: "exec cat"})
+		s, err := c.OpenStream(t.Context(), hostshell.Script{Body: "exec cat"})
 		if err != nil {
 			t.Fatal(err)
 		}
@@ -175,7 +175,7 @@ func TestWhyRefusedFindsCause(t *testing.T) {
 		config string
 		path   string
 		listen bool
-		want   fleetssh.Refusal
+		want   fleetssh.ChannelRefusal
 	}{
 		"no socket":                  {path: short + "/none", want: fleetssh.RefusedMissing},
 		"a socket nobody listens on": {path: dead, want: fleetssh.RefusedMissing},
@@ -290,7 +290,7 @@ func TestLoginIsRetriedWhenServerIsBusy(t *testing.T) {
 // check who serves the socket in /tmp.
 func TestForeignSocketDirectoryIsRefused(t *testing.T) {
 	own, data := t.TempDir(), t.TempDir()
-	link := fmt.Sprintf("%stest-%d", agentpath.SharedRuntime, os.Getpid()) // another account can create such a link
+	link := fmt.Sprintf("%stest-%d", agentpath.SharedRuntimePrefix, os.Getpid()) // another account can create such a link
 	if err := os.Symlink(own, link); err != nil {
 		t.Fatal(err)
 	}

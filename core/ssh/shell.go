@@ -25,24 +25,24 @@ type shell struct {
 	session       *ssh.Session
 	in            io.WriteCloser
 	out           *bufio.Reader
-	stderr        tail
-	startupOutput tail // standard output before the shell is ready
+	stderr        tailBuffer
+	startupOutput tailBuffer // standard output before the shell is ready
 	ready         atomic.Bool
-	late          atomic.Bool // the shell was not ready in time
+	timedOut      atomic.Bool // the shell was not ready in time
 	// Standard output passes through this pipe. newShell creates it, because close can run at the same time as start.
-	cut     *io.PipeReader
-	feed    *io.PipeWriter
-	closing sync.Once
-	gone    func() // called once, after the channel is closed
+	stdoutReader *io.PipeReader
+	stdoutWriter *io.PipeWriter
+	closeOnce    sync.Once
+	onClose      func() // called once, after the channel is closed
 }
 
-// command is the command line that starts the shell. It contains no exclamation mark, line break or inner
+// shellCommand is the command line that starts the shell. It contains no exclamation mark, line break or inner
 // single quote, because some login shells interpret these. If sh is bash, it inherits options through an
 // exported SHELLOPTS, so the command turns off those that change the meaning of a script. Its two values are the
-// mark that says that the shell is ready, and the commands to run first (see runAtOnce).
-const command = `sh -c 'set +efuC; command set +o pipefail 2>/dev/null; printf "%%s\n" %s; %swhile IFS= read -r n; do s=$(dd bs=1 count="$n" 2>/dev/null) || exit 1; eval "$s"; done'`
+// mark that says that the shell is ready, and the commands to run first (see runInline).
+const shellCommand = `sh -c 'set +efuC; command set +o pipefail 2>/dev/null; printf "%%s\n" %s; %swhile IFS= read -r n; do s=$(dd bs=1 count="$n" 2>/dev/null) || exit 1; eval "$s"; done'`
 
-func mark() string {
+func newMark() string {
 	var b [12]byte
 	rand.Read(b[:])
 	return "fleet-" + hex.EncodeToString(b[:])
@@ -51,21 +51,21 @@ func mark() string {
 // close asks the remote shell to exit and unblocks its readers. It does not wait for the server, which keeps
 // the channel open until the remote process has exited.
 func (sh *shell) close() {
-	sh.closing.Do(func() {
+	sh.closeOnce.Do(func() {
 		sh.session.Signal(ssh.SIGTERM)
 		sh.session.Close()
-		sh.cut.CloseWithError(errClosed)
-		sh.stderr.end()
-		sh.gone()
+		sh.stdoutReader.CloseWithError(errClosed)
+		sh.stderr.markEnded()
+		sh.onClose()
 	})
 }
 
 var errClosed = errors.New("fleet closed the channel")
 
-// takeShell returns the idle shell or opens a new one. The result "kept" is true for a reused shell.
-func (c *Conn) takeShell(ctx context.Context) (sh *shell, kept bool, err error) {
+// takeShell returns the idle shell or opens a new one. The result "reused" is true for the idle one.
+func (c *Conn) takeShell(ctx context.Context) (sh *shell, reused bool, err error) {
 	c.shellMu.Lock()
-	sh, c.idle = c.idle, nil
+	sh, c.idleShell = c.idleShell, nil
 	c.shellMu.Unlock()
 	if sh != nil {
 		return sh, true, nil
@@ -82,9 +82,9 @@ func (c *Conn) takeShell(ctx context.Context) (sh *shell, kept bool, err error) 
 func (c *Conn) putShell(sh *shell) {
 	c.shellMu.Lock()
 	defer c.shellMu.Unlock()
-	if c.idle == nil {
-		c.idle = sh
-		c.sessions.tell()
+	if c.idleShell == nil {
+		c.idleShell = sh
+		c.sessions.notify()
 		return
 	}
 	sh.close()
@@ -98,45 +98,45 @@ func (c *Conn) openShell(ctx context.Context) (*shell, error) { return c.openShe
 // openShellWith is like openShell, but the shell first runs commands that are safe to repeat.
 func (c *Conn) openShellWith(ctx context.Context, first string) (*shell, error) {
 	sh, err := c.openShellOnce(ctx, first)
-	if errors.Is(err, errUnanswered) && ctx.Err() == nil {
+	if errors.Is(err, errCommandNotRun) && ctx.Err() == nil {
 		return c.openShellOnce(ctx, first)
 	}
 	return sh, err
 }
 
-var errUnanswered = errors.New("the host closed the channel instead of running a command")
+var errCommandNotRun = errors.New("the host closed the channel instead of running a command")
 
 func (c *Conn) openShellOnce(ctx context.Context, first string) (*shell, error) {
-	session, gone, err := c.session(ctx)
+	session, release, err := c.openSession(ctx)
 	if err != nil {
 		return nil, err
 	}
 
-	sh := newShell(session, gone)
+	sh := newShell(session, release)
 	stop := context.AfterFunc(ctx, sh.close)
 	defer stop()
 
-	ready := mark()
-	err = sh.start(fmt.Sprintf(command, ready, first))
+	ready := newMark()
+	err = sh.start(fmt.Sprintf(shellCommand, ready, first))
 	if err == nil {
-		defer sh.expect(readyTimeoutFor(ctx))()
-		err = sh.until(ready)
+		defer sh.startReadyTimer(readyTimeoutFor(ctx))()
+		err = sh.skipToMark(ready)
 	}
 	if err != nil {
-		if errors.Is(err, errEnded) {
+		if errors.Is(err, errClosedBeforeShell) {
 			sh.drainStderr(ctx)
 		}
 		sh.close()
-		return nil, c.noShell(ctx, err, sh)
+		return nil, c.noShellError(ctx, err, sh)
 	}
 
 	sh.ready.Store(true)
 	return sh, nil
 }
 
-func newShell(session *ssh.Session, gone func()) *shell {
-	sh := &shell{session: session, gone: gone}
-	sh.cut, sh.feed = io.Pipe()
+func newShell(session *ssh.Session, onClose func()) *shell {
+	sh := &shell{session: session, onClose: onClose}
+	sh.stdoutReader, sh.stdoutWriter = io.Pipe()
 	sh.stderr.cond = sync.NewCond(&sh.stderr.mu)
 	sh.startupOutput.cond = sync.NewCond(&sh.startupOutput.mu)
 	session.Stderr = &sh.stderr
@@ -155,13 +155,13 @@ func (sh *shell) start(line string) (err error) {
 	}
 
 	go func() { // this goroutine ends with the channel, or with the connection
-		_, err := io.Copy(sh.feed, sh.recordStartup(out))
-		sh.feed.CloseWithError(err)
+		_, err := io.Copy(sh.stdoutWriter, sh.recordStartup(out))
+		sh.stdoutWriter.CloseWithError(err)
 	}()
 
-	sh.out = bufio.NewReaderSize(sh.cut, 64<<10)
+	sh.out = bufio.NewReaderSize(sh.stdoutReader, 64<<10)
 	if err = sh.session.Start(line); errors.Is(err, io.EOF) {
-		return errUnanswered
+		return errCommandNotRun
 	}
 
 	return err
@@ -176,7 +176,7 @@ func (sh *shell) drainStderr(ctx context.Context) {
 		close(all)
 	}()
 
-	timer := time.NewTimer(stderrWait)
+	timer := time.NewTimer(stderrTimeout)
 	defer timer.Stop()
 
 	select {
@@ -186,20 +186,20 @@ func (sh *shell) drainStderr(ctx context.Context) {
 	}
 }
 
-// send submits a script to the shell and waits for it to start. It returns the mark that the shell will print
+// startScript submits a script to the shell and waits for it to start. It returns the mark that the shell will print
 // after the script's output.
-func (sh *shell) send(body string, args []string) (end string, err error) {
-	text, begin, end := script(body, args)
+func (sh *shell) startScript(body string, args []string) (end string, err error) {
+	text, begin, end := frameScript(body, args)
 	if _, err := io.WriteString(sh.in, text); err != nil {
 		return "", err
 	}
-	return end, sh.until(begin)
+	return end, sh.skipToMark(begin)
 }
 
-// script builds the text to send to the shell to run "body". It also returns the marks that the shell will
+// frameScript builds the text to send to the shell to run "body". It also returns the marks that the shell will
 // print before and after the output.
-func script(body string, args []string) (text, begin, end string) {
-	begin, end = mark(), mark()
+func frameScript(body string, args []string) (text, begin, end string) {
+	begin, end = newMark(), newMark()
 	var b strings.Builder
 	b.WriteString("set --")
 	for _, a := range args {
@@ -210,8 +210,8 @@ func script(body string, args []string) (text, begin, end string) {
 	return fmt.Sprintf("%d\n%s", b.Len(), b.String()), begin, end
 }
 
-// until reads lines up to and including the one that ends with the mark.
-func (sh *shell) until(mark string) error {
+// skipToMark reads lines up to and including the one that ends with the mark.
+func (sh *shell) skipToMark(mark string) error {
 	read := 0
 	for {
 		line, err := sh.out.ReadSlice('\n')
@@ -223,23 +223,23 @@ func (sh *shell) until(mark string) error {
 			err = nil
 		}
 		if errors.Is(err, io.EOF) {
-			return errEnded
+			return errClosedBeforeShell
 		}
 		if err != nil {
 			return err
 		}
 
-		if read > maxNoise {
-			return errEndless
+		if read > maxStartupOutput {
+			return errEndlessOutput
 		}
 	}
 }
 
-// maxStatus is the maximum length of the exit status after an end mark, in bytes.
-const maxStatus = 32
+// maxStatusLen is the maximum length of the exit status after an end mark, in bytes.
+const maxStatusLen = 32
 
-// collect reads the output of a script up to its end mark.
-func (sh *shell) collect(r *hostshell.Result, mark string, limit int64) error {
+// collectOutput reads the output of a script up to its end mark.
+func (sh *shell) collectOutput(r *hostshell.Result, mark string, limit int64) error {
 	end := []byte("\n" + mark + " ")
 	var keep []byte // trailing bytes not yet added to r, because they may be the start of the mark
 	take := func(b []byte) {
@@ -261,11 +261,11 @@ func (sh *shell) collect(r *hostshell.Result, mark string, limit int64) error {
 				if convErr != nil {
 					return errors.New("invalid exit status in the script's end-of-output marker")
 				}
-				r.Exit = status
+				r.ExitCode = status
 				return nil
 			}
 
-			if len(keep)-i-len(end) > maxStatus {
+			if len(keep)-i-len(end) > maxStatusLen {
 				return errors.New("invalid exit status in the script's end-of-output marker")
 			}
 		} else if n := len(keep) - len(end); n > 0 {
@@ -281,15 +281,15 @@ func (sh *shell) collect(r *hostshell.Result, mark string, limit int64) error {
 	}
 }
 
-// tail keeps the last 8 KiB that were written to it.
-type tail struct {
+// tailBuffer keeps the last 8 KiB that were written to it.
+type tailBuffer struct {
 	mu    sync.Mutex
 	cond  *sync.Cond
 	b     []byte
 	ended bool
 }
 
-func (t *tail) Write(p []byte) (int, error) {
+func (t *tailBuffer) Write(p []byte) (int, error) {
 	t.mu.Lock()
 	defer t.mu.Unlock()
 	t.b = append(t.b, p...)
@@ -300,28 +300,28 @@ func (t *tail) Write(p []byte) (int, error) {
 	return len(p), nil
 }
 
-func (t *tail) end() {
+func (t *tailBuffer) markEnded() {
 	t.mu.Lock()
 	defer t.mu.Unlock()
 	t.ended = true
 	t.cond.Broadcast()
 }
 
-func (t *tail) String() string {
+func (t *tailBuffer) String() string {
 	t.mu.Lock()
 	defer t.mu.Unlock()
 	return string(t.b)
 }
 
-// stderrWait is how long to wait for the rest of standard error after standard output has ended.
+// stderrTimeout is how long to wait for the rest of standard error after standard output has ended.
 // The standard error of a script ends with a mark. If a wrapper on the host drops standard error,
 // the mark never arrives, and every script takes this much longer.
-const stderrWait = 2 * time.Second
+const stderrTimeout = 2 * time.Second
 
-// upTo waits for the mark and returns the text before it.
-func (t *tail) upTo(mark string) (string, error) {
+// awaitMark waits for the mark and returns the text before it.
+func (t *tailBuffer) awaitMark(mark string) (string, error) {
 	late := false
-	timer := time.AfterFunc(stderrWait, func() {
+	timer := time.AfterFunc(stderrTimeout, func() {
 		t.mu.Lock()
 		defer t.mu.Unlock()
 		late = true

@@ -39,7 +39,7 @@ func TestEndlessExitStatusIsRefused(t *testing.T) {
 	const most = 16 << 20
 	out := &counted{r: io.MultiReader(strings.NewReader("hello\nend "), io.LimitReader(endless{}, most))}
 	sh := &shell{out: bufio.NewReader(out)}
-	if err := sh.collect(&hostshell.Result{}, "end", 1<<20); err == nil || out.n > 1<<20 {
+	if err := sh.collectOutput(&hostshell.Result{}, "end", 1<<20); err == nil || out.n > 1<<20 {
 		t.Errorf("%d bytes were kept, %v", out.n, err)
 	}
 }
@@ -50,10 +50,10 @@ func TestLostConnectionLeavesFilesWhole(t *testing.T) {
 	content := "first 100%\nit's\\second\n\x00\xff"
 	dir := t.TempDir()
 	file := filepath.Join(dir, "file")
-	body := scriptText(hostshell.Script{Input: []byte(content), Body: hostshell.Replace})
-	text, _, _ := script(body, []string{file, "0600", "077"})
+	body := scriptText(hostshell.Script{Input: []byte(content), Body: hostshell.ReplaceScript})
+	text, _, _ := frameScript(body, []string{file, "0600", "077"})
 
-	shell := fmt.Sprintf(command, mark(), "")
+	shell := fmt.Sprintf(shellCommand, newMark(), "")
 	for _, old := range []string{"", "old", content} {
 		check := func(when, want string) {
 			t.Helper()

@@ -32,7 +32,7 @@ func silent(t *testing.T, channel func(ssh.NewChannel)) (c *fleetssh.Conn, hangU
 	}
 	t.Cleanup(func() { c.Close() })
 
-	if err := c.Confirm(t.Context(), hostkey.ByPrompt); err != nil {
+	if err := c.ConfirmHostKey(t.Context(), hostkey.ByPrompt); err != nil {
 		t.Fatal(err)
 	}
 
@@ -101,7 +101,7 @@ func TestCommandsEndIfHostStopsAnswering(t *testing.T) {
 	} {
 		for what, do := range map[string]func(context.Context, *fleetssh.Conn) error{
 			"run":    func(ctx context.Context, c *fleetssh.Conn) error { _, err := c.Run(ctx, script); return err },
-			"stream": func(ctx context.Context, c *fleetssh.Conn) error { _, err := c.Stream(ctx, script); return err },
+			"stream": func(ctx context.Context, c *fleetssh.Conn) error { _, err := c.OpenStream(ctx, script); return err },
 			"sftp":   func(ctx context.Context, c *fleetssh.Conn) error { return c.CheckSFTP(ctx) },
 			"upload": func(ctx context.Context, c *fleetssh.Conn) error {
 				_, err := c.Upload(ctx, "x", strings.NewReader("x"), 1, nil)

@@ -12,18 +12,18 @@ import (
 	"fleet.example/fleet/core/system/hostshell"
 )
 
-// Stream starts a script and returns its standard input and output as a connection. It
+// OpenStream starts a script and returns its standard input and output as a connection. It
 // is used if the server refuses channels to UNIX sockets: the script then runs a bridge
 // to the socket.
-func (c *Conn) Stream(ctx context.Context, s hostshell.Script) (net.Conn, error) {
+func (c *Conn) OpenStream(ctx context.Context, s hostshell.Script) (net.Conn, error) {
 	if err := c.checkConfirmed(); err != nil {
 		return nil, err
 	}
-	defer c.endWith(ctx)()
+	defer c.closeIfStuck(ctx)()
 
 	sh, err := c.openShell(ctx)
-	if refused := new(ssh.OpenChannelError); errors.As(err, &refused) && !c.ThroughSudo() {
-		return c.siblingStream(ctx, s, err)
+	if refused := new(ssh.OpenChannelError); errors.As(err, &refused) && !c.UsesSudo() {
+		return c.openSiblingStream(ctx, s, err)
 	}
 	if err != nil {
 		return nil, err
@@ -33,16 +33,16 @@ func (c *Conn) Stream(ctx context.Context, s hostshell.Script) (net.Conn, error)
 	stop := context.AfterFunc(ctx, sh.close)
 	defer stop()
 
-	if _, err := sh.send("(\n"+s.Body+"\n)", s.Args); err != nil {
+	if _, err := sh.startScript("(\n"+s.Body+"\n)", s.Args); err != nil {
 		sh.close()
-		return nil, c.lost(ctx, err, sh)
+		return nil, c.scriptError(ctx, err, sh)
 	}
 
-	return &stream{shell: sh, addr: streamAddr(c.Config.String())}, nil
+	return &shellConn{shell: sh, addr: streamAddr(c.Config.String())}, nil
 }
 
-// stream adapts a shell to net.Conn. Like the channels of x/crypto/ssh, it has no deadlines.
-type stream struct {
+// shellConn adapts a shell to net.Conn. Like the channels of x/crypto/ssh, it has no deadlines.
+type shellConn struct {
 	*shell
 	addr streamAddr
 }
@@ -54,30 +54,30 @@ func (a streamAddr) String() string { return string(a) }
 
 var errDeadline = errors.New("deadlines are not supported on an SSH stream")
 
-func (s *stream) Read(b []byte) (int, error)       { return s.out.Read(b) }
-func (s *stream) Write(b []byte) (int, error)      { return s.in.Write(b) }
-func (s *stream) CloseWrite() error                { return s.in.Close() }
-func (s *stream) Close() error                     { s.close(); return nil }
-func (s *stream) LocalAddr() net.Addr              { return s.addr }
-func (s *stream) RemoteAddr() net.Addr             { return s.addr }
-func (s *stream) SetDeadline(time.Time) error      { return errDeadline }
-func (s *stream) SetReadDeadline(time.Time) error  { return errDeadline }
-func (s *stream) SetWriteDeadline(time.Time) error { return errDeadline }
+func (s *shellConn) Read(b []byte) (int, error)       { return s.out.Read(b) }
+func (s *shellConn) Write(b []byte) (int, error)      { return s.in.Write(b) }
+func (s *shellConn) CloseWrite() error                { return s.in.Close() }
+func (s *shellConn) Close() error                     { s.close(); return nil }
+func (s *shellConn) LocalAddr() net.Addr              { return s.addr }
+func (s *shellConn) RemoteAddr() net.Addr             { return s.addr }
+func (s *shellConn) SetDeadline(time.Time) error      { return errDeadline }
+func (s *shellConn) SetReadDeadline(time.Time) error  { return errDeadline }
+func (s *shellConn) SetWriteDeadline(time.Time) error { return errDeadline }
 
 // maxSiblings is the maximum number of additional SSH connections that a Conn opens in siblingStream.
 const maxSiblings = 8
 
-// siblingStream opens a stream over an additional connection to the same host. It is used if the
+// openSiblingStream opens a stream over an additional connection to the same host. It is used if the
 // server refuses another session on the existing connection, either because MaxSessions is reached
 // or because the server, like tinyssh, allows only one.
-func (c *Conn) siblingStream(ctx context.Context, s hostshell.Script, refused error) (net.Conn, error) {
+func (c *Conn) openSiblingStream(ctx context.Context, s hostshell.Script, refused error) (net.Conn, error) {
 	select {
-	case c.siblings <- struct{}{}:
+	case c.siblingSlots <- struct{}{}:
 	default:
 		return nil, refused
 	}
 
-	free := sync.OnceFunc(func() { <-c.siblings })
+	free := sync.OnceFunc(func() { <-c.siblingSlots })
 	p := c.params
 	p.IgnorePins = false
 	c.notef("the SSH server of %s refused another session on this connection (MaxSessions), so fleet is opening another connection", c.Config)
@@ -93,7 +93,7 @@ func (c *Conn) siblingStream(ctx context.Context, s hostshell.Script, refused er
 		end()
 		return nil, err
 	}
-	defer other.endWith(ctx)()
+	defer other.closeIfStuck(ctx)()
 
 	sh, err := other.openShell(ctx)
 	if err != nil {
@@ -104,10 +104,10 @@ func (c *Conn) siblingStream(ctx context.Context, s hostshell.Script, refused er
 	stop := context.AfterFunc(ctx, sh.close)
 	defer stop()
 
-	if _, err := sh.send("(\n"+s.Body+"\n)", s.Args); err != nil {
+	if _, err := sh.startScript("(\n"+s.Body+"\n)", s.Args); err != nil {
 		sh.close()
 		defer end()
-		return nil, other.lost(ctx, err, sh)
+		return nil, other.scriptError(ctx, err, sh)
 	}
 
 	// Close the additional connection when the stream is closed or when this connection ends.
@@ -122,16 +122,16 @@ func (c *Conn) siblingStream(ctx context.Context, s hostshell.Script, refused er
 		}
 	})
 
-	return &siblingStream{stream: stream{shell: sh, addr: streamAddr(c.Config.String())}, gone: sync.OnceFunc(func() { close(gone) })}, nil
+	return &siblingStream{shellConn: shellConn{shell: sh, addr: streamAddr(c.Config.String())}, onClose: sync.OnceFunc(func() { close(gone) })}, nil
 }
 
 type siblingStream struct {
-	stream
-	gone func()
+	shellConn
+	onClose func()
 }
 
 func (s *siblingStream) Close() error {
-	err := s.stream.Close()
-	s.gone()
+	err := s.shellConn.Close()
+	s.onClose()
 	return err
 }

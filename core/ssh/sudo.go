@@ -42,13 +42,13 @@ type rootAccess struct {
 	gateway atomic.Pointer[ssh.Client]
 }
 
-// rootPreamble drops what sudo may have kept of the person's environment. It follows the rules of the constant "command".
+// rootPreamble drops what sudo may have kept of the person's environment. It follows the rules of shellCommand.
 const rootPreamble = `cd /; sudo_path=$PATH; export PATH=/usr/sbin:/usr/bin:/sbin:/bin; ` +
 	`unset LC_ALL TMPDIR SSH_AUTH_SOCK XDG_DATA_HOME XDG_CONFIG_HOME XDG_RUNTIME_DIR DBUS_SESSION_BUS_ADDRESS; `
 
 // writableScript prints the name of a missing tool, or else the directories on the way to $1 that another account can
 // change. It is a part of sudo's command line, which saves a round trip and a process, so it
-// follows the rules of the constant "command" too.
+// follows the rules of shellCommand too.
 const writableScript = `for t in dd find; do command -v $t >/dev/null || { echo $t; exit; }; done; ` +
 	`d=$1; set --; while [ -n "$d" ]; do if [ -e "$d" ]; then set -- "$@" "$d"; fi; d=${d%/*}; done; ` +
 	`find -H "$@" -prune "(" -perm -020 -o -perm -002 ")" -print -o -user 0 -o -print`
@@ -56,17 +56,19 @@ const writableScript = `for t in dd find; do command -v $t >/dev/null || { echo 
 // sudoCommand starts sudo with the prompt $2, and kills it at its prompt number $1, which fleet will not answer. Every gentler
 // end counts as a failed login for pam_faillock, and sudo -n mails root an alarm. The host does the killing, because
 // not every SSH server delivers signals. IFS ends the prompt's line. Only sudo keeps the input and the output, because the
-// person's other processes could open them through /proc. The command follows the rules of the constant "command".
+// person's other processes could open them through /proc. The command follows the rules of shellCommand.
 const sudoCommand = `exec sh -c 'set +efuC; n=$1; m=$2; shift 2; exec 3>&1 4<&0 </dev/null >&2; "$@" <&4 2>&1 >&3 3>&- 4<&- | ` +
 	`{ exec 3>&- 4<&-; read -r pid; while IFS= read -r l || [ -n "$l" ]; do ` +
 	`case $l in *"$m"*) n=$((n-1)); [ $n = 0 ] && kill -9 "$pid";; esac; printf "%%s\n" "$l"; done; } & exec 3>&- 4<&-; wait' sh %d %s ` +
 	`env LC_ALL=C sh -c 'echo $$ >&2; exec sudo -S -p "$0$IFS" -H -u root -- "$@"' %[2]s /bin/`
 
-// ThroughSudo reports whether BecomeRoot has succeeded.
-func (c *Conn) ThroughSudo() bool { return c.root.granted.Load() }
+// UsesSudo reports whether BecomeRoot has succeeded.
+func (c *Conn) UsesSudo() bool { return c.root.granted.Load() }
 
 // Fingerprint returns the fingerprint of the host key.
-func (c *Conn) Fingerprint() string { return ssh.FingerprintSHA256(hostkey.Plain(c.Key)) }
+func (c *Conn) Fingerprint() string {
+	return ssh.FingerprintSHA256(hostkey.UnwrapCertificate(c.HostKey))
+}
 
 // BecomeRoot makes all later work on the connection root's. It must precede all scripts, and does nothing if it has succeeded
 // before. Without a password, the error has the code wire.CodeSudoPassword if sudo wants one.
@@ -74,7 +76,7 @@ func (c *Conn) BecomeRoot(ctx context.Context, password *wire.SudoPassword) erro
 	c.root.mu.Lock()
 	defer c.root.mu.Unlock()
 
-	if err := c.checkConfirmed(); err != nil || c.ThroughSudo() {
+	if err := c.checkConfirmed(); err != nil || c.UsesSudo() {
 		return err
 	}
 	if password != nil && password.HostKey != c.Fingerprint() {
@@ -83,20 +85,20 @@ func (c *Conn) BecomeRoot(ctx context.Context, password *wire.SudoPassword) erro
 
 	ctx, cancel := context.WithTimeout(ctx, sudoTimeout)
 	defer cancel()
-	defer c.endWith(ctx)()
+	defer c.closeIfStuck(ctx)()
 
-	session, gone, err := c.session(ctx)
+	session, release, err := c.openSession(ctx)
 	if err != nil {
 		return err
 	}
 
-	sh := newShell(session, gone)
+	sh := newShell(session, release)
 	defer context.AfterFunc(ctx, sh.close)()
 
-	checked := mark()
-	check := inCommandLine(hostshell.Script{Args: []string{agentpath.RootData}, Body: writableScript}, checked)
+	checked := newMark()
+	check := inlineScript(hostshell.Script{Args: []string{agentpath.RootDataDir}, Body: writableScript}, checked)
 	if err = c.startSudo(ctx, sh, password, check); err == nil {
-		err = c.checkRootData(ctx, sh, checked)
+		err = c.checkRootDirs(ctx, sh, checked)
 	}
 	if err != nil {
 		sh.close()
@@ -110,38 +112,38 @@ func (c *Conn) BecomeRoot(ctx context.Context, password *wire.SudoPassword) erro
 
 // startSudo starts root's shell, which runs the commands "first" as soon as it is ready.
 func (c *Conn) startSudo(ctx context.Context, sh *shell, password *wire.SudoPassword, first string) error {
-	ready := mark()
-	prompts := &sudoPrompts{shell: sh, mark: mark()}
+	ready := newMark()
+	prompts := &sudoPromptWatcher{shell: sh, mark: newMark()}
 	if password != nil {
-		prompts.answers = 1
+		prompts.maxAnswers = 1
 		prompts.password.Store(password)
 		defer prompts.password.Store(nil)
 	}
 
 	sh.session.Stderr = prompts
-	err := sh.start(fmt.Sprintf(sudoCommand, prompts.answers+1, prompts.mark) + fmt.Sprintf(command, ready, rootPreamble+first))
+	err := sh.start(fmt.Sprintf(sudoCommand, prompts.maxAnswers+1, prompts.mark) + fmt.Sprintf(shellCommand, ready, rootPreamble+first))
 	if err == nil {
-		err = sh.until(ready)
+		err = sh.skipToMark(ready)
 	}
 
 	switch {
 	case err == nil:
 		sh.ready.Store(true)
 		return nil
-	case errors.Is(err, errEnded):
+	case errors.Is(err, errClosedBeforeShell):
 		sh.drainStderr(ctx)
 	}
 
 	said := strings.ReplaceAll(sh.stderr.String(), prompts.mark, "")
 	switch {
-	case saysPasswordExpired(said):
-		return c.passwordExpired(fault.Unreachable, wire.CodeSudoRefused)
+	case mentionsExpiredPassword(said):
+		return c.passwordExpiredError(fault.Unreachable, wire.CodeSudoRefused)
 	case prompts.gaveUp.Load() && password == nil:
 		return fault.New(fault.Unreachable, wire.CodeSudoPassword, "sudo at %s needs your password", c.Config)
 	case prompts.gaveUp.Load(), strings.Contains(said, "incorrect password"):
 		return fault.New(fault.Unreachable, wire.CodeSudoWrongPassword, "sudo at %s rejected the password or prompted for a second one", c.Config)
 	case ctx.Err() != nil, strings.TrimSpace(said) == "":
-		return c.noShell(ctx, err, sh)
+		return c.noShellError(ctx, err, sh)
 	}
 
 	return sudoRefusal(c.Config.String(), c.Config.User, said)
@@ -164,20 +166,20 @@ func sudoRefusal(login, user, said string) error {
 		WithHint("the host must have sudo installed and a line like this in its sudoers: %s ALL=(root) ALL", user)
 }
 
-// sudoPrompts receives sudo's standard error. It gives up at the first prompt that it cannot answer.
-type sudoPrompts struct {
-	shell    *shell
-	mark     string
-	password atomic.Pointer[wire.SudoPassword] // nil once it is sent, or not needed any more
-	answers  int                               // 1 with a password, and otherwise 0
-	gaveUp   atomic.Bool
+// sudoPromptWatcher receives sudo's standard error. It gives up at the first prompt that it cannot answer.
+type sudoPromptWatcher struct {
+	shell      *shell
+	mark       string
+	password   atomic.Pointer[wire.SudoPassword] // nil once it is sent, or not needed any more
+	maxAnswers int                               // 1 with a password, and otherwise 0
+	gaveUp     atomic.Bool
 }
 
-func (p *sudoPrompts) Write(b []byte) (int, error) {
+func (p *sudoPromptWatcher) Write(b []byte) (int, error) {
 	p.shell.stderr.Write(b)
 	switch count := strings.Count(p.shell.stderr.String(), p.mark); {
 	case count == 0 || p.shell.ready.Load():
-	case count > p.answers:
+	case count > p.maxAnswers:
 		p.gaveUp.Store(true)
 		p.shell.close()
 	default:
@@ -191,12 +193,12 @@ func (p *sudoPrompts) Write(b []byte) (int, error) {
 	return len(b), nil
 }
 
-// checkRootData keeps root from running a program that another account could have replaced. It reads the output of
+// checkRootDirs keeps root from running a program that another account could have replaced. It reads the output of
 // writableScript, up to the mark "end".
-func (c *Conn) checkRootData(ctx context.Context, sh *shell, end string) error {
-	out, err := hostshell.OutputOf(sh.result(end, 4<<10))
+func (c *Conn) checkRootDirs(ctx context.Context, sh *shell, end string) error {
+	out, err := hostshell.OutputOf(sh.readResult(end, 4<<10))
 	if err != nil {
-		return c.lost(ctx, err, sh)
+		return c.scriptError(ctx, err, sh)
 	}
 
 	switch found := lastLine(string(out)); {
@@ -231,10 +233,10 @@ func (c *Conn) StartGateway(ctx context.Context, dirs agentpath.Dirs) error {
 	defer c.root.mu.Unlock()
 
 	switch {
-	case !c.ThroughSudo():
+	case !c.UsesSudo():
 		return nil
-	case dirs.Data != agentpath.RootData:
-		return fault.New(fault.Refused, "data_unusable", "with sudo, fleet can only reach the agent in %s, not one in %q", agentpath.RootData, dirs.Data)
+	case dirs.Data != agentpath.RootDataDir:
+		return fault.New(fault.Refused, "data_unusable", "with sudo, fleet can only reach the agent in %s, not one in %q", agentpath.RootDataDir, dirs.Data)
 	case c.root.gateway.Load() != nil:
 		return nil
 	}
@@ -249,38 +251,38 @@ func (c *Conn) StartGateway(ctx context.Context, dirs agentpath.Dirs) error {
 		return err
 	}
 
-	answer, err := askForGateway(sh, dirs)
+	answer, err := runGatewayScript(sh, dirs)
 	if err == nil && answer != wire.GatewayReady {
 		c.putShell(sh)
-		return c.noGateway(answer)
+		return c.noGatewayError(answer)
 	}
 	if err == nil {
 		err = c.logInAtGateway(sh)
 	}
 	if err != nil {
 		c.client.Close() // without root's shell, the connection is useless
-		return c.lost(ctx, err, sh)
+		return c.scriptError(ctx, err, sh)
 	}
 
 	return nil
 }
 
-// askForGateway returns the first line of gatewayScript. Unless that is wire.GatewayReady, the shell is idle again.
-func askForGateway(sh *shell, dirs agentpath.Dirs) (string, error) {
-	end, err := sh.send(gatewayScript, []string{dirs.Data, dirs.Runtime})
+// runGatewayScript returns the first line of gatewayScript. Unless that is wire.GatewayReady, the shell is idle again.
+func runGatewayScript(sh *shell, dirs agentpath.Dirs) (string, error) {
+	end, err := sh.startScript(gatewayScript, []string{dirs.Data, dirs.Runtime})
 	if err != nil {
 		return "", err
 	}
 	line, err := sh.out.ReadSlice('\n')
 	answer := string(line)
 	if err == nil && answer != wire.GatewayReady {
-		_, err = sh.result(end, 0)
+		_, err = sh.readResult(end, 0)
 	}
 	return answer, err
 }
 
-func (c *Conn) noGateway(answer string) error {
-	install := hostshell.CommandLine(append([]string{"fleet", "install", "--sudo"}, c.params.Args...))
+func (c *Conn) noGatewayError(answer string) error {
+	install := hostshell.CommandLine(append([]string{"fleet", "install", "--sudo"}, c.params.TrustArgs...))
 	if answer == "old\n" {
 		return tooold.Agent(c.Config.Alias, "to be reached through sudo").WithHint("%s", install)
 	}
@@ -290,13 +292,13 @@ func (c *Conn) noGateway(answer string) error {
 func (c *Conn) logInAtGateway(sh *shell) error {
 	// The gateway has a new key each time. The outer connection has authenticated the host.
 	conf := &ssh.ClientConfig{User: "root", ClientVersion: "SSH-2.0-fleet", HostKeyCallback: ssh.InsecureIgnoreHostKey()}
-	conn, channels, requests, err := ssh.NewClientConn(&stream{shell: sh}, wire.GatewayVerb, conf)
+	conn, channels, requests, err := ssh.NewClientConn(&shellConn{shell: sh}, wire.GatewayVerb, conf)
 	if err != nil {
 		return err
 	}
 
 	c.root.gateway.Store(ssh.NewClient(conn, channels, requests))
-	sh.gone() // from now on, only the gateway's sessions count
+	sh.onClose() // from now on, only the gateway's sessions count
 	c.wg.Go(func() {
 		conn.Wait()
 		c.client.Close()
@@ -311,9 +313,9 @@ func (c *Conn) channelOpener() (*ssh.Client, error) {
 	switch gateway := c.root.gateway.Load(); {
 	case gateway != nil:
 		return gateway, nil
-	case !c.ThroughSudo():
+	case !c.UsesSudo():
 		return c.client, nil
-	case c.sessions.none():
+	case c.sessions.isEmpty():
 		return nil, fault.New(fault.Unreachable, "ssh", "the root shell on %s exited", c.Config)
 	}
 	return nil, &ssh.OpenChannelError{Reason: ssh.ResourceShortage, Message: "sudo started only one shell"}
@@ -327,18 +329,18 @@ func (a *AgentSocket) dialThroughSudo(ctx context.Context, socket string) (net.C
 	}
 	conn, err := a.conn.DialUnix(ctx, socket)
 	if _, refused := errors.AsType[*ssh.OpenChannelError](err); refused {
-		if ended := a.conn.sudoEnded(err); ended != nil {
+		if ended := a.conn.sudoEndedError(err); ended != nil {
 			return nil, ended
 		}
-		return nil, cmp.Or(a.checkSocket(ctx, socket), a.down())
+		return nil, cmp.Or(a.checkSocket(ctx, socket), a.agentDownError())
 	}
 	return conn, err
 }
 
-// sudoEnded explains why the gateway has refused a channel, if sudo is the reason. Otherwise it returns nil.
-func (c *Conn) sudoEnded(err error) error {
+// sudoEndedError explains why the gateway has refused a channel, if sudo is the reason. Otherwise it returns nil.
+func (c *Conn) sudoEndedError(err error) error {
 	refusal, refused := errors.AsType[*ssh.OpenChannelError](err)
-	if !refused || refusal.Reason != ssh.Prohibited || !c.ThroughSudo() {
+	if !refused || refusal.Reason != ssh.Prohibited || !c.UsesSudo() {
 		return nil
 	}
 	return fault.New(fault.Unreachable, wire.CodeSudoRefused, "sudo at %s no longer lets you become root", c.Config).

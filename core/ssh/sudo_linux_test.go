@@ -46,7 +46,7 @@ func TestMessagesOfSudoRSAreUnderstood(t *testing.T) {
 			}
 
 			err := conn.BecomeRoot(t.Context(), password)
-			if conn.ThroughSudo() != (c.code == "") {
+			if conn.UsesSudo() != (c.code == "") {
 				t.Fatalf("want the code %q, got %v", c.code, err)
 			}
 			if err != nil && (fault.CodeOf(err) != c.code || !strings.Contains(err.Error(), c.message)) {

@@ -21,20 +21,20 @@ import (
 // transportHost handles a transport plugin's callbacks for one connection: requests such as host key checks
 // while dialing, and status reports afterwards.
 type transportHost struct {
-	route *Route
-	proxy *proxyLogin
-	dir   string // the directory for the ssh-agent sockets
-	hops  map[string]*hop
-	list  []*hop
+	route   *Route
+	proxy   *proxyLogin
+	dir     string // the directory for the ssh-agent sockets
+	hopByID map[string]*hop
+	hops    []*hop
 
-	judging sync.Mutex // held while a key is checked, so that a person is asked about one key at a time
+	verifyMu sync.Mutex // held while a key is checked, so that a person is asked about one key at a time
 
-	mu      sync.Mutex
-	done    bool  // dialing has finished, so further requests from the plugin are refused
-	failed  error // the first error detected by fleet itself rather than by the plugin
-	lostHop *hop
-	reason  string
-	lost    chan struct{} // closed when the plugin has reported a lost connection
+	mu         sync.Mutex
+	dialDone   bool  // dialing has finished, so further requests from the plugin are refused
+	firstErr   error // the first error detected by fleet itself rather than by the plugin
+	lostHop    *hop
+	lostReason string
+	lost       chan struct{} // closed when the plugin has reported a lost connection
 }
 
 // hop is a jump host or the target. The transport plugin logs in only to jump hosts, but it can report a lost
@@ -43,12 +43,12 @@ type hop struct {
 	id   string
 	peer *Peer // nil for the target, because Conn handles that login itself
 	conf *sshconfig.Config
-	// login is sdk.Hop.Login. account identifies the jump host in Refusals, and does not depend on its pins.
-	login, account string
+	// loginID is sdk.Hop.Login. accountID identifies the jump host in a RefusalCache, and does not depend on its pins.
+	loginID, accountID string
 
-	mu       sync.Mutex
-	accepted ssh.PublicKey
-	agent    *hopagent.Server
+	mu          sync.Mutex
+	acceptedKey ssh.PublicKey
+	agent       *hopagent.Server
 }
 
 func (h *hop) String() string {
@@ -66,44 +66,44 @@ func (h *hop) refusedLogin(reason string) bool {
 	return h.peer != nil && (strings.Contains(reason, "Permission denied (") || strings.Contains(reason, sshlogin.TooMany))
 }
 
-func (h *hop) key() ssh.PublicKey {
+func (h *hop) hostKey() ssh.PublicKey {
 	h.mu.Lock()
 	defer h.mu.Unlock()
-	return h.accepted
+	return h.acceptedKey
 }
 
 func newTransportHost(r *Route) (*transportHost, error) {
-	h := &transportHost{route: r, proxy: &proxyLogin{route: r}, hops: map[string]*hop{}, lost: make(chan struct{})}
+	h := &transportHost{route: r, proxy: &proxyLogin{route: r}, hopByID: map[string]*hop{}, lost: make(chan struct{})}
 	hostKeyIDs := HostKeyIDs(r.Chain)
 	for i, c := range r.Chain.Jumps {
-		p, err := newPeer(c, hostKeyIDs[i], r.Pins, false, r.agents, r.Notef)
+		p, err := newPeer(c, hostKeyIDs[i], r.Pins, false, r.agentQueues, r.Notef)
 		if err != nil {
 			return nil, err
 		}
 
-		p.Jump, p.search = true, r.search
-		p.auth.jump = true
-		p.auth.provider = r.Chain.PKCS11Providers[c.Alias]
+		p.IsJumpHost, p.keySearch = true, r.keySearch
+		p.auth.isJumpHost = true
+		p.auth.pkcs11Provider = r.Chain.PKCS11Providers[c.Alias]
 		if len(r.Chain.Args) > i {
-			p.Args = r.Chain.Args[i]
+			p.TrustArgs = r.Chain.Args[i]
 		}
 
 		one := &hop{id: fmt.Sprintf("jump-%d", i+1), peer: p, conf: c}
-		h.list = append(h.list, one)
-		h.hops[one.id] = one
+		h.hops = append(h.hops, one)
+		h.hopByID[one.id] = one
 	}
 
-	h.hops[targetID] = &hop{id: targetID, conf: r.Chain.Target}
-	return h, h.nameLogins()
+	h.hopByID[targetID] = &hop{id: targetID, conf: r.Chain.Target}
+	return h, h.assignLoginIDs()
 }
 
 // close stops the ssh-agents that were started for the dial, and refuses further questions from the plugin.
 func (h *transportHost) close() {
 	h.mu.Lock()
-	h.done = true
+	h.dialDone = true
 	h.mu.Unlock()
 
-	for _, one := range h.list {
+	for _, one := range h.hops {
 		one.mu.Lock()
 		agent := one.agent
 		one.mu.Unlock()
@@ -116,13 +116,13 @@ func (h *transportHost) close() {
 	}
 }
 
-// jump returns the jump host with the given ID, as assigned by targetOf.
-func (h *transportHost) jump(id string) (*hop, error) {
+// jumpHost returns the jump host with the given ID, as assigned by targetOf.
+func (h *transportHost) jumpHost(id string) (*hop, error) {
 	h.mu.Lock()
 	defer h.mu.Unlock()
-	one := h.hops[id]
+	one := h.hopByID[id]
 	switch {
-	case h.done:
+	case h.dialDone:
 		return nil, fmt.Errorf("%w: the dial has already finished", sdk.ErrDenied)
 	case one == nil || one.peer == nil:
 		return nil, fmt.Errorf("%w: unknown jump host %q", sdk.ErrInvalid, id)
@@ -136,40 +136,40 @@ func (h *transportHost) Resolve(context.Context, string) (sdk.Resolved, error) {
 }
 
 func (h *transportHost) HostKeyAlgorithms(_ context.Context, id string) ([]string, error) {
-	one, err := h.jump(id)
+	one, err := h.jumpHost(id)
 	if err != nil {
 		return nil, err
 	}
 
 	// A transport asks this before it connects, also after it has waited for another connection's login.
-	if err := h.route.Refusals.at(one); err != nil {
-		return nil, h.refuse(one, err)
+	if err := h.route.Refusals.findHop(one); err != nil {
+		return nil, h.recordRefusal(one, err)
 	}
 
 	algorithms, err := one.peer.HostKeyAlgorithms()
 	if err != nil {
-		return nil, h.refuse(one, err)
+		return nil, h.recordRefusal(one, err)
 	}
 
 	return algorithms, nil
 }
 
-// refuse records why fleet rejected a hop. The person sees this error instead of the one that the transport
+// recordRefusal records why fleet rejected a hop. The person sees this error instead of the one that the transport
 // plugin returns.
-func (h *transportHost) refuse(one *hop, err error) error {
+func (h *transportHost) recordRefusal(one *hop, err error) error {
 	if f := fault.Of(err); f != nil && !strings.Contains(f.Msg, "jump host ") {
 		err = &fault.Error{Code: f.Code, Exit: f.Exit, Msg: fmt.Sprintf("jump host %s: %s", one.conf, f.Msg), Hint: f.Hint}
 	}
 	h.mu.Lock()
 	defer h.mu.Unlock()
-	if h.failed == nil {
-		h.failed = err
+	if h.firstErr == nil {
+		h.firstErr = err
 	}
 	return err
 }
 
 func (h *transportHost) VerifyHostKey(ctx context.Context, id string, wire []byte, _ string) error {
-	one, err := h.jump(id)
+	one, err := h.jumpHost(id)
 	if err != nil {
 		return err
 	}
@@ -179,33 +179,33 @@ func (h *transportHost) VerifyHostKey(ctx context.Context, id string, wire []byt
 		return fmt.Errorf("%w: malformed host key", sdk.ErrInvalid)
 	}
 
-	h.judging.Lock()
-	defer h.judging.Unlock()
+	h.verifyMu.Lock()
+	defer h.verifyMu.Unlock()
 
-	if before := one.key(); before != nil {
+	if before := one.hostKey(); before != nil {
 		if string(before.Marshal()) != string(key.Marshal()) {
-			return h.refuse(one, errors.New("the host key changed during the dial"))
+			return h.recordRefusal(one, errors.New("the host key changed during the dial"))
 		}
 		return nil
 	}
 
-	for _, nearer := range h.list {
+	for _, nearer := range h.hops {
 		if nearer == one {
 			break
 		}
-		if nearer.key() == nil {
+		if nearer.hostKey() == nil {
 			return fmt.Errorf("%w: the host key of %s must be checked first", sdk.ErrInvalid, nearer)
 		}
 	}
 
-	by, err := h.judge(ctx, one, key)
-	if h.route.JumpKey != nil {
-		h.route.JumpKey(one.peer.SeenKey(), by, err)
+	by, err := h.decideHostKey(ctx, one, key)
+	if h.route.OnJumpKey != nil {
+		h.route.OnJumpKey(one.peer.SeenKey(), by, err)
 	}
 	if err != nil {
-		err = h.refuse(one, err)
-		if h.route.search == nil && fault.Of(err).Code == "host_key_changed" {
-			h.route.Refusals.add(one, err)
+		err = h.recordRefusal(one, err)
+		if h.route.keySearch == nil && fault.Of(err).Code == "host_key_changed" {
+			h.route.Refusals.rememberHop(one, err)
 		}
 		return err
 	}
@@ -213,32 +213,32 @@ func (h *transportHost) VerifyHostKey(ctx context.Context, id string, wire []byt
 	one.mu.Lock()
 	defer one.mu.Unlock()
 
-	one.accepted = key
+	one.acceptedKey = key
 	return nil
 }
 
-// judge accepts a pinned host key, and asks Route.Decide about an unpinned one. It returns how the key was
+// decideHostKey accepts a pinned host key, and asks Route.DecideHostKey about an unpinned one. It returns how the key was
 // confirmed, or "" if the key was already pinned.
-func (h *transportHost) judge(ctx context.Context, one *hop, key ssh.PublicKey) (by string, err error) {
+func (h *transportHost) decideHostKey(ctx context.Context, one *hop, key ssh.PublicKey) (by string, err error) {
 	if err := one.peer.CheckKey(key); err != nil || one.peer.Pinned {
 		return "", err
 	}
-	if h.route.Decide == nil {
-		return "", unconfirmedKey(one.peer.SeenKey())
+	if h.route.DecideHostKey == nil {
+		return "", unconfirmedKeyError(one.peer.SeenKey())
 	}
-	if by, err = h.route.Decide(ctx, one.peer.SeenKey()); err != nil {
+	if by, err = h.route.DecideHostKey(ctx, one.peer.SeenKey()); err != nil {
 		return "", err
 	}
 
-	if h.route.Unpinned {
+	if h.route.SkipPinning {
 		return by, nil
 	}
 
-	return by, one.peer.Confirm(ctx, by)
+	return by, one.peer.ConfirmHostKey(ctx, by)
 }
 
 func (h *transportHost) AgentSocket(_ context.Context, id string) (string, error) {
-	one, err := h.jump(id)
+	one, err := h.jumpHost(id)
 	if err != nil {
 		return "", err
 	}
@@ -249,14 +249,14 @@ func (h *transportHost) AgentSocket(_ context.Context, id string) (string, error
 
 	if one.agent == nil {
 		keys := func() ([]ssh.Signer, error) {
-			signers, err := one.peer.Keys()
+			signers, err := one.peer.LoginKeys()
 			if err != nil { // the plugin only learns that there are no keys, and would report a refused login
-				return nil, h.refuse(one, err)
+				return nil, h.recordRefusal(one, err)
 			}
 			return signers, nil
 		}
-		if one.agent, err = hopagent.Listen(path, hopagent.Hop{User: one.conf.User, Keys: keys, Accepted: one.key, Bind: one.peer.auth.bindTo,
-			Refused: func(err error) { h.route.Notef("ssh-agent for %s: %v", one.conf, err) }}); err != nil {
+		if one.agent, err = hopagent.Listen(path, hopagent.Hop{User: one.conf.User, Keys: keys, AcceptedHostKey: one.hostKey, OnBind: one.peer.auth.setBinding,
+			OnRefused: func(err error) { h.route.Notef("ssh-agent for %s: %v", one.conf, err) }}); err != nil {
 			return "", err
 		}
 	}
@@ -267,7 +267,7 @@ func (h *transportHost) AgentSocket(_ context.Context, id string) (string, error
 func (h *transportHost) Progress(_ context.Context, message string) { h.route.Notef("%s", message) }
 
 func (h *transportHost) Output(_ context.Context, data []byte) {
-	h.proxy.noteOutput(string(data))
+	h.proxy.scanOutput(string(data))
 	if h.route.Output != nil {
 		h.mu.Lock()
 		defer h.mu.Unlock()
@@ -280,24 +280,24 @@ func (h *transportHost) Output(_ context.Context, data []byte) {
 func (h *transportHost) Lost(_ context.Context, id, reason string) {
 	h.mu.Lock()
 	defer h.mu.Unlock()
-	one := h.hops[id]
+	one := h.hopByID[id]
 	if one == nil || h.lostHop != nil {
 		return
 	}
-	h.lostHop, h.reason = one, reason
+	h.lostHop, h.lostReason = one, reason
 	close(h.lost)
 	if one.refusedLogin(reason) {
-		h.route.Refusals.add(one, cmp.Or(h.failed, one.peer.Refused(reason)))
+		h.route.Refusals.rememberHop(one, cmp.Or(h.firstErr, one.peer.LoginRefusedError(reason)))
 	}
 }
 
-func (h *transportHost) lostAt() error {
+func (h *transportHost) lostError() error {
 	h.mu.Lock()
 	defer h.mu.Unlock()
 	if h.lostHop == nil {
 		return nil
 	}
-	return fault.New(fault.Unreachable, "connection_lost", "lost the connection to %s: %s: %s", h.route.Chain.Target, h.lostHop, h.reason)
+	return fault.New(fault.Unreachable, "connection_lost", "lost the connection to %s: %s: %s", h.route.Chain.Target, h.lostHop, h.lostReason)
 }
 
 var _ sdk.TransportHost = (*transportHost)(nil)

@@ -27,7 +27,7 @@ func TestTransportReportAboutTargetIsShown(t *testing.T) {
 		}
 
 		h.Lost(context.Background(), targetID, reason)
-		f := fault.Of(h.explain(context.Background(), errors.New("no stream")))
+		f := fault.Of(h.explainDialError(context.Background(), errors.New("no stream")))
 		if f.Exit != fault.Unreachable || !strings.Contains(f.Msg, reason) || !strings.Contains(f.Msg, "proxy command") {
 			t.Errorf(`%s: explain: got exit %d, message %s; want exit fault.Unreachable, message containing %q and message containing "proxy command"`,
 				reason, f.Exit, f.Msg, reason)

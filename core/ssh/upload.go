@@ -17,8 +17,8 @@ import (
 // uploadTimeout is the time limit for one upload.
 const uploadTimeout = 15 * time.Minute
 
-// sftpStart is the time limit for starting the SFTP subsystem.
-const sftpStart = 10 * time.Second
+// sftpStartTimeout is the time limit for starting the SFTP subsystem.
+const sftpStartTimeout = 10 * time.Second
 
 // Upload copies "size" bytes from r to a remote file with mode 0600. If SFTP fails, it rewinds r and falls
 // back to cat. It returns the method used, "sftp" or "cat". The caller should upload to a temporary path,
@@ -30,7 +30,7 @@ func (c *Conn) Upload(ctx context.Context, path string, r io.ReadSeeker, size in
 
 	ctx, cancel := context.WithTimeout(ctx, uploadTimeout)
 	defer cancel()
-	defer c.endWith(ctx)()
+	defer c.closeIfStuck(ctx)()
 
 	err = c.uploadBySFTP(ctx, path, r, size, progress)
 	if err == nil {
@@ -46,7 +46,7 @@ func (c *Conn) Upload(ctx context.Context, path string, r io.ReadSeeker, size in
 	default:
 	}
 
-	if none := new(noSFTP); errors.As(err, &none) {
+	if none := new(noSFTPError); errors.As(err, &none) {
 		c.notef("no sftp at %s (%v), using cat", c.Config, err)
 	} else {
 		c.notef("sftp upload to %s failed (%v), trying cat", c.Config, err)
@@ -68,9 +68,9 @@ func (c *Conn) uploadBySFTP(ctx context.Context, path string, r io.ReadSeeker, s
 		return c.uploadParallel(ctx, w, path, r.(io.ReaderAt), size, progress)
 	}
 
-	client, err := c.sftp(ctx, w.depth)
+	client, err := c.openSFTP(ctx, w.depth)
 	if err != nil {
-		return &noSFTP{err}
+		return &noSFTPError{err}
 	}
 	defer c.closeClients([]*sftp.Client{client}, true)
 
@@ -79,25 +79,25 @@ func (c *Conn) uploadBySFTP(ctx context.Context, path string, r io.ReadSeeker, s
 	return uploadSFTP(client, path, r, size, progress)
 }
 
-// sftp starts a client that sends up to "depth" packets per file before it waits for an answer.
-func (c *Conn) sftp(ctx context.Context, depth int) (*sftp.Client, error) {
+// openSFTP starts a client that sends up to "depth" packets per file before it waits for an answer.
+func (c *Conn) openSFTP(ctx context.Context, depth int) (*sftp.Client, error) {
 	type result struct {
 		client *sftp.Client
 		err    error
 	}
 
-	ctx, cancel := context.WithTimeout(ctx, sftpStart)
+	ctx, cancel := context.WithTimeout(ctx, sftpStartTimeout)
 	defer cancel()
-	defer c.endWith(ctx)()
+	defer c.closeIfStuck(ctx)()
 
-	session, gone, err := c.session(ctx)
+	session, release, err := c.openSession(ctx)
 	if err != nil {
 		return nil, err
 	}
 
 	in, err1 := session.StdinPipe()
 	out, err2 := session.StdoutPipe()
-	end := func() { session.Close(); gone() }
+	end := func() { session.Close(); release() }
 	if err := errors.Join(err1, err2); err != nil {
 		end()
 		return nil, err
@@ -151,22 +151,22 @@ func uploadSFTP(client *sftp.Client, path string, r io.Reader, size int64, progr
 	if err := f.Chmod(0o600); err != nil {
 		return err
 	}
-	return (&sized{r: r, left: size, progress: progress}).into(f)
+	return (&sizedReader{r: r, remaining: size, progress: progress}).copyTo(f)
 }
 
-// sized is a reader whose method Size tells the SFTP client the length of the data.
+// sizedReader is a reader whose method Size tells the SFTP client the length of the data.
 // Without the length, the client sends one packet at a time.
-type sized struct {
-	r        io.Reader
-	left     int64
-	sent     int64
-	progress func(int64)
+type sizedReader struct {
+	r         io.Reader
+	remaining int64
+	sent      int64
+	progress  func(int64)
 }
 
-func (s *sized) Size() int64 { return s.left + s.sent }
+func (s *sizedReader) Size() int64 { return s.remaining + s.sent }
 
-// into writes all data to the file f.
-func (s *sized) into(f *sftp.File) error {
+// copyTo writes all data to the file f.
+func (s *sizedReader) copyTo(f *sftp.File) error {
 	n, err := f.ReadFrom(s)
 	if err == nil && n != s.Size() {
 		err = fmt.Errorf("%d of %d bytes were sent", n, s.Size())
@@ -174,16 +174,16 @@ func (s *sized) into(f *sftp.File) error {
 	return err
 }
 
-func (s *sized) Read(p []byte) (int, error) {
-	if s.left == 0 {
+func (s *sizedReader) Read(p []byte) (int, error) {
+	if s.remaining == 0 {
 		return 0, io.EOF
 	}
-	if int64(len(p)) > s.left {
-		p = p[:s.left]
+	if int64(len(p)) > s.remaining {
+		p = p[:s.remaining]
 	}
 
 	n, err := s.r.Read(p)
-	s.left -= int64(n)
+	s.remaining -= int64(n)
 	s.sent += int64(n)
 	if s.progress != nil {
 		s.progress(s.sent)
@@ -204,14 +204,14 @@ fi
 rm -f "$1"
 exit 1`,
 		Args:  []string{path, fmt.Sprint(size)},
-		Stdin: &sized{r: r, left: size, progress: progress}, StdinSize: size,
+		Stdin: &sizedReader{r: r, remaining: size, progress: progress}, StdinSize: size,
 		Timeout: uploadTimeout,
 	})
 	if err != nil {
 		return err
 	}
 
-	if res.Exit != 0 {
+	if res.ExitCode != 0 {
 		return fault.New(fault.Failure, "upload", "cannot write %s on %s: %w", path, c.Config, res.Err())
 	}
 
@@ -221,7 +221,7 @@ exit 1`,
 // CheckSFTP returns an error if the host has no usable SFTP subsystem. It transfers nothing, so it
 // can be called before the host key is confirmed.
 func (c *Conn) CheckSFTP(ctx context.Context) error {
-	client, err := c.sftp(ctx, near.depth)
+	client, err := c.openSFTP(ctx, nearPlan.depth)
 	if err != nil {
 		return err
 	}

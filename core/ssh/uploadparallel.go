@@ -26,40 +26,40 @@ type uploadPlan struct {
 }
 
 var (
-	near = uploadPlan{1, 16}
-	away = uploadPlan{4, 16}
-	far  = uploadPlan{8, 32}
+	nearPlan = uploadPlan{1, 16}
+	midPlan  = uploadPlan{4, 16}
+	farPlan  = uploadPlan{8, 32}
 )
 
 const (
-	awayFrom = 10 * time.Millisecond // the minimum round-trip time for the "away" plan
-	farFrom  = 40 * time.Millisecond
-	// minPart is the smallest part of a file that gets its own channel, in bytes.
-	minPart = 1 << 20
+	midPlanMinRTT = 10 * time.Millisecond // the minimum round-trip time for midPlan
+	farPlanMinRTT = 40 * time.Millisecond
+	// minPartSize is the smallest part of a file that gets its own channel, in bytes.
+	minPartSize = 1 << 20
 )
 
-// UploadBlock is the unit in which a caller can resume an upload, in bytes. Each part of a file begins at a multiple
+// UploadBlockSize is the unit in which a caller can resume an upload, in bytes. Each part of a file begins at a multiple
 // of it, so an interrupted part leaves only its last block incomplete.
-const UploadBlock = 256 << 10
+const UploadBlockSize = 256 << 10
 
 // planUpload chooses the plan for a file of the given size.
 func (c *Conn) planUpload(r io.Reader, size int64) uploadPlan {
-	w := near
-	if _, ok := r.(io.ReaderAt); ok && c.rtt >= farFrom {
-		w = far
-	} else if ok && c.rtt >= awayFrom {
-		w = away
+	w := nearPlan
+	if _, ok := r.(io.ReaderAt); ok && c.rtt >= farPlanMinRTT {
+		w = farPlan
+	} else if ok && c.rtt >= midPlanMinRTT {
+		w = midPlan
 	}
-	w.channels = max(1, min(w.channels, int(size/minPart)))
+	w.channels = max(1, min(w.channels, int(size/minPartSize)))
 	return w
 }
 
 // uploadParallel splits a file into parts and writes them to the same remote file, one channel per part. If
 // the server refuses some channels, the remaining parts are sent afterwards over a channel that did open.
 func (c *Conn) uploadParallel(ctx context.Context, w uploadPlan, path string, r io.ReaderAt, size int64, progress func(int64)) (err error) {
-	tell := shared(progress)
-	blocks := (size + UploadBlock - 1) / UploadBlock
-	start := func(part int) int64 { return min(size, blocks*int64(part)/int64(w.channels)*UploadBlock) }
+	tell := sumProgress(progress)
+	blocks := (size + UploadBlockSize - 1) / UploadBlockSize
+	start := func(part int) int64 { return min(size, blocks*int64(part)/int64(w.channels)*UploadBlockSize) }
 
 	clients, refused := make([]*sftp.Client, w.channels), make([]error, w.channels)
 	defer func() { c.closeClients(clients, err != nil) }()
@@ -82,24 +82,24 @@ func (c *Conn) uploadParallel(ctx context.Context, w uploadPlan, path string, r 
 		}
 
 		length := start(i+1) - from
-		return (&sized{r: io.NewSectionReader(r, from, length), left: length, progress: tell()}).into(f)
+		return (&sizedReader{r: io.NewSectionReader(r, from, length), remaining: length, progress: tell()}).copyTo(f)
 	}
 
 	g, gctx := errgroup.WithContext(ctx)
 	var made sync.Once
 	for i := range w.channels {
 		g.Go(func() error {
-			cl, err := c.sftp(gctx, w.depth)
+			cl, err := c.openSFTP(gctx, w.depth)
 			if err != nil {
 				refused[i] = err
 				return nil
 			}
 
 			clients[i] = cl
-			// attributes() opens the file a second time, so that it can run in parallel with send(). An sftp.File
+			// setModeAndSize() opens the file a second time, so that it can run in parallel with the writes. An sftp.File
 			// handles only one request at a time.
 			made.Do(func() {
-				g.Go(func() error { return attributes(cl, path, size) })
+				g.Go(func() error { return setModeAndSize(cl, path, size) })
 			})
 			return send(gctx, cl, i)
 		})
@@ -111,7 +111,7 @@ func (c *Conn) uploadParallel(ctx context.Context, w uploadPlan, path string, r 
 
 	one := slices.IndexFunc(clients, func(cl *sftp.Client) bool { return cl != nil })
 	if one < 0 {
-		return &noSFTP{errors.Join(refused...)}
+		return &noSFTPError{errors.Join(refused...)}
 	}
 
 	for i, err := range refused {
@@ -126,8 +126,8 @@ func (c *Conn) uploadParallel(ctx context.Context, w uploadPlan, path string, r 
 	return nil
 }
 
-// lastWrites is how long to wait for the host to finish its pending writes.
-const lastWrites = 5 * time.Second
+// pendingWritesTimeout is how long to wait for the host to finish its pending writes.
+const pendingWritesTimeout = 5 * time.Second
 
 // closeClients closes the SFTP clients, by default in the background to save a round trip. Set "wait" if the
 // upload will be retried, so that writes still in flight cannot overwrite the new content.
@@ -155,13 +155,13 @@ func (c *Conn) closeClients(clients []*sftp.Client, wait bool) {
 
 	select {
 	case <-over:
-	case <-time.After(lastWrites):
+	case <-time.After(pendingWritesTimeout):
 	}
 }
 
-// attributes sets the mode of the file to 0600, and sets its size. It creates the file if
+// setModeAndSize sets the mode of the file to 0600, and sets its size. It creates the file if
 // necessary.
-func attributes(cl *sftp.Client, path string, size int64) error {
+func setModeAndSize(cl *sftp.Client, path string, size int64) error {
 	f, err := cl.OpenFile(path, os.O_WRONLY|os.O_CREATE)
 	if err != nil {
 		return err
@@ -169,14 +169,14 @@ func attributes(cl *sftp.Client, path string, size int64) error {
 	return errors.Join(f.Chmod(0o600), f.Truncate(size), f.Close())
 }
 
-// noSFTP means that no SFTP channel could be opened, so nothing was sent.
-type noSFTP struct{ err error }
+// noSFTPError means that no SFTP channel could be opened, so nothing was sent.
+type noSFTPError struct{ err error }
 
-func (e *noSFTP) Error() string { return e.err.Error() }
+func (e *noSFTPError) Error() string { return e.err.Error() }
 
-// shared adds up the progress of several senders. The returned function creates the
+// sumProgress adds up the progress of several senders. The returned function creates the
 // progress function for one sender.
-func shared(progress func(int64)) func() func(int64) {
+func sumProgress(progress func(int64)) func() func(int64) {
 	var mu sync.Mutex
 	var total int64
 	return func() func(int64) {
@@ -198,20 +198,20 @@ func shared(progress func(int64)) func() func(int64) {
 type rttConn struct {
 	net.Conn
 	mu      sync.Mutex
-	sent    time.Time // zero if nothing was sent since the last answer
-	answers []time.Duration
+	sentAt  time.Time // zero if nothing was sent since the last answer
+	samples []time.Duration
 	done    bool
 }
 
-// enough is the maximum number of round trips that are measured.
-const enough = 32
+// maxRTTSamples is the maximum number of round trips that are measured.
+const maxRTTSamples = 32
 
 func (p *rttConn) Write(b []byte) (int, error) {
 	n, err := p.Conn.Write(b)
 	p.mu.Lock()
 	defer p.mu.Unlock()
-	if !p.done && p.sent.IsZero() {
-		p.sent = time.Now()
+	if !p.done && p.sentAt.IsZero() {
+		p.sentAt = time.Now()
 	}
 	return n, err
 }
@@ -220,9 +220,9 @@ func (p *rttConn) Read(b []byte) (int, error) {
 	n, err := p.Conn.Read(b)
 	p.mu.Lock()
 	defer p.mu.Unlock()
-	if !p.done && n > 0 && !p.sent.IsZero() && len(p.answers) < enough {
-		p.answers = append(p.answers, time.Since(p.sent))
-		p.sent = time.Time{}
+	if !p.done && n > 0 && !p.sentAt.IsZero() && len(p.samples) < maxRTTSamples {
+		p.samples = append(p.samples, time.Since(p.sentAt))
+		p.sentAt = time.Time{}
 	}
 	return n, err
 }
@@ -232,9 +232,9 @@ func (p *rttConn) roundTrip() time.Duration {
 	p.mu.Lock()
 	defer p.mu.Unlock()
 	p.done = true
-	if len(p.answers) == 0 {
+	if len(p.samples) == 0 {
 		return 0
 	}
-	slices.Sort(p.answers)
-	return p.answers[len(p.answers)/2]
+	slices.Sort(p.samples)
+	return p.samples[len(p.samples)/2]
 }

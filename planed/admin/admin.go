@@ -179,7 +179,7 @@ func (c *checked) Accept() (net.Conn, error) {
 		if err != nil {
 			return nil, err
 		}
-		if socket.OwnPeer(conn.(*net.UnixConn)) {
+		if socket.IsTrustedPeer(conn.(*net.UnixConn)) {
 			return conn, nil
 		}
 		conn.Close()
@@ -303,7 +303,7 @@ func Dial(dir, name string) (*Client, error) {
 
 	conn, err := dial(context.Background())
 	if err != nil {
-		if errors.Is(err, os.ErrPermission) || errors.Is(err, socket.ErrForeign) {
+		if errors.Is(err, os.ErrPermission) || errors.Is(err, socket.ErrForeignOwner) {
 			return nil, fmt.Errorf("cannot open the admin socket: %w", err)
 		}
 		return nil, fmt.Errorf("%w (%w)", ErrNotRunning, err)
@@ -331,7 +331,7 @@ func checkServer(conn *net.UnixConn, dir string) error {
 			uids = append(uids, int(sys.Uid))
 		}
 	}
-	return socket.CheckServer(conn, uids...)
+	return socket.CheckServerUID(conn, uids...)
 }
 
 func (c *Client) do(ctx context.Context, method, path string, body io.Reader) (*http.Response, error) {

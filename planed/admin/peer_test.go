@@ -17,7 +17,7 @@ func TestPlaneOfAnotherAccountIsNotAsked(t *testing.T) {
 	}
 	defer os.RemoveAll(dir)
 	foreign.Listen(t, filepath.Join(dir, "s"))
-	if _, err := Dial(dir, "s"); !errors.Is(err, socket.ErrForeign) {
+	if _, err := Dial(dir, "s"); !errors.Is(err, socket.ErrForeignOwner) {
 		t.Errorf(`Dial(dir, "s"): got %v, want socket.ErrForeign`, err)
 	}
 }

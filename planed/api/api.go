@@ -356,7 +356,7 @@ func bearer(r *http.Request) (secret.Text, bool) {
 	if len(h[0]) <= len(scheme) || len(h[0]) > 512 || !strings.EqualFold(h[0][:len(scheme)], scheme) {
 		return secret.Text{}, false
 	}
-	return secret.Of(h[0][len(scheme):]), true
+	return secret.FromString(h[0][len(scheme):]), true
 }
 
 // decodeStrict decodes a person's request. An unknown field is an error, because

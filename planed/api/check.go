@@ -23,7 +23,7 @@ import (
 func machineBearer(r *http.Request) (id string, presented secret.Digest) {
 	token, _ := bearer(r)
 	id, s, _ := strings.Cut(token.Reveal(), ".")
-	return id, secret.Of(s).Digest()
+	return id, secret.FromString(s).Digest()
 }
 
 // caller identifies the machine that sent the request. If the connection was opened

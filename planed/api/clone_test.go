@@ -25,7 +25,7 @@ func TestCloneGetsNoOrdersAfterThreeAlternations(t *testing.T) { // R28
 		}
 
 		answer[wire.OrderRecord](w, "owner", "POST", wire.PathOrders, wire.OrderSubmission{
-			Machine: w.id, ID: "job", Content: secret.Of("job").Digest().Hex(),
+			Machine: w.id, ID: "job", Content: secret.FromString("job").Digest().Hex(),
 			Sealed: sealedPrefix, ExpiresAt: wire.Time{Time: w.clock.Now().Add(time.Hour)},
 		})
 

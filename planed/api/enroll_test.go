@@ -81,7 +81,7 @@ func (w *world) deadCodes() map[string]waiting {
 func TestAllInvalidCodesGetSameAnswer(t *testing.T) { // R7
 	w := newWorld(t, machine.Policy{Interval: 30 * time.Second})
 	dead := w.deadCodes()
-	dead["no code at all"] = waiting{code: "hello", poll: secret.Of("hello")}
+	dead["no code at all"] = waiting{code: "hello", poll: secret.FromString("hello")}
 
 	seen := func(rec *httptest.ResponseRecorder) string {
 		var b strings.Builder
@@ -126,7 +126,7 @@ func TestAllInvalidCodesTakeSameTime(t *testing.T) { // R7
 	for i := range 60 {
 		if i%(enroll.MaxWrong/len(dead)) == 0 {
 			w.clock.Advance(enroll.Window)
-			must(t, w.store.Logout(t.Context(), secret.Of(w.creds["member"]).Digest(), w.clock.Now()))
+			must(t, w.store.Logout(t.Context(), secret.FromString(w.creds["member"]).Digest(), w.clock.Now()))
 			w.loginAs("member")
 		}
 

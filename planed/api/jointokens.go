@@ -21,7 +21,7 @@ func (a *API) opensForJoining(rt *Route, c *call, value string) (bool, error) {
 		return false, nil
 	}
 
-	admitted, err := a.Store.JoinToken(c.ctx(), secret.Of(value).Digest(), a.Now())
+	admitted, err := a.Store.JoinToken(c.ctx(), secret.FromString(value).Digest(), a.Now())
 	if errors.Is(err, store.ErrNotFound) {
 		return false, nil
 	}

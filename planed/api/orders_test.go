@@ -19,7 +19,7 @@ import (
 )
 
 func submission(machine, id string, expires time.Time) *wire.OrderSubmission {
-	return &wire.OrderSubmission{Machine: machine, ID: id, Content: secret.Of(id).Digest().Hex(), ExpiresAt: wire.Time{Time: expires},
+	return &wire.OrderSubmission{Machine: machine, ID: id, Content: secret.FromString(id).Digest().Hex(), ExpiresAt: wire.Time{Time: expires},
 		Sealed: append(append([]byte{}, sealedPrefix...), id...)}
 }
 
@@ -63,7 +63,7 @@ func TestOrderTravelsToMachineAndBack(t *testing.T) { // R36, R38, R39
 	}
 
 	other := *sub
-	other.Content = secret.Of("other").Digest().Hex()
+	other.Content = secret.FromString("other").Digest().Hex()
 	if code := w.as("member", "POST", wire.PathOrders, other, nil); code != http.StatusConflict {
 		t.Errorf("another order with the same ID: %d", code)
 	}

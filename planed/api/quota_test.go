@@ -154,7 +154,7 @@ func spend(t *testing.T, q *quota, key, person string) {
 
 func TestSessionWithoutCreditCanOnlyRead(t *testing.T) {
 	w := newWorld(t, machine.Policy{Interval: 30 * time.Second})
-	w.api.quota.full = map[string]time.Time{accounts(secret.Of(w.creds["member"]).Digest(), store.Principal{})[0].name: w.clock.Now().Add(24 * time.Hour)}
+	w.api.quota.full = map[string]time.Time{accounts(secret.FromString(w.creds["member"]).Digest(), store.Principal{})[0].name: w.clock.Now().Add(24 * time.Hour)}
 	old := w.creds["member"]
 	path := wire.PathMachines + "/" + w.mine
 	rename := func(who string) int {

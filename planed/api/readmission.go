@@ -30,7 +30,7 @@ func (a *API) enrollAgain(c *call) error {
 
 	now := a.Now()
 	unknown := secret.New("").Digest() // no code and no poll secret finds the request
-	r := enroll.Request{Installation: secret.Of(string(whole)).Digest(), Poll: unknown, Readmission: &req,
+	r := enroll.Request{Installation: secret.FromString(string(whole)).Digest(), Poll: unknown, Readmission: &req,
 		At: now, ExpiresAt: now.Add(wire.ReadmissionLifetime)} // with an earlier expiry, a flood could hide its traces
 	if a.hasGateToken(c) { // all other callers count as one network, so a flood from them evicts their own requests first
 		r.From = a.failures.Network(c.r.RemoteAddr)

@@ -17,7 +17,7 @@ import (
 
 func (w *world) askAgain(id string, credential secret.Text, change func(*wire.Readmission)) *httptest.ResponseRecorder {
 	req := wire.Readmission{FormerIdentity: wire.FormerIdentity{Machine: id, Generation: 2}, CredentialDigest: credential.Digest().Hex(),
-		InstallationDigest: secret.Of("disk").Digest().Hex(), ExpiresAt: wire.ReadmissionExpiry(w.clock.Now()), Signature: make([]byte, ed25519.SignatureSize)}
+		InstallationDigest: secret.FromString("disk").Digest().Hex(), ExpiresAt: wire.ReadmissionExpiry(w.clock.Now()), Signature: make([]byte, ed25519.SignatureSize)}
 	if change != nil {
 		change(&req)
 	}

@@ -87,7 +87,7 @@ func BenchmarkReleaseReport(b *testing.B) {
 			return bolt.Open(filepath.Join(b.TempDir(), "plane.db"), bolt.Options{Create: true, Now: clock})
 		},
 		"postgres": func(b *testing.B) (storetest.Importer, error) {
-			return postgres.Open(b.Context(), secret.Of(pgtest.NewDatabase(b).DSN()), postgres.Options{Create: true, Now: clock})
+			return postgres.Open(b.Context(), secret.FromString(pgtest.NewDatabase(b).DSN()), postgres.Options{Create: true, Now: clock})
 		},
 	}
 

@@ -57,7 +57,7 @@ func (a *API) claimRestore(c *call, req wire.RestoreClaim) error {
 		return err
 	}
 
-	state, err := a.Restored.Claim(secret.Of(req.Invite), public)
+	state, err := a.Restored.Claim(secret.FromString(req.Invite), public)
 	if errors.Is(err, restoremark.ErrSecret) {
 		return a.refuseLogin(c, &refusal{http.StatusForbidden, wire.ErrorDetail{Code: wire.CodeForbidden, Message: err.Error()}}, key.Fingerprint)
 	}

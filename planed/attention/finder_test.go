@@ -53,7 +53,7 @@ func TestOnlyUnexcusedMachinesNeedAttention(t *testing.T) {
 		{"skewed", "", warned("clock_skew"), now},
 		{"full", "", storetest.Running("disk_floor"), now},
 	} {
-		key := secret.Of(m.name).Digest()
+		key := secret.FromString(m.name).Digest()
 		admission := machine.Admission{By: storetest.Owner, Name: m.name, Installation: secret.New("").Digest(), Credential: key}
 		if m.silence != "" {
 			admission.Labels = map[string]string{naming.SilenceLabel: m.silence}

@@ -65,7 +65,7 @@ func (w *Writer) add(name string, size int64, content io.Reader) error {
 
 // AddPart writes the files of a tar archive below a directory, which they cannot leave.
 func (w *Writer) AddPart(dir string, part io.Reader) error {
-	return tarfiles.Each(part, func(name string, size int64, content io.Reader) error { return w.add(dir+"/"+name, size, content) })
+	return tarfiles.Walk(part, func(name string, size int64, content io.Reader) error { return w.add(dir+"/"+name, size, content) })
 }
 
 // Finish ends the backup. sign() returns the result of Sign.
@@ -150,17 +150,17 @@ func (a *Archive) verify() (pin string, err error) {
 }
 
 // Each visits all files.
-func (a *Archive) Each(visit tarfiles.Visit) error {
+func (a *Archive) Each(visit tarfiles.VisitFunc) error {
 	const gzipMagic = "\x1f\x8b" // RFC 1952; a tar archive begins with a file's name
 	plain := io.NewSectionReader(a.plain, 0, a.size)
 	if !beginsWith(plain, gzipMagic) {
-		return tarfiles.Each(plain, visit)
+		return tarfiles.Walk(plain, visit)
 	}
 	archive, err := gzip.NewReader(bufio.NewReaderSize(plain, 64<<10))
 	if err != nil {
 		return err
 	}
-	return tarfiles.Each(archive, visit)
+	return tarfiles.Walk(archive, visit)
 }
 
 // Read returns one file of at most "limit" bytes.

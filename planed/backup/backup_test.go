@@ -99,7 +99,7 @@ func TestOpenAcceptsOnlyWhatThePlaneHasSigned(t *testing.T) {
 	ourRoot := base64.StdEncoding.AppendEncode(nil, ours.Root.Raw)
 	var borrowed bytes.Buffer // another plane's signature, with our root
 	w := tar.NewWriter(&borrowed)
-	must(0, tarfiles.Each(bytes.NewReader(plainBackup(t, other, key)), func(name string, _ int64, content io.Reader) error {
+	must(0, tarfiles.Walk(bytes.NewReader(plainBackup(t, other, key)), func(name string, _ int64, content io.Reader) error {
 		text := bytes.ReplaceAll(must(io.ReadAll(content)), base64.StdEncoding.AppendEncode(nil, other.Root.Raw), ourRoot)
 		return tarfiles.Add(w, name, int64(len(text)), bytes.NewReader(text))
 	}))

@@ -30,7 +30,7 @@ func auditCommand() *command.Command {
 		Name: "audit", Summary: "export the audit log and remove old entries",
 		Sub: []*command.Command{
 			{
-				Name: "export", Args: "FILE", Summary: "write all entries of the audit log to FILE", Min: 1, Max: 1,
+				Name: "export", ArgsUsage: "FILE", Summary: "write all entries of the audit log to FILE", MinArgs: 1, MaxArgs: 1,
 				Help: "FILE must not exist yet. It is created with mode 0600 and contains one JSON entry per line, like\n" +
 					"the file written by serve --audit-sink. The hash chain is verified. If the store is damaged,\n" +
 					"the newest entries that form a valid chain are exported.",
@@ -81,7 +81,7 @@ func showExport(c *command.Call, export func(io.Writer) error) error {
 		return err
 	})
 
-	return c.Show(x, err, func() error {
+	return c.PrintResult(x, err, func() error {
 		_, err := c.Stdout.Printf("wrote the audit entries %d to %d to %s\n", x.First, x.Head.Seq, x.File)
 		return err
 	})
@@ -117,7 +117,7 @@ func pruneAudit(ctx context.Context, c *command.Call, opts pruneOptions) error {
 		}
 
 		r, err := m.PruneAudit(ctx, copied.First, copied.Last)
-		return c.Show(r, err, func() error {
+		return c.PrintResult(r, err, func() error {
 			if r.Removed == 0 {
 				_, err := c.Stdout.Println("there is nothing to remove")
 				return err

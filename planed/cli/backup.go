@@ -21,7 +21,7 @@ import (
 func backupCommand() *command.Command {
 	var whole bool
 	return &command.Command{
-		Name: "backup", Args: "FILE|--server [FILE]", Summary: "back up the store to FILE, or the whole server", Max: 1,
+		Name: "backup", ArgsUsage: "FILE|--server [FILE]", Summary: "back up the store to FILE, or the whole server", MaxArgs: 1,
 		Help: `With --server, run as root, this makes the same backup that planed setup schedules every night:
 it writes one encrypted file for planed setup --restore and prints its path. With FILE, it writes
 that file instead, and leaves the nightly backups alone.

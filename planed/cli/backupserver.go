@@ -69,7 +69,7 @@ func savePartCommand() *command.Command {
 
 func signBackupCommand() *command.Command {
 	return &command.Command{
-		Name: "sign-backup", Args: "DIGEST", Summary: "print the signature of a server's backup", Hidden: true, Min: 1, Max: 1,
+		Name: "sign-backup", ArgsUsage: "DIGEST", Summary: "print the signature of a server's backup", Hidden: true, MinArgs: 1, MaxArgs: 1,
 		Flags: command.Flags{dataFlag()},
 		Run:   runSignBackup,
 	}
@@ -99,7 +99,7 @@ func restorePartCommand() *command.Command {
 	var replay bool
 	o := restore.PlaneOptions{Now: time.Now}
 	return &command.Command{
-		Name: "restore-part", Args: "[DIGEST]", Summary: "read the plane's part of a server's backup", Hidden: true, Max: 1,
+		Name: "restore-part", ArgsUsage: "[DIGEST]", Summary: "read the plane's part of a server's backup", Hidden: true, MaxArgs: 1,
 		Flags: command.Flags{requiredDataFlag(), databaseLostFlag(&o.DatabaseLost),
 			command.Bool(&replay, "replay-audit", "read a copy of the audit log from file descriptor 3")},
 		Run: func(ctx context.Context, c *command.Call) error { return runRestorePart(ctx, c, o, replay) },

@@ -22,7 +22,7 @@ func checkDamaged(c *command.Call, damage *store.DamagedError) error {
 	}
 
 	if c.WantsJSON() {
-		if err := c.Print(admin.Report{Schema: admin.SchemaReport, Problems: []string{damage.Error()}}); err != nil {
+		if err := c.PrintJSON(admin.Report{Schema: admin.SchemaReport, Problems: []string{damage.Error()}}); err != nil {
 			return err
 		}
 	}

@@ -154,7 +154,7 @@ func (p *plane) session(t *testing.T, key ssh.Signer) secret.Text {
 	if err != nil {
 		t.Fatal(err)
 	}
-	return secret.Of(a.Token)
+	return secret.FromString(a.Token)
 }
 
 // personPost sends a person's request with exactly this body.

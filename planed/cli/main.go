@@ -23,13 +23,13 @@ import (
 // Main runs planed and returns its exit code.
 func Main(args []string, io command.IO, version string) int {
 	app := App(version)
-	app.Config = func() (map[string]string, error) { return loadSettings(io.Getenv, serveCommand(version).Flags.Names()) }
+	app.LoadConfig = func() (map[string]string, error) { return loadSettings(io.Getenv, serveCommand(version).Flags.Names()) }
 	keepOwner(app.Commands)
 	whole := func() *command.App { return app }
 	app.Commands = append(app.Commands, command.ManualCommand(whole, "8"), command.CompleteCommand(whole, command.Completer{}))
 	exit := app.Main(args, io)
 	if exit == fault.Interrupted {
-		interrupt.StopScript(syscall.SIGINT) // a shell stops only if it received that signal too
+		interrupt.StopParentScript(syscall.SIGINT) // a shell stops only if it received that signal too
 	}
 	return exit
 }
@@ -70,7 +70,7 @@ func App(version string) *command.App {
 				Name: "version", Summary: "print the version", Flags: command.JSONFlags(false),
 				Run: func(_ context.Context, c *command.Call) error {
 					if c.WantsJSON() {
-						return c.Print(wire.Version{Schema: wire.SchemaVersion, Version: version, Features: wire.PlaneFeatures})
+						return c.PrintJSON(wire.Version{Schema: wire.SchemaVersion, Version: version, Features: wire.PlaneFeatures})
 					}
 					_, err := c.Stdout.Printf("planed %s\n", version)
 					return err

@@ -74,7 +74,7 @@ func statusCommand() *command.Command {
 				c.Notef("planed: warning: %s\n%s", closed, command.Paragraph{Text: wire.RestoredHint})
 			}
 
-			return c.Show(s, err, func() error { return printStatus(c.Stdout, s) })
+			return c.PrintResult(s, err, func() error { return printStatus(c.Stdout, s) })
 		},
 	}
 }
@@ -173,7 +173,7 @@ func checkCommand() *command.Command {
 				}
 
 				if c.WantsJSON() {
-					if err := c.Print(r); err != nil {
+					if err := c.PrintJSON(r); err != nil {
 						return err
 					}
 				} else {
@@ -245,7 +245,7 @@ type restoreOptions struct {
 func restoreCommand() *command.Command {
 	var opts restoreOptions
 	return &command.Command{
-		Name: "restore", Args: "FILE", Summary: "replace the plane's store with a backup", Min: 1, Max: 1, Positional: []*string{&opts.file},
+		Name: "restore", ArgsUsage: "FILE", Summary: "replace the plane's store with a backup", MinArgs: 1, MaxArgs: 1, Positional: []*string{&opts.file},
 		Help: `Stop the plane first. Before anything changes, FILE is verified, as is FILE.sha256 if it
 exists. All sessions and invitations become invalid, and machines waiting for approval
 must request it again.
@@ -292,7 +292,7 @@ store to a new database with planed migrate.`,
 			}
 
 			r, err := restore.Run(ctx, o)
-			return c.Show(r, err, func() error { return printRestored(c.Stdout, r) })
+			return c.PrintResult(r, err, func() error { return printRestored(c.Stdout, r) })
 		},
 	}
 }
@@ -430,7 +430,7 @@ func recoverCommand() *command.Command {
 						WithHint("restart planed, and run this command again")
 				}
 
-				return c.Show(r, err, func() error {
+				return c.PrintResult(r, err, func() error {
 					c.Stdout.Println(r.InviteFile)
 					c.Notef("Log in: fleet login %s --ca-pin %s --invite-file %s", command.Quote(p.URL), p.CAPin, command.Quote(r.InviteFile))
 					c.Notef("%s", otherPinNote)

@@ -83,7 +83,7 @@ func runMigrate(ctx context.Context, c *command.Call, opts migrateOptions) error
 		return err
 	})
 
-	return c.Show(r, err, func() error {
+	return c.PrintResult(r, err, func() error {
 		if r.Head == nil {
 			c.Notef("An earlier run of planed migrate already copied and verified the records.")
 		} else {

@@ -199,7 +199,7 @@ func TestStoppedPostgresPlaneCanBeMaintained(t *testing.T) {
 	}
 
 	restoring := []string{"restore", "--data", p.dir, backup, "--accept-lost-deletions"}
-	replica, err := postgres.Open(t.Context(), secret.Of(db.DSN()), postgres.Options{})
+	replica, err := postgres.Open(t.Context(), secret.FromString(db.DSN()), postgres.Options{})
 	if err != nil {
 		t.Fatal(err)
 	}

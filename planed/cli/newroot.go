@@ -52,7 +52,7 @@ func newRootCommand() *command.Command {
 				return err
 			}
 			if c.WantsJSON() {
-				return c.Print(newRootDoc{schemaNewRoot, certificateOf(root, rootAhead), file})
+				return c.PrintJSON(newRootDoc{schemaNewRoot, certificateOf(root, rootAhead), file})
 			}
 
 			c.Stdout.Printf("%s\n", ca.Pin(root))

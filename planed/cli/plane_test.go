@@ -230,7 +230,7 @@ func (p *plane) login(key ssh.Signer, invite string) (*planeclient.Client, error
 		return nil, err
 	}
 
-	return p.client(secret.Of(a.Token)), nil
+	return p.client(secret.FromString(a.Token)), nil
 }
 
 func (p *plane) owner() *planeclient.Client {

@@ -127,7 +127,7 @@ func (p *proxied) use() {
 		p.t.Fatalf("want one session, got %q", sessions)
 	}
 	box := p.newBox()
-	box.admit(p.client(secret.Of(strings.TrimSpace(fileText(p.t, sessions[0])))), "web")
+	box.admit(p.client(secret.FromString(strings.TrimSpace(fileText(p.t, sessions[0])))), "web")
 	box.mustCheckIn(running)
 	p.run(p.fleet, "delete", "web", "--yes")
 	p.run(p.fleet, "rotate", "url", "--to", "https://localhost:"+p.second, "--key", key, "--timeout", "2m")

@@ -179,7 +179,7 @@ func restoreAndReplay(t *testing.T, p *plane) {
 	if _, err := owner.Whoami(t.Context()); fault.Of(err).Exit != fault.NeedPerson {
 		t.Error("an old session is still valid:", err)
 	}
-	if _, err := p.client(secret.Of(ci.Secret)).Machines(t.Context(), wire.MachineFilter{}); fault.Of(err) == nil || fault.Of(err).Exit != fault.NeedPerson {
+	if _, err := p.client(secret.FromString(ci.Secret)).Machines(t.Context(), wire.MachineFilter{}); fault.Of(err) == nil || fault.Of(err).Exit != fault.NeedPerson {
 		t.Error("a deleted token works:", err)
 	}
 	if _, err := p.login(mo, ""); fault.Of(err).Exit != fault.NeedPerson {

@@ -58,7 +58,7 @@ func runRecoverRollback(ctx context.Context, c *command.Call, opts rollbackOptio
 
 	return maintain(c, func(_ string, _ datadir.Plane, m admin.Maintenance) error {
 		report, err := m.RecoverRollback(ctx, recovery)
-		return c.Show(report, err, func() error { return printRecovered(c.Stdout, report) })
+		return c.PrintResult(report, err, func() error { return printRecovered(c.Stdout, report) })
 	})
 }
 

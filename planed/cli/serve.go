@@ -142,7 +142,7 @@ func (opts *serveOptions) flags() command.Flags {
 			"a machine stays present for at least `D` after a check-in (default: twelve times --test-floor)"),
 	}
 
-	return slices.Concat(general, checkIns.For("checks"), certificates.For("certificates"), replicas.For("replicas"), labs.For("test labs"))
+	return slices.Concat(general, checkIns.InHelpSection("checks"), certificates.InHelpSection("certificates"), replicas.InHelpSection("replicas"), labs.InHelpSection("test labs"))
 }
 
 // serverOptions checks the options of planed serve, and converts them to those of the server.
@@ -232,7 +232,7 @@ func serverOptions(c *command.Call, opts serveOptions, version string) (*server.
 		return nil, fault.Usagef("--log-level must be debug, info, warn or error, not %q", opts.logLevel)
 	}
 
-	o.Log = hclog.New(&hclog.LoggerOptions{Name: "planed", Level: level, Output: c.Stderr.Lines(), JSONFormat: opts.logJSON, DisableTime: underJournal(c)})
+	o.Log = hclog.New(&hclog.LoggerOptions{Name: "planed", Level: level, Output: c.Stderr.ProgramOutputWriter(), JSONFormat: opts.logJSON, DisableTime: underJournal(c)})
 	if o.Plane, err = datadir.Open(dir); err != nil {
 		return nil, err
 	}

@@ -59,9 +59,9 @@ new invitation. If you have no team, add --replay-audit or --accept-lost-deletio
 			command.Bool(&opts.NewInvitation, "new-invitation", "write a new invitation even if a user has already logged in"),
 			command.String(&opts.RecoveryKey, "recovery-key", "", "recovery key `FILE` (default: fleet-recovery.key, next to the invitation)"),
 			command.Bool(&opts.NewRecoveryKey, "new-recovery-key", "write a new recovery key for all future backups"),
-		).With(opts.notifyFlags().For("notifications")...).With(command.Flags{
+		).With(opts.notifyFlags().InHelpSection("notifications")...).With(command.Flags{
 			command.String(&opts.restore.File, "restore", "", "restore the server from the backup in `FILE`"),
-		}.With(opts.restoreFlags()...).For("a restore")...),
+		}.With(opts.restoreFlags()...).InHelpSection("a restore")...),
 		Run: func(ctx context.Context, c *command.Call) error { return runSetup(ctx, c, opts) },
 	}
 }
@@ -124,7 +124,7 @@ func printPlane(c *command.Call, result *setup.Result, inviteFile string) error 
 	if result.Invited {
 		doc.InviteFile = inviteFile
 	}
-	return c.Print(doc)
+	return c.PrintJSON(doc)
 }
 
 func noteDoubts(c *command.Call, doubts []error) {

@@ -56,5 +56,5 @@ func readSecretFlag(flag, path string) (none secret.Text, _ error) {
 		return none, fault.Usagef("the file given in %s is empty", flag)
 	}
 
-	return secret.Of(value), nil
+	return secret.FromString(value), nil
 }

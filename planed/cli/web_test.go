@@ -142,7 +142,7 @@ func TestPersonApprovesMachineOnWebPage(t *testing.T) { // R7
 
 	person := p.session(t, key)
 	seen := map[string][]string{}
-	for name, s := range map[string]secret.Text{"used": poll, "refused": deniedPoll, "unknown": secret.New("fp_"), "no secret": secret.Of("x")} {
+	for name, s := range map[string]secret.Text{"used": poll, "refused": deniedPoll, "unknown": secret.New("fp_"), "no secret": secret.FromString("x")} {
 		out := ask(s.Reveal(), wire.PathEnrollPoll, "")
 		seen[out] = append(seen[out], name)
 	}

@@ -117,7 +117,7 @@ func Init(ctx context.Context, o Options) (Made, error) {
 		return Made{}, err
 	}
 
-	if err := durable.Sweep(o.Dir); err != nil {
+	if err := durable.RemoveTempFiles(o.Dir); err != nil {
 		return Made{}, err
 	}
 
@@ -161,7 +161,7 @@ func lock(dir string) (func(), error) {
 	if err != nil {
 		return nil, fmt.Errorf("cannot lock the data directory: %w", err)
 	}
-	if err := filelock.Try(f); err != nil {
+	if err := filelock.TryLock(f); err != nil {
 		f.Close()
 		return nil, fault.New(fault.Refused, wire.CodeConflict, "another planed init is running in %s", dir)
 	}
@@ -208,7 +208,7 @@ func begin(o *Options) (plan, error) {
 
 	// Remove the temporary files of an earlier Init that was killed while it wrote
 	// init.json.
-	if err := durable.SweepFile(filepath.Join(o.Dir, fileInit)); err != nil {
+	if err := durable.RemoveTempFilesOf(filepath.Join(o.Dir, fileInit)); err != nil {
 		return p, err
 	}
 

@@ -18,7 +18,7 @@ func Lock(dir string) (unlock func() error, err error) {
 	}
 	// ErrHeld means that another process holds the lock. Ignore other errors: they mean that the file system
 	// cannot lock a directory.
-	if errors.Is(filelock.Try(f), filelock.ErrHeld) {
+	if errors.Is(filelock.TryLock(f), filelock.ErrHeld) {
 		f.Close()
 		return nil, fault.New(fault.Refused, wire.CodeConflict, "another planed is running in %s", dir).WithHint("give each replica its own data directory")
 	}

@@ -158,7 +158,7 @@ func LockMove(ctx context.Context, dir string) (unlock func(), err error) {
 		return nil, fmt.Errorf("cannot lock the data directory: %w", err)
 	}
 
-	err = filelock.Wait(ctx, f, time.Minute, 50*time.Millisecond)
+	err = filelock.WaitLock(ctx, f, time.Minute, 50*time.Millisecond)
 	if err == nil {
 		return func() { f.Close() }, nil
 	}

@@ -101,9 +101,9 @@ func NewCode() string {
 func Digest(typed string) (d secret.Digest, normal string, ok bool) {
 	normal, ok = wire.NormalCode(typed)
 	if !ok {
-		return secret.Of("no code: " + typed).Digest(), "", false
+		return secret.FromString("no code: " + typed).Digest(), "", false
 	}
-	return secret.Of(normal).Digest(), normal, true
+	return secret.FromString(normal).Digest(), normal, true
 }
 
 // Request is a machine's pending request to join the fleet.

@@ -305,7 +305,7 @@ func (g *Gate) write(f Files) error {
 		return writeToken(g.secondary, f.secondary)
 	}
 	// A crash may have left a temporary copy of either file.
-	if err := errors.Join(durable.Remove(g.secondary), durable.SweepFile(g.secondary), durable.SweepFile(g.primary)); err != nil {
+	if err := errors.Join(durable.Remove(g.secondary), durable.RemoveTempFilesOf(g.secondary), durable.RemoveTempFilesOf(g.primary)); err != nil {
 		return fmt.Errorf("cannot remove the retired gate token: %w", explainReadOnly(err))
 	}
 	return nil

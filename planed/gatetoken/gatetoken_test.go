@@ -120,7 +120,7 @@ func TestEmptyOrEqualSecondaryCountsAsNone(t *testing.T) { // R26
 			}
 
 			primary, secondary := f.Holdings()
-			if secondary != nil || primary.Version != 1 || primary.Digest != secret.Of(oldValue).Digest() {
+			if secondary != nil || primary.Version != 1 || primary.Digest != secret.FromString(oldValue).Digest() {
 				t.Fatalf("Holdings: got primary %+v, secondary %+v; want only the primary token at version 1", primary, secondary)
 			}
 		})
@@ -128,7 +128,7 @@ func TestEmptyOrEqualSecondaryCountsAsNone(t *testing.T) { // R26
 }
 
 func holding(version int64, value string) rotation.Holding {
-	return rotation.Holding{Version: version, Digest: secret.Of(value).Digest()}
+	return rotation.Holding{Version: version, Digest: secret.FromString(value).Digest()}
 }
 
 // loaded returns a gate with two tokens.
@@ -349,8 +349,8 @@ func FuzzFile(f *testing.F) {
 
 func BenchmarkJudge(b *testing.B) {
 	g := New("a", "b")
-	g.Hold(Files{primary: &token{1, secret.Of(oldValue)}, secondary: &token{2, secret.Of(newValue)}})
-	g.Apply(rotation.State{Version: 2, Digest: secret.Of(newValue).Digest(), Second: 1, SecondDigest: secret.Of(oldValue).Digest()})
+	g.Hold(Files{primary: &token{1, secret.FromString(oldValue)}, secondary: &token{2, secret.FromString(newValue)}})
+	g.Apply(rotation.State{Version: 2, Digest: secret.FromString(newValue).Digest(), Second: 1, SecondDigest: secret.FromString(oldValue).Digest()})
 	b.ReportAllocs()
 	for b.Loop() {
 		if _, ok := g.Judge(oldValue); !ok {
@@ -411,7 +411,7 @@ func FuzzPoolFile(f *testing.F) {
 	f.Fuzz(func(t *testing.T, content string) {
 		path := filepath.Join(t.TempDir(), "pool")
 		write(t, path, content[:min(len(content), maxPoolFile/2)])
-		inUse := &token{1, secret.Of(newValue)}
+		inUse := &token{1, secret.FromString(newValue)}
 		for _, add := range [][]*token{{inUse}, nil} {
 			pool, err := FilePool(path).exchange(t.Context(), rotation.State{}, add)
 			if err != nil || !slices.ContainsFunc(pool, inUse.equal) {

@@ -87,4 +87,4 @@ func (p Pool) offer(ctx context.Context, t *token) (chosen *token, err error) {
 	return chosen, err
 }
 
-func tokenOf(v wire.CredentialGate) *token { return &token{v.Version, secret.Of(v.Value)} }
+func tokenOf(v wire.CredentialGate) *token { return &token{v.Version, secret.FromString(v.Value)} }

@@ -139,7 +139,7 @@ func (l *Log) recordFailedAgent(detail string, at int64) {
 		if e.Kind == wire.EventAgent {
 			break
 		}
-		if e.Detail == printable.Fit(detail, maxDetail) {
+		if e.Detail == printable.Truncate(detail, maxDetail) {
 			return
 		}
 	}

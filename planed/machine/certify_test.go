@@ -10,7 +10,7 @@ import (
 
 func TestSwitchByRenewalNeedsRequestTokenAndKey(t *testing.T) { // R27
 	now := time.Now().UTC()
-	digest := func(text string) secret.Digest { return secret.Of(text).Digest() }
+	digest := func(text string) secret.Digest { return secret.FromString(text).Digest() }
 	for name, change := range map[string]func(*Row, *Certification){
 		"":                       func(*Row, *Certification) {},
 		"no request":             func(r *Row, c *Certification) { r.Asked.Rotate, c.Switch.RequestedAt = time.Time{}, time.Time{} },

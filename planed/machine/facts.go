@@ -42,7 +42,7 @@ func factValue(key, value string) string {
 	case key == wire.FactKernel && isKernelRelease(value):
 		return value
 	case key == wire.FactHostname && redact.LooksLikeAddress(value):
-		return redact.Mark
+		return redact.Placeholder
 	}
 	return clean(value, wire.MaxFactValue, nil)
 }

@@ -62,7 +62,7 @@ func OpenSharedState(ctx context.Context, st store.Replicas, dir string) (*Share
 		return nil, refuse(err)
 	}
 
-	b := &SharedState{store: st, key: secret.Of(string(text))}
+	b := &SharedState{store: st, key: secret.FromString(string(text))}
 	if b.aead, err = chacha20poly1305.NewX(b.Key("records")[:]); err != nil {
 		return nil, err
 	}

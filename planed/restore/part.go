@@ -167,7 +167,7 @@ func lockUnpacking(ctx context.Context, dir string) (release func(), err error) 
 		return nil, err
 	}
 
-	if err := filelock.Wait(ctx, lock, 5*time.Minute, 100*time.Millisecond); err != nil {
+	if err := filelock.WaitLock(ctx, lock, 5*time.Minute, 100*time.Millisecond); err != nil {
 		lock.Close()
 		return nil, fmt.Errorf("another restore is running: %w", err)
 	}
@@ -176,7 +176,7 @@ func lockUnpacking(ctx context.Context, dir string) (release func(), err error) 
 }
 
 func unpack(part io.Reader, into string) error {
-	err := tarfiles.Each(part, func(name string, _ int64, content io.Reader) error {
+	err := tarfiles.Walk(part, func(name string, _ int64, content io.Reader) error {
 		if name != PartStore && !slices.Contains(datadir.SavedFiles, name) {
 			return fmt.Errorf("this planed does not recognize the file %q", name)
 		}

@@ -44,7 +44,7 @@ func TestReplayInPlaceDoesNotUndoLaterChanges(t *testing.T) {
 	}
 
 	token := store.Token{Name: "ci", Owner: "zoe", CreatedAt: now, ExpiresAt: now.Add(time.Hour)}
-	if err := st.CreateToken(t.Context(), token, secret.Of("replacement").Digest(), owner); err != nil {
+	if err := st.CreateToken(t.Context(), token, secret.FromString("replacement").Digest(), owner); err != nil {
 		t.Fatal(err)
 	}
 	deletion := wire.AuditEntry{Seq: head.Seq, Actor: "person:dana", Action: "token.delete", Subject: "token:ci"}

@@ -10,7 +10,7 @@ import (
 )
 
 func TestReplayFindsRevivedValues(t *testing.T) { // R26
-	value := func(name string) secret.Digest { return secret.Of(name).Digest() }
+	value := func(name string) secret.Digest { return secret.FromString(name).Digest() }
 	// The backup has version 1, with the value a. Each entry is an action, a version and an optional value.
 	for name, test := range map[string]struct {
 		kind    string

@@ -126,7 +126,7 @@ func Start(o *Options) (_ *Server, err error) {
 
 	// Holding the store's lock means that no other plane uses this directory, so it is safe to delete leftover
 	// temporary files.
-	if err = durable.Sweep(o.Dir); err != nil {
+	if err = durable.RemoveTempFiles(o.Dir); err != nil {
 		return nil, err
 	}
 	if err = s.openReplica(); err != nil {

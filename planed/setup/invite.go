@@ -173,5 +173,5 @@ func readOwnerInvite() (secret.Text, error) {
 	if err == nil && len(strings.Fields(string(text))) != 1 {
 		err = errors.New(ownerInvite + " is not an invitation")
 	}
-	return secret.Of(string(text)), err
+	return secret.FromString(string(text)), err
 }

@@ -155,7 +155,7 @@ func lockHost() (unlock func(), err error) {
 		return nil, err
 	}
 
-	if filelock.Wait(context.Background(), lock, connectTimeout, 100*time.Millisecond) != nil { // a timer that setup starts can be due at once
+	if filelock.WaitLock(context.Background(), lock, connectTimeout, 100*time.Millisecond) != nil { // a timer that setup starts can be due at once
 		lock.Close()
 		return nil, fault.New(fault.Refused, wire.CodeConflict, "another planed setup or backup is running")
 	}

@@ -263,7 +263,7 @@ func (m *move) fetch(ctx context.Context, token string) error {
 		return refuse("cannot tell whether %s is a working store: %s", m.path, err).WithHint("move it elsewhere")
 	}
 
-	if err := durable.SweepFile(m.path); err != nil {
+	if err := durable.RemoveTempFilesOf(m.path); err != nil {
 		return err
 	}
 

@@ -143,7 +143,7 @@ func serving(t *testing.T, o Options, db pgtest.Database) (file, database bool) 
 	if s, err := bolt.Open(filepath.Join(o.Dir, datadir.FileStore), bolt.Options{Offline: true}); err == nil {
 		file = s.Close() == nil
 	}
-	if s, err := postgres.Open(t.Context(), secret.Of(db.DSN()), postgres.Options{Offline: true}); err == nil {
+	if s, err := postgres.Open(t.Context(), secret.FromString(db.DSN()), postgres.Options{Offline: true}); err == nil {
 		database = s.Close() == nil
 	}
 	return file, database

@@ -39,7 +39,7 @@ func (s *site) rollout(names ...string) {
 		{State: wire.OrderDone, Exit: new(wire.ExitCutOff), Code: wire.OrderUndone, Phase: wire.PhaseScript},
 		{State: wire.OrderRunning, Phase: wire.PhaseSoak},
 	} {
-		from := store.MachineRequest{Machine: ids[names[i]], Presented: machine.Bearer(secret.Of(names[i]).Digest()), At: now}
+		from := store.MachineRequest{Machine: ids[names[i]], Presented: machine.Bearer(secret.FromString(names[i]).Digest()), At: now}
 		_, err = s.store.ClaimOrder(ctx, from, order.Claim{Idle: true})
 		must(s.t, err)
 		_, err = s.store.ReportOrder(ctx, from, batch.ID, &report)

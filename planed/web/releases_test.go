@@ -52,7 +52,7 @@ func (s *site) shops(n int) map[string]string {
 		if i < 6 {
 			report = wire.OrderReport{State: wire.OrderDone, Exit: new(1), Code: wire.OrderUndone, Phase: wire.PhaseVerify}
 		}
-		from := store.MachineRequest{Machine: batch.Orders[i].Machine, Presented: machine.Bearer(secret.Of(name(i)).Digest()), At: now}
+		from := store.MachineRequest{Machine: batch.Orders[i].Machine, Presented: machine.Bearer(secret.FromString(name(i)).Digest()), At: now}
 		_, err = s.store.ClaimOrder(ctx, from, order.Claim{Idle: true})
 		must(s.t, err)
 		_, err = s.store.ReportOrder(ctx, from, batch.ID, &report)
@@ -67,7 +67,7 @@ func (s *site) shops(n int) map[string]string {
 
 	_, err = s.store.CheckIn(ctx, store.CheckIn{Machine: batch.Orders[6].Machine, Body: func() (*wire.CheckBody, error) { return body, nil },
 		CheckIn: machine.CheckIn{
-			Presented: machine.Bearer(secret.Of(name(6)).Digest()),
+			Presented: machine.Bearer(secret.FromString(name(6)).Digest()),
 			Mark:      wire.CheckHeader{Instance: "i", Seq: 2},
 			Digest:    [16]byte{2},
 			At:        now,
@@ -148,7 +148,7 @@ func TestPageCountsBadVersionAsFailed(t *testing.T) {
 	}
 
 	run := func(name string, mark wire.ReleaseMark, report wire.OrderReport) {
-		from := store.MachineRequest{Machine: ids[name], Presented: machine.Bearer(secret.Of(name).Digest()), At: s.clock.Now()}
+		from := store.MachineRequest{Machine: ids[name], Presented: machine.Bearer(secret.FromString(name).Digest()), At: s.clock.Now()}
 		_, err := s.store.ClaimOrder(ctx, from, order.Claim{Idle: true})
 		must(t, err)
 		_, err = s.store.ReportOrder(ctx, from, mark.Version, &report)
@@ -203,7 +203,7 @@ func TestPageShowsEachRing(t *testing.T) {
 				Orders: []wire.OrderSubmission{{Machine: id, ID: mark.Version, ExpiresAt: wire.Time{Time: now.Add(time.Hour)}, Sealed: []byte("text")}}}
 			_, err := s.store.SubmitBatch(t.Context(), batch, s.by["dana"], now)
 			must(t, err)
-			from := store.MachineRequest{Machine: id, Presented: machine.Bearer(secret.Of(name).Digest()), At: now}
+			from := store.MachineRequest{Machine: id, Presented: machine.Bearer(secret.FromString(name).Digest()), At: now}
 			_, err = s.store.ClaimOrder(t.Context(), from, order.Claim{Idle: true})
 			must(t, err)
 			_, err = s.store.ReportOrder(t.Context(), from, batch.ID, &wire.OrderReport{

@@ -20,11 +20,13 @@ const (
 
 // functions are the helpers that templates can call.
 var functions = template.FuncMap{
-	"line":      printable.Line,
-	"fields":    strings.Fields,
-	"join":      strings.Join,
-	"size":      printable.Size,
-	"remedy":    func(remedy, machineID string) string { return fault.ExplainHost(fault.ForMachine(remedy, machineID)) },
+	"line":   printable.Line,
+	"fields": strings.Fields,
+	"join":   strings.Join,
+	"size":   printable.Size,
+	"remedy": func(remedy, machineID string) string {
+		return fault.ExplainHostPlaceholder(fault.FillMachineName(remedy, machineID))
+	},
 	"detail":    func(value string) string { return printable.Line(printable.Timestamp(value, time.UTC)) },
 	"state":     stateOf,
 	"readiness": readinessOf,

@@ -27,7 +27,7 @@ func (s *site) admit(name, env string) string {
 	if env != "" {
 		labels["env"] = env
 	}
-	m, err := s.store.Admit(s.t.Context(), machine.Admission{By: s.by["dana"], Installation: secret.New("").Digest(), Credential: secret.Of(name).Digest(),
+	m, err := s.store.Admit(s.t.Context(), machine.Admission{By: s.by["dana"], Installation: secret.New("").Digest(), Credential: secret.FromString(name).Digest(),
 		Name: name, Labels: labels}, s.clock.Now())
 	must(s.t, err)
 	return m.Row.ID
@@ -45,7 +45,7 @@ func (s *site) running(name, env string, blockers ...wire.Blocker) string {
 	must(s.t, json.Unmarshal([]byte(`{"version":"1.0.0","os":"linux","arch":"amd64","facts":{"app":"<script>"},"lifecycle":{"state":"running"}}`), body))
 	_, err := s.store.CheckIn(s.t.Context(), store.CheckIn{Machine: id, Body: func() (*wire.CheckBody, error) { return body, nil },
 		CheckIn: machine.CheckIn{
-			Presented: machine.Bearer(secret.Of(name).Digest()),
+			Presented: machine.Bearer(secret.FromString(name).Digest()),
 			Mark:      wire.CheckHeader{Instance: "i", Seq: 1},
 			Digest:    [16]byte{1},
 			At:        s.clock.Now(),
@@ -73,7 +73,7 @@ func (s *site) smallFleet() {
 	}
 
 	ctx, now := s.t.Context(), s.clock.Now()
-	laptop := store.MachineRequest{Machine: s.running("laptop", ""), Presented: machine.Bearer(secret.Of("laptop").Digest()), At: now}
+	laptop := store.MachineRequest{Machine: s.running("laptop", ""), Presented: machine.Bearer(secret.FromString("laptop").Digest()), At: now}
 	for id, exit := range map[string]int{"cleanup": 0, "backup": 3} {
 		_, _, err := s.store.SubmitOrder(ctx, &wire.OrderSubmission{
 			Machine:   laptop.Machine,

@@ -261,7 +261,7 @@ func (p *Pages) visitor(w http.ResponseWriter, r *http.Request, status int) (vis
 		return visitor{}, false
 	}
 
-	d := secret.Of(c.Value).Digest()
+	d := secret.FromString(c.Value).Digest()
 	who, err := p.Store.Browser(r.Context(), d, p.Now())
 	if errors.Is(err, store.ErrNotFound) {
 		p.signedOut(w, status)
@@ -377,7 +377,7 @@ func (p *Pages) signedOut(w http.ResponseWriter, status int) {
 // offer handles GET /web/sign-in. It shows the sign-in button without using up the one-time link.
 func (p *Pages) offer(w http.ResponseWriter, r *http.Request) {
 	link := r.URL.Query().Get("link")
-	owner, err := p.Store.LinkOwner(r.Context(), secret.Of(link).Digest(), p.Now())
+	owner, err := p.Store.LinkOwner(r.Context(), secret.FromString(link).Digest(), p.Now())
 	if err != nil {
 		p.refuseLink(w, err)
 		return
@@ -421,7 +421,7 @@ func (p *Pages) signIn(w http.ResponseWriter, r *http.Request) {
 
 	session := secret.New("fw_")
 	now := p.Now()
-	link := secret.Of(r.PostFormValue("link")).Digest()
+	link := secret.FromString(r.PostFormValue("link")).Digest()
 	if _, err := p.Store.LinkOwner(r.Context(), link, now); err != nil { // its key may have expired since the button was shown
 		p.refuseLink(w, err)
 		return

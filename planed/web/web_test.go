@@ -407,7 +407,7 @@ func TestLinkWorksOnceAndExpires(t *testing.T) {
 
 	// The API does not accept links or browser sessions, and the pages do not
 	// accept login sessions or links as browser sessions.
-	for _, d := range []secret.Digest{s.by["dana"].Session, secret.Of(s.link("dana").Reveal()).Digest()} {
+	for _, d := range []secret.Digest{s.by["dana"].Session, secret.FromString(s.link("dana").Reveal()).Digest()} {
 		if _, err := s.store.Browser(t.Context(), d, s.clock.Now()); err == nil {
 			t.Error("a program's session or a link opens the pages")
 		}
@@ -419,7 +419,7 @@ func TestLinkWorksOnceAndExpires(t *testing.T) {
 		t.Fatal("signing in set no cookie")
 	}
 	for _, c := range b.jar.Cookies(at) {
-		if _, err := s.store.Principal(t.Context(), secret.Of(c.Value).Digest(), s.clock.Now()); err == nil {
+		if _, err := s.store.Principal(t.Context(), secret.FromString(c.Value).Digest(), s.clock.Now()); err == nil {
 			t.Error("a browser's session opens the API")
 		}
 	}

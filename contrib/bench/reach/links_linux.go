@@ -88,7 +88,7 @@ func (c *crowd) addLinks(path string, count int) error {
 	for i := 1; i <= count; i++ {
 		name := fmt.Sprintf("down-%d", i)
 		id := wire.NewMachineID()
-		file.Links[id] = localstate.Link{Machine: id, Name: name, Host: name, SSHArgs: []string{"-F", c.file}, DataDir: "/data", Runtime: "/run"}
+		file.Links[id] = localstate.Link{Machine: id, Name: name, Host: name, SSHArgs: []string{"-F", c.file}, DataDir: "/data", RuntimeDir: "/run"}
 		fmt.Fprintf(&blocks, "Host %s\n  HostName 127.0.0.1\n  Port 1\n", name)
 	}
 

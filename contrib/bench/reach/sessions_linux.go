@@ -178,7 +178,7 @@ func (b *bench) onHost(h *lab.Host) (*onHost, error) {
 }
 
 func (a *onHost) dial(ctx context.Context, socket string) (net.Conn, error) {
-	return new(net.Dialer).DialContext(ctx, "unix", a.root+a.link.Runtime+"/"+socket)
+	return new(net.Dialer).DialContext(ctx, "unix", a.root+a.link.RuntimeDir+"/"+socket)
 }
 
 // Dial and Token implement agentclient.Dialer.
@@ -189,7 +189,7 @@ func (a *onHost) Dial(ctx context.Context) (net.Conn, error) {
 func (a *onHost) Token(ctx context.Context, _ bool) (secret.Text, error) {
 	dial := func(ctx context.Context) (net.Conn, error) { return a.dial(ctx, agentpath.MintSocket) }
 	minted, err := mint.Token(ctx, dial, wire.TokenMint{})
-	return secret.Of(minted.Token), err
+	return secret.FromString(minted.Token), err
 }
 
 // first is a command that prints a line and then waits.

@@ -67,7 +67,7 @@ func record(input io.Reader) (lines []line, err error) {
 	for scanner.Scan() {
 		screen := ansi.NewScreen(0, 0)
 		screen.Scan(scanner.Bytes())
-		text := strings.TrimSpace(string(screen.Text()))
+		text := strings.TrimSpace(string(screen.PlainText()))
 		complete = complete || (recording && strings.HasPrefix(text, afterLastScene))
 		for start, shown := range scenes {
 			if strings.HasPrefix(text, start) {

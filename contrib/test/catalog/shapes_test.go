@@ -16,7 +16,7 @@ import (
 // shaper turns Go types into JSON Schema, by the rules of encoding/json.
 type shaper struct {
 	t            *testing.T
-	aboutMachine []types.Type // the types that fleet prints with phrase.About
+	aboutMachine []types.Type // the types that fleet prints with phrase.WithMachineRef
 	open         []types.Type // the types whose shapes are being made
 }
 

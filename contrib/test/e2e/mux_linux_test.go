@@ -79,7 +79,7 @@ func runsItself(c *exec.Cmd) bool {
 
 // late reports whether a command has run so long that fleet may have stopped waiting for the mux. fleet then hands the
 // command to fleet-host.
-func late(began time.Time) bool { return time.Since(began) >= quick.First }
+func late(began time.Time) bool { return time.Since(began) >= quick.BeginTimeout }
 
 func TestCommandsShareOneConnection(t *testing.T) { // R5, R31, R32
 	t.Parallel()

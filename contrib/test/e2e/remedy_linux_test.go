@@ -38,7 +38,7 @@ func TestRemediesWorkByOrder(t *testing.T) { // R30, R43
 // followsRemedy types the order at the end of a blocker's remedy, and waits until the blocker is gone.
 func (w *world) followsRemedy(name, code string) {
 	w.t.Helper()
-	remedy := fault.ForMachine(w.awaitBlocker(name, code).Remedy, name)
+	remedy := fault.FillMachineName(w.awaitBlocker(name, code).Remedy, name)
 	_, order, found := strings.Cut(remedy, ": fleet run ")
 	if !found {
 		w.t.Fatalf("the remedy for %s has no order: %s", code, remedy)

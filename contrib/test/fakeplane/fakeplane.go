@@ -223,7 +223,7 @@ func Refuse(w http.ResponseWriter, status int, code, machine string) {
 // must hold the lock.
 func (p *Plane) answer(w http.ResponseWriter, r *http.Request, body []byte) (generation int64) {
 	id, sec, _ := strings.Cut(strings.TrimPrefix(r.Header.Get("Authorization"), "Bearer "), ".")
-	d := secret.Of(sec).Digest()
+	d := secret.FromString(sec).Digest()
 	known := id == p.Machine
 
 	var behind bool

@@ -189,7 +189,9 @@ func (t fakeTarget) Dial(ctx context.Context) (net.Conn, error) {
 	return new(net.Dialer).DialContext(ctx, "tcp", t.a.server.Listener.Addr().String())
 }
 
-func (t fakeTarget) Token(context.Context, bool) (secret.Text, error) { return secret.Of(t.m.ID), nil }
+func (t fakeTarget) Token(context.Context, bool) (secret.Text, error) {
+	return secret.FromString(t.m.ID), nil
+}
 
 func (t fakeTarget) Control(context.Context, string) (*wire.AgentStatus, error) {
 	return &wire.AgentStatus{Schema: wire.SchemaAgent, State: "running", Machine: t.m.ID}, nil
@@ -197,7 +199,7 @@ func (t fakeTarget) Control(context.Context, string) (*wire.AgentStatus, error) 
 
 func (a *Agents) open(_ context.Context, c *factory.Call, m lookup.Machine) (reach.Target, error) {
 	if m.Link == nil {
-		return nil, fanout.NoDestination(c, m)
+		return nil, fanout.NoDestinationError(c, m)
 	}
 	a.Lock()
 	a.Opened = append(a.Opened, m.Name)
@@ -211,7 +213,7 @@ func (a *Agents) open(_ context.Context, c *factory.Call, m lookup.Machine) (rea
 // Run runs a command of fleet that reaches machines.
 func (a *Agents) Run(args ...string) (out, errOut string, exit int) {
 	a.t.Helper()
-	app := &command.App{Name: "fleet", Flags: cmdflags.CommonFlags(), Commands: agentCommands(reach.Reach{Find: fanout.Linked, Open: a.open})}
+	app := &command.App{Name: "fleet", Flags: cmdflags.CommonFlags(), Commands: agentCommands(reach.Reach{Find: fanout.FindLinked, Open: a.open})}
 	var o, e bytes.Buffer
 	exit = app.Main(append([]string{"fleet"}, args...), command.IO{Stdin: strings.NewReader(""), Stdout: &o, Stderr: &e, Getenv: a.Getenv})
 	return o.String(), e.String(), exit

@@ -23,7 +23,7 @@ func (p *Plane) RunOnFakeClock(args ...string) (out, errOut string, exit int) {
 	p.t.Helper()
 	p.Config.SetKeepAlivesEnabled(false) // the clock stands still while a connection is open
 	app := cli.App(p.Getenv, installenv.Build{Version: "1.2.3"})
-	app.Signals = false
+	app.CancelOnSignal = false
 	noSignals := func(chan<- os.Signal, ...os.Signal) func() { return func() {} } // os/signal does not work inside synctest
 	var o, e bytes.Buffer
 	synctest.Test(p.t, func(*testing.T) {

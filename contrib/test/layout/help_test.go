@@ -107,7 +107,7 @@ func eachHelp(t *testing.T, visit func(name, full, short string)) {
 				if !c.Hidden {
 					words := append(slices.Clip(path), c.Name)
 					visit(strings.Join(words, " "), page(words, "--help"), page(words, "-h"))
-					walk(words, slices.Concat(c.Sub, c.Verbs))
+					walk(words, slices.Concat(c.Sub, c.OptionalSub))
 				}
 			}
 		}
@@ -121,7 +121,7 @@ func TestEveryHelpBeginsWithExamplesAndHasShortForm(t *testing.T) {
 		if !strings.HasPrefix(strings.Split(full, "\n\n")[2], "Examples:") {
 			t.Errorf("the examples of %s do not follow the summary:\n%s", name, full)
 		}
-		if strings.Count(short, "\n") > command.Screen {
+		if strings.Count(short, "\n") > command.ScreenLines {
 			t.Errorf("%s -h does not fit a screen:\n%s", name, short)
 		}
 	})
@@ -143,7 +143,7 @@ func TestManyFlagsAreGrouped(t *testing.T) {
 
 func TestRareCommandsAreListedAsAdvanced(t *testing.T) {
 	for group, name := range map[string]string{"all": "signers", "order": "submit", "host": "audience"} {
-		usual, advanced, _ := strings.Cut(help(t, "fleet", group), "\n"+command.Advanced)
+		usual, advanced, _ := strings.Cut(help(t, "fleet", group), "\n"+command.AdvancedGroup)
 		if slices.Contains(listed(usual), name) || !slices.Contains(listed(advanced), name) {
 			t.Errorf("fleet help %s must list %s only as advanced", group, name)
 		}

@@ -57,7 +57,7 @@ var (
 	personChooses = regexp.MustCompile(
 		`(team add|--key|--invite|person add|token add|admit|image build|--name|--release|rename \S+|token rm|image retire|team rm) NAME|` +
 			`(team init|team forget|--each|=VERSION|init --data|export --data) DIR|(install|link \S+|--host) HOST`)
-	// filledLater has the sources whose word MACHINE passes through fault.ForMachine or command.App.Guesses.
+	// filledLater has the sources whose word MACHINE passes through fault.FillMachineName or command.App.UnknownCommandHints.
 	filledLater = []string{"agentd/", "plugins/", "core/cli/guesses.go", "core/workstation/batch/each.go",
 		"core/install/steps/serviceplan.go", "core/install/steps/servicerecovery.go", "core/install/servicestate/", "planed/machine/blockers.go"}
 )

@@ -209,7 +209,7 @@ func (w *world) written(data []byte) {
 		Secret     string `json:"secret"`
 	}
 	if json.Unmarshal(data, &f) == nil && f.Secret != "" {
-		w.learn(f.Machine, f.Generation, secret.Of(f.Secret))
+		w.learn(f.Machine, f.Generation, secret.FromString(f.Secret))
 	}
 }
 
@@ -392,7 +392,7 @@ func accepted(r *machine.Row, image map[string]*inode) bool {
 		if n := image[name]; n == nil || json.Unmarshal([]byte(n.data), &f) != nil || f.Machine != r.ID {
 			continue
 		}
-		switch r.Credential.Judge(secret.Of(f.Secret).Digest()) {
+		switch r.Credential.Judge(secret.FromString(f.Secret).Digest()) {
 		case machinecred.Current, machinecred.Next:
 			return true
 		}

@@ -19,8 +19,8 @@ import (
 // The transports of the second release stand for those that vendors have built with its SDK.
 func TestReleasedTransportGetsProcessForEachConnection(t *testing.T) {
 	pool := &plugin.Pool{Catalog: plugin.ForMachine(released.Second.Need(t).Fleet(), "")}
-	pool.Catalog.RunBase = port.SocketDir(t)
-	pool.Catalog.Limits.Start = time.Minute
+	pool.Catalog.SocketBaseDir = port.SocketDir(t)
+	pool.Catalog.Timeouts.Start = time.Minute
 	defer pool.Close()
 
 	ctx, cancel := context.WithTimeout(t.Context(), 3*time.Minute)

@@ -29,12 +29,12 @@ type World struct {
 // ThisComputer returns the computer that runs the test, with an empty data directory.
 func ThisComputer(t testing.TB) sdk.Host {
 	t.Helper()
-	facts, err := localhost.Gather()
+	facts, err := localhost.GatherFacts()
 	if err != nil {
 		t.Fatal(err)
 	}
 	facts.DataDir = t.TempDir()
-	return &localhost.Host{F: facts}
+	return &localhost.Host{HostFacts: facts}
 }
 
 // New creates a machine. data is the base name of its data directory.
@@ -53,13 +53,13 @@ func New(t testing.TB, data string) *World {
 		}
 	}
 
-	f, err := localhost.Gather()
+	f, err := localhost.GatherFacts()
 	if err != nil {
 		t.Fatal(err)
 	}
 
 	f.Home, f.DataDir, f.Phase = filepath.Join(d, "home"), w.Data, sdk.PhaseChange
-	w.Host = &localhost.Host{F: f, Path: filepath.Join(d, "bin") + ":/usr/bin:/bin"}
+	w.Host = &localhost.Host{HostFacts: f, SearchPath: filepath.Join(d, "bin") + ":/usr/bin:/bin"}
 	w.Program(filepath.Join(w.Data, "agentd"), Agent)
 	return w
 }
@@ -85,7 +85,7 @@ func (w *World) Bin(name, body string) { w.Program(filepath.Join(w.Dir, "bin", n
 // Spec describes the agent as a service.
 func (w *World) Spec() sdk.Spec {
 	return sdk.Spec{
-		Name: "fleet-agent", Scope: sdk.ScopeUser, User: w.Host.F.User,
+		Name: "fleet-agent", Scope: sdk.ScopeUser, User: w.Host.HostFacts.User,
 		Argv:    []string{filepath.Join(w.Data, "agentd"), "run", "--data", w.Data},
 		DataDir: w.Data, RuntimeDir: filepath.Join(w.Data, "run"),
 		LogFile: filepath.Join(w.Data, "log"), Latch: filepath.Join(w.Data, "latch"),
@@ -96,7 +96,7 @@ func (w *World) Spec() sdk.Spec {
 // Env returns the environment for the conformance checks.
 func (w *World) Env(d sdk.Description) conformance.ServiceEnv {
 	return conformance.ServiceEnv{
-		Description: d, Host: w.Host, Facts: w.Host.F, Spec: w.Spec(), Live: true,
+		Description: d, Host: w.Host, Facts: w.Host.HostFacts, Spec: w.Spec(), Live: true,
 		Write: w.Write, Remove: w.Remove, SetLatch: w.SetLatch,
 	}
 }

@@ -43,7 +43,7 @@ func (w *world) setUpServer(owner string) string {
 	w.write(w.dir, "signers", invitation.AtDepot{Digest: s.pins.DepotSecret.Digest(), ExpiresAt: time.Now().Add(datadir.InvitationLifetime)}.Line())
 	w.server = s
 	w.startServer()
-	return s.invitation(secret.Of(w.read(filepath.Split(made.Invitation))))
+	return s.invitation(secret.FromString(w.read(filepath.Split(made.Invitation))))
 }
 
 func (s *server) invitation(atPlane secret.Text) string {

@@ -20,14 +20,14 @@ type drainOptions struct {
 	timeoutSet bool
 }
 
-var drainSpec = fanout.Spec{Does: "drain", Linked: true}
+var drainSpec = fanout.Spec{Verb: "drain", NeedsLink: true}
 
 func drainCommand(via reach.Reach) *command.Command {
 	var opts drainOptions
 	return &command.Command{
-		Name:    "drain",
-		Args:    "MACHINE…|SELECTOR",
-		Summary: "refuse new sessions on a machine",
+		Name:      "drain",
+		ArgsUsage: "MACHINE…|SELECTOR",
+		Summary:   "refuse new sessions on a machine",
 		Help: `Running sessions continue, and fleet attach still works. The machine refuses new sessions from
 all users until you run fleet undrain. File commands, copies and forwards still work. The
 machine stays drained after a restart or reboot.
@@ -35,7 +35,7 @@ machine stays drained after a restart or reboot.
 With --wait, the command returns once no session is running and no workspace is being created,
 prepared or removed. If --timeout expires first, the exit code is 8 and the machine keeps
 draining.`,
-		Max: -1,
+		MaxArgs: -1,
 		Flags: command.JSONFlags(true).With(
 			command.Bool(&opts.wait, "wait", "wait until no sessions are running"),
 			command.Duration(&opts.timeout, "timeout", 0, "with --wait, give up on a machine after `D`; 0 means no limit").SetAnywhere(&opts.timeoutSet),
@@ -77,7 +77,7 @@ func awaitIdle(ctx context.Context, a *agentclient.Client, limit time.Duration) 
 			busy = phrase.Count(s.Workspaces, "workspace is", "workspaces are") + " still being created, prepared or removed"
 		case err == nil:
 			return s, nil
-		case ctx.Err() == nil && !reach.Unreachable(err):
+		case ctx.Err() == nil && !reach.IsUnreachable(err):
 			return nil, err
 		case busy == "":
 			busy = "the agent is not responding"

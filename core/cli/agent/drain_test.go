@@ -21,7 +21,9 @@ import (
 // if no agent ran.
 type statusAgent struct{ status *wire.AgentStatus }
 
-func (a statusAgent) Token(context.Context, bool) (secret.Text, error) { return secret.Of("t"), nil }
+func (a statusAgent) Token(context.Context, bool) (secret.Text, error) {
+	return secret.FromString("t"), nil
+}
 
 func (a statusAgent) Dial(context.Context) (net.Conn, error) {
 	if a.status == nil {

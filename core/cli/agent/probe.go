@@ -22,20 +22,20 @@ type probeOptions struct {
 	timeout      time.Duration
 }
 
-var probeSpec = fanout.Spec{Does: "probe", ReadsOnly: true, Waits: true}
+var probeSpec = fanout.Spec{Verb: "probe", ReadOnly: true, WaitsForMachines: true}
 
 func probeCommand(via reach.Reach) *command.Command {
 	var opts probeOptions
 	return &command.Command{
-		Name:    "probe",
-		Args:    "MACHINE…|SELECTOR",
-		Summary: "check now whether anything blocks work on a machine",
+		Name:      "probe",
+		ArgsUsage: "MACHINE…|SELECTOR",
+		Summary:   "check now whether anything blocks work on a machine",
 		Help: `The machine runs its probes, and fleet prints each blocker and how to fix it. The exit code is 0
 even if the machine is blocked; use fleet wait --for ready if you need a failure in that case.
 
 fleet connects to the machine over SSH. Without a link, or with --request, it sends the request
 through the plane and waits for the machine's next check-ins.`,
-		Max: -1,
+		MaxArgs: -1,
 		Flags: command.JSONFlags(true).With(
 			command.Bool(&opts.throughPlane, "request", "ask through the plane, even if the machine has a link"),
 			command.Duration(&opts.timeout, "timeout", planeops.AnswerWait, "give up on a machine after `D`; 0 means no limit"),
@@ -55,7 +55,7 @@ func runProbe(ctx context.Context, c *factory.Call, via reach.Reach, opts probeO
 		return err
 	}
 
-	probe := func(ctx context.Context, one *fanout.One) (fanout.Outcome, error) {
+	probe := func(ctx context.Context, one *fanout.MachineCall) (fanout.Outcome, error) {
 		if one.Link == nil || opts.throughPlane {
 			return probeThroughPlane(ctx, one, opts.timeout)
 		}
@@ -65,8 +65,8 @@ func runProbe(ctx context.Context, c *factory.Call, via reach.Reach, opts probeO
 	return selection.Each(ctx, c, machines, probe, nil)
 }
 
-func probeOverSSH(ctx context.Context, one *fanout.One, via reach.Reach, limit time.Duration) (fanout.Outcome, error) {
-	agent, err := via.AgentOf(ctx, one)
+func probeOverSSH(ctx context.Context, one *fanout.MachineCall, via reach.Reach, limit time.Duration) (fanout.Outcome, error) {
+	agent, err := via.OpenAgentFor(ctx, one)
 	if err != nil {
 		return fanout.Outcome{}, err
 	}
@@ -96,7 +96,7 @@ func probeOverSSH(ctx context.Context, one *fanout.One, via reach.Reach, limit t
 	return probed(one, readiness), nil
 }
 
-func probeThroughPlane(ctx context.Context, one *fanout.One, limit time.Duration) (fanout.Outcome, error) {
+func probeThroughPlane(ctx context.Context, one *fanout.MachineCall, limit time.Duration) (fanout.Outcome, error) {
 	_, plane, err := one.Call.Factory.Connect()
 	if err != nil {
 		return fanout.Outcome{}, err
@@ -125,12 +125,12 @@ func probeThroughPlane(ctx context.Context, one *fanout.One, limit time.Duration
 	return probed(one, latest.Readiness), nil
 }
 
-func probed(one *fanout.One, r wire.MachineReadiness) fanout.Outcome {
+func probed(one *fanout.MachineCall, r wire.MachineReadiness) fanout.Outcome {
 	doc := wire.Probed{Schema: wire.SchemaProbed, Machine: one.ID, State: r.State, Blockers: append([]wire.Blocker{}, r.Blockers...)}
-	return fanout.Outcome{Document: doc, Description: phrase.Clean(phrase.DescribeReadiness(r)), Show: func(c *command.Call) error {
+	return fanout.Outcome{Document: doc, Description: phrase.Sanitize(phrase.DescribeReadiness(r)), PrintText: func(c *command.Call) error {
 		w, flush := c.Stdout.Buffered()
 		w.Printf("%s  %s\n", one.Label(), r.State)
-		termtable.PrintBlockers(w, one.Label(), one.Call.Factory.HostOf(one.ID), r.Blockers)
+		termtable.PrintBlockers(w, one.Label(), one.Call.Factory.SSHDestinationOf(one.ID), r.Blockers)
 		return flush()
 	}}
 }

@@ -19,7 +19,7 @@ import (
 	"fleet.example/fleet/core/workstation/batch"
 )
 
-var proxySpec = fanout.Spec{Does: "read or change its proxy", Linked: true}
+var proxySpec = fanout.Spec{Verb: "read or change its proxy", NeedsLink: true}
 
 func proxyCommand(b installenv.Build) *command.Command {
 	return &command.Command{
@@ -33,12 +33,12 @@ with --or-order. On your workstation, fleet uses HTTPS_PROXY and NO_PROXY.`,
 
 func proxyShowCommand(b installenv.Build) *command.Command {
 	return &command.Command{
-		Name:    "show",
-		Args:    "MACHINE…|SELECTOR",
-		Summary: "print the stored proxy of machines, without its password",
-		Max:     -1,
-		Flags:   command.JSONFlags(true).With(proxySpec.Flags()...),
-		Run:     factory.Run(installenv.With(b, runProxyShow)),
+		Name:      "show",
+		ArgsUsage: "MACHINE…|SELECTOR",
+		Summary:   "print the stored proxy of machines, without its password",
+		MaxArgs:   -1,
+		Flags:     command.JSONFlags(true).With(proxySpec.Flags()...),
+		Run:       factory.Run(installenv.With(b, runProxyShow)),
 	}
 }
 
@@ -66,9 +66,9 @@ func proxySetCommand(b installenv.Build) *command.Command {
 	opts := new(proxySetOptions)
 	repair := command.Bool(&opts.repair, "repair", "do not wait for earlier orders, and cancel waiting proxy changes")
 	return &command.Command{
-		Name:    "set",
-		Args:    "MACHINE…|SELECTOR --proxy URL",
-		Summary: "change the proxy of machines",
+		Name:      "set",
+		ArgsUsage: "MACHINE…|SELECTOR --proxy URL",
+		Summary:   "change the proxy of machines",
 		Help: `Each machine tests the new setting first, and keeps the old one if the plane does not respond.
 The agent switches to the new setting immediately. Sessions continue.
 
@@ -81,7 +81,7 @@ setting no longer works, add --repair. The change then runs at the next check-in
 stuck download, and cancels the proxy changes that are still waiting.
 
 ` + agentmaint.Help,
-		Max: -1,
+		MaxArgs: -1,
 		Flags: slices.Concat(command.JSONFlags(true), opts.proxy.Flags().With(proxyflag.Force(&opts.force), proxyflag.Next(&opts.next), repair),
 			proxySpec.Flags(), opts.orOrder.Flags()),
 		Run: factory.Run(installenv.With(b, opts.run)),
@@ -161,7 +161,7 @@ func (p proxyCall) Supersede(ctx context.Context, ordered []batch.Target) {
 	p.repair.cancelEarlier(ctx, repaired...)
 }
 
-func (p proxyCall) OverSSH(ctx context.Context, one *fanout.One) (fanout.Outcome, error) {
+func (p proxyCall) OverSSH(ctx context.Context, one *fanout.MachineCall) (fanout.Outcome, error) {
 	out, err := p.installer.Agentd(ctx, *one.Link, p.input, slices.Concat(p.args, []string{"--json"})...)
 	if err != nil {
 		return fanout.Outcome{}, err

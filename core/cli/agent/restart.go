@@ -20,19 +20,19 @@ type restartOptions struct {
 	via     reach.Reach
 }
 
-var restartSpec = fanout.Spec{Does: "restart", Acts: true, Linked: true}
+var restartSpec = fanout.Spec{Verb: "restart", IsAction: true, NeedsLink: true}
 
 func restartCommand(via reach.Reach) *command.Command {
 	opts := &restartOptions{via: via, orOrder: agentmaint.Options{Find: via.Find, SkipsUnjoined: true}}
 	return &command.Command{
-		Name:    "restart",
-		Args:    "MACHINE…|SELECTOR",
-		Summary: "restart the agent of a machine",
+		Name:      "restart",
+		ArgsUsage: "MACHINE…|SELECTOR",
+		Summary:   "restart the agent of a machine",
 		Help: "Running sessions continue. If the agent is not running, fleet starts it, unless a user stopped it. In that case, use fleet start.\n\n" +
 			agentmaint.Help,
-		Max:   -1,
-		Flags: slices.Concat(command.JSONFlags(true), restartSpec.Flags(), opts.orOrder.Flags()),
-		Run:   factory.Run(opts.run),
+		MaxArgs: -1,
+		Flags:   slices.Concat(command.JSONFlags(true), restartSpec.Flags(), opts.orOrder.Flags()),
+		Run:     factory.Run(opts.run),
 	}
 }
 
@@ -47,7 +47,7 @@ func (opts *restartOptions) run(ctx context.Context, c *factory.Call) error {
 // restart implements agentmaint.Change.
 type restart struct{ via reach.Reach }
 
-func (r restart) OverSSH(ctx context.Context, one *fanout.One) (fanout.Outcome, error) {
+func (r restart) OverSSH(ctx context.Context, one *fanout.MachineCall) (fanout.Outcome, error) {
 	return changeStateOf(ctx, one, r.via, restartAgent)
 }
 
@@ -62,7 +62,7 @@ func (restart) AsOrder(agent wire.MachineAgent) (agentmaint.Order, error) {
 
 func restartAgent(ctx context.Context, agent *reach.Agent) (*wire.AgentStatus, error) {
 	before, err := agent.Restart(ctx)
-	if f := fault.Of(err); reach.Unreachable(err) && f.Code != "stopped" { // the agent is not responding, and no user stopped it
+	if f := fault.Of(err); reach.IsUnreachable(err) && f.Code != "stopped" { // the agent is not responding, and no user stopped it
 		return agent.Target.Control(ctx, "restart")
 	}
 	if err != nil {

@@ -14,7 +14,7 @@ import (
 	"fleet.example/fleet/core/workstation/localstate"
 )
 
-var rollbackSpec = fanout.Spec{Does: "roll back", Acts: true, Linked: true}
+var rollbackSpec = fanout.Spec{Verb: "roll back", IsAction: true, NeedsLink: true}
 
 type rollbackOptions struct {
 	orOrder agentmaint.Options
@@ -23,17 +23,17 @@ type rollbackOptions struct {
 func rollbackCommand(b installenv.Build) *command.Command {
 	opts := &rollbackOptions{orOrder: agentmaint.Options{SkipsUnjoined: true}}
 	return &command.Command{
-		Name:    "rollback",
-		Args:    "MACHINE…|SELECTOR",
-		Summary: "roll machines back to their previous agent version",
+		Name:      "rollback",
+		ArgsUsage: "MACHINE…|SELECTOR",
+		Summary:   "roll machines back to their previous agent version",
 		Help: `Running sessions continue. If the previous version does not check in, the machine automatically
 returns to the current one. A second rollback undoes the first, so in a script that may be
 rerun, select the machines with --agent-version and the version you are rolling back from.
 
 ` + agentmaint.Help,
-		Max:   -1,
-		Flags: slices.Concat(command.JSONFlags(true), rollbackSpec.Flags(), opts.orOrder.Flags()),
-		Run:   factory.Run(installenv.With(b, opts.run)),
+		MaxArgs: -1,
+		Flags:   slices.Concat(command.JSONFlags(true), rollbackSpec.Flags(), opts.orOrder.Flags()),
+		Run:     factory.Run(installenv.With(b, opts.run)),
 	}
 }
 
@@ -52,7 +52,7 @@ func (opts *rollbackOptions) run(ctx context.Context, e *installenv.Env, c *fact
 // rollback implements agentmaint.Change.
 type rollback struct{ installer *agentmaint.Installer }
 
-func (r rollback) OverSSH(ctx context.Context, one *fanout.One) (fanout.Outcome, error) {
+func (r rollback) OverSSH(ctx context.Context, one *fanout.MachineCall) (fanout.Outcome, error) {
 	return r.installer.Do(ctx, one, "rolled back", rollBack)
 }
 

@@ -11,14 +11,14 @@ import (
 )
 
 func startCommand(via reach.Reach) *command.Command {
-	spec := fanout.Spec{Does: "start", Linked: true}
+	spec := fanout.Spec{Verb: "start", NeedsLink: true}
 	return &command.Command{
-		Name:    "start",
-		Args:    "MACHINE…|SELECTOR",
-		Summary: "start a stopped agent",
-		Max:     -1,
-		Flags:   command.JSONFlags(true).With(spec.Flags()...),
-		Run:     factory.Run(func(ctx context.Context, c *factory.Call) error { return changeState(ctx, c, via, spec, startAgent) }),
+		Name:      "start",
+		ArgsUsage: "MACHINE…|SELECTOR",
+		Summary:   "start a stopped agent",
+		MaxArgs:   -1,
+		Flags:     command.JSONFlags(true).With(spec.Flags()...),
+		Run:       factory.Run(func(ctx context.Context, c *factory.Call) error { return changeState(ctx, c, via, spec, startAgent) }),
 	}
 }
 

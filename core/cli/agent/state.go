@@ -31,14 +31,14 @@ func changeState(ctx context.Context, c *factory.Call, via reach.Reach, spec fan
 		return err
 	}
 
-	changeOne := func(ctx context.Context, one *fanout.One) (fanout.Outcome, error) {
+	changeOne := func(ctx context.Context, one *fanout.MachineCall) (fanout.Outcome, error) {
 		return changeStateOf(ctx, one, via, change)
 	}
 	return selection.Each(ctx, c, machines, changeOne, nil)
 }
 
-func changeStateOf(ctx context.Context, one *fanout.One, via reach.Reach, change stateChange) (fanout.Outcome, error) {
-	agent, err := via.AgentOf(ctx, one)
+func changeStateOf(ctx context.Context, one *fanout.MachineCall, via reach.Reach, change stateChange) (fanout.Outcome, error) {
+	agent, err := via.OpenAgentFor(ctx, one)
 	if err != nil {
 		return fanout.Outcome{}, err
 	}
@@ -46,7 +46,7 @@ func changeStateOf(ctx context.Context, one *fanout.One, via reach.Reach, change
 
 	status, err := change(ctx, agent)
 	if f := fault.Of(err); f != nil && strings.Contains(f.Hint, " MACHINE") {
-		err = f.WithHint("%s", fault.ForMachine(f.Hint, command.Quote(one.Label())))
+		err = f.WithHint("%s", fault.FillMachineName(f.Hint, command.Quote(one.Label())))
 	}
 	if err != nil {
 		return fanout.Outcome{}, err

@@ -13,14 +13,14 @@ import (
 
 func stopCommand(via reach.Reach) *command.Command {
 	var viaDepot bool
-	spec := fanout.Spec{Does: "stop", Linked: true}
+	spec := fanout.Spec{Verb: "stop", NeedsLink: true}
 	return &command.Command{
-		Name:    "stop",
-		Args:    "MACHINE…|SELECTOR",
-		Summary: "stop the agent of a machine",
-		Help:    "The agent tells the plane that it is stopping. It stays stopped until you run fleet start, even after a reboot, login, install or update. Running sessions continue.",
-		Max:     -1,
-		Flags:   command.JSONFlags(true).With(spec.Flags()...).With(command.Bool(&viaDepot, "via-depot", "").Hidden()),
+		Name:      "stop",
+		ArgsUsage: "MACHINE…|SELECTOR",
+		Summary:   "stop the agent of a machine",
+		Help:      "The agent tells the plane that it is stopping. It stays stopped until you run fleet start, even after a reboot, login, install or update. Running sessions continue.",
+		MaxArgs:   -1,
+		Flags:     command.JSONFlags(true).With(spec.Flags()...).With(command.Bool(&viaDepot, "via-depot", "").Hidden()),
 		Run: factory.Run(func(ctx context.Context, c *factory.Call) error {
 			if viaDepot {
 				return fault.New(fault.Refused, wire.CodeForbidden, "cannot stop an agent over a relayed connection, because you could not start it again").
@@ -33,7 +33,7 @@ func stopCommand(via reach.Reach) *command.Command {
 
 func stopAgent(ctx context.Context, agent *reach.Agent) (*wire.AgentStatus, error) {
 	status, err := agent.Stop(ctx, wire.ReasonPerson)
-	if reach.Unreachable(err) {
+	if reach.IsUnreachable(err) {
 		return agent.Target.Control(ctx, "stop") // records the stop even if the agent is not running
 	}
 	return status, err

@@ -11,14 +11,14 @@ import (
 )
 
 func undrainCommand(via reach.Reach) *command.Command {
-	spec := fanout.Spec{Does: "undrain", Linked: true}
+	spec := fanout.Spec{Verb: "undrain", NeedsLink: true}
 	return &command.Command{
-		Name:    "undrain",
-		Args:    "MACHINE…|SELECTOR",
-		Summary: "allow new sessions on a machine again",
-		Max:     -1,
-		Flags:   command.JSONFlags(true).With(spec.Flags()...),
-		Run:     factory.Run(func(ctx context.Context, c *factory.Call) error { return changeState(ctx, c, via, spec, undrainAgent) }),
+		Name:      "undrain",
+		ArgsUsage: "MACHINE…|SELECTOR",
+		Summary:   "allow new sessions on a machine again",
+		MaxArgs:   -1,
+		Flags:     command.JSONFlags(true).With(spec.Flags()...),
+		Run:       factory.Run(func(ctx context.Context, c *factory.Call) error { return changeState(ctx, c, via, spec, undrainAgent) }),
 	}
 }
 

@@ -114,7 +114,7 @@ func (p *updatePlan) describeDryRun(m lookup.Machine) string {
 	return fmt.Sprintf("would update from %s to %s", step.from, step.to)
 }
 
-func (p *updatePlan) OverSSH(ctx context.Context, one *fanout.One) (fanout.Outcome, error) {
+func (p *updatePlan) OverSSH(ctx context.Context, one *fanout.MachineCall) (fanout.Outcome, error) {
 	outcome, err := p.installer.Do(ctx, one, "updated", p.opts.update)
 	if f := fault.Of(err); f != nil && f.Code == wire.CodeDeferred {
 		err = f.WithHint("%s", withTypedCommand(p.env.Call.Call, f.Hint))
@@ -132,7 +132,7 @@ func withTypedCommand(c *command.Call, hint string) string {
 		for _, name := range strings.Split(plain, " --")[1:] {
 			added = append(added, command.With(name))
 		}
-		return c.Again(added...)
+		return c.RerunCommand(added...)
 	})
 }
 

@@ -37,12 +37,12 @@ func buildCommand(b installenv.Build) *command.Command {
 	opts := new(buildOptions)
 	return &command.Command{
 		Name:       "build",
-		Standalone: true,
-		Args:       "DIR",
+		SkipsSetup: true,
+		ArgsUsage:  "DIR",
 		Summary:    "pack the programs in DIR into a signed artifact",
 		Help:       "DIR must contain agentd, agentd-shim and fleet-plugins, built for one platform. If it contains a THIRD_PARTY_NOTICES file, that is packed too.",
-		Min:        1,
-		Max:        1,
+		MinArgs:    1,
+		MaxArgs:    1,
 		Positional: []*string{&opts.dir},
 		Flags: command.JSONFlags(false).With(
 			command.String(&opts.goos, "os", "", "`GOOS` of the programs: linux or darwin").Required(),
@@ -92,7 +92,7 @@ func (opts *buildOptions) run(ctx context.Context, b installenv.Build, c *factor
 
 	base := filepath.Join(opts.out, build.Kind.BaseName(opts.goos, opts.goarch))
 	if c.WantsJSON() {
-		return c.Print(builtDoc{schemaBuilt, id, base + ".json"})
+		return c.PrintJSON(builtDoc{schemaBuilt, id, base + ".json"})
 	}
 
 	c.Stdout.Printf("%s.json  %s\n", base, id)

@@ -56,7 +56,7 @@ func (opts *bundleOptions) flags() command.Flags {
 		command.String(&opts.goos, "os", "linux", "`GOOS` of the machine: linux or darwin"),
 		command.String(&opts.goarch, "arch", "amd64", "`GOARCH` of the machine: amd64, arm64 or arm"),
 		command.String(&opts.out, "out", "fleet-join.sh", "`FILE` to write"),
-		keyring.Flag(&opts.signKey),
+		keyring.SignKeyFlag(&opts.signKey),
 	)
 }
 
@@ -122,7 +122,7 @@ func (opts *bundleOptions) run(ctx context.Context, e *installenv.Env, c *factor
 
 	m := b.Artifact.Manifest
 	doc := bundleDoc{schemaBundle, out, fmt.Sprintf("%x", sha256.Sum256(content)), m.Version, m.OS, m.Arch, b.PlaneURL, b.Pin, opts.image}
-	return c.Show(doc, nil, func() error {
+	return c.PrintResult(doc, nil, func() error {
 		c.Notef("agent    %s for %s/%s\nplane    %s\nsigners  %s", b.Artifact.Contents(), m.OS, m.Arch, b.PlaneURL, signerfile.Names(b.Signers))
 		if opts.image == "" {
 			c.Notef("Copy the file to the machine, verify its SHA-256 there, and run it with sh.")

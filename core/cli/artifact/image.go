@@ -25,17 +25,17 @@ func ImageCommand(b installenv.Build) *command.Command {
 func buildImageCommand(b installenv.Build) *command.Command {
 	opts := new(bundleOptions)
 	return &command.Command{
-		Name:    "build",
-		Args:    "NAME",
-		Summary: "write the installer that adds the agent to a disk image",
+		Name:      "build",
+		ArgsUsage: "NAME",
+		Summary:   "write the installer that adds the agent to a disk image",
 		Help: `While building the image, run sh fleet-join.sh --at-boot as root. Each copy of the image then
 waits for fleet approve, and identifies itself by its firmware serial number or by the output of
 --serial-command CMD.
 
 Keep the file secret: it contains a new key and a join token. The key alone cannot admit a
 machine. Images require a team.`,
-		Min:        1,
-		Max:        1,
+		MinArgs:    1,
+		MaxArgs:    1,
 		Positional: []*string{&opts.image},
 		Flags:      opts.flags(),
 		Run: factory.Run(installenv.With(b, func(ctx context.Context, e *installenv.Env, c *factory.Call) error {

@@ -13,17 +13,17 @@ import (
 
 func retireCommand() *command.Command {
 	return &command.Command{
-		Name:    "retire",
-		Args:    "NAME",
-		Summary: "stop approving copies of a disk image",
+		Name:      "retire",
+		ArgsUsage: "NAME",
+		Summary:   "stop approving copies of a disk image",
 		Help: `This retires every file that fleet image build NAME has written so far, and cannot be undone. It
 takes effect on each workstation that receives the change, and a plane with a gate token refuses
 the copies immediately. Machines that have already joined are not affected, and a copy can still
 join with a file from fleet admit.`,
-		Min:   1,
-		Max:   1,
-		Flags: command.JSONFlags(false),
-		Run:   factory.Run(runRetire),
+		MinArgs: 1,
+		MaxArgs: 1,
+		Flags:   command.JSONFlags(false),
+		Run:     factory.Run(runRetire),
 	}
 }
 

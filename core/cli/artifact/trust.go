@@ -16,13 +16,13 @@ import (
 )
 
 func trustCommand(b installenv.Build) *command.Command {
-	return command.WithDone(&command.Command{
+	return command.WithJSONResult(&command.Command{
 		Name:       "trust",
-		Standalone: true,
-		Args:       "PUBLIC-KEY-FILE",
+		SkipsSetup: true,
+		ArgsUsage:  "PUBLIC-KEY-FILE",
 		Summary:    "trust artifacts signed with a key",
-		Min:        1,
-		Max:        1,
+		MinArgs:    1,
+		MaxArgs:    1,
 		Run:        factory.Run(installenv.With(b, runTrust)),
 	})
 }

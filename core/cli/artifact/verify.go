@@ -12,11 +12,11 @@ import (
 func verifyCommand(b installenv.Build) *command.Command {
 	return &command.Command{
 		Name:       "verify",
-		Standalone: true,
-		Args:       "MANIFEST",
+		SkipsSetup: true,
+		ArgsUsage:  "MANIFEST",
 		Summary:    "verify an artifact's signature and archive",
-		Min:        1,
-		Max:        1,
+		MinArgs:    1,
+		MaxArgs:    1,
 		Flags:      command.JSONFlags(false),
 		Run:        factory.Run(installenv.With(b, runVerify)),
 	}
@@ -33,7 +33,7 @@ func runVerify(_ context.Context, e *installenv.Env, c *factory.Call) error {
 		return err
 	}
 	if c.WantsJSON() {
-		return c.Print(a.Manifest)
+		return c.PrintJSON(a.Manifest)
 	}
 
 	_, err = c.Stdout.Printf("%s/%s %s\n%s\nsigned by %s\n", a.Manifest.OS, a.Manifest.Arch, a.Manifest.Version, a.ID, a.SignedBy)

@@ -34,9 +34,9 @@ func Command() *command.Command {
 			command.String(&opts.since, "since", "", "only entries since `TIME`: 24h, or 2026-01-31"),
 			command.String(&opts.machine, "machine", "", "only entries about `MACHINE`; for a deleted machine, give its ID").SetAnywhere(&opts.machineSet),
 		),
-		Verbs: []*command.Command{verifyCommand()},
-		Mux:   command.Mux{Begins: command.BeginsWithOutput},
-		Run:   factory.Run(func(ctx context.Context, c *factory.Call) error { return runAudit(ctx, c, opts) }),
+		OptionalSub: []*command.Command{verifyCommand()},
+		Mux:         command.Mux{CommitPoint: command.CommitOnOutput},
+		Run:         factory.Run(func(ctx context.Context, c *factory.Call) error { return runAudit(ctx, c, opts) }),
 	}
 }
 
@@ -62,7 +62,7 @@ func runAudit(ctx context.Context, c *factory.Call, opts auditOptions) error {
 
 	filter := planeclient.AuditFilter{Machine: opts.machine, Since: since}
 	if opts.machine != "" && !wire.IsMachineID(opts.machine) {
-		m, err := fanout.Undisputed(ctx, c, client, opts.machine)
+		m, err := fanout.FindUndisputed(ctx, c, client, opts.machine)
 		if err != nil {
 			return err
 		}
@@ -129,7 +129,7 @@ func auditGrid(entries []wire.AuditEntry, names auditNames) *termtable.Grid {
 			detail[key] = printable.Timestamp(value, time.Local)
 		}
 		g.Add(termtable.PlainCells(fmt.Sprint(e.Seq), printable.Time(e.At.Time), show(e.Actor), e.Action,
-			strings.TrimPrefix(show(e.Subject), machinePrefix), phrase.Pairs(detail))...)
+			strings.TrimPrefix(show(e.Subject), machinePrefix), phrase.FormatPairs(detail))...)
 	}
 
 	return g

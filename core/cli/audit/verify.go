@@ -63,7 +63,7 @@ func printVerified(c *command.Call, chain auditChain) error {
 		if chain.removed.Seq > 0 {
 			doc.Removed = &chain.removed
 		}
-		return c.Print(doc)
+		return c.PrintJSON(doc)
 	}
 
 	before := "first verification on this workstation"

@@ -37,7 +37,7 @@ const (
 )
 
 func agedBatch(i int) string {
-	return fmt.Sprintf("aged-%.16s", secret.Of(strconv.Itoa(i)).Digest().Hex())
+	return fmt.Sprintf("aged-%.16s", secret.FromString(strconv.Itoa(i)).Digest().Hex())
 }
 
 // fields is a JSON object of which only some fields matter.

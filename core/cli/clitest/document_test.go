@@ -122,10 +122,10 @@ var exemptCommands = map[string][]string{
 func commandPaths(parent string, commands []*command.Command) (paths []string) {
 	for _, cmd := range commands {
 		path := strings.TrimSpace(parent + " " + cmd.Name)
-		if cmd.Run != nil || cmd.Raw != nil {
+		if cmd.Run != nil || cmd.RunRaw != nil {
 			paths = append(paths, path)
 		}
-		paths = append(paths, commandPaths(path, slices.Concat(cmd.Sub, cmd.Verbs))...)
+		paths = append(paths, commandPaths(path, slices.Concat(cmd.Sub, cmd.OptionalSub))...)
 	}
 	return paths
 }

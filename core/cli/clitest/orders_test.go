@@ -38,7 +38,7 @@ func cmdOrder(ts *testscript.TestScript, neg bool, args []string) {
 		_, err = c.SubmitOrder(ctx, &wire.OrderSubmission{
 			Machine:   p.machines[args[0]].id,
 			ID:        args[1],
-			Content:   secret.Of(strings.Join(args[2:], " ")).Digest().Hex(),
+			Content:   secret.FromString(strings.Join(args[2:], " ")).Digest().Hex(),
 			ExpiresAt: wire.Time{Time: time.Now().Add(time.Hour)},
 			Sealed:    []byte("age-encryption.org/v1\n"),
 		})
@@ -100,7 +100,7 @@ func cmdAddress(ts *testscript.TestScript, neg bool, args []string) {
 			if err != nil {
 				return err
 			}
-			audienceKey := order.AudienceKey{Audience: secret.Of(name).Digest().Hex(), EncryptionKey: key.Recipient()}
+			audienceKey := order.AudienceKey{Audience: secret.FromString(name).Digest().Hex(), EncryptionKey: key.Recipient()}
 			if err := state.Machines().KeepAudienceKey(p.machines[name].id, localstate.AudienceKey{Name: name, Value: audienceKey.String()}); err != nil {
 				return err
 			}

@@ -190,7 +190,7 @@ func (p *plane) login(ctx context.Context, invite string) error {
 
 	a, err := c.Login(ctx, wire.LoginRequest{Nonce: ch.Nonce, URL: c.URL(), PublicKey: string(ssh.MarshalAuthorizedKey(key.PublicKey())),
 		Signature: string(sshsig.Armor(sig)), Invite: invite})
-	p.token = secret.Of(a.Token)
+	p.token = secret.FromString(a.Token)
 	return err
 }
 
@@ -227,8 +227,8 @@ func (p *plane) link(ctx context.Context, getenv func(string) string, name, host
 	if err != nil {
 		return err
 	}
-	return st.Links().Save(ctx, localstate.Link{Machine: p.machines[name].id, Name: name, Host: host, Account: "ops", Scope: "user", Manager: "systemd",
-		Last: "ok", At: wire.TimeTextOf(time.Now())})
+	return st.Links().Save(ctx, localstate.Link{Machine: p.machines[name].id, Name: name, Host: host, Account: "ops", Scope: "user", ServiceManager: "systemd",
+		LastResult: "ok", LastResultAt: wire.TimeTextOf(time.Now())})
 }
 
 // checkIn sends one check-in with the given body for the machine.

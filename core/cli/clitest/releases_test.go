@@ -120,7 +120,7 @@ func (p *plane) addKiosk(ctx context.Context, getenv func(string) string, name s
 		return err
 	}
 
-	k.audienceKey = order.AudienceKey{Audience: secret.Of(name).Digest().Hex(), EncryptionKey: k.orderKey.Recipient()}
+	k.audienceKey = order.AudienceKey{Audience: secret.FromString(name).Digest().Hex(), EncryptionKey: k.orderKey.Recipient()}
 	p.machines[name].kiosk = k
 	state, err := localstate.DirsOf(getenv).OpenPlane(p.url)
 	if err != nil {
@@ -144,7 +144,7 @@ func cmdAsks(ts *testscript.TestScript, neg bool, args []string) {
 		}
 
 		req := wire.Readmission{FormerIdentity: wire.FormerIdentity{Machine: m.id, Generation: 1}, CredentialDigest: m.secret.Digest().Hex(),
-			InstallationDigest: secret.Of(args[0]).Digest().Hex(), ExpiresAt: wire.Time{Time: time.Now().Add(wire.ReadmissionLifetime)}}
+			InstallationDigest: secret.FromString(args[0]).Digest().Hex(), ExpiresAt: wire.Time{Time: time.Now().Add(wire.ReadmissionLifetime)}}
 		if req.Signature, err = join.SignReadmission(m.kiosk.signing, p.url, req); err != nil {
 			return err
 		}
@@ -309,7 +309,7 @@ func cmdFalseMark(ts *testscript.TestScript, neg bool, args []string) {
 
 		soon := time.Now().Add(wire.MaxOrderAhead / 2)
 		about := &wire.BatchAbout{Kind: wire.KindRelease, All: true, Release: &wire.ReleaseMark{Name: args[1], Version: "v99", Number: soon.UnixMilli()}}
-		o := wire.OrderSubmission{Machine: p.machines[args[0]].id, ID: "false", Content: secret.Of("false").Digest().Hex(),
+		o := wire.OrderSubmission{Machine: p.machines[args[0]].id, ID: "false", Content: secret.FromString("false").Digest().Hex(),
 			ExpiresAt: wire.Time{Time: soon}, Sealed: []byte("age-encryption.org/v1\n")}
 		_, err = c.SubmitBatch(ctx, &wire.BatchSubmission{ID: o.ID, About: about, Orders: []wire.OrderSubmission{o}})
 		return err

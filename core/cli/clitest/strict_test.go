@@ -75,7 +75,7 @@ func withSelector(parent string, commands []*command.Command) map[string]*comman
 		if cmd.Flags.Has("selector") {
 			found[path] = cmd
 		}
-		maps.Copy(found, withSelector(path, slices.Concat(cmd.Sub, cmd.Verbs)))
+		maps.Copy(found, withSelector(path, slices.Concat(cmd.Sub, cmd.OptionalSub)))
 	}
 	return found
 }

@@ -22,7 +22,7 @@ import (
 
 // Values returns the candidates for the word that is being typed. "files" is true if the shell should offer local
 // files too.
-func Values(ctx context.Context, call *command.Call, s command.Slot) (found []command.Candidate, files bool) {
+func Values(ctx context.Context, call *command.Call, s command.CompletionSlot) (found []command.Candidate, files bool) {
 	c := factory.CallOf(call)
 	argument := s.Flag == ""
 	switch {
@@ -30,24 +30,24 @@ func Values(ctx context.Context, call *command.Call, s command.Slot) (found []co
 		return completeLabels(ctx, c, s.Word), false
 	case argument && s.Command == "cp":
 		return completeCopyArg(ctx, c, s.Word)
-	case s.Takes("MACHINE:PATH"):
+	case s.AcceptsAny("MACHINE:PATH"):
 		return completeRemotePath(ctx, c, s.Word), false
-	case s.Takes("MACHINE", "MACHINES", "USER@MACHINE"):
+	case s.AcceptsAny("MACHINE", "MACHINES", "USER@MACHINE"):
 		return slices.DeleteFunc(completeMachines(ctx, c, s.Word, ""), func(m command.Candidate) bool { return slices.Contains(c.Args, m.Word) }), false
-	case s.Takes("ORDER"), s.Flag == "batch":
+	case s.AcceptsAny("ORDER"), s.Flag == "batch":
 		return completeOrders(ctx, c), false
-	case s.Takes("PERSON"), s.Takes("NAME") && namesPerson(s.Command):
+	case s.AcceptsAny("PERSON"), s.AcceptsAny("NAME") && namesPerson(s.Command):
 		return completePeople(ctx, c), false
-	case s.Takes("FINGERPRINT") && s.Flag != "team-admin":
+	case s.AcceptsAny("FINGERPRINT") && s.Flag != "team-admin":
 		return completeKeys(ctx, c, s.Command), false
-	case s.Takes("SESSION"):
+	case s.AcceptsAny("SESSION"):
 		return completeSessions(ctx, c), false
-	case s.Takes("WORKSPACE"), s.Takes("NAME") && strings.HasPrefix(s.Command, "workspace "):
+	case s.AcceptsAny("WORKSPACE"), s.AcceptsAny("NAME") && strings.HasPrefix(s.Command, "workspace "):
 		return completeWorkspaces(ctx, c), false
 	case slices.Contains([]string{"dir", "root", "bind"}, s.Flag): // remote directories, so local paths would be wrong
 		paths := completePaths(ctx, c, c.Arg(0), "", s.Word)
 		return slices.DeleteFunc(paths, func(p command.Candidate) bool { return !strings.HasSuffix(p.Word, "/") }), false
-	case s.Takes("HOST"):
+	case s.AcceptsAny("HOST"):
 		for _, l := range reach.StoredLinks(c) {
 			found = append(found, command.Candidate{Word: l.Host, Description: l.Name})
 			// These commands also accept the name of a machine as HOST (see factory.FindHost).
@@ -57,16 +57,16 @@ func Values(ctx context.Context, call *command.Call, s command.Slot) (found []co
 		}
 	case s.Command == "ls" && s.Flag == "output":
 		found = []command.Candidate{{Word: "wide"}}
-	case s.Takes("SHELL"):
+	case s.AcceptsAny("SHELL"):
 		found = []command.Candidate{{Word: "bash"}, {Word: "fish"}, {Word: "zsh"}}
 	}
 
-	return found, s.Takes("FILE", "DIR", "MANIFEST", "PUBLIC-KEY-FILE")
+	return found, s.AcceptsAny("FILE", "DIR", "MANIFEST", "PUBLIC-KEY-FILE")
 }
 
 // hasMachines reports whether the command line already names machines, by an argument or by a selector.
 func hasMachines(c *command.Call) bool {
-	return len(c.Args) > 0 || c.FirstGiven(fanout.Selectors()) != ""
+	return len(c.Args) > 0 || c.FirstGiven(fanout.SelectionFlags()) != ""
 }
 
 // wordsAtPlane asks the plane for the names or labels that start with prefix.
@@ -76,7 +76,7 @@ func wordsAtPlane(
 	ask func(*planeclient.Client, context.Context, string) (wire.Words, error),
 	prefix string,
 ) ([]string, error) {
-	_, client, err := c.Factory.ConnectUnasked()
+	_, client, err := c.Factory.ConnectWithoutPrompt()
 	if err != nil {
 		return nil, err
 	}

@@ -21,7 +21,7 @@ func namesPerson(command string) bool {
 // atPlane calls "ask" with a plane client and the short timeout for completion. It does nothing if the user is not
 // logged in.
 func atPlane(ctx context.Context, c *factory.Call, ask func(context.Context, *localstate.Plane, *planeclient.Client)) {
-	p, client, err := c.Factory.ConnectUnasked()
+	p, client, err := c.Factory.ConnectWithoutPrompt()
 	if err != nil {
 		return
 	}

@@ -18,10 +18,10 @@ type copyFromOptions struct {
 
 func copyFromCommand() *command.Command {
 	opts := new(copyFromOptions)
-	return command.WithDone(&command.Command{
-		Name:    "copy-from",
-		Args:    "URL|s3://BUCKET[/PREFIX]",
-		Summary: "copy the team's releases from a previous depot",
+	return command.WithJSONResult(&command.Command{
+		Name:      "copy-from",
+		ArgsUsage: "URL|s3://BUCKET[/PREFIX]",
+		Summary:   "copy the team's releases from a previous depot",
 		Help: `fleet depot use normally copies the releases. Run this command if that copy failed or was
 skipped, or if a job published to the previous depot afterward. Name the previous depot as you
 would for fleet depot use. You need a key with full access.
@@ -29,10 +29,10 @@ would for fleet depot use. You need a key with full access.
 fleet copies the releases and batch records that the current depot is missing. It never
 overwrites or deletes anything, so you can interrupt and repeat the command. A release that you
 removed after the move can reappear; remove it again with fleet release rm.`,
-		Min:        1,
-		Max:        1,
+		MinArgs:    1,
+		MaxArgs:    1,
 		Positional: []*string{&opts.url},
-		Flags:      opts.flags().With(keyring.Flag(&opts.signKey)),
+		Flags:      opts.flags().With(keyring.SignKeyFlag(&opts.signKey)),
 		Run:        factory.Run(opts.run),
 	})
 }

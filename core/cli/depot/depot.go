@@ -18,7 +18,7 @@ import (
 // Command returns fleet depot.
 func Command(b installenv.Build) *command.Command {
 	serve := serveflag.Command(runServe)
-	serve.Standalone = true
+	serve.SkipsSetup = true
 	return &command.Command{
 		Name:    "depot",
 		Summary: "exchange output and files with machines that SSH cannot reach",
@@ -37,7 +37,7 @@ S3-compatible bucket also works: see fleet help depot use.`,
 }
 
 func forgetCommand() *command.Command {
-	return command.WithDone(&command.Command{
+	return command.WithJSONResult(&command.Command{
 		Name:    "forget",
 		Summary: "stop using the current depot",
 		Help: `Orders that were already submitted still upload their output. This workstation keeps its key, so
@@ -54,7 +54,7 @@ func runForget(_ context.Context, c *factory.Call) error {
 	if err := c.Factory.Dirs.KeepRelayDepot(nil); err != nil {
 		return err
 	}
-	return c.Factory.NoteForTeam(localstate.DepotChange)
+	return c.Factory.QueueTeamChange(localstate.DepotChange)
 }
 
 // runServe replaces this process with depotd.

@@ -14,7 +14,7 @@ import (
 // it. If the team already uses a different depot, it keeps that one and returns false.
 func UseInvited(ctx context.Context, c *factory.Call, plane *localstate.Plane, invited *invitation.Servers) (chosen bool, err error) {
 	location := depot.Location{URL: invited.Depot, Pin: invited.DepotPin}
-	d, err := c.Factory.DepotAt(location)
+	d, err := c.Factory.OpenDepot(location)
 	if err != nil {
 		return false, err
 	}

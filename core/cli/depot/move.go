@@ -56,19 +56,19 @@ func (m *move) share(ctx context.Context) {
 		return
 	}
 	if saved, err := m.call.Factory.Plane(); err == nil {
-		m.call.Factory.Fetch(saved)
+		m.call.Factory.RefetchTeam(saved)
 	}
 }
 
 // copy copies the releases and batch records that m.to is missing.
 func (m *move) copy(ctx context.Context) error {
-	from, err := m.call.Factory.DepotAt(m.from)
+	from, err := m.call.Factory.OpenDepot(m.from)
 	if err != nil {
 		return err
 	}
 	defer from.Close()
 
-	to, err := m.call.Factory.DepotAt(m.to)
+	to, err := m.call.Factory.OpenDepot(m.to)
 	if err != nil {
 		return err
 	}

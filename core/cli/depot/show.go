@@ -72,7 +72,7 @@ func runShow(ctx context.Context, c *factory.Call) error {
 }
 
 func (doc *depotDoc) addUsage(ctx context.Context, c *factory.Call) error {
-	d, err := c.Factory.DepotAt(doc.Location)
+	d, err := c.Factory.OpenDepot(doc.Location)
 	if err != nil {
 		return err
 	}
@@ -109,7 +109,7 @@ func printDepot(c *factory.Call, doc depotDoc) error {
 	doc.Schema = schemaDepot
 	doc.Reader = key.Reader()
 	if c.WantsJSON() {
-		return c.Print(doc)
+		return c.PrintJSON(doc)
 	}
 
 	where := doc.URL

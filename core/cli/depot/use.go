@@ -27,9 +27,9 @@ type useOptions struct {
 func useCommand(b installenv.Build) *command.Command {
 	opts := new(useOptions)
 	return &command.Command{
-		Name:    "use",
-		Args:    "URL|s3://BUCKET[/PREFIX]",
-		Summary: "test a depot and select it for this workstation or your team",
+		Name:      "use",
+		ArgsUsage: "URL|s3://BUCKET[/PREFIX]",
+		Summary:   "test a depot and select it for this workstation or your team",
 		Help: `fleet allocates space in the depot, stores a small object and reads it back. If that works, all
 later orders from this workstation upload their output there. The test does not check whether
 your machines can reach the depot.
@@ -47,8 +47,8 @@ supports POST policies or only presigned PUT.
 In a bucket, old output is removed only by a lifecycle rule, which must not cover the team's
 releases in PREFIX-kept/. fleet checks the bucket's rules and prints the correct rule if they
 differ.`,
-		Min:        1,
-		Max:        1,
+		MinArgs:    1,
+		MaxArgs:    1,
 		Positional: []*string{&opts.url},
 		Flags: command.JSONFlags(false).With(opts.flags()...).With(
 			command.Bool(&opts.noCopy, "no-copy", "do not copy the releases, as when you leave a compromised depot"),
@@ -77,7 +77,7 @@ func (opts *useOptions) run(ctx context.Context, e *installenv.Env, c *factory.C
 		return useForRelays(ctx, c, location, key)
 	}
 
-	d, err := c.Factory.DepotAt(location)
+	d, err := c.Factory.OpenDepot(location)
 	if err != nil {
 		return err
 	}

@@ -19,11 +19,11 @@ type catOptions struct {
 func catCommand(via reach.Reach) *command.Command {
 	var opts catOptions
 	return &command.Command{
-		Name:    "cat",
-		Args:    "MACHINE:PATH",
-		Summary: "print a file",
-		Help:    "If the connection drops, fleet reconnects and continues. It fails if the file changes while it is being read. For a log that is only appended to, fleet prints the content that existed at the start.",
-		Min:     1, Max: 1,
+		Name:      "cat",
+		ArgsUsage: "MACHINE:PATH",
+		Summary:   "print a file",
+		Help:      "If the connection drops, fleet reconnects and continues. It fails if the file changes while it is being read. For a log that is only appended to, fleet prints the content that existed at the start.",
+		MinArgs:   1, MaxArgs: 1,
 		Positional: []*string{&opts.path.word},
 		Flags: command.Flags{
 			command.Int(&opts.from, "from", 0, "start at byte `N`"),
@@ -31,7 +31,7 @@ func catCommand(via reach.Reach) *command.Command {
 			opts.path.workspace.Flag(),
 			command.JSONErrorsFlag(),
 		},
-		Mux: command.Mux{Begins: command.BeginsOnSuccess}, // fleet-host prints a large file, because it can resume
+		Mux: command.Mux{CommitPoint: command.CommitOnSuccess}, // fleet-host prints a large file, because it can resume
 		Run: factory.Run(func(ctx context.Context, c *factory.Call) error { return runCat(ctx, c, via, opts) }),
 	}
 }

@@ -96,14 +96,14 @@ func checkSelectedSources(c *command.Call) error {
 // fetchCommand returns the fleet run command that downloads the sources from the selected machines.
 func fetchCommand(c *command.Call, sources []string, dir string) string {
 	changes := []command.Change{
-		fanout.AsRun(),
+		fanout.AsRunCommand(),
 		command.WithArgs("without SRC and DST", nil),
 		command.Without(command.Flags{inPlaceFlag(new(bool)), recursiveFlag(new(bool))}.Names()...),
 	}
 	for _, word := range sources {
 		changes = append(changes, command.WithAnother("fetch", cmp.Or(word[1:], ".")))
 	}
-	return c.Again(append(changes, command.WithValue("to", dir))...)
+	return c.RerunCommand(append(changes, command.WithValue("to", dir))...)
 }
 
 // selectedDestination checks that DST has the form :PATH. It returns DST as a path on selectedMachine.

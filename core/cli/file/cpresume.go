@@ -118,7 +118,7 @@ func (m copyMark) remove() { os.Remove(string(m)) }
 // location returns a canonical name for a source or destination, so that different spellings of a path share a mark.
 func (e copyEnd) location() string {
 	if !e.isLocal() {
-		return e.agent.One.ID + ":" + filepath.Clean(strings.TrimPrefix(e.resolved, "~/"))
+		return e.agent.MachineCall.ID + ":" + filepath.Clean(strings.TrimPrefix(e.resolved, "~/"))
 	}
 	if absolute, err := filepath.Abs(e.path); err == nil {
 		return absolute

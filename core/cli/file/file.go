@@ -67,7 +67,7 @@ func (p remotePath) checkNamesFile(c *command.Call) error {
 // open returns the machine's agent, which the caller must close, and the path resolved against the workspace.
 func (p remotePath) open(ctx context.Context, c *factory.Call, via reach.Reach) (*reach.Agent, string, error) {
 	machine, path, _ := p.split()
-	agent, err := via.Agent(ctx, c, machine)
+	agent, err := via.OpenAgent(ctx, c, machine)
 	if err != nil {
 		return nil, "", err
 	}

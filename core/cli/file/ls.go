@@ -39,17 +39,17 @@ const (
 func lsCommand(via reach.Reach) *command.Command {
 	var opts lsOptions
 	return &command.Command{
-		Name:    "ls",
-		Args:    "MACHINE:[PATH]",
-		Summary: "list a directory, or show the attributes of a file",
-		Help:    "With --jsonl, or with " + strconv.Itoa(sortAtMost) + " entries or more, the list is not sorted.",
-		Min:     1, Max: 1,
+		Name:      "ls",
+		ArgsUsage: "MACHINE:[PATH]",
+		Summary:   "list a directory, or show the attributes of a file",
+		Help:      "With --jsonl, or with " + strconv.Itoa(sortAtMost) + " entries or more, the list is not sorted.",
+		MinArgs:   1, MaxArgs: 1,
 		Positional: []*string{&opts.path.word},
 		Flags: command.ListFlags().With(
 			command.Bool(&opts.directoryItself, "d", "show the attributes of a directory, not its entries").Alias("directory"),
 			opts.path.workspace.Flag(),
 		),
-		Mux: command.Mux{Begins: command.BeginsWithOutput},
+		Mux: command.Mux{CommitPoint: command.CommitOnOutput},
 		Run: factory.Run(func(ctx context.Context, c *factory.Call) error { return runLs(ctx, c, via, opts) }),
 	}
 }
@@ -69,12 +69,12 @@ func runLs(ctx context.Context, c *factory.Call, via reach.Reach, opts lsOptions
 	}
 	if opts.directoryItself || info.Type != wire.FileDirectory {
 		if c.WantsJSON() {
-			return c.Print(agent.One.About(info))
+			return c.PrintJSON(agent.MachineCall.About(info))
 		}
 		return printFiles(c.Call, []wire.FileInfo{*info})
 	}
 
-	list := &listing{call: c.Call, machine: agent.One.Machine, unprinted: []wire.FileInfo{}}
+	list := &listing{call: c.Call, machine: agent.MachineCall.Machine, unprinted: []wire.FileInfo{}}
 	if err := agent.List(ctx, path, list.add); err != nil {
 		return err
 	}
@@ -85,7 +85,7 @@ func runLs(ctx context.Context, c *factory.Call, via reach.Reach, opts lsOptions
 		slices.SortFunc(list.unprinted, func(a, b wire.FileInfo) int { return strings.Compare(string(a.Name), string(b.Name)) })
 	}
 	if c.JSON {
-		return c.Print(agent.One.About(wire.Files{Schema: wire.SchemaFiles, Machine: agent.One.ID, Path: info.Path, Files: list.unprinted}))
+		return c.PrintJSON(agent.MachineCall.About(wire.Files{Schema: wire.SchemaFiles, Machine: agent.MachineCall.ID, Path: info.Path, Files: list.unprinted}))
 	}
 	return printFiles(c.Call, list.unprinted)
 }
@@ -104,7 +104,7 @@ type listing struct {
 func (l *listing) add(entry wire.FileInfo) error {
 	if l.call.JSONLines {
 		entry.Schema = wire.SchemaFile
-		return l.call.Print(l.machine.About(entry))
+		return l.call.PrintJSON(l.machine.About(entry))
 	}
 
 	l.unprinted = append(l.unprinted, entry)
@@ -150,7 +150,7 @@ func printFiles(c *command.Call, list []wire.FileInfo) error {
 		}
 
 		owner := cmp.Or(i.User, strconv.Itoa(i.UID)) + ":" + cmp.Or(i.Group, strconv.Itoa(i.GID))
-		g.Add(termtable.Cell{Text: i.Mode}, termtable.Cell{Text: printable.Fit(owner, 65)}, termtable.Cell{Text: strconv.FormatInt(i.Size, 10)},
+		g.Add(termtable.Cell{Text: i.Mode}, termtable.Cell{Text: printable.Truncate(owner, 65)}, termtable.Cell{Text: strconv.FormatInt(i.Size, 10)},
 			termtable.Cell{Text: i.ModifiedAt.Local().Format(time.DateTime)}, termtable.Cell{Text: name, Shade: shade})
 	}
 

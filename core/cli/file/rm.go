@@ -19,11 +19,11 @@ type rmOptions struct {
 
 func rmCommand(via reach.Reach) *command.Command {
 	var opts rmOptions
-	return command.WithDone(&command.Command{
-		Name:    "rm",
-		Args:    "MACHINE:PATH",
-		Summary: "remove a file, a link or an empty directory",
-		Min:     1, Max: 1,
+	return command.WithJSONResult(&command.Command{
+		Name:      "rm",
+		ArgsUsage: "MACHINE:PATH",
+		Summary:   "remove a file, a link or an empty directory",
+		MinArgs:   1, MaxArgs: 1,
 		Positional: []*string{&opts.path.word},
 		Flags: command.Flags{
 			command.Bool(&opts.recursive, "r", "remove a directory with all its contents").Alias("recursive"),
@@ -51,7 +51,7 @@ func runRm(ctx context.Context, c *factory.Call, via reach.Reach, opts rmOptions
 
 	err = agent.Remove(ctx, path, opts.match.etag, opts.recursive)
 	if f := fault.Of(err); f != nil && f.Code == wire.CodeNotEmpty {
-		return f.WithHint("to remove the directory with all its contents, run: %s", c.Again(command.WithFirst("r"), command.Compact()))
+		return f.WithHint("to remove the directory with all its contents, run: %s", c.RerunCommand(command.WithFirst("r"), command.Compact()))
 	}
 
 	return err

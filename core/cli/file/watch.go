@@ -23,9 +23,9 @@ type watchOptions struct {
 func watchCommand(via reach.Reach) *command.Command {
 	var opts watchOptions
 	return &command.Command{
-		Name:    "watch",
-		Args:    "MACHINE:[PATH]",
-		Summary: "watch a directory or a file, and print its changes",
+		Name:      "watch",
+		ArgsUsage: "MACHINE:[PATH]",
+		Summary:   "watch a directory or a file, and print its changes",
 		Help: `fleet prints a line for each change: created, modified, written (a file that was open for
 writing was closed), attributes, removed, or renamed. It prints changes in order, and misses
 none after it prints "ready" on standard error. By the time you read a line, the file may have
@@ -41,7 +41,7 @@ resumes after a given event; --jsonl prints each event's token.
 Each directory uses one of the account's inotify watches (fs.inotify.max_user_watches). The
 kernel does not report changes made through a memory mapping, or by another host on a shared
 file system.`,
-		Min: 1, Max: 1,
+		MinArgs: 1, MaxArgs: 1,
 		Positional: []*string{&opts.path.word},
 		Flags: command.Flags{
 			command.Bool(new(bool), "jsonl", "print JSON Lines, one for each change").Alias("json"), // see command.Call.JSONLines
@@ -65,14 +65,14 @@ func runWatch(ctx context.Context, c *factory.Call, via reach.Reach, opts watchO
 	}
 	defer agent.Close()
 
-	printer := eventPrinter{agent.One}
+	printer := eventPrinter{agent.MachineCall}
 	watching := agentclient.Watching{Path: path, Shallow: opts.shallow, Initial: opts.initial, From: opts.from, Notice: printer.note}
 	err = agent.Watch(ctx, watching, printer.print)
 	return quietOnClosedPipe(err)
 }
 
 // eventPrinter prints the events of a watch on one machine.
-type eventPrinter struct{ one *fanout.One }
+type eventPrinter struct{ one *fanout.MachineCall }
 
 func (p eventPrinter) note(text string) {
 	p.one.Notef("fleet: %s: %s", phrase.MachineName(p.one.Name, p.one.ID), text)

@@ -26,14 +26,14 @@ type writeOptions struct {
 func writeCommand(via reach.Reach) *command.Command {
 	var opts writeOptions
 	return &command.Command{
-		Name:    "write",
-		Args:    "MACHINE:PATH",
-		Summary: "write standard input to a file",
+		Name:      "write",
+		ArgsUsage: "MACHINE:PATH",
+		Summary:   "write standard input to a file",
 		Help: "An existing file keeps its mode, owner and attributes. If PATH is a symbolic link, fleet writes to its target. With " +
 			"--on-conflict merge-json, the input's top-level JSON keys are added to the file, replacing any existing values. If " +
 			"either the input or the file is not a JSON object, nothing changes. A file created by merge-json is private. Missing " +
 			"directories are created, and are private if the file is.",
-		Min: 1, Max: 1,
+		MinArgs: 1, MaxArgs: 1,
 		ReadsInput: true,
 		Positional: []*string{&opts.path.word},
 		Flags: command.JSONFlags(false).With(
@@ -89,8 +89,8 @@ func runWrite(ctx context.Context, c *factory.Call, via reach.Reach, opts writeO
 
 	info, err := agent.Write(ctx, path, put, c.Input())
 	if f := fault.Of(err); f != nil && f.Code == wire.CodeNotFound && f.Hint == "" {
-		err = f.WithSteps(remedy.Fix("older agents do not create directories; to update the agent", "update", agent.One.Label()))
+		err = f.WithSteps(remedy.Fix("older agents do not create directories; to update the agent", "update", agent.MachineCall.Label()))
 	}
 
-	return c.Show(agent.One.About(info), err, nil)
+	return c.PrintResult(agent.MachineCall.About(info), err, nil)
 }

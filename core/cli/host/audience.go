@@ -16,11 +16,11 @@ import (
 )
 
 func audienceCommand(b installenv.Build) *command.Command {
-	return command.WithDone(&command.Command{
-		Name:    "audience",
-		Group:   command.Advanced,
-		Args:    "MACHINE ADDRESS",
-		Summary: "record a machine's encryption key for orders",
+	return command.WithJSONResult(&command.Command{
+		Name:      "audience",
+		Group:     command.AdvancedGroup,
+		ArgsUsage: "MACHINE ADDRESS",
+		Summary:   "record a machine's encryption key for orders",
 		Help: `fleet needs a machine's encryption key to submit orders, and learns it automatically when it
 connects over SSH. If SSH cannot reach the machine, run agentd id --audience there and pass the
 output as ADDRESS. MACHINE must be an exact ID or name. fleet then forgets the machine's signing
@@ -29,9 +29,9 @@ key, and learns it again from the next order or SSH connection.
 A machine that loses its order journal gets a new encryption key. fleet show MACHINE then prints
 this command with an ADDRESS that begins with renewed-. fleet verifies that value against the
 old encryption key and the signing key, so you do not need access to the machine.`,
-		Min: 2,
-		Max: 2,
-		Run: factory.Run(installenv.With(b, runAudience)),
+		MinArgs: 2,
+		MaxArgs: 2,
+		Run:     factory.Run(installenv.With(b, runAudience)),
 	})
 }
 

@@ -20,7 +20,7 @@ func runExport(_ context.Context, c *factory.Call) error {
 		return err
 	}
 	for i := range links {
-		links[i].Last, links[i].At = "", ""
+		links[i].LastResult, links[i].LastResultAt = "", ""
 	}
 	return command.WriteJSON(c.Stdout.Raw(), linksDoc{wire.SchemaLinks, plane.URL(), links}, true)
 }

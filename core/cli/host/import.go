@@ -27,12 +27,12 @@ type importOptions struct {
 
 func importCommand() *command.Command {
 	var opts importOptions
-	return command.WithDone(&command.Command{
+	return command.WithJSONResult(&command.Command{
 		Name:            "import",
-		Args:            "[FILE|-]",
+		ArgsUsage:       "[FILE|-]",
 		Summary:         "import links from an exported document, keeping existing links",
 		Help:            "Import links only from users you trust, because a link's SSH options can run programs. The document contains no host keys; pin them with fleet trust.",
-		Max:             1,
+		MaxArgs:         1,
 		DefaultsToInput: true,
 		Positional:      []*string{&opts.file},
 		Run:             factory.Run(func(ctx context.Context, c *factory.Call) error { return runImport(ctx, c, opts) }),
@@ -76,18 +76,18 @@ func newLinks(c *command.Call, existing, given []localstate.Link) (added []local
 	holders := map[[3]string]string{}
 	for _, l := range existing {
 		linked[l.Machine] = true
-		holders[l.Installation()] = l.Machine
+		holders[l.InstallationKey()] = l.Machine
 	}
 
 	for _, l := range given {
-		holder, taken := holders[l.Installation()]
+		holder, taken := holders[l.InstallationKey()]
 		switch {
 		case linked[l.Machine]:
 			existed++
 		case taken && l.DataDir != "":
 			c.Notef("skipped %s: its directory on %s is already linked to machine %s", phrase.MachineName(l.Name, l.Machine), l.Host, holder)
 		default:
-			holders[l.Installation()] = l.Machine
+			holders[l.InstallationKey()] = l.Machine
 			added = append(added, l)
 		}
 	}
@@ -139,11 +139,11 @@ func parseLinks(b []byte) (doc linksDoc, err error) {
 			return doc, invalid("link %d: the machine ID %q is invalid or appears twice", i+1, l.Machine)
 		case l.Name != "" && wire.CheckName(l.Name) != nil:
 			return doc, invalid("link %d: %q: %s", i+1, l.Name, wire.ErrName)
-		case l.Host == "" || strings.HasPrefix(l.Host, "-") || phrase.Clean(l.Host) != l.Host:
+		case l.Host == "" || strings.HasPrefix(l.Host, "-") || phrase.Sanitize(l.Host) != l.Host:
 			return doc, invalid("link %d: %q is not an SSH destination", i+1, l.Host)
 		}
 		seen[l.Machine] = true
-		l.Last, l.At = "", ""
+		l.LastResult, l.LastResultAt = "", ""
 	}
 
 	return doc, nil

@@ -25,9 +25,9 @@ type linkOptions struct {
 func linkCommand(b installenv.Build) *command.Command {
 	opts := new(linkOptions)
 	return &command.Command{
-		Name:    "link",
-		Args:    "MACHINE HOST",
-		Summary: "record the SSH destination of a machine",
+		Name:      "link",
+		ArgsUsage: "MACHINE HOST",
+		Summary:   "record the SSH destination of a machine",
 		Help: `fleet connects to HOST and saves the link only if three things match: the account that SSH
 authenticated, the pinned host key, and the plane's record of the agent on that host.
 
@@ -35,8 +35,8 @@ With --sudo, the account is root, and sudo must allow it. A machine that is link
 keeps using sudo, unless HOST logs in as root.
 
 In a team, the new link replaces the team's link, unless you pass --local.`,
-		Min:        2,
-		Max:        2,
+		MinArgs:    2,
+		MaxArgs:    2,
 		Positional: []*string{&opts.machine, &opts.host},
 		Flags: command.JSONFlags(false).With(opts.destination.SSHFlags()...).
 			With(installenv.SudoFlag(&opts.sudo), command.Bool(&opts.local, "local", "do not save the link in the team's directory")),
@@ -73,7 +73,7 @@ func (opts *linkOptions) run(ctx context.Context, e *installenv.Env, c *factory.
 		return err
 	}
 
-	l, err := in.Link(ctx, m.ID, opts.host, opts.destination.Ssh.Absolute(), opts.sudo || former.Sudo())
+	l, err := in.Link(ctx, m.ID, opts.host, opts.destination.Ssh.WithAbsolutePaths(), opts.sudo || former.UsesSudo())
 	if err == nil && opts.local {
 		err = p.Changes().Drop(localstate.TeamChange{Kind: localstate.ChangeLink, Subject: m.ID})
 	}
@@ -81,7 +81,7 @@ func (opts *linkOptions) run(ctx context.Context, e *installenv.Env, c *factory.
 		err = p.Changes().NoteName(m.ID, l.Name)
 	}
 
-	return c.Show(phrase.About(l.Machine, l.Name, linkDoc{wire.SchemaLink, l}), err, func() error {
+	return c.PrintResult(phrase.WithMachineRef(l.Machine, l.Name, linkDoc{wire.SchemaLink, l}), err, func() error {
 		c.Stdout.Printf("%s  %s  %s\n", l.Machine, l.Name, l.Host)
 		for _, old := range attachedElsewhere(ctx, c, l) {
 			c.Notef("running commands still use the connection to %s (clients: %d); new commands use %s", old.Host, old.Clients, l.Host)
@@ -106,7 +106,7 @@ func attachedElsewhere(ctx context.Context, c *factory.Call, l localstate.Link) 
 		return nil
 	}
 
-	a, err := s.AskAsIs(ctx, mux.Hello{Op: mux.OpStatus})
+	a, err := s.CallWithoutUpgrade(ctx, mux.Hello{Op: mux.OpStatus})
 	if err != nil {
 		return nil
 	}

@@ -33,7 +33,7 @@ func TestLinksFromOldURLAreImported(t *testing.T) {
 
 func TestExportedLinksCanBeImported(t *testing.T) {
 	a := inprocess.NewPlane(t)
-	link := localstate.Link{Machine: clitest.IDWeb, Name: "web-1", Host: "dana@web", SSHArgs: []string{"-p", "2222"}, Last: "ok", At: "2026-01-02T03:04:05Z"}
+	link := localstate.Link{Machine: clitest.IDWeb, Name: "web-1", Host: "dana@web", SSHArgs: []string{"-p", "2222"}, LastResult: "ok", LastResultAt: "2026-01-02T03:04:05Z"}
 	if err := a.State().Links().Save(t.Context(), link); err != nil {
 		t.Fatal(err)
 	}
@@ -53,8 +53,8 @@ func TestExportedLinksCanBeImported(t *testing.T) {
 		t.Fatalf(`host import: got exit %v, stderr %q; want exit 0 and stderr containing "1 links imported"`, exit, errOut)
 	}
 
-	link.Last, link.At = "", ""
-	if links, _ := b.State().Links().All(); len(links) != 1 || links[0].Host != link.Host || links[0].Last != "" {
+	link.LastResult, link.LastResultAt = "", ""
+	if links, _ := b.State().Links().All(); len(links) != 1 || links[0].Host != link.Host || links[0].LastResult != "" {
 		t.Errorf("All: got %v, want 1 entry, links[0].Host = %v and empty links[0].Last", links, link.Host)
 	}
 

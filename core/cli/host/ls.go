@@ -18,7 +18,7 @@ func lsCommand() *command.Command {
 		Name:    "ls",
 		Summary: "list the links",
 		Flags:   command.ListFlags(),
-		Mux:     command.Mux{Begins: command.BeginsWithOutput},
+		Mux:     command.Mux{CommitPoint: command.CommitOnOutput},
 		Run:     factory.Run(runLs),
 	}
 }
@@ -32,13 +32,13 @@ func runLs(_ context.Context, c *factory.Call) error {
 	switch {
 	case c.JSONLines:
 		for _, l := range links {
-			if err := c.Print(phrase.About(l.Machine, l.Name, linkDoc{wire.SchemaLink, l})); err != nil {
+			if err := c.PrintJSON(phrase.WithMachineRef(l.Machine, l.Name, linkDoc{wire.SchemaLink, l})); err != nil {
 				return err
 			}
 		}
 		return nil
 	case c.JSON:
-		return c.Print(linksDoc{wire.SchemaLinks, plane.URL(), links})
+		return c.PrintJSON(linksDoc{wire.SchemaLinks, plane.URL(), links})
 	}
 
 	if len(links) == 0 {
@@ -51,7 +51,7 @@ func runLs(_ context.Context, c *factory.Call) error {
 	}
 
 	for _, l := range links {
-		if l.Last == "host_key_changed" {
+		if l.LastResult == "host_key_changed" {
 			c.Notef("hint: the host key of %s changed; to see and pin the new key:\n      fleet trust %s",
 				l.Name, command.Quote(append([]string{l.Host}, l.SSHArgs...)...))
 		}
@@ -65,18 +65,18 @@ func linkGrid(links []localstate.Link, now time.Time) *termtable.Grid {
 	for _, l := range links {
 		when := "-"
 		shade := termtable.Bad
-		if at, err := time.Parse(time.RFC3339Nano, string(l.At)); err == nil {
+		if at, err := time.Parse(time.RFC3339Nano, string(l.LastResultAt)); err == nil {
 			when = printable.Age(now.Sub(at))
 		}
-		if l.Last == "ok" || l.Last == "" {
+		if l.LastResult == "ok" || l.LastResult == "" {
 			shade = termtable.Good
 		}
-		if l.Sudo() {
+		if l.UsesSudo() {
 			l.Host += " (sudo)"
 		}
 
 		g.Add(termtable.Cell{Text: l.Name}, termtable.Cell{Text: l.Host},
-			termtable.Cell{Text: l.Last, Shade: shade}, termtable.Cell{Text: when}, termtable.Cell{Text: l.Machine})
+			termtable.Cell{Text: l.LastResult, Shade: shade}, termtable.Cell{Text: when}, termtable.Cell{Text: l.Machine})
 	}
 
 	return g

@@ -16,13 +16,13 @@ type unlinkOptions struct {
 
 func unlinkCommand() *command.Command {
 	var opts unlinkOptions
-	return command.WithDone(&command.Command{
+	return command.WithJSONResult(&command.Command{
 		Name:       "unlink",
-		Args:       "MACHINE",
+		ArgsUsage:  "MACHINE",
 		Summary:    "remove a link",
 		Help:       "This affects only your workstation. A link shared by your team comes back with the next change to the team's directory.",
-		Min:        1,
-		Max:        1,
+		MinArgs:    1,
+		MaxArgs:    1,
 		Positional: []*string{&opts.machine},
 		Run:        factory.Run(func(ctx context.Context, c *factory.Call) error { return runUnlink(ctx, c, opts) }),
 	})

@@ -94,7 +94,7 @@ func errManyNotAsking(machines []teamdir.Machine) error {
 	for _, m := range machines {
 		names = append(names, m.Label())
 	}
-	return fault.New(fault.NotYet, team.CodeNotAsking, "%d machines have not asked to be admitted again: %s", len(names), phrase.Names(names)).
+	return fault.New(fault.NotYet, team.CodeNotAsking, "%d machines have not asked to be admitted again: %s", len(names), phrase.JoinNames(names)).
 		WithSteps(
 			remedy.Fix("a running machine asks within ten minutes, or two check-in intervals; then run", "admit", "--again"),
 			remedy.Fix("for the details of one machine, run", "admit", names[0], "--again"),

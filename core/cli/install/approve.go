@@ -33,9 +33,9 @@ type approveOptions struct {
 func approveCommand(b installenv.Build) *command.Command {
 	opts := new(approveOptions)
 	return &command.Command{
-		Name:    "approve",
-		Args:    "[CODE]",
-		Summary: "admit the machine that shows CODE, or copies of a disk image",
+		Name:      "approve",
+		ArgsUsage: "[CODE]",
+		Summary:   "admit the machine that shows CODE, or copies of a disk image",
 		Help: `agentd enroll shows the code on the machine. Before admitting it, fleet shows what the machine
 reports about itself. This report is not verified, so check that it matches the machine you
 expect. The machine will belong to you. Without a terminal, --yes is required.
@@ -56,7 +56,7 @@ unconfirmed=serial, and receive no per-machine files from --each unless you pass
 ` + replaceHelp + `
 
 ` + releasecmd.CatchUpHelp,
-		Max:        1,
+		MaxArgs:    1,
 		Positional: []*string{&opts.code},
 		Flags: command.ListFlags().With(opts.identity.flags()...).With(
 			command.Bool(&opts.waiting, "waiting", "list the image copies that are waiting for approval"),
@@ -172,7 +172,7 @@ func (opts *approveOptions) approveCode(ctx context.Context, plane keyring.Admit
 		sendListAndReleases(ctx, plane, &opts.catchUp, []lookup.Machine{{ID: m.ID, Name: did.Name}})
 	}
 
-	return c.Show(phrase.About(did.Machine, did.Name, did), err, func() error {
+	return c.PrintResult(phrase.WithMachineRef(did.Machine, did.Name, did), err, func() error {
 		_, err := c.Stdout.Printf("%s  %s  admitted, belongs to %s\n", did.Machine, did.Name, did.Owner)
 		return err
 	})
@@ -181,10 +181,10 @@ func (opts *approveOptions) approveCode(ctx context.Context, plane keyring.Admit
 // sendApproval asks for the touch of a security key if the plane requires it.
 func sendApproval(ctx context.Context, plane keyring.Admitter, req wire.CodeRequest) (wire.Enrolled, error) {
 	did, err := plane.Approve(ctx, req)
-	if !keyring.WantsTouch(err) {
+	if !keyring.IsTouchRequired(err) {
 		return did, err
 	}
-	if req.Touch, err = keyring.Touch(ctx, plane.Call, plane.Plane, plane.Client, wire.ApproveSubject(req.Code)); err != nil {
+	if req.Touch, err = keyring.SignWithTouch(ctx, plane.Call, plane.Plane, plane.Client, wire.ApproveSubject(req.Code)); err != nil {
 		return did, err
 	}
 	return plane.Approve(ctx, req)

@@ -55,7 +55,7 @@ func (a *approval) checkNotAdmitted(ctx context.Context, b *localstate.Approval)
 	}
 	return fault.New(fault.Refused, wire.CodeConflict,
 		"an interrupted approval already admitted this machine as %s (%s); finish it by rerunning it with the same arguments",
-		newcomer{name: b.Name, old: b.Replaces}.describe(), phrase.Pairs(b.Labels)).
+		newcomer{name: b.Name, old: b.Replaces}.describe(), phrase.FormatPairs(b.Labels)).
 		WithHint("you can then change the name and labels with fleet rename and fleet label")
 }
 

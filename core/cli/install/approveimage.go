@@ -80,7 +80,7 @@ type approval struct {
 func (opts *approveOptions) runForCopies(ctx context.Context, e *installenv.Env, c *command.Call, labels map[string]string) (err error) {
 	var devices []device
 	if opts.from != "" {
-		if devices, err = readDevices(c.File(opts.from), c.Notef); err != nil {
+		if devices, err = readDevices(c.ResolvePath(opts.from), c.Notef); err != nil {
 			return err
 		}
 	}
@@ -238,7 +238,7 @@ func (a *approval) confirm(ctx context.Context) error {
 	}
 
 	if len(forgetful) > 0 {
-		c.Notef("warning: these machines will lose their agent at the next boot and must then be approved again: %s", phrase.Names(forgetful))
+		c.Notef("warning: these machines will lose their agent at the next boot and must then be approved again: %s", phrase.JoinNames(forgetful))
 		c.Notef("in the image, put /var/lib/fleet-agent and /var/lib/fleet-join on a persistent partition")
 	}
 
@@ -251,7 +251,7 @@ func (a *approval) confirm(ctx context.Context) error {
 		given := maps.Clone(one.labels)
 		delete(given, labelSerial)
 		delete(given, naming.UnconfirmedLabel)
-		c.Notef("  %s (%s)  as %s  %s", cmp.Or(one.Serial, one.Code().Reveal()), cmp.Or(one.Model, "unknown model"), one.describe(), phrase.Pairs(given))
+		c.Notef("  %s (%s)  as %s  %s", cmp.Or(one.Serial, one.Code().Reveal()), cmp.Or(one.Model, "unknown model"), one.describe(), phrase.FormatPairs(given))
 	}
 
 	if !a.catchUp.WithEach {
@@ -423,7 +423,7 @@ func (a *approval) report(failure error) error {
 	}
 
 	if len(a.doc.Absent) > 0 {
-		c.Notef("not currently waiting: %s", phrase.Names(a.doc.Absent))
+		c.Notef("not currently waiting: %s", phrase.JoinNames(a.doc.Absent))
 	}
 	if err == nil && len(a.doc.Admitted) == 0 {
 		c.Notef("all machines in the file are already admitted")
@@ -436,11 +436,11 @@ func (a *approval) report(failure error) error {
 // the error.
 func (a *approval) printJSON(err error) error {
 	if err == nil {
-		return a.plane.Call.Print(a.doc)
+		return a.plane.Call.PrintJSON(a.doc)
 	}
 	f := fault.Of(err)
 	a.doc.Error = &wire.ErrorDetail{Code: f.Code, Message: f.Msg, Hint: f.Hint}
-	if err := a.plane.Call.Print(a.doc); err != nil {
+	if err := a.plane.Call.PrintJSON(a.doc); err != nil {
 		return err
 	}
 	return &command.Exit{Status: f.Exit}

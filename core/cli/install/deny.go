@@ -12,13 +12,13 @@ import (
 
 func denyCommand(b installenv.Build) *command.Command {
 	return &command.Command{
-		Name:    "deny",
-		Args:    "CODE",
-		Summary: "refuse the machine that shows CODE",
-		Min:     1,
-		Max:     1,
-		Flags:   command.JSONFlags(false),
-		Run:     factory.Run(installenv.With(b, runDeny)),
+		Name:      "deny",
+		ArgsUsage: "CODE",
+		Summary:   "refuse the machine that shows CODE",
+		MinArgs:   1,
+		MaxArgs:   1,
+		Flags:     command.JSONFlags(false),
+		Run:       factory.Run(installenv.With(b, runDeny)),
 	}
 }
 
@@ -39,7 +39,7 @@ func runDeny(ctx context.Context, e *installenv.Env, c *factory.Call) error {
 	}
 
 	did, err := client.Deny(ctx, code.Short)
-	return c.Show(phrase.About(did.Machine, did.Name, did), err, func() error {
+	return c.PrintResult(phrase.WithMachineRef(did.Machine, did.Name, did), err, func() error {
 		_, err := c.Stdout.Printf("denied; the machine reported: %s\n", describeReport(did.Report))
 		return err
 	})

@@ -55,11 +55,11 @@ func formerMachine(ctx context.Context, e *installenv.Env, p *localstate.Plane, 
 	}
 
 	links := slices.DeleteFunc(planeops.KnownLinks(p), func(l localstate.Link) bool {
-		sameAccount := l.Sudo() == o.Sudo && (o.Sudo || l.Account == route.Target.User)
+		sameAccount := l.UsesSudo() == o.Sudo && (o.Sudo || l.Account == route.Target.User)
 		if !sameAccount {
 			return true
 		}
-		its, err := l.Route(ctx, e.Resolver)
+		its, err := l.ResolveChain(ctx, e.Resolver)
 		return err != nil || serverOf(its) != serverOf(route)
 	})
 	if len(links) != 1 {

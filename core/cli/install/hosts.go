@@ -73,7 +73,7 @@ func (l *hostList) nameOption(host, address string) []string {
 func (l *hostList) warnOfUnusableNames(c *command.Call) {
 	if len(l.unusableNames) > 0 {
 		c.Notef("warning: ignoring invalid machine names, so these hosts get default names: %s; %s",
-			phrase.Names(l.unusableNames), wire.ErrName)
+			phrase.JoinNames(l.unusableNames), wire.ErrName)
 	}
 }
 
@@ -131,7 +131,7 @@ func (l *hostList) addOne(where, host string, options []string, own sshconfig.Fl
 	o.SSH.Jump = cmp.Or(o.SSH.Jump, own.Jump)
 	if own.Identities != nil {
 		o.SSH.Identities = own.Identities
-		o.SSH = o.SSH.Absolute()
+		o.SSH = o.SSH.WithAbsolutePaths()
 	}
 
 	if err := checkHost(host); err != nil {
@@ -363,7 +363,7 @@ func readHosts(ctx context.Context, c *command.Call, o install.Options, file str
 	switch {
 	case file != "-" && isProgram(file, saved):
 		return nil, fault.Usagef("the hosts file is a program, and fleet does not run it").
-			WithHint("%s", c.Again(command.After(command.Quote("ansible-inventory", "-i", file, "--list")+" |"), command.WithValue("hosts", "-")))
+			WithHint("%s", c.RerunCommand(command.WithShellPrefix(command.Quote("ansible-inventory", "-i", file, "--list")+" |"), command.WithValue("hosts", "-")))
 	case isStaticJSON(text):
 		return readInventory(ctx, c, o, file)
 	case bytes.HasPrefix(bytes.TrimSpace(text), []byte("{")):

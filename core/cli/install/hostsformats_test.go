@@ -34,7 +34,7 @@ func hostsIn(t testing.TB, name string, content []byte) string {
 	}
 
 	for _, h := range hosts {
-		fmt.Fprintln(&got, strings.Join(strings.Fields(h.Host+" "+h.Name+" "+phrase.Pairs(h.Labels)+" "+strings.Join(h.SSH.Identities, " ")), " "))
+		fmt.Fprintln(&got, strings.Join(strings.Fields(h.Host+" "+h.Name+" "+phrase.FormatPairs(h.Labels)+" "+strings.Join(h.SSH.Identities, " ")), " "))
 	}
 
 	return got.String() + notes.String()

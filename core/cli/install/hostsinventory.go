@@ -102,7 +102,7 @@ func runAnsible(ctx context.Context, c *command.Call, env []string, program stri
 	cmd.Env = append(cmd.Environ(), "ANSIBLE_INVENTORY_ANY_UNPARSED_IS_FAILED=true", "ANSIBLE_NOCOLOR=true", "PAGER=cat", "ANSIBLE_PAGER=cat")
 	cmd.Env = append(cmd.Env, "LC_ALL="+utf8Locale()) // Ansible refuses to start with any other encoding
 	cmd.Env = append(cmd.Env, env...)
-	cmd.Stderr = c.Stderr.Lines()
+	cmd.Stderr = c.Stderr.ProgramOutputWriter()
 	cmd.WaitDelay = time.Second
 
 	out, err := cmd.StdoutPipe()
@@ -322,14 +322,14 @@ func parseInventory(c *command.Call, base install.Options, text []byte, defaults
 	}
 
 	if len(skipped) > 0 {
-		c.Notef("skipped hosts that Ansible does not reach over SSH: %s", nameset.Text(skipped, 20))
+		c.Notef("skipped hosts that Ansible does not reach over SSH: %s", nameset.Summarize(skipped, 20))
 	}
 	if len(withOptions) > 0 {
 		c.Notef("ignoring the inventory's ssh arguments, except for a jump host's address and account; pass them with -o, or set them in your SSH configuration: %s",
-			nameset.Text(withOptions, 20))
+			nameset.Summarize(withOptions, 20))
 	}
 	if len(dropped) > 0 {
-		c.Notef("ignoring these inventory variables: %s", nameset.Text(slices.Sorted(maps.Keys(dropped)), 20))
+		c.Notef("ignoring these inventory variables: %s", nameset.Summarize(slices.Sorted(maps.Keys(dropped)), 20))
 	}
 
 	if dropped["ansible_become"] {

@@ -49,10 +49,10 @@ type installOptions struct {
 func installCommand(b installenv.Build) *command.Command {
 	opts := new(installOptions)
 	return &command.Command{
-		Name:    "install",
-		Args:    "HOST…",
-		Summary: "install the agent on a machine over SSH",
-		Resumes: true,
+		Name:        "install",
+		ArgsUsage:   "HOST…",
+		Summary:     "install the agent on a machine over SSH",
+		IsResumable: true,
 		Help: `An install has ten steps: connect, host-key, platform, admit, upload, verify, credential,
 service, first-check, match. You can interrupt and rerun it at any time. fleet installs the
 agent from your workstation, including the probes and service managers that you added with fleet
@@ -84,7 +84,7 @@ In a team, the old machine may belong to a colleague. On a terminal, fleet asks 
 you pass --yes, --json or --hosts.
 
 fleet help hosts explains --hosts, --sudo, --signers, --proxy and --listen.`,
-		Max: -1,
+		MaxArgs: -1,
 		Flags: slices.Concat(command.JSONFlags(true), opts.destination.Flags(), opts.proxy.Flags(), opts.identity.flags(),
 			command.Flags{
 				installenv.ScopeFlag(&opts.scope),
@@ -100,7 +100,7 @@ fleet help hosts explains --hosts, --sudo, --signers, --proxy and --listen.`,
 				command.Bool(&opts.yes, "yes", "do not prompt; replace a machine only with --replace; allow sending your sudo password to the hosts"),
 				command.Bool(&opts.quiet, "quiet", "print only warnings and failures; --json and --jsonl still print").Alias("q"),
 			},
-			opts.catchUp.Flags().For("releases"), opts.hostsFlags().For("many hosts")),
+			opts.catchUp.Flags().InHelpSection("releases"), opts.hostsFlags().InHelpSection("many hosts")),
 		Run: factory.Run(installenv.With(b, opts.run)),
 	}
 }
@@ -138,7 +138,7 @@ func (opts *installOptions) run(ctx context.Context, e *installenv.Env, c *facto
 	if opts.hostsFile != "" || len(c.Args) > 1 {
 		return opts.installMany(ctx, e, request)
 	}
-	if c.AlwaysLists() && opts.document == nil {
+	if c.AlwaysPrintsList() && opts.document == nil {
 		return opts.installOneAsList(ctx, e, request)
 	}
 
@@ -149,7 +149,7 @@ func (opts *installOptions) run(ctx context.Context, e *installenv.Env, c *facto
 func (opts *installOptions) request(c *command.Call) (install.Options, error) {
 	o := install.Options{
 		Host:    opts.host,
-		SSH:     opts.destination.Ssh.Absolute(),
+		SSH:     opts.destination.Ssh.WithAbsolutePaths(),
 		Name:    opts.identity.name,
 		Scope:   opts.scope,
 		Manager: opts.serviceManager,
@@ -198,7 +198,7 @@ func (opts *installOptions) check(c *command.Call) error {
 	}
 
 	if opts.listen != "" && opts.listen != "off" {
-		if _, err := agentpath.Loopback(opts.listen); err != nil {
+		if _, err := agentpath.ParseLoopback(opts.listen); err != nil {
 			return fault.Usagef("--listen: %s", err)
 		}
 	}
@@ -283,9 +283,9 @@ func (opts *installOptions) installOne(ctx context.Context, e *installenv.Env, c
 		installer.Plane = &byCode{client: client, call: c.Call, clearProgress: progress.Done}
 	}
 	if c.Interactive() && !c.WantsJSON() {
-		installer.Ask = progress.Ask(c.Call)
+		installer.AskHostKey = progress.Ask(c.Call)
 	}
-	if installer.Ask != nil && !opts.yes {
+	if installer.AskHostKey != nil && !opts.yes {
 		installer.ExplainSudo = func(line string) {
 			progress.Done()
 			c.Notef("%s", line)
@@ -300,7 +300,7 @@ func (opts *installOptions) installOne(ctx context.Context, e *installenv.Env, c
 	if opts.document != nil {
 		opts.document(doc)
 	} else if c.WantsJSON() { // the document shows the steps of a failed install too
-		if err := c.Print(phrase.About("", o.Name, doc)); err != nil {
+		if err := c.PrintJSON(phrase.WithMachineRef("", o.Name, doc)); err != nil {
 			return err
 		}
 	}

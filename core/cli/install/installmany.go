@@ -25,7 +25,7 @@ import (
 
 // manyHosts tells package fanout how to run fleet install --hosts.
 func (opts *installOptions) manyHosts() fanout.Spec {
-	return fanout.Spec{Does: "install", Previews: true, ChangesTeam: true, Quiet: opts.quiet}
+	return fanout.Spec{Verb: "install", HandlesDryRun: true, ChangesTeam: true, Quiet: opts.quiet}
 }
 
 // hostsRun holds the state of one `fleet install --hosts` run.
@@ -41,7 +41,7 @@ type hostsRun struct {
 // installMany installs on every host of the file or the command line, and prints the results. base holds the options for all hosts.
 func (opts *installOptions) installMany(ctx context.Context, e *installenv.Env, base install.Options) error {
 	pace := opts.pace
-	base.Confirm.Command = nil // hints can suggest --fingerprint only for a single host
+	base.Confirm.RetryCommand = nil // hints can suggest --fingerprint only for a single host
 	hosts, err := readHosts(ctx, e.Call.Call, base, opts.hostsFile)
 	if err != nil {
 		return err
@@ -85,7 +85,7 @@ func (opts *installOptions) installMany(ctx context.Context, e *installenv.Env, 
 		notePlugins(e)
 	}
 
-	return opts.manyHosts().Over(ctx, e.Call.Call, pace, list, func(ctx context.Context, at *fanout.One) (fanout.Outcome, error) {
+	return opts.manyHosts().EachHost(ctx, e.Call.Call, pace, list, func(ctx context.Context, at *fanout.MachineCall) (fanout.Outcome, error) {
 		if pace.DryRun {
 			return r.preview(ctx, at, todo[at.Name])
 		}
@@ -96,7 +96,7 @@ func (opts *installOptions) installMany(ctx context.Context, e *installenv.Env, 
 // installOneAsList is installOne with the output and the exit codes of installMany.
 func (opts *installOptions) installOneAsList(ctx context.Context, e *installenv.Env, o install.Options) error {
 	host := []lookup.Machine{{Name: o.Host}}
-	return opts.manyHosts().Over(ctx, e.Call.Call, opts.pace, host, func(ctx context.Context, at *fanout.One) (what fanout.Outcome, err error) {
+	return opts.manyHosts().EachHost(ctx, e.Call.Call, opts.pace, host, func(ctx context.Context, at *fanout.MachineCall) (what fanout.Outcome, err error) {
 		opts.document = func(doc *wire.Install) {
 			what.Document = doc
 			if doc != nil && doc.Machine != nil {
@@ -108,7 +108,7 @@ func (opts *installOptions) installOneAsList(ctx context.Context, e *installenv.
 	})
 }
 
-func (r hostsRun) install(ctx context.Context, at *fanout.One, o install.Options) (_ fanout.Outcome, err error) {
+func (r hostsRun) install(ctx context.Context, at *fanout.MachineCall, o install.Options) (_ fanout.Outcome, err error) {
 	in, err := r.env.Installer(r.plane, r.client)
 	if err != nil {
 		return fanout.Outcome{}, err
@@ -167,13 +167,13 @@ func (r hostsRun) apply(ctx context.Context, c *factory.Call, m *wire.Machine, o
 
 // preview reports what an install would change. It does not connect to the host, so it recognizes only
 // linked machines.
-func (r hostsRun) preview(ctx context.Context, at *fanout.One, o install.Options) (fanout.Outcome, error) {
+func (r hostsRun) preview(ctx context.Context, at *fanout.MachineCall, o install.Options) (fanout.Outcome, error) {
 	if old, moves := r.moves[routeName(o)]; moves {
 		return fanout.Outcome{Description: "would move " + old.Name + " from the account " + old.Account + " to root"}, nil
 	}
 
 	for _, l := range r.byHost[o.Host] {
-		flags, err := sshconfig.FlagsOf(l.SSHArgs)
+		flags, err := sshconfig.ParseFlags(l.SSHArgs)
 		flags.Identities = o.SSH.Identities // ignore -i: the key does not affect which machine is reached
 		if err != nil || !slices.Equal(flags.Args(), o.SSH.Args()) || (o.Scope != "" && o.Scope != l.Scope) {
 			continue
@@ -209,7 +209,7 @@ func (r hostsRun) preview(ctx context.Context, at *fanout.One, o install.Options
 }
 
 // agentChanges returns how an install would change the version and the plugins of an agent, or notes why it would not.
-func (r hostsRun) agentChanges(at *fanout.One, agent wire.MachineAgent) []wire.FieldChange {
+func (r hostsRun) agentChanges(at *fanout.MachineCall, agent wire.MachineAgent) []wire.FieldChange {
 	if !artifact.SupportedPlatform(agent.OS, agent.Arch) {
 		return nil // the machine has never checked in
 	}
@@ -244,7 +244,7 @@ func notePlugins(e *installenv.Env) {
 }
 
 // noteNamesakes warns if other machines already have this name.
-func (r hostsRun) noteNamesakes(ctx context.Context, at *fanout.One, name string) {
+func (r hostsRun) noteNamesakes(ctx context.Context, at *fanout.MachineCall, name string) {
 	for _, other := range planeops.Namesakes(ctx, r.client, r.links, "", name) {
 		at.Notef("%s", other.String())
 	}
@@ -286,7 +286,7 @@ func describeKeptLabels(m wire.Machine, o install.Options) string {
 
 // noteLeftGroups reports the machine's group.NAME labels for groups that the inventory no longer puts it in. fleet does
 // not remove them, so selectors would still match it.
-func noteLeftGroups(at *fanout.One, m wire.Machine, o install.Options) {
+func noteLeftGroups(at *fanout.MachineCall, m wire.Machine, o install.Options) {
 	var groups, removals []string
 	for _, key := range slices.Sorted(maps.Keys(m.Labels)) {
 		if group, isGroup := strings.CutPrefix(key, "group."); isGroup && o.Labels[key] == "" {

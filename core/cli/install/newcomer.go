@@ -147,7 +147,7 @@ func inheritedLabels(p *localstate.Plane, old wire.Machine, name string, notef f
 		}
 		maps.DeleteFunc(labels, func(key, value string) bool { return entry.Labels[key] == value })
 		if len(labels) > 0 {
-			notef("the new %s does not inherit these labels, because the team has not signed them: %s", old.Name, phrase.Pairs(labels))
+			notef("the new %s does not inherit these labels, because the team has not signed them: %s", old.Name, phrase.FormatPairs(labels))
 		}
 		clear(labels)
 		maps.Copy(labels, entry.Labels)
@@ -173,7 +173,7 @@ func inheritFrozenVersions(labels map[string]string, old wire.Machine, notef fun
 	}
 
 	if len(versions) > 0 {
-		notef("the new %s stays frozen at the versions that the old one reported: %s", old.Name, phrase.Pairs(versions))
+		notef("the new %s stays frozen at the versions that the old one reported: %s", old.Name, phrase.FormatPairs(versions))
 	} else if labels[releasestate.FreezeLabel] != "" {
 		notef("warning: the old %s never reported a frozen version, so the new one gets the latest versions", old.Name)
 	}

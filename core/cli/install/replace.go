@@ -115,7 +115,7 @@ func (r replacer) resolveNameClashes(ctx context.Context, m wire.Machine, o inst
 
 		notef("deleted the old machine %s and its history", old.ID)
 		if l := r.moves[routeName(o)]; l.Machine == old.ID {
-			notef("its files remain in the account %s; %s", l.Account, remedy.Remove("to remove the old agent", l.UninstallAtHost()[1:]...).Sentence())
+			notef("its files remain in the account %s; %s", l.Account, remedy.Remove("to remove the old agent", l.UninstallArgs()[1:]...).Sentence())
 		}
 	}
 
@@ -193,6 +193,6 @@ func (r replacer) inherit(ctx context.Context, m, old wire.Machine, given map[st
 		return err
 	}
 
-	notef("the new %s gets the labels %s", m.Name, phrase.Pairs(labels))
+	notef("the new %s gets the labels %s", m.Name, phrase.FormatPairs(labels))
 	return r.plane.Changes().NoteLabels(m.ID, request)
 }

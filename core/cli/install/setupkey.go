@@ -18,15 +18,15 @@ import (
 
 // teamKey is the SSH key that becomes the team's only key. It is chosen before the server changes.
 type teamKey struct {
-	keyring.Option // zero if the login will create a key
-	source         *keyring.Source
-	picked         bool   // at the prompt
-	differs        bool   // the host accepted another key
-	overrides      bool   // --key replaces the key that an earlier run picked
-	agentAdvice    string // see hostAgentAdvice
+	keyring.KeyOption // zero if the login will create a key
+	source            *keyring.Source
+	picked            bool   // at the prompt
+	differs           bool   // the host accepted another key
+	overrides         bool   // --key replaces the key that an earlier run picked
+	agentAdvice       string // see hostAgentAdvice
 }
 
-func describeKey(key keyring.Option) string {
+func describeKey(key keyring.KeyOption) string {
 	if key.Fingerprint == "" {
 		return "a new key in ~/.ssh/id_ed25519"
 	}
@@ -50,7 +50,7 @@ func (s *setup) chooseKey(ctx context.Context, account *ssh.Conn, isRerun bool) 
 
 	named := cmp.Or(s.keyFile, earlier)
 	s.key.source = keyring.NewSource("--key", named)
-	s.key.Option, err = chooser.Resolve(s.key.source, known)
+	s.key.KeyOption, err = chooser.Resolve(s.key.source, known)
 	if errors.Is(err, keyring.ErrNoKey) { // the login creates one
 		err = nil
 	}
@@ -65,7 +65,7 @@ func (s *setup) chooseKey(ctx context.Context, account *ssh.Conn, isRerun bool) 
 
 	s.key.overrides = s.keyFile != "" && earlier != ""
 	s.key.agentAdvice = hostAgentAdvice(account.Config)
-	s.key.differs = chooser.Accepted() != "" && chooser.Accepted() != s.key.Fingerprint
+	s.key.differs = chooser.AcceptedFingerprint() != "" && chooser.AcceptedFingerprint() != s.key.Fingerprint
 	return nil
 }
 
@@ -77,13 +77,13 @@ func (s *setup) offerKeys(ctx context.Context, chooser *keyring.Chooser, usualEr
 		return err
 	}
 	if usualErr == nil && s.key.Fingerprint == "" {
-		options = append(options, keyring.Option{})
+		options = append(options, keyring.KeyOption{})
 	}
 	if len(options) == 0 {
 		return usualErr
 	}
 
-	accepted := chooser.Accepted()
+	accepted := chooser.AcceptedFingerprint()
 	lacksAccepted := accepted != "" && accepted != options[0].Fingerprint
 	if len(options) == 1 && usualErr == nil && !lacksAccepted {
 		return nil
@@ -106,11 +106,11 @@ func (s *setup) offerKeys(ctx context.Context, chooser *keyring.Chooser, usualEr
 	}
 
 	picked := options[number-1]
-	s.key = teamKey{Option: picked, source: keyring.NewSource("--key", picked.Name()), picked: true}
+	s.key = teamKey{KeyOption: picked, source: keyring.NewSource("--key", picked.FlagValue()), picked: true}
 	return nil
 }
 
-func (s *setup) listKeys(options []keyring.Option, accepted string) {
+func (s *setup) listKeys(options []keyring.KeyOption, accepted string) {
 	for i, key := range options {
 		line := describeKey(key)
 		if accepted != "" && key.Fingerprint == accepted {
@@ -131,10 +131,10 @@ func (s *setup) explainKeyError(err error, chooser *keyring.Chooser, host *sshco
 	}
 
 	advice := "specify a personal, permanent key with --key FILE"
-	if options, _ := chooser.All(); len(options) > 0 && options[0].Fingerprint == chooser.Accepted() {
+	if options, _ := chooser.All(); len(options) > 0 && options[0].Fingerprint == chooser.AcceptedFingerprint() {
 		advice = "if the key that the host accepted is personal and permanent, run: " +
-			s.call.Again(command.WithValue("key", options[0].Name()))
-	} else if chooser.Accepted() != "" {
+			s.call.RerunCommand(command.WithValue("key", options[0].FlagValue()))
+	} else if chooser.AcceptedFingerprint() != "" {
 		advice += "\n" + hostAgentAdvice(host)
 	}
 	return f.WithHint("%s", strings.TrimSpace(f.Hint+"\n"+advice))
@@ -150,7 +150,7 @@ func hostAgentAdvice(host *sshconfig.Config) string {
 }
 
 func (s *setup) showKey() {
-	s.say("Your team's only key will be %s.", describeKey(s.key.Option))
+	s.say("Your team's only key will be %s.", describeKey(s.key.KeyOption))
 	if s.key.differs && !s.key.picked && s.keyFile == "" {
 		s.say("The host accepted a different key. To choose the team's key, pass --key.")
 		if s.key.agentAdvice != "" {

@@ -58,7 +58,7 @@ func (s *setup) considerUpgrade(ctx context.Context, e *installenv.Env) error {
 		return s.upgradeServer(ctx, e, installed)
 	}
 
-	s.call.Notef("to upgrade it, run: %s", s.call.Again(command.With("upgrade")))
+	s.call.Notef("to upgrade it, run: %s", s.call.RerunCommand(command.With("upgrade")))
 	return nil
 }
 
@@ -67,7 +67,7 @@ func (s *setup) offerUpgrade(ctx context.Context) (bool, error) {
 	if s.agent.yes || !s.canAsk() {
 		return false, nil
 	}
-	terminal := command.TerminalOfTypedCommand()
+	terminal := command.OpenForegroundTerminal()
 	if terminal == nil {
 		return false, nil
 	}

@@ -25,16 +25,16 @@ import (
 func (opts *installOptions) planSudo(ctx context.Context, e *installenv.Env, p *localstate.Plane, hosts []install.Options) (map[string]localstate.Link, error) {
 	links := planeops.KnownLinks(p)
 	usesSudo := slices.ContainsFunc(hosts, func(o install.Options) bool { return o.Sudo })
-	if !usesSudo && !slices.ContainsFunc(links, localstate.Link.Sudo) {
+	if !usesSudo && !slices.ContainsFunc(links, localstate.Link.UsesSudo) {
 		return nil, nil
 	}
-	if usesSudo && opts.scope == agentpath.User {
+	if usesSudo && opts.scope == agentpath.ScopeUser {
 		return nil, fault.Usagef("--sudo installs a system service, so it cannot be used with --scope user")
 	}
 
 	byServer := map[hostkey.Server][]localstate.Link{}
 	for _, l := range links {
-		if route, err := l.Route(ctx, e.Resolver); err == nil {
+		if route, err := l.ResolveChain(ctx, e.Resolver); err == nil {
 			byServer[serverOf(route)] = append(byServer[serverOf(route)], l)
 		}
 	}
@@ -72,7 +72,7 @@ func serverOf(route *sshconfig.Chain) hostkey.Server { return ssh.HostKeyIDs(rou
 // predecessor returns the machine that an install moves to root, or nil. "links" lead to the same server, and "user" logs in
 // there. It returns an error if a forgotten flag would give the server a second machine.
 func predecessor(o install.Options, user string, links []localstate.Link) (*localstate.Link, error) {
-	root := slices.IndexFunc(links, localstate.Link.Sudo)
+	root := slices.IndexFunc(links, localstate.Link.UsesSudo)
 	personal := slices.DeleteFunc(slices.Clone(links), func(l localstate.Link) bool { return l.Account == "root" })
 	own := slices.IndexFunc(personal, func(l localstate.Link) bool { return l.Account == user })
 	if !o.Sudo {
@@ -146,5 +146,5 @@ func (opts *installOptions) announceRoot(ctx context.Context, c *command.Call, p
 		c.Notef("This command does not send releases. To see what would run as root: fleet release sync --dry-run")
 	}
 
-	return c.Agree(ctx, opts.yes || opts.pace.DryRun, "Install the agent as root (yes/no)? ")
+	return c.RequireConsent(ctx, opts.yes || opts.pace.DryRun, "Install the agent as root (yes/no)? ")
 }

@@ -15,7 +15,7 @@ import (
 
 func TestWhichMachineMovesToRoot(t *testing.T) {
 	personal := []localstate.Link{{Name: "app", Account: "deploy"}, {Name: "web", Account: "dana"}}
-	root := []localstate.Link{localstate.Link{Name: "server", Account: "root"}.ThroughSudo()}
+	root := []localstate.Link{localstate.Link{Name: "server", Account: "root"}.WithSudo()}
 	move := install.Options{Sudo: true, Replace: true}
 	for name, c := range map[string]struct {
 		o          install.Options

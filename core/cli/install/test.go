@@ -24,17 +24,17 @@ type testOptions struct {
 func testCommand(b installenv.Build) *command.Command {
 	opts := new(testOptions)
 	return &command.Command{
-		Name:    "test",
-		Args:    "HOST",
-		Summary: "check whether the agent can be installed on a host",
+		Name:      "test",
+		ArgsUsage: "HOST",
+		Summary:   "check whether the agent can be installed on a host",
 		Help: `The test changes nothing. Exit code 0 means that an install can succeed once the host key is
 confirmed. Exit code 9 means that a step failed, and fleet shows how to fix it.
 
 You do not have to confirm HOST's key for the test. You do have to confirm a jump host's key,
 because fleet logs in there: pin it with fleet trust, or confirm it with --fingerprint
 HOP=SHA256:… or --trust. Otherwise the exit code is 6. The test does not pin any host keys.`,
-		Min:        1,
-		Max:        1,
+		MinArgs:    1,
+		MaxArgs:    1,
 		Positional: []*string{&opts.host},
 		Flags:      command.JSONFlags(false).With(opts.destination.Flags()...).With(installenv.ScopeFlag(&opts.scope)),
 		Run:        factory.Run(installenv.With(b, opts.run)),
@@ -80,7 +80,7 @@ func (opts *testOptions) run(ctx context.Context, e *installenv.Env, c *factory.
 	}
 	doc, err := in.Test(ctx, h.Destination, h.Flags, by, cmp.Or(opts.scope, h.Scope), probe)
 	if c.WantsJSON() {
-		if perr := c.Print(doc); perr != nil {
+		if perr := c.PrintJSON(doc); perr != nil {
 			return perr
 		}
 	}
@@ -90,7 +90,7 @@ func (opts *testOptions) run(ctx context.Context, e *installenv.Env, c *factory.
 
 // runProbes runs the locally installed probe plugins on a remote host.
 func runProbes(ctx context.Context, e *installenv.Env, h *hostshell.Remote) (map[string][]sdk.Finding, error) {
-	names, err := e.Catalog.Named(sdk.KindProbe)
+	names, err := e.Catalog.NamesOfKind(sdk.KindProbe)
 	if err != nil {
 		return nil, err
 	}
@@ -103,7 +103,7 @@ func runProbes(ctx context.Context, e *installenv.Env, h *hostshell.Remote) (map
 			problems = append(problems, err)
 			continue
 		}
-		found, err := p.Probe(ctx, h.For(p.Description()))
+		found, err := p.Probe(ctx, h.ForPlugin(p.Description()))
 		if err != nil {
 			problems = append(problems, fmt.Errorf("probe %s failed: %w", name, err))
 		}

@@ -30,15 +30,15 @@ type uninstallOptions struct {
 	orOrder        agentmaint.Options
 }
 
-var uninstallSpec = fanout.Spec{Does: "uninstall", Linked: true, Destructive: true, ChangesTeam: true}
+var uninstallSpec = fanout.Spec{Verb: "uninstall", NeedsLink: true, Destructive: true, ChangesTeam: true}
 
 func uninstallCommand(b installenv.Build) *command.Command {
 	opts := new(uninstallOptions)
 	return &command.Command{
-		Name:    "uninstall",
-		Args:    "MACHINE…|SELECTOR|HOST",
-		Summary: "remove the agent from machines, and delete them at the plane",
-		Resumes: true,
+		Name:        "uninstall",
+		ArgsUsage:   "MACHINE…|SELECTOR|HOST",
+		Summary:     "remove the agent from machines, and delete them at the plane",
+		IsResumable: true,
 		Help: `MACHINE must be an exact ID or name. --all and selectors require --yes.
 
 With HOST, fleet needs neither a link nor the plane, which is useful after fleet delete. The
@@ -53,7 +53,7 @@ longer attach to them. Without that flag, unsaved work from removed workspaces s
 machine.
 
 ` + agentmaint.Help,
-		Max: -1,
+		MaxArgs: -1,
 		Flags: slices.Concat(command.JSONFlags(true), uninstallSpec.Flags(), opts.hostFlags(), opts.orOrder.Flags(), command.Flags{
 			command.Bool(&opts.removeKeys, "remove-keys", "also remove the colleagues' keys that fleet added to authorized_keys"),
 			command.Bool(&opts.acceptLostWork, "accept-lost-work", "uninstall even if workspaces and running sessions would be lost"),
@@ -108,7 +108,7 @@ type uninstall struct {
 	removeKeys     bool
 }
 
-func (u uninstall) OverSSH(ctx context.Context, one *fanout.One) (fanout.Outcome, error) {
+func (u uninstall) OverSSH(ctx context.Context, one *fanout.MachineCall) (fanout.Outcome, error) {
 	outcome, err := u.installer.Do(ctx, one, "uninstalled", u.steps)
 	if doc, is := outcome.Document.(*wire.Install); is && err == nil && !one.WantsJSON() {
 		noteLeftovers(one.Call.Call, doc)
@@ -132,7 +132,7 @@ func (u uninstall) steps(ctx context.Context, in *install.Env, link localstate.L
 }
 
 func (opts *uninstallOptions) uninstallHost(ctx context.Context, e *installenv.Env, c *factory.Call) error {
-	if _, err := fanout.Filter(c.Call); err != nil {
+	if _, err := fanout.FilterFromFlags(c.Call); err != nil {
 		return err
 	}
 
@@ -143,7 +143,7 @@ func (opts *uninstallOptions) uninstallHost(ctx context.Context, e *installenv.E
 			"uninstalling by SSH destination takes a single HOST, and cannot be combined with a selector, --canary, --parallel, --max-failed or --dry-run")
 	}
 
-	o := install.Options{Host: strings.TrimSpace(c.Arg(0)), SSH: opts.destination.Ssh.Absolute(), Scope: opts.scope, OnlyID: opts.onlyID, Sudo: opts.sudo}
+	o := install.Options{Host: strings.TrimSpace(c.Arg(0)), SSH: opts.destination.Ssh.WithAbsolutePaths(), Scope: opts.scope, OnlyID: opts.onlyID, Sudo: opts.sudo}
 	var err error
 	if o.Confirm, err = opts.destination.Confirmation(c.Call); err != nil {
 		return err
@@ -170,13 +170,13 @@ func (opts *uninstallOptions) uninstallHost(ctx context.Context, e *installenv.E
 	progress := installenv.ShowProgress(c.Call, in)
 	o.IgnoreMissing = fanout.IgnoresMissing(c.Call)
 	if c.Interactive() && !c.WantsJSON() {
-		in.Ask = progress.Ask(c.Call)
+		in.AskHostKey = progress.Ask(c.Call)
 	}
 
 	doc, err := in.UninstallHost(ctx, o)
 	progress.Done()
 	if c.WantsJSON() {
-		return cmp.Or(c.Print(phrase.About("", "", doc)), err)
+		return cmp.Or(c.PrintJSON(phrase.WithMachineRef("", "", doc)), err)
 	}
 	if err != nil {
 		return err

@@ -66,7 +66,7 @@ func (uninstall) Finish(ctx context.Context, o *batch.Client, ordered []batch.Ta
 	}
 
 	if len(left) > 0 {
-		o.Progress.Notef("not deleted at the plane: %s", phrase.Names(left))
+		o.Progress.Notef("not deleted at the plane: %s", phrase.JoinNames(left))
 		failure = cmp.Or[error](failure, fault.New(fault.NotYet, "not_yet", "some agents have not confirmed the uninstall").
 			WithHint("run fleet delete once you know that the agent is gone; with an older agent or plane, an uninstall looks like a shutdown"))
 	}

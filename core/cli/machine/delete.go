@@ -25,13 +25,13 @@ import (
 // batches.
 const deleteSingly = 100
 
-var deleteSpec = fanout.Spec{Does: "delete", Destructive: true, ChangesTeam: true}
+var deleteSpec = fanout.Spec{Verb: "delete", Destructive: true, ChangesTeam: true}
 
 func deleteCommand() *command.Command {
 	return &command.Command{
-		Name:    "delete",
-		Args:    "MACHINE…|SELECTOR",
-		Summary: "delete machines at the plane",
+		Name:      "delete",
+		ArgsUsage: "MACHINE…|SELECTOR",
+		Summary:   "delete machines at the plane",
 		Help: `The machine's credential is revoked immediately, and fleet removes its link from your
 workstation. At its next check-in, the agent learns that the machine was deleted and stops
 checking in. The agent and its files stay on the machine until you run fleet uninstall HOST. The
@@ -43,9 +43,9 @@ pass --yes.
 
 MACHINE must be an exact ID or name. --all and selectors require --yes. fleet deletes more
 than 100 machines in groups of up to 256, unless --parallel or --max-failed is set.`,
-		Flags: command.JSONFlags(true).With(deleteSpec.Flags()...),
-		Max:   -1,
-		Run:   factory.Run(runDelete),
+		Flags:   command.JSONFlags(true).With(deleteSpec.Flags()...),
+		MaxArgs: -1,
+		Run:     factory.Run(runDelete),
 	}
 }
 
@@ -148,7 +148,7 @@ func confirmOutOfReach(ctx context.Context, c *command.Call, machines []lookup.M
 		return nil
 	}
 
-	c.Notef("online, but with no SSH link on this workstation: %s", phrase.Names(names))
+	c.Notef("online, but with no SSH link on this workstation: %s", phrase.JoinNames(names))
 	c.Notef("a deleted machine accepts no orders, so rejoining it may require a site visit")
 	c.Notef("its events are deleted too, but your files and secrets remain on its disk")
 	if len(machines) == 1 && rows[machines[0].ID].Accepting {
@@ -209,14 +209,14 @@ func isNotAtPlane(err error) bool {
 	return fault.CodeOf(err) == wire.CodeNotFound || errors.As(err, new(*planeclient.DeletedError))
 }
 
-func (d *deletion) deleteOne(ctx context.Context, one *fanout.One) (fanout.Outcome, error) {
+func (d *deletion) deleteOne(ctx context.Context, one *fanout.MachineCall) (fanout.Outcome, error) {
 	_, err := d.remove(ctx, one.ID) // the plane also says whether the caller may delete
 	_, isForgotten := d.forgotten.Load(one.ID)
 	if err != nil && (!isForgotten || !isNotAtPlane(err)) {
 		return fanout.Outcome{}, err
 	}
 	d.deleted.Store(one.ID, true)
-	return fanout.Outcome{Description: "deleted", Show: termtable.ShowResult(one.ID, one.Name, "deleted")}, nil
+	return fanout.Outcome{Description: "deleted", PrintText: termtable.ShowResult(one.ID, one.Name, "deleted")}, nil
 }
 
 func (d *deletion) stillExists(m lookup.Machine) bool {
@@ -256,7 +256,7 @@ func unlinkDeleted(ctx context.Context, p *localstate.Plane, machines []lookup.M
 // howToUninstall returns instructions for removing the agent from a deleted machine.
 func howToUninstall(links map[string]localstate.Link, id string, agent wire.MachineAgent) string {
 	if link, ok := links[id]; ok {
-		return "run: " + command.Quote(link.UninstallAtHost()...)
+		return "run: " + command.Quote(link.UninstallArgs()...)
 	}
 
 	const (

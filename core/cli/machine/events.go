@@ -29,9 +29,9 @@ type eventsOptions struct {
 func eventsCommand() *command.Command {
 	var opts eventsOptions
 	return &command.Command{
-		Name:    "events",
-		Args:    "[MACHINE…]",
-		Summary: "list past outages, health changes and version changes",
+		Name:      "events",
+		ArgsUsage: "[MACHINE…]",
+		Summary:   "list past outages, health changes and version changes",
 		Help: `The events absent, unhealthy, blocked and plane_down are periods with a duration. An absence
 lasts from the machine's last check-in until it returns. A period that began before --since is
 listed in full. The events release and agent are version changes, and update_failed is a failed
@@ -43,14 +43,14 @@ A date means the start of that day in local time, so January is --since 2026-01-
 Without MACHINE or a selector, fleet lists events for all machines. The plane keeps 300 events
 per machine until the machine is deleted. CSV output uses UTC for times and seconds for
 durations.`,
-		Flags: command.JSONFlags(false).With(fanout.SelectFlags()...).With(fanout.IgnoreMissingFlag()...).With(
+		Flags: command.JSONFlags(false).With(fanout.FilterFlags()...).With(fanout.IgnoreMissingFlag()...).With(
 			command.String(&opts.since, "since", "", "only events since `TIME`: 7d, or 2026-01-01 (default: 30 days before the end)"),
 			command.String(&opts.until, "until", "", "only events that began before `TIME`"),
 			command.NoHeaderFlag(),
 			command.Choice(&opts.output, "output", "table", "`FORMAT`: table or csv", "table", "csv").Alias("o"),
 		),
-		Max: -1,
-		Run: factory.Run(func(ctx context.Context, c *factory.Call) error { return runEvents(ctx, c, opts) }),
+		MaxArgs: -1,
+		Run:     factory.Run(func(ctx context.Context, c *factory.Call) error { return runEvents(ctx, c, opts) }),
 	}
 }
 
@@ -108,7 +108,7 @@ func runEvents(ctx context.Context, c *factory.Call, opts eventsOptions) error {
 			doc.Events[i].MachineID = &e.Machine
 			doc.Events[i].MachineName = &e.Name
 		}
-		return c.Print(doc)
+		return c.PrintJSON(doc)
 	}
 	if opts.output == "csv" {
 		return writeCSV(c.Call, eventRows(doc.Events))

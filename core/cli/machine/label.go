@@ -24,7 +24,7 @@ import (
 	"fleet.example/fleet/core/workstation/team"
 )
 
-var labelSpec = fanout.Spec{Does: "label", Trailing: isLabelChange, ChangesTeam: true, OutlivesReader: true}
+var labelSpec = fanout.Spec{Verb: "label", IsTrailingArg: isLabelChange, ChangesTeam: true, IgnoresClosedOutput: true}
 
 func isLabelChange(arg string) bool {
 	return strings.Contains(arg, "=") || (arg != "-" && strings.HasSuffix(arg, "-"))
@@ -33,14 +33,14 @@ func isLabelChange(arg string) bool {
 func labelCommand(via reach.Reach) *command.Command {
 	catchUp := &releasecmd.CatchUp{ShowsPlan: true}
 	return &command.Command{
-		Name:    "label",
-		Args:    "MACHINE…|SELECTOR K=V… K-…",
-		Summary: "set labels with K=V, or remove them with K-",
+		Name:      "label",
+		ArgsUsage: "MACHINE…|SELECTOR K=V… K-…",
+		Summary:   "set labels with K=V, or remove them with K-",
 		Help: "With --all or a selector, omit MACHINE.\n\n" + releasecmd.CatchUpHelp +
 			" --dry-run shows which versions would change as a result of the labels.\n\n" + ownLabelsHelp,
-		Flags: slices.Concat(command.JSONFlags(true), catchUp.Flags(), labelSpec.Flags()),
-		Max:   -1,
-		Run:   factory.Run(func(ctx context.Context, c *factory.Call) error { return runLabel(ctx, c, via, catchUp) }),
+		Flags:   slices.Concat(command.JSONFlags(true), catchUp.Flags(), labelSpec.Flags()),
+		MaxArgs: -1,
+		Run:     factory.Run(func(ctx context.Context, c *factory.Call) error { return runLabel(ctx, c, via, catchUp) }),
 	}
 }
 
@@ -49,7 +49,7 @@ func runLabel(ctx context.Context, c *factory.Call, via reach.Reach, catchUp *re
 	if err != nil {
 		return err
 	}
-	req, err := labelRequest(selection.Rest)
+	req, err := labelRequest(selection.TrailingArgs)
 	if err != nil {
 		return err
 	}
@@ -79,7 +79,7 @@ func runLabel(ctx context.Context, c *factory.Call, via reach.Reach, catchUp *re
 			catchUp.Add(m.ID)
 		}
 		catchUp.Leave(ctx, c, via)
-		selection.Spec.Previews = true
+		selection.Spec.HandlesDryRun = true
 		return selection.Each(ctx, c, machines, l.previewOne, nil)
 	}
 	defer catchUp.Leave(ctx, c, via)
@@ -155,7 +155,7 @@ func labelRequest(args []string) (wire.LabelRequest, error) {
 }
 
 // noteEarlier keeps the labels that a machine's first signed label would void.
-func (l *labelling) noteEarlier(one *fanout.One, atPlane map[string]string) error {
+func (l *labelling) noteEarlier(one *fanout.MachineCall, atPlane map[string]string) error {
 	entry, err := l.plane.Entries().Get(one.ID)
 	if err != nil || !l.plane.Team().Mode().HasChain() || len(entry.GivenLabels()) > 0 {
 		return err
@@ -166,16 +166,16 @@ func (l *labelling) noteEarlier(one *fanout.One, atPlane map[string]string) erro
 	return nil
 }
 
-func (l *labelling) previewOne(_ context.Context, one *fanout.One) (fanout.Outcome, error) {
+func (l *labelling) previewOne(_ context.Context, one *fanout.MachineCall) (fanout.Outcome, error) {
 	const description = "would label"
 	show := func(c *command.Call) error {
 		_, err := c.Stdout.Printf("%s  %s\n", one.Label(), description)
 		return err
 	}
-	return fanout.Outcome{Description: description, Changes: l.catchUp.Changes(one.ID), Show: show}, nil
+	return fanout.Outcome{Description: description, Changes: l.catchUp.Changes(one.ID), PrintText: show}, nil
 }
 
-func (l *labelling) labelOne(ctx context.Context, one *fanout.One) (fanout.Outcome, error) {
+func (l *labelling) labelOne(ctx context.Context, one *fanout.MachineCall) (fanout.Outcome, error) {
 	m, err := l.client.Label(ctx, one.ID, l.req)
 	if err != nil {
 		return fanout.Outcome{}, err
@@ -191,9 +191,9 @@ func (l *labelling) labelOne(ctx context.Context, one *fanout.One) (fanout.Outco
 	l.catchUp.Add(one.ID)
 	m.Schema = wire.SchemaMachine
 	show := func(c *command.Call) error {
-		_, err := c.Stdout.Printf("%s  %s\n", phrase.MachineName(m.Name, m.ID), cmp.Or(phrase.Pairs(m.Labels), "no labels"))
+		_, err := c.Stdout.Printf("%s  %s\n", phrase.MachineName(m.Name, m.ID), cmp.Or(phrase.FormatPairs(m.Labels), "no labels"))
 		return err
 	}
 
-	return fanout.Outcome{Document: m, Description: "labelled", Show: show}, nil
+	return fanout.Outcome{Document: m, Description: "labelled", PrintText: show}, nil
 }

@@ -83,12 +83,12 @@ func (l *labelling) noteOpenOrders(ctx context.Context, c *command.Call, machine
 
 	if len(claimed) > 0 {
 		c.Notef("fleet: warning: these orders were already claimed, so the label cannot stop them: %s",
-			phrase.Names(slices.Compact(slices.Sorted(slices.Values(claimed)))))
+			phrase.JoinNames(slices.Compact(slices.Sorted(slices.Values(claimed)))))
 	}
 	if len(held) > 0 {
-		c.Notef("fleet: the plane holds these orders until you run fleet release sync: %s", phrase.Names(held))
+		c.Notef("fleet: the plane holds these orders until you run fleet release sync: %s", phrase.JoinNames(held))
 	}
 	if len(unaffected) > 0 {
-		c.Notef("fleet: the label does not affect these waiting orders: %s; use fleet order cancel to cancel one", phrase.Names(unaffected))
+		c.Notef("fleet: the label does not affect these waiting orders: %s; use fleet order cancel to cancel one", phrase.JoinNames(unaffected))
 	}
 }

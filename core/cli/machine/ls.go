@@ -31,9 +31,9 @@ type lsOptions struct {
 func lsCommand() *command.Command {
 	var opts lsOptions
 	return &command.Command{
-		Name:    "ls",
-		Args:    "[MACHINE…]",
-		Summary: "list the machines registered at the plane",
+		Name:      "ls",
+		ArgsUsage: "[MACHINE…]",
+		Summary:   "list the machines registered at the plane",
 		Help: `PRESENCE shows whether the machine has checked in recently. LIFECYCLE shows whether its agent is
 running. READINESS shows whether anything is blocking work or a health check is failing.
 
@@ -55,7 +55,7 @@ also includes warnings, such as health_failing.
 MACHINE lists all machines with that ID or name or, if there are none, with that prefix. If
 machines share a name, the table adds your link's account and the start of each ID, which you
 can use as MACHINE.`,
-		Flags: command.ListFlags().With(fanout.SelectFlags()...).With(fanout.IgnoreMissingFlag()...).With(
+		Flags: command.ListFlags().With(fanout.FilterFlags()...).With(fanout.IgnoreMissingFlag()...).With(
 			command.Strings(&opts.releases, "release", "select by the version of a release: `NAME=VERSION`, NAME!=VERSION, or NAME for any"),
 			command.String(&opts.output, "output", "", "`FORMAT`: wide, csv, ansible, or columns separated by commas").Alias("o").SetAnywhere(&opts.outputSet),
 			command.String(&opts.countBy, "count-by", "", "count the machines by their values in `COLUMNS`").SetAnywhere(&opts.counts),
@@ -63,10 +63,10 @@ can use as MACHINE.`,
 			command.Bool(&opts.watch, "watch", "keep the list up to date; with --jsonl, print each change").Alias("w"),
 			command.Bool(&opts.labels, "show-labels", "add the labels to the table, as kubectl does").Hidden(),
 		),
-		Max: -1,
+		MaxArgs: -1,
 		Mux: command.Mux{
-			Begins: command.BeginsWithOutput,
-			Only: func(c *command.Call) bool {
+			CommitPoint: command.CommitOnOutput,
+			Accepts: func(c *command.Call) bool {
 				return !opts.watch && !opts.ansible() && !opts.csv() && !slices.Contains(c.Args, "-")
 			},
 		},
@@ -194,9 +194,9 @@ func requireReleases(ctx context.Context, client *planeclient.Client) error {
 }
 
 // listFilter validates the arguments of fleet ls, and builds a filter from the flags and the patterns.
-func listFilter(c *command.Call, releases []string) (wire.MachineFilter, fanout.Words, error) {
-	f, filterErr := fanout.Filter(c)
-	words, wordsErr := fanout.ParseWords(c.Args)
+func listFilter(c *command.Call, releases []string) (wire.MachineFilter, fanout.MachineArgs, error) {
+	f, filterErr := fanout.FilterFromFlags(c)
+	words, wordsErr := fanout.ParseMachineArgs(c.Args)
 	f.Releases = strings.Join(releases, "\n")
 	_, releasesErr := wire.ParseReleaseConditions(f.Releases)
 	switch {

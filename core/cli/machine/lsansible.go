@@ -72,10 +72,10 @@ func useEntries(c *command.Call, p *localstate.Plane, machines []wire.Machine) e
 	}
 
 	if len(disputed) > 0 {
-		c.Notef("fleet: using the team's signed labels for %s, which differ from those at the plane; see fleet team status", phrase.Names(disputed))
+		c.Notef("fleet: using the team's signed labels for %s, which differ from those at the plane; see fleet team status", phrase.JoinNames(disputed))
 	}
 	if len(unsigned) > 0 {
-		c.Notef("fleet: using the plane's labels for %s, because the team has not signed any; fleet label signs them", phrase.Names(unsigned))
+		c.Notef("fleet: using the plane's labels for %s, because the team has not signed any; fleet label signs them", phrase.JoinNames(unsigned))
 	}
 
 	return nil

@@ -32,8 +32,8 @@ var plainColumns = map[string]func(*wire.Machine) string{
 	"version":   func(m *wire.Machine) string { return m.Agent.Version },
 	"os":        func(m *wire.Machine) string { return m.Agent.OS },
 	"arch":      func(m *wire.Machine) string { return m.Agent.Arch },
-	"labels":    func(m *wire.Machine) string { return phrase.Pairs(m.Labels) },
-	"facts":     func(m *wire.Machine) string { return phrase.Pairs(m.Facts) },
+	"labels":    func(m *wire.Machine) string { return phrase.FormatPairs(m.Labels) },
+	"facts":     func(m *wire.Machine) string { return phrase.FormatPairs(m.Facts) },
 	"releases":  releasePairs,
 	"blockers":  blockerCodes,
 }
@@ -53,7 +53,7 @@ func releasePairs(m *wire.Machine) string {
 	for _, r := range m.Releases {
 		versions[r.Name] = r.Version
 	}
-	return phrase.Pairs(versions)
+	return phrase.FormatPairs(versions)
 }
 
 // parseColumns reads the value of a flag: the names of columns, separated by commas.
@@ -90,7 +90,7 @@ func columnValue(name string) func(*wire.Machine) string {
 func (c column) head() string { return strings.ToUpper(c.name) }
 
 // cellText makes the value of a column ready for a table.
-func cellText(value string) string { return cmp.Or(phrase.Clean(value), "-") }
+func cellText(value string) string { return cmp.Or(phrase.Sanitize(value), "-") }
 
 // columnTexts returns what a table shows about m in each column.
 func columnTexts(columns []column, m *wire.Machine) []string {

@@ -34,7 +34,7 @@ func printCounts(ctx context.Context, c *command.Call, columns []column, source 
 	counts := counter.result()
 	switch {
 	case c.WantsJSON():
-		return c.Print(counts)
+		return c.PrintJSON(counts)
 	case len(counts.Counts) == 0:
 		c.Notef("no machines")
 		return nil

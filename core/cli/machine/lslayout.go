@@ -96,7 +96,7 @@ func (l listLayout) grid(machines []wire.Machine) *termtable.Grid {
 		g.Head = append(g.Head, head...)
 		for i, m := range machines {
 			for _, text := range values(m) {
-				g.Rows[i] = append(g.Rows[i], termtable.Cell{Text: phrase.Clean(text)})
+				g.Rows[i] = append(g.Rows[i], termtable.Cell{Text: phrase.Sanitize(text)})
 			}
 		}
 	}
@@ -106,7 +106,7 @@ func (l listLayout) grid(machines []wire.Machine) *termtable.Grid {
 		g.Continues = true
 		extend(l.wideColumns, "CPUS", "LOAD", "FREE-MEMORY", "FREE-DISK", "SESSIONS", "ORDERS", "VERSION", "ACCOUNT", "HOST", "LABELS")
 	} else if l.labels {
-		extend(func(m wire.Machine) []string { return []string{cmp.Or(phrase.Pairs(m.Labels), "-")} }, "LABELS")
+		extend(func(m wire.Machine) []string { return []string{cmp.Or(phrase.FormatPairs(m.Labels), "-")} }, "LABELS")
 	} else if l.atTerminal {
 		extend(releasesAndLabels, "RELEASES", "LABELS")
 		g.Spare = []int{len(g.Head) - 1, len(g.Head) - 2}
@@ -134,7 +134,7 @@ func isInformative(g *termtable.Grid, column int) bool {
 }
 
 func releasesAndLabels(m wire.Machine) []string {
-	return []string{cmp.Or(releasePairs(&m), "-"), cmp.Or(phrase.Pairs(m.Labels), "-")}
+	return []string{cmp.Or(releasePairs(&m), "-"), cmp.Or(phrase.FormatPairs(m.Labels), "-")}
 }
 
 // machineGrid returns the columns that every table of machines has.
@@ -193,7 +193,7 @@ func (l listLayout) wideColumns(m wire.Machine) []string {
 			printable.Size(c.DiskBytes), strconv.Itoa(c.Sessions), strconv.Itoa(c.Orders)}
 	}
 	link := l.link(m.ID)
-	out = append(out, m.Agent.Version, link.Account, link.Host, phrase.Pairs(m.Labels))
+	out = append(out, m.Agent.Version, link.Account, link.Host, phrase.FormatPairs(m.Labels))
 	for i := range out {
 		out[i] = cmp.Or(out[i], "-")
 	}

@@ -22,7 +22,7 @@ type machineSource interface {
 }
 
 // sourceOf takes the results of listFilter.
-func sourceOf(client *planeclient.Client, filter wire.MachineFilter, words fanout.Words) machineSource {
+func sourceOf(client *planeclient.Client, filter wire.MachineFilter, words fanout.MachineArgs) machineSource {
 	if words.OnlyPatterns() {
 		return filteredMachines{client: client, filter: filter}
 	}
@@ -46,13 +46,13 @@ func (s filteredMachines) eachPage(ctx context.Context, f func(wire.Machines, in
 // namedMachines fetches the machines that are named as arguments.
 type namedMachines struct {
 	client   *planeclient.Client
-	words    fanout.Words
+	words    fanout.MachineArgs
 	except   string // as in wire.MachineFilter
 	watching bool   // set after the first successful fetch; from then on, a missing machine is not an error
 }
 
 func (n *namedMachines) all(ctx context.Context) (list wire.Machines, err error) {
-	if exact := slices.Concat(n.words.Exact, n.words.Patterns); len(exact) > 0 || len(n.words.Typed) == 0 {
+	if exact := slices.Concat(n.words.Exact, n.words.Patterns); len(exact) > 0 || len(n.words.Prefixes) == 0 {
 		if list, err = n.exactly(ctx, exact); err != nil {
 			return list, err
 		}
@@ -60,7 +60,7 @@ func (n *namedMachines) all(ctx context.Context) (list wire.Machines, err error)
 
 	// Resolve all arguments but the first in one batch. The first needs its own request, because the response to a
 	// batch lacks the PlaneTime and GateRefused fields. If the batch fails, each argument gets its own request.
-	names := n.words.Typed
+	names := n.words.Prefixes
 	unique, _ := n.client.Resolve(ctx, names[min(1, len(names)):])
 	for i, name := range names {
 		if m, ok := unique[name]; ok && i > 0 && isAccepted(ctx, name, m) {
@@ -127,7 +127,7 @@ type checkedMachines struct {
 func (s *checkedMachines) eachPage(ctx context.Context, f func(wire.Machines, int) error) error {
 	return s.machineSource.eachPage(ctx, func(page wire.Machines, more int) error {
 		for i := range page.Machines {
-			s.names.See(&page.Machines[i])
+			s.names.Observe(&page.Machines[i])
 		}
 		s.count += len(page.Machines)
 		return f(page, more)

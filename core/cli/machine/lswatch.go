@@ -76,7 +76,7 @@ func watchLines(c *command.Call, layout listLayout) func([]wire.Machine) error {
 
 func printChange(c *command.Call, layout listLayout, m wire.Machine) error {
 	if c.JSONLines {
-		return c.Print(phrase.About(m.ID, m.Name, m))
+		return c.PrintJSON(phrase.WithMachineRef(m.ID, m.Name, m))
 	}
 
 	fields := []string{phrase.MachineName(m.Name, m.ID), m.Presence, phrase.DescribeLifecycle(m.Lifecycle), m.Readiness.State}
@@ -93,7 +93,7 @@ func printChange(c *command.Call, layout listLayout, m wire.Machine) error {
 
 func printLeft(c *command.Call, m wire.Machine) error {
 	if c.JSONLines {
-		return c.Print(phrase.About(m.ID, m.Name, wire.MachineLeft{Schema: wire.SchemaMachineLeft, ID: m.ID, Name: m.Name}))
+		return c.PrintJSON(phrase.WithMachineRef(m.ID, m.Name, wire.MachineLeft{Schema: wire.SchemaMachineLeft, ID: m.ID, Name: m.Name}))
 	}
 	_, err := c.Stdout.Printf("%s  is no longer in the list\n", phrase.MachineName(m.Name, m.ID))
 	return err

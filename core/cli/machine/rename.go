@@ -24,12 +24,12 @@ func renameCommand(via reach.Reach) *command.Command {
 	opts := renameOptions{catchUp: &releasecmd.CatchUp{ShowsPlan: true}}
 	return &command.Command{
 		Name:       "rename",
-		Args:       "MACHINE NAME",
+		ArgsUsage:  "MACHINE NAME",
 		Summary:    "rename a machine",
 		Help:       "The new name overrides the default, which is the machine's host name. In a team, names are unique. Otherwise fleet warns about a duplicate name, and commands then need the machine ID.\n\nThe machine keeps its releases. If a release has an --each entry for the former name, fleet cancels the waiting orders and installs the entry for the new name.",
 		Flags:      slices.Concat(command.JSONFlags(false), opts.catchUp.Flags()),
-		Min:        2,
-		Max:        2,
+		MinArgs:    2,
+		MaxArgs:    2,
 		Positional: []*string{&opts.machine, &opts.name},
 		Run:        factory.Run(func(ctx context.Context, c *factory.Call) error { return runRename(ctx, c, via, opts) }),
 	}
@@ -54,7 +54,7 @@ func runRename(ctx context.Context, c *factory.Call, via reach.Reach, opts renam
 		return err
 	}
 
-	m, err := fanout.Undisputed(ctx, c, client, opts.machine)
+	m, err := fanout.FindUndisputed(ctx, c, client, opts.machine)
 	if err != nil {
 		return err
 	}

@@ -20,14 +20,14 @@ type transferOptions struct {
 	keepOrders bool
 }
 
-var transferSpec = fanout.Spec{Does: "transfer"}
+var transferSpec = fanout.Spec{Verb: "transfer"}
 
 func transferCommand() *command.Command {
 	var opts transferOptions
 	return &command.Command{
-		Name:    "transfer",
-		Args:    "MACHINE…|SELECTOR --to PERSON",
-		Summary: "transfer machines to another user",
+		Name:      "transfer",
+		ArgsUsage: "MACHINE…|SELECTOR --to PERSON",
+		Summary:   "transfer machines to another user",
 		Help: `The machine keeps its credential, name and labels. It also keeps its signers until the new owner
 replaces them with fleet signers. Members can transfer their own machines; operators and owners
 can transfer any machine. The plane cancels the machine's waiting orders, unless you add
@@ -36,8 +36,8 @@ can transfer any machine. The plane cancels the machine's waiting orders, unless
 			command.String(&opts.to, "to", "", "`PERSON` who becomes the owner"),
 			command.Bool(&opts.keepOrders, "keep-orders", "do not cancel the machines' waiting orders"),
 		).With(transferSpec.Flags()...),
-		Max: -1,
-		Run: factory.Run(func(ctx context.Context, c *factory.Call) error { return runTransfer(ctx, c, opts) }),
+		MaxArgs: -1,
+		Run:     factory.Run(func(ctx context.Context, c *factory.Call) error { return runTransfer(ctx, c, opts) }),
 	}
 }
 
@@ -46,7 +46,7 @@ func (o transferOptions) check(c *command.Call) error {
 	case o.to == "":
 		return fault.Usagef("--to is missing").WithHint("usage: %s", c.Usage)
 	case wire.CheckName(o.to) != nil:
-		return fault.Usagef("--to %q: %s", phrase.Clean(o.to), wire.ErrName)
+		return fault.Usagef("--to %q: %s", phrase.Sanitize(o.to), wire.ErrName)
 	}
 	return nil
 }
@@ -69,12 +69,12 @@ func runTransfer(ctx context.Context, c *factory.Call, opts transferOptions) err
 		return err
 	}
 	links := planeops.KnownLinks(plane)
-	return selection.Each(ctx, c, machines, func(ctx context.Context, one *fanout.One) (fanout.Outcome, error) {
+	return selection.Each(ctx, c, machines, func(ctx context.Context, one *fanout.MachineCall) (fanout.Outcome, error) {
 		return transferOne(ctx, client, links, one, opts)
 	}, nil)
 }
 
-func transferOne(ctx context.Context, client *planeclient.Client, links []localstate.Link, one *fanout.One, opts transferOptions) (fanout.Outcome, error) {
+func transferOne(ctx context.Context, client *planeclient.Client, links []localstate.Link, one *fanout.MachineCall, opts transferOptions) (fanout.Outcome, error) {
 	m, err := client.Transfer(ctx, one.ID, wire.TransferRequest{To: opts.to, KeepOrders: opts.keepOrders})
 	if fault.CodeOf(err) == wire.CodeForbidden {
 		m, err = alreadyTransferred(ctx, client, one.ID, opts.to, err)
@@ -88,8 +88,8 @@ func transferOne(ctx context.Context, client *planeclient.Client, links []locals
 	}
 
 	m.Schema = wire.SchemaMachine
-	result := "belongs to " + phrase.Clean(m.Owner)
-	return fanout.Outcome{Document: m, Description: result, Show: termtable.ShowResult(one.ID, one.Name, result)}, nil
+	result := "belongs to " + phrase.Sanitize(m.Owner)
+	return fanout.Outcome{Document: m, Description: result, PrintText: termtable.ShowResult(one.ID, one.Name, result)}, nil
 }
 
 // alreadyTransferred returns the machine if it belongs to the person, and else the refusal. A member who repeats the

@@ -22,14 +22,14 @@ type waitOptions struct {
 	timeout time.Duration
 }
 
-var waitSpec = fanout.Spec{Does: "wait for it", ReadsOnly: true, Cheap: true, Waits: true}
+var waitSpec = fanout.Spec{Verb: "wait for it", ReadOnly: true, StartsAllAtOnce: true, WaitsForMachines: true}
 
 func waitCommand() *command.Command {
 	var opts waitOptions
 	return &command.Command{
-		Name:    "wait",
-		Args:    "MACHINE…|SELECTOR",
-		Summary: "wait until a machine reaches a state",
+		Name:      "wait",
+		ArgsUsage: "MACHINE…|SELECTOR",
+		Summary:   "wait until a machine reaches a state",
 		Help: `A machine is ready when it is present, its agent is running, and nothing blocks work. Selectors
 are evaluated once, at the start. If --timeout expires first, the exit code is 8.
 
@@ -39,8 +39,8 @@ that machine. After a restart or an update, only the new agent's probe results c
 			command.String(&opts.state, "for", wire.Present, "`STATE`: present, ready, stopped or absent"),
 			command.Duration(&opts.timeout, "timeout", 0, "give up after `D`; 0 means no limit"),
 		).With(waitSpec.Flags()...),
-		Max: -1,
-		Run: factory.Run(func(ctx context.Context, c *factory.Call) error { return runWait(ctx, c, opts) }),
+		MaxArgs: -1,
+		Run:     factory.Run(func(ctx context.Context, c *factory.Call) error { return runWait(ctx, c, opts) }),
 	}
 }
 
@@ -98,7 +98,7 @@ type waiter struct {
 	probeSlots chan struct{} // semaphore that limits concurrent requests to maxProbeRequests
 }
 
-func (w *waiter) waitForOne(ctx context.Context, one *fanout.One) (fanout.Outcome, error) {
+func (w *waiter) waitForOne(ctx context.Context, one *fanout.MachineCall) (fanout.Outcome, error) {
 	probed := false
 	poll := func(ctx context.Context) (wire.Machine, error) {
 		m, err := w.fetch(ctx, one.ID)
@@ -122,7 +122,7 @@ func (w *waiter) waitForOne(ctx context.Context, one *fanout.One) (fanout.Outcom
 		_, err := c.Stdout.Printf("%s  %s\n", phrase.MachineName(m.Name, m.ID), states)
 		return err
 	}
-	return fanout.Outcome{Document: m, Description: states, Show: show}, nil
+	return fanout.Outcome{Document: m, Description: states, PrintText: show}, nil
 }
 
 // probeIfBlocked asks a blocked machine to rerun its probes, and reports whether the request reached the plane. If the
@@ -139,5 +139,5 @@ func (w *waiter) probeIfBlocked(ctx context.Context, m wire.Machine) bool {
 	}
 	_, err := w.client.Ask(ctx, m.ID, wire.RequestProbe)
 	<-w.probeSlots
-	return !reach.Unreachable(err)
+	return !reach.IsUnreachable(err)
 }

@@ -52,7 +52,7 @@ func (l *attemptLog) record(h mux.Hello, err error) {
 	defer l.mu.Unlock()
 
 	_, pending := l.gathered[h.Plane][h.Machine]
-	if !linked || (!pending && link.Last == "ok" && attempt.Last == "ok") {
+	if !linked || (!pending && link.LastResult == "ok" && attempt.Last == "ok") {
 		return
 	}
 	if l.gathered == nil {

@@ -29,7 +29,7 @@ func TestAttemptsOfOneCommandAreWrittenTogether(t *testing.T) {
 	recorded := func() (n int) {
 		stored, _ := p.Links().All()
 		for _, l := range stored {
-			if l.Last == "unreachable" {
+			if l.LastResult == "unreachable" {
 				n++
 			}
 		}

@@ -47,7 +47,7 @@ func newAutoUpdater(e *muxEnv) *autoUpdater {
 
 // attend updates a machine once it is idle, provided that a newer version is available and --updates allows
 // the update.
-func (u *autoUpdater) attend(ctx context.Context, m server.Upkept) {
+func (u *autoUpdater) attend(ctx context.Context, m server.UpdateTarget) {
 	when := m.Hello.Updates
 	if (when != cmdflags.UpdatesOnConnect && when != cmdflags.UpdatesNotice) || !backoff.Sleep(ctx, updateAfter) {
 		return
@@ -57,7 +57,7 @@ func (u *autoUpdater) attend(ctx context.Context, m server.Upkept) {
 	if d := m.Hello.Artifacts; d != "" {
 		dirs = append([]string{d}, dirs...)
 	}
-	if !artifact.Offers(dirs, m.Runs) {
+	if !artifact.Offers(dirs, m.AgentVersion) {
 		return
 	}
 
@@ -68,11 +68,11 @@ func (u *autoUpdater) attend(ctx context.Context, m server.Upkept) {
 
 	name := printable.Line(link.Name)
 	for {
-		up := wire.MuxUpdate{From: m.Runs}
+		up := wire.MuxUpdate{From: m.AgentVersion}
 		if when == cmdflags.UpdatesNotice {
 			if a, err := available(ctx, u.artifacts(in, m, dirs), m); err == nil {
 				up.State, up.To = wire.UpdateAvailable, a.Manifest.Version
-				m.Say(up, fmt.Sprintf("%s runs %s; fleet update %s installs %s", name, m.Runs, command.Quote(link.Name), up.To))
+				m.Report(up, fmt.Sprintf("%s runs %s; fleet update %s installs %s", name, m.AgentVersion, command.Quote(link.Name), up.To))
 			}
 			return
 		}
@@ -93,14 +93,14 @@ func (u *autoUpdater) attend(ctx context.Context, m server.Upkept) {
 		switch code := fault.CodeOf(err); {
 		case err == nil:
 			up.State = wire.UpdateDone
-			m.Say(up, fmt.Sprintf("%s was updated from %s to %s", name, m.Runs, up.To))
+			m.Report(up, fmt.Sprintf("%s was updated from %s to %s", name, m.AgentVersion, up.To))
 			return
 		case code == wire.CodeDeferred || code == "install_running":
 			up.State = wire.UpdateDeferred
-			m.Say(up, "")
+			m.Report(up, "")
 		case code == "held":
 			up.State = wire.UpdateExcluded
-			m.Say(up, "")
+			m.Report(up, "")
 			return
 		case code == artifact.CodePluginKept:
 			up.State = wire.UpdateSkipped
@@ -108,11 +108,11 @@ func (u *autoUpdater) attend(ctx context.Context, m server.Upkept) {
 			if fault.Of(err).Hint == updateManually {
 				notice += "; " + updateManually + " " + command.Quote(link.Name)
 			}
-			m.Say(up, notice)
+			m.Report(up, notice)
 			return
 		default:
 			up.State = wire.UpdateFailed
-			m.Say(up, fmt.Sprintf("cannot update %s from %s: %s", name, m.Runs, up.Detail))
+			m.Report(up, fmt.Sprintf("cannot update %s from %s: %s", name, m.AgentVersion, up.Detail))
 			return
 		}
 
@@ -123,7 +123,7 @@ func (u *autoUpdater) attend(ctx context.Context, m server.Upkept) {
 }
 
 // open returns the install environment and the SSH link needed to update m.
-func (u *autoUpdater) open(m server.Upkept) (*install.Env, localstate.Link, error) {
+func (u *autoUpdater) open(m server.UpdateTarget) (*install.Env, localstate.Link, error) {
 	p, err := u.Dirs.OpenPlane(m.Hello.Plane)
 	if err != nil {
 		return nil, localstate.Link{}, err
@@ -151,7 +151,7 @@ func (u *autoUpdater) open(m server.Upkept) (*install.Env, localstate.Link, erro
 }
 
 // artifacts returns a new composer. The mux keeps none, because artifacts are large and change while it runs.
-func (u *autoUpdater) artifacts(in *install.Env, m server.Upkept, dirs []string) *addplugins.Composer {
+func (u *autoUpdater) artifacts(in *install.Env, m server.UpdateTarget, dirs []string) *addplugins.Composer {
 	key := func() (ssh.Signer, func(), error) { return u.key(m) }
 	return &addplugins.Composer{Dirs: dirs, Signers: in.Signers, Catalog: u.Catalog, Key: key, Notef: u.Notef}
 }
@@ -161,7 +161,7 @@ const updateManually = "run fleet update"
 
 // key returns the user's key if it signs without a touch. It asks the ssh-agent of the connection, because the
 // ssh-agent with which the mux has started may be gone.
-func (u *autoUpdater) key(m server.Upkept) (ssh.Signer, func(), error) {
+func (u *autoUpdater) key(m server.UpdateTarget) (ssh.Signer, func(), error) {
 	plane, err := u.Dirs.OpenPlane(m.Hello.Plane)
 	if err != nil {
 		return nil, nil, err
@@ -175,7 +175,7 @@ func (u *autoUpdater) key(m server.Upkept) (ssh.Signer, func(), error) {
 		return u.Call.Getenv(name)
 	}
 
-	key, release, err := keyring.Login(&call, "fleet update --sign-key", "", plane)
+	key, release, err := keyring.OpenLoginKey(&call, "fleet update --sign-key", "", plane)
 	if err != nil {
 		return nil, nil, fault.New(fault.Refused, artifact.CodePluginKept, "%s", fault.Of(err).Msg)
 	}
@@ -190,13 +190,13 @@ func (u *autoUpdater) key(m server.Upkept) (ssh.Signer, func(), error) {
 }
 
 // available returns the artifact that an update would install.
-func available(ctx context.Context, artifacts *addplugins.Composer, m server.Upkept) (*artifact.Artifact, error) {
+func available(ctx context.Context, artifacts *addplugins.Composer, m server.UpdateTarget) (*artifact.Artifact, error) {
 	facts, err := m.Conn.Facts(ctx)
 	if err != nil {
 		return nil, err
 	}
 	a, err := artifacts.Stock(facts.GOOS, facts.GOARCH)
-	if err == nil && !artifact.Newer(a.Manifest.Version, m.Runs) {
+	if err == nil && !artifact.Newer(a.Manifest.Version, m.AgentVersion) {
 		err = install.ErrNothing
 	}
 	return a, err
@@ -204,21 +204,21 @@ func available(ctx context.Context, artifacts *addplugins.Composer, m server.Upk
 
 // once makes one attempt to update the machine. It fails if sessions are running. The SSH connection is kept
 // open during the attempt.
-func (u *autoUpdater) once(ctx context.Context, in *install.Env, m server.Upkept, link localstate.Link) (*wire.Install, error) {
+func (u *autoUpdater) once(ctx context.Context, in *install.Env, m server.UpdateTarget, link localstate.Link) (*wire.Install, error) {
 	select {
 	case u.slots <- struct{}{}:
 		defer func() { <-u.slots }()
 	case <-ctx.Done():
 		return nil, ctx.Err()
 	}
-	defer m.Busy()()
-	m.Say(wire.MuxUpdate{From: m.Runs, State: wire.UpdateRunning}, "")
-	return in.UpdateOver(ctx, m.Conn, link, m.Runs)
+	defer m.HoldOpen()()
+	m.Report(wire.MuxUpdate{From: m.AgentVersion, State: wire.UpdateRunning}, "")
+	return in.UpdateOver(ctx, m.Conn, link, m.AgentVersion)
 }
 
 // untilIdle waits until no session runs on the machine. It returns false if the connection
 // ends first.
-func (u *autoUpdater) untilIdle(ctx context.Context, m server.Upkept) bool {
+func (u *autoUpdater) untilIdle(ctx context.Context, m server.UpdateTarget) bool {
 	for backoff.Sleep(ctx, idleCheckInterval) {
 		if st, err := m.Status(ctx); err == nil && st.Sessions+st.Workspaces+st.Forwards+st.Copies == 0 {
 			return true

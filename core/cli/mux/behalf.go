@@ -20,7 +20,7 @@ import (
 // RunFor runs a command line for a client process, using the mux's connections, and returns the exit code. args, std
 // and p are the client's arguments, streams and SSH environment. If it returns without calling Begin, the client must
 // run the command itself.
-type RunFor func(ctx context.Context, client reach.MuxClient, p sshconfig.Person, args []string, std command.IO) int
+type RunFor func(ctx context.Context, client reach.MuxClient, p sshconfig.UserEnv, args []string, std command.IO) int
 
 // commands runs command lines on behalf of the "fleet" launcher, using this process's connections.
 type commands struct {
@@ -38,7 +38,7 @@ func (r *commands) run(ctx context.Context, c *server.Call) int {
 	std := command.IO{Stdin: c.Input(), Stdout: c.Writer(quick.Stdout), Stderr: c.Writer(quick.Notice), Getenv: c.Getenv, Notify: c.Notify, Dir: c.Dir}
 	std.HasTerminal = func() bool { return c.ClientStreams()&quick.HasTerminal != 0 }
 	std.RelaysTerminal = c.ClientStreams()&quick.StdinTerminal != 0
-	return r.runFor(r.planes.With(ctx), c, sshconfig.Person{Environ: c.Environ, Dir: c.Dir}, c.Args, std)
+	return r.runFor(r.planes.With(ctx), c, sshconfig.UserEnv{Environ: c.Environ, Dir: c.Dir}, c.Args, std)
 }
 
 // processSettings returns the process-wide settings that can affect a command's output: the environment variables that

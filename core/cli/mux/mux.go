@@ -37,8 +37,8 @@ func askMux(ctx context.Context, c *factory.Call, op string) (*wire.Mux, error) 
 		return none, err
 	}
 
-	// Use AskAsIs, because Call would replace a server that runs an older version.
-	a, err := s.AskAsIs(ctx, mux.Hello{Op: op})
+	// Use CallWithoutUpgrade, because Call would replace a server that runs an older version.
+	a, err := s.CallWithoutUpgrade(ctx, mux.Hello{Op: op})
 	if err != nil {
 		return nil, err
 	}

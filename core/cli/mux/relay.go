@@ -14,7 +14,7 @@ import (
 
 // joinAtDepot opens the user's end of a relayed connection, and waits for the machine to connect to the depot.
 func joinAtDepot(ctx context.Context, m *wire.RelayPass) (net.Conn, error) {
-	route := depot.Route{Proxy: proxy.Setting{URL: secret.Of(m.Proxy), NoProxy: m.NoProxy}}
+	route := depot.Route{Proxy: proxy.Setting{URL: secret.FromString(m.Proxy), NoProxy: m.NoProxy}}
 	waiting, err := depot.Arrive(ctx, m.Place, depot.Person, route)
 	if err != nil {
 		return nil, err

@@ -24,7 +24,7 @@ func runStart(ctx context.Context, c *factory.Call) error {
 	}
 
 	o.Private = false
-	o.MayStart = true
+	o.MayStartShared = true
 	s, err := mux.Open(ctx, o)
 	if err != nil {
 		return err

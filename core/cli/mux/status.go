@@ -19,7 +19,7 @@ func statusCommand() *command.Command {
 		Name:    "status",
 		Summary: "show the shared connections",
 		Flags:   command.ListFlags(),
-		Mux:     command.Mux{Begins: command.BeginsWithOutput},
+		Mux:     command.Mux{CommitPoint: command.CommitOnOutput},
 		Run:     factory.Run(runStatus),
 	}
 }

@@ -28,7 +28,7 @@ func runStop(ctx context.Context, c *factory.Call) error {
 	if c.WantsJSON() {
 		m.Running = false
 		m.Connections = []wire.MuxConnection{}
-		return c.Print(m)
+		return c.PrintJSON(m)
 	}
 
 	switch clients := countClients(m); {

@@ -28,9 +28,9 @@ type cancelOptions struct {
 func cancelCommand(via reach.Reach) *command.Command {
 	opts := new(cancelOptions)
 	return &command.Command{
-		Name:    "cancel",
-		Args:    "ORDER",
-		Summary: "cancel an order or a batch",
+		Name:      "cancel",
+		ArgsUsage: "ORDER",
+		Summary:   "cancel an order or a batch",
 		Help: `fleet cancels the orders that are still waiting. Orders that a machine has already claimed
 continue, and the exit code is then 9. fleet also notifies the machines it can reach over SSH,
 so that they refuse a cancelled order even if the plane delivers it.
@@ -50,13 +50,13 @@ If an order has --undo, the first request starts the undo script, and a second r
 Once all orders in a batch have finished, fleet frees the batch's files in the built-in depot.
 In a team, the files are kept for fleet order retry --cancelled until you cancel the batch a
 second time. Files from --fetch remain: see fleet order free.`,
-		Min:        1,
-		Max:        1,
+		MinArgs:    1,
+		MaxArgs:    1,
 		Positional: []*string{&opts.order},
 		Flags: command.JSONFlags(false).With(
 			command.Bool(&opts.running, "running", "also stop running orders"),
 			batchFormFlag(&opts.asBatch),
-			keyring.Flag(&opts.signKey),
+			keyring.SignKeyFlag(&opts.signKey),
 		),
 		Run: factory.Run(func(ctx context.Context, c *factory.Call) error { return runCancel(ctx, c, via, opts) }),
 	}
@@ -123,7 +123,7 @@ func cancelVersion(ctx context.Context, c *command.Call, client *batch.Client, b
 		return false
 	}
 
-	what, name := phrase.Clean(b.About.Release.String()), phrase.Clean(b.Submitter+":"+b.ID)
+	what, name := phrase.Sanitize(b.About.Release.String()), phrase.Sanitize(b.Submitter+":"+b.ID)
 	if b.About.Promotion() != 0 {
 		what = "the promotion of " + what
 	}
@@ -190,7 +190,7 @@ func printCancellation(c *command.Call, s *batch.Cancellation, finder *batch.Fin
 	case c.WantsJSON() && s.Found.Single():
 		return printOrder(c, s.Found.Orders[0])
 	case c.WantsJSON():
-		return c.Print(finder.Describe(s.Found))
+		return c.PrintJSON(finder.Describe(s.Found))
 	case s.Found.Single():
 		lines = s.Found.Orders
 	default:

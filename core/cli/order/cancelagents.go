@@ -58,7 +58,7 @@ func wakeAll(ctx context.Context, c *factory.Call, via reach.Reach, machines []l
 	for _, m := range machines {
 		if links.Reaches(m) && ctx.Err() == nil {
 			group.Go(func() error {
-				links.PickUp(ctx, fanout.Alone(c, m), "")
+				links.PickUp(ctx, fanout.NewMachineCall(c, m), "")
 				return nil
 			})
 		}
@@ -94,7 +94,7 @@ func cancelOverSSH(ctx context.Context, c *factory.Call, via reach.Reach, finder
 			continue
 		}
 		group.Go(func() error {
-			if err := links.Cancel(ctx, fanout.Alone(c, m), orders[i].ID); err != nil {
+			if err := links.Cancel(ctx, fanout.NewMachineCall(c, m), orders[i].ID); err != nil {
 				cmdflags.Verbosef(c.Call, "cannot notify %s: %v", m.Label(), err)
 				return nil
 			}

@@ -16,15 +16,15 @@ import (
 func adviseCorrectedRun(c *command.Call, selection *fanout.Selection, report *fanout.Report, batch string) {
 	isScript := func(f command.TypedFlag) bool { return slices.Contains([]string{"script", "verify", "undo"}, f.Name) }
 	left := machinesLeft(c, report)
-	if len(left) == 0 || !slices.ContainsFunc(c.Typed(), isScript) {
+	if len(left) == 0 || !slices.ContainsFunc(c.TypedFlags(), isScript) {
 		return
 	}
 
 	changes := []command.Change{command.WithValue("id", wire.NextCorrection(batch))}
 	if cancel := cancelFirst(report, batch); cancel != "" {
-		changes = append(changes, command.After(strings.TrimSpace(cancel)))
+		changes = append(changes, command.WithShellPrefix(strings.TrimSpace(cancel)))
 	}
-	line := selection.LineFor(c, left, changes...)
+	line := selection.CommandLineFor(c, left, changes...)
 	if line == "" {
 		adviseCorrection(c, report, batch)
 		return
@@ -46,7 +46,7 @@ func adviseCorrection(c *command.Call, report *fanout.Report, batch string) {
 
 // cancelFirst keeps the old script from the machines that still wait.
 func cancelFirst(report *fanout.Report, batch string) string {
-	if len(report.Left().Waiting) == 0 {
+	if len(report.Unfinished().Waiting) == 0 {
 		return ""
 	}
 	return command.Quote("fleet", "order", "cancel", batch) + " && "
@@ -54,7 +54,7 @@ func cancelFirst(report *fanout.Report, batch string) string {
 
 // machinesLeft returns nil unless a machine has failed, and a person reads the output.
 func machinesLeft(c *command.Call, report *fanout.Report) []string {
-	left := report.Left()
+	left := report.Unfinished()
 	if len(left.Failed) == 0 || c.WantsJSON() || c.Context().Err() != nil {
 		return nil
 	}

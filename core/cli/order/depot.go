@@ -52,7 +52,7 @@ func (r outputReader) withDepot(ctx context.Context, c *factory.Call, finder *ba
 		return true, noOutput(o)
 	}
 
-	one := fanout.Alone(c, machines[0])
+	one := fanout.NewMachineCall(c, machines[0])
 	printed := false
 	one.Out = noticing{one.Out, &printed}
 	one.Err = noticing{one.Err, &printed}
@@ -84,7 +84,7 @@ func (n noticing) Write(p []byte) (int, error) {
 }
 
 // addOutputHint adds to an error what the person can do to get the output.
-func (r outputReader) addOutputHint(err error, one *fanout.One, order string) error {
+func (r outputReader) addOutputHint(err error, one *fanout.MachineCall, order string) error {
 	switch f := fault.Of(err); {
 	case err == nil:
 		return nil
@@ -92,10 +92,10 @@ func (r outputReader) addOutputHint(err error, one *fanout.One, order string) er
 		return fault.New(fault.NotFound, "not_uploaded", "cannot get all of the output: %w", err).
 			WithSteps(
 				remedy.Fix("machines retry a failed upload for about a week"),
-				remedy.Look("to read the output stored on the machine", "run", one.Label(), "--", "sh", "-c", `"$FLEET_AGENTD" output `+order),
+				remedy.Inspect("to read the output stored on the machine", "run", one.Label(), "--", "sh", "-c", `"$FLEET_AGENTD" output `+order),
 			)
 	case r.depot != nil && f.Code == "no_destination":
-		return f.AddSteps(remedy.Look("the depot works only if this workstation has the machine's encryption key", "help", "host", "audience"))
+		return f.AddSteps(remedy.Inspect("the depot works only if this workstation has the machine's encryption key", "help", "host", "audience"))
 	case r.depot != nil:
 		return localstate.DepotFault(err)
 	case f.Code != "no_destination" && f.Exit != fault.Unreachable:

@@ -21,9 +21,9 @@ type dismissOptions struct {
 func dismissCommand() *command.Command {
 	opts := new(dismissOptions)
 	return &command.Command{
-		Name:    "dismiss",
-		Args:    "ORDER…|--all",
-		Summary: "mark failed orders as needing no more attention",
+		Name:      "dismiss",
+		ArgsUsage: "ORDER…|--all",
+		Summary:   "mark failed orders as needing no more attention",
 		Help: `A dismissal applies to all your colleagues and is recorded in the audit log. The orders keep
 their results and output, and you can still retry them. Limited keys and tokens cannot dismiss
 orders.
@@ -31,15 +31,15 @@ orders.
 A failure that fleet run shows you at a terminal is dismissed automatically, unless the run has
 --release, --verify, --undo, --reboot or --fetch. A failure is also resolved when the same user's
 next order with the same --replaces key succeeds on that machine.`,
-		Max:   -1,
-		Flags: command.JSONFlags(false).With(command.Bool(&opts.all, "all", "dismiss everything that fleet order ls --unresolved lists")),
-		Run:   factory.Run(opts.run),
+		MaxArgs: -1,
+		Flags:   command.JSONFlags(false).With(command.Bool(&opts.all, "all", "dismiss everything that fleet order ls --unresolved lists")),
+		Run:     factory.Run(opts.run),
 	}
 }
 
 func (opts *dismissOptions) run(ctx context.Context, c *factory.Call) error {
 	if opts.all == (len(c.Args) > 0) {
-		return fault.Usagef("specify either orders or --all").WithSteps(remedy.Look("to list them", "order", "ls", "--unresolved"))
+		return fault.Usagef("specify either orders or --all").WithSteps(remedy.Inspect("to list them", "order", "ls", "--unresolved"))
 	}
 
 	finder, err := batchcmd.OpenFinder(c)
@@ -56,7 +56,7 @@ func (opts *dismissOptions) run(ctx context.Context, c *factory.Call) error {
 	for i, d := range dismissals {
 		did, err := finder.Client.DismissOrders(ctx, d)
 		if err != nil && i > 0 && c.WantsJSON() {
-			return cmp.Or(err, c.Print(sum))
+			return cmp.Or(err, c.PrintJSON(sum))
 		}
 		if err != nil {
 			return err
@@ -64,7 +64,7 @@ func (opts *dismissOptions) run(ctx context.Context, c *factory.Call) error {
 		sum.Orders += did.Orders
 	}
 
-	return c.Show(sum, nil, func() error {
+	return c.PrintResult(sum, nil, func() error {
 		_, err := c.Stdout.Printf("dismissed %s\n", phrase.Count(sum.Orders, "failed order", "failed orders"))
 		return err
 	})

@@ -104,7 +104,7 @@ func ordersOfTargets(orders []wire.OrderRecord, targets []batch.Target) []wire.O
 // storeFetched runs fleet order output --to.
 func (r outputReader) storeFetched(ctx context.Context, c *factory.Call, word, dir string) error {
 	if r.depot == nil {
-		return fault.New(fault.Refused, "no_depot", "--to requires the depot that the order uploaded its files to").WithSteps(remedy.Look("", "help", "depot"))
+		return fault.New(fault.Refused, "no_depot", "--to requires the depot that the order uploaded its files to").WithSteps(remedy.Inspect("", "help", "depot"))
 	}
 
 	finder, err := batchcmd.OpenFinder(c)
@@ -145,7 +145,7 @@ func storeOrders(ctx context.Context, c *factory.Call, finder *batch.Finder, sou
 	}
 
 	turns := make(chan struct{}, fetchedAtOnce)
-	storeOne := func(ctx context.Context, one *fanout.One) (fanout.Outcome, error) {
+	storeOne := func(ctx context.Context, one *fanout.MachineCall) (fanout.Outcome, error) {
 		turns <- struct{}{}
 		defer func() { <-turns }()
 		name := one.Name
@@ -159,19 +159,19 @@ func storeOrders(ctx context.Context, c *factory.Call, finder *batch.Finder, sou
 		return fanout.Outcome{Description: description}, localstate.DepotFault(err)
 	}
 
-	return fanout.Spec{Counts: "storing the files"}.List().Each(ctx, c, machines, storeOne, nil)
+	return fanout.Spec{SummaryPrefix: "storing the files"}.ListSelection().Each(ctx, c, machines, storeOne, nil)
 }
 
 // isPlainName reports whether a text from the plane can name a directory.
 func isPlainName(name string) bool { return wire.IsOrderID(name) }
 
 // storeArchive adds one machine's files to its directory. They appear only after the whole archive has arrived.
-func storeArchive(ctx context.Context, source *follow.Depot, one *fanout.One, order, dir string) (description string, err error) {
+func storeArchive(ctx context.Context, source *follow.Depot, one *fanout.MachineCall, order, dir string) (description string, err error) {
 	if !source.Reaches(one.Machine) {
 		return "", fault.New(fault.Refused, "no_address", "cannot decrypt the fetched files: this workstation does not have the machine's encryption key").
 			WithSteps(
 				localstate.PullStep,
-				remedy.Look("", "help", "host", "audience"),
+				remedy.Inspect("", "help", "host", "audience"),
 			)
 	}
 
@@ -192,7 +192,7 @@ func storeArchive(ctx context.Context, source *follow.Depot, one *fanout.One, or
 		return "", fault.New(fault.NotFound, "not_uploaded", "cannot get the files: %w", err).
 			WithSteps(
 				remedy.Fix("only orders with --fetch upload files, and a large upload may take more time"),
-				remedy.Look("if the depot is full, delete earlier batches' files with fleet order free; to check", "depot", "show"),
+				remedy.Inspect("if the depot is full, delete earlier batches' files with fleet order free; to check", "depot", "show"),
 				remedy.Fix("after a restore, fetch them again with a new --id"),
 			)
 	}
@@ -210,7 +210,7 @@ func storeArchive(ctx context.Context, source *follow.Depot, one *fanout.One, or
 		return "", err
 	}
 	if len(differing) > 0 {
-		return "", fault.New(fault.Refused, wire.CodeConflict, "did not overwrite existing files with different content: %s", phrase.Names(differing)).
+		return "", fault.New(fault.Refused, wire.CodeConflict, "did not overwrite existing files with different content: %s", phrase.JoinNames(differing)).
 			WithSteps(remedy.Fix("the other files were saved; remove the existing files, or run fleet order output with another directory"))
 	}
 	if len(contents.Skipped) > 0 {

@@ -51,22 +51,22 @@ func (o *orderOptions) flags(timeout time.Duration, timeoutUsage string) command
 		command.Flags{
 			o.scriptFlag(),
 			command.String(&o.id, "id", "", "`ID` of the batch (default: a random one)").SetAnywhere(&o.idSet),
-			keyring.Flag(&o.signKey),
+			keyring.SignKeyFlag(&o.signKey),
 		},
 		command.Flags{
 			command.Strings(&o.files, "file", "send the local file or directory `PATH` to the machine through the depot"),
 			o.fetchFlag(),
-		}.With(o.each.flags()...).For("files"),
-		o.phases.flags().For("verification"),
-		o.pacing.Flags().For("pacing"),
+		}.With(o.each.flags()...).InHelpSection("files"),
+		o.phases.flags().InHelpSection("verification"),
+		o.pacing.Flags().InHelpSection("pacing"),
 		batchcmd.WindowFlags(&o.window).With(
 			command.String(&o.replaces, "replaces", "", "cancel waiting orders that were submitted with the same --replaces `KEY`").SetAnywhere(&o.replacesSet),
 			command.Bool(&o.alone, "alone", "run only when nothing else is running on the machine"),
 			command.Bool(&o.repair, "repair", "start even while hung or --alone orders are running, or disk or memory is low"),
-		).For("scheduling"),
+		).InHelpSection("scheduling"),
 		slices.Concat(o.workDir.Flags(), o.values.flags()).With(
 			command.Duration(&o.timeout, "timeout", timeout, timeoutUsage).SetAnywhere(&o.timeoutSet),
-		).For("the command"),
+		).InHelpSection("the command"),
 	)
 }
 

@@ -25,9 +25,9 @@ type freeOptions struct {
 func freeCommand(via reach.Reach) *command.Command {
 	opts := new(freeOptions)
 	return &command.Command{
-		Name:    "free",
-		Args:    "ORDER",
-		Summary: "delete a finished batch's fetched files from the depot",
+		Name:      "free",
+		ArgsUsage: "ORDER",
+		Summary:   "delete a finished batch's fetched files from the depot",
 		Help: `Files from fleet run --fetch stay in the built-in depot for about two weeks, even after you save
 them. This command deletes them now, including those of retried attempts. Save them first with
 --to, because fleet does not check that you did. Results and output remain, as do files whose
@@ -37,10 +37,10 @@ A limited key can free only its own batches. fleet order ls lists the batches.
 
 The command is safe to repeat. If an order has not finished, fleet frees nothing, and the exit
 code is 8. Use MACHINE/ID to free only one finished order.`,
-		Min:        1,
-		Max:        1,
+		MinArgs:    1,
+		MaxArgs:    1,
 		Positional: []*string{&opts.order},
-		Flags:      command.JSONFlags(true).With(keyring.Flag(&opts.signKey)),
+		Flags:      command.JSONFlags(true).With(keyring.SignKeyFlag(&opts.signKey)),
 		Run:        factory.Run(func(ctx context.Context, c *factory.Call) error { return runFree(ctx, c, via, opts) }),
 	}
 }
@@ -75,7 +75,7 @@ func runFree(ctx context.Context, c *factory.Call, via reach.Reach, opts *freeOp
 			f.attempts[o.Machine] = append(f.attempts[o.Machine], o)
 		}
 	}
-	return fanout.Spec{Counts: "freeing the files"}.List().Each(ctx, c, machines, f.freeMachine, nil)
+	return fanout.Spec{SummaryPrefix: "freeing the files"}.ListSelection().Each(ctx, c, machines, f.freeMachine, nil)
 }
 
 // freeing is the state of one fleet order free.
@@ -85,7 +85,7 @@ type freeing struct {
 	attempts map[string][]wire.OrderRecord // the orders that started, by machine ID
 }
 
-func (f freeing) freeMachine(ctx context.Context, one *fanout.One) (fanout.Outcome, error) {
+func (f freeing) freeMachine(ctx context.Context, one *fanout.MachineCall) (fanout.Outcome, error) {
 	attempts := f.attempts[one.ID]
 	if len(attempts) > 0 && !f.uploads.Reaches(one.Machine) {
 		return fanout.Outcome{}, fault.New(fault.Refused, "no_address",

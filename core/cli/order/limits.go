@@ -23,7 +23,7 @@ import (
 // leaves no failed order. A job still leaves its orders, because only their failure tells the team that the job is broken.
 func checkOwnLimits(c *factory.Call, client *batchcmd.Client, job batch.Job) error {
 	p := client.Plane
-	isJob := c.WantsJSON() || c.Factory.Identity.Job != nil || c.Factory.Identity.HasToken()
+	isJob := c.WantsJSON() || c.Factory.Identity.JobInvitation != nil || c.Factory.Identity.HasToken()
 	hasLatestList := p.Membership().FollowsDepot() && c.Factory.ExchangeError() == nil
 	if isJob || !hasLatestList || !p.Login().HasLimitedKey() {
 		return nil
@@ -44,11 +44,11 @@ func checkOwnLimits(c *factory.Call, client *batchcmd.Client, job batch.Job) err
 		return audienceKey.Value == "" || key.CountsOn(audienceKey.Value)
 	}
 
-	allowed := remedy.Look("your key allows " + signerfile.DescribeWork(key.Signer))
+	allowed := remedy.Inspect("your key allows " + signerfile.DescribeWork(key.Signer))
 	err = order.WithinLimits(key.Signer, job.Sample(time.Now()))
 	if !slices.ContainsFunc(job.Machines, mayCount) {
 		err = errors.New("the key is limited to other machines")
-		allowed = remedy.Look("to list them", "team", "status")
+		allowed = remedy.Inspect("to list them", "team", "status")
 	}
 	if err != nil {
 		return fault.New(fault.Partial, wire.OrderNotAllowed, "no order was submitted (%s): %w", wire.OrderNotAllowed, err).

@@ -65,7 +65,7 @@ whenever it changes.`,
 			command.String(&opts.submitter, "submitter", "", "only orders that `PERSON` submitted").SetAnywhere(&opts.submitterSet),
 			command.String(&opts.since, "since", "", "only orders submitted since `TIME`: 24h, or 2026-01-31"),
 			command.Int(&opts.limit, "limit", 0, "only the latest `N` orders; 0 lists all").SetAnywhere(&opts.limitSet),
-			command.Bool(&opts.watch, "watch", "keep the list up to date until you interrupt fleet")), fanout.SelectFlags().
+			command.Bool(&opts.watch, "watch", "keep the list up to date until you interrupt fleet")), fanout.FilterFlags().
 			With(fanout.IgnoreMissingFlag()...)...),
 		Run: factory.Run(opts.run)}
 }
@@ -110,7 +110,7 @@ func (opts *listOptions) check(c *command.Call, selected bool) (wire.OrderFilter
 }
 
 func (opts *listOptions) run(ctx context.Context, c *factory.Call) error {
-	machines, err := fanout.Filter(c.Call)
+	machines, err := fanout.FilterFromFlags(c.Call)
 	if err != nil {
 		return err
 	}
@@ -330,7 +330,7 @@ func orderGrid(list []wire.OrderRecord, now time.Time) *termtable.Grid {
 		if o.Exit != nil && !o.Relay { // a relay's exit code is not that of the person's commands
 			exit = fmt.Sprint(*o.Exit)
 		}
-		text := printable.Fit(workOf(o), 60)
+		text := printable.Truncate(workOf(o), 60)
 		g.Add(termtable.Cell{Text: o.ID}, termtable.Cell{Text: phrase.MachineName(o.MachineName, o.Machine)},
 			termtable.Cell{Text: phrase.OrderState(o), Shade: orderShade(o)}, termtable.Cell{Text: exit},
 			termtable.Cell{Text: printable.Age(now.Sub(o.SubmittedAt.Time))}, termtable.Cell{Text: cmp.Or(o.Signer, o.By())}, termtable.Cell{Text: text})

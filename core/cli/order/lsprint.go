@@ -69,7 +69,7 @@ func (p *listPrinter) finish() (err error) {
 	case c.JSON && p.begun:
 		_, err = io.WriteString(c.Stdout.Raw(), documentEnd)
 	case c.JSON:
-		err = c.Print(wire.Orders{Schema: wire.SchemaOrders, Orders: []wire.OrderRecord{}})
+		err = c.PrintJSON(wire.Orders{Schema: wire.SchemaOrders, Orders: []wire.OrderRecord{}})
 	case !p.begun:
 		c.Notef("no orders")
 	}

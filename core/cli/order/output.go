@@ -24,7 +24,7 @@ import (
 func outputCommand(via reach.Reach) *command.Command {
 	var to string
 	var toGiven, group bool
-	return &command.Command{Name: "output", Args: "ORDER", Summary: "print the output of an order or a batch", Min: 1, Max: 1,
+	return &command.Command{Name: "output", ArgsUsage: "ORDER", Summary: "print the output of an order or a batch", MinArgs: 1, MaxArgs: 1,
 		Help: `fleet reads the output from the machine over SSH, or otherwise from the depot (fleet help
 depot). If the command is still running, fleet follows its output until it exits. Interrupting
 fleet does not stop the order. In strict mode, a gap in the output is an error if you redirect
@@ -173,8 +173,8 @@ func latestSubmitted(c *factory.Call, ref batch.Reference) string {
 
 func (r outputReader) overSSH(ctx context.Context, c *factory.Call, m lookup.Machine, o wire.OrderRecord) error {
 	id := o.ID
-	one := fanout.Alone(c, m)
-	agent, err := r.via.AgentOf(ctx, one)
+	one := fanout.NewMachineCall(c, m)
+	agent, err := r.via.OpenAgentFor(ctx, one)
 	if err != nil {
 		return r.addOutputHint(err, one, id)
 	}
@@ -217,7 +217,7 @@ func startedOrders(c *command.Call, found *batch.Found) ([]wire.OrderRecord, err
 		c.Notef("fleet: %s not started", phrase.Count(skipped, "order has", "orders have"))
 	case len(started) > 0:
 	case slices.ContainsFunc(found.Orders, func(o wire.OrderRecord) bool { return !wire.OrderEnded(o.State) }):
-		return nil, fault.New(fault.NotYet, "not_yet", "no order in batch %s has started", found.Name).WithSteps(remedy.Look("", "order", "wait", found.Name))
+		return nil, fault.New(fault.NotYet, "not_yet", "no order in batch %s has started", found.Name).WithSteps(remedy.Inspect("", "order", "wait", found.Name))
 	default:
 		return nil, fault.New(fault.NotFound, wire.CodeNotFound, "no order in batch %s has run", found.Name)
 	}
@@ -244,13 +244,13 @@ func (r outputReader) ofBatch(ctx context.Context, c *factory.Call, finder *batc
 	outputs := r.outputs(finder)
 	defer outputs.Links.Close()
 
-	printOne := func(ctx context.Context, one *fanout.One) (fanout.Outcome, error) {
+	printOne := func(ctx context.Context, one *fanout.MachineCall) (fanout.Outcome, error) {
 		err := outputs.Print(ctx, one, ids[one.ID])
 		outcome := fanout.Outcome{Printed: true, OutputMissing: follow.WithGaps(nil, one.LostBytes)}
 		return outcome, r.addOutputHint(err, one, ids[one.ID])
 	}
 
-	selection := fanout.Spec{Streams: true, Ends: true, Counts: "reading the output"}.List()
+	selection := fanout.Spec{StreamsOutput: true, OutputEnds: true, SummaryPrefix: "reading the output"}.ListSelection()
 	selection.Group = r.group
 	return selection.Each(ctx, c, machines, printOne, nil)
 }
@@ -261,7 +261,7 @@ func noOutput(o wire.OrderRecord) error {
 	switch {
 	case !wire.OrderEnded(o.State):
 		return fault.New(fault.NotYet, "not_yet", "the order %s has not started: it is %s", name, phrase.OrderState(o)).
-			WithSteps(remedy.Look("", "order", "wait", name))
+			WithSteps(remedy.Inspect("", "order", "wait", name))
 	case o.StartedAt == nil && o.MayHaveRun():
 		return batch.MayHaveRun(o)
 	case o.StartedAt == nil:

@@ -22,6 +22,6 @@ func prepare(ctx context.Context, c *command.Call, client *batchcmd.Client, requ
 	if len(overridden) == 0 {
 		return plan, nil
 	}
-	doubt := fmt.Sprintf("--window overrides %s on %s", releasestate.WindowLabel, phrase.Names(overridden))
+	doubt := fmt.Sprintf("--window overrides %s on %s", releasestate.WindowLabel, phrase.JoinNames(overridden))
 	return plan, releasecmd.Confirm(ctx, c, []string{doubt}, yes)
 }

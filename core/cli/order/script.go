@@ -11,7 +11,7 @@ import (
 // isForeignScript reports whether argv starts a shell that reads a script in Windows format from "input".
 func isForeignScript(argv []string, input []byte) bool {
 	return slices.Contains([]string{"sh", "bash", "dash", "ash", "ksh", "zsh"}, path.Base(argv[0])) &&
-		!slices.Contains(argv, "-c") && textfile.HasForeignLine(input)
+		!slices.Contains(argv, "-c") && textfile.FirstLineNeedsDecoding(input)
 }
 
 func noteForeignScript(c *command.Call) {

@@ -18,9 +18,9 @@ import (
 func showCommand(via reach.Reach) *command.Command {
 	var asBatch bool
 	return &command.Command{
-		Name:    "show",
-		Args:    "ORDER",
-		Summary: "show an order or a batch",
+		Name:      "show",
+		ArgsUsage: "ORDER",
+		Summary:   "show an order or a batch",
 		Help: `For a batch, fleet counts the orders by state and exit code, and lists the machines that failed
 or are still waiting. fleet order ls --batch lists every order.
 
@@ -29,10 +29,10 @@ the signer, the selector, the options and the text of each script, but not varia
 input. Without that record, the workstation that submitted the order keeps the command for 30
 days. Other workstations can read the command from the machine over SSH if they have a link to
 it. The machine keeps up to 8 KiB of the command until it removes the order's output.`,
-		Min:   1,
-		Max:   1,
-		Flags: command.JSONFlags(false).With(batchFormFlag(&asBatch)),
-		Run:   factory.Run(func(ctx context.Context, c *factory.Call) error { return runShow(ctx, c, via, asBatch) }),
+		MinArgs: 1,
+		MaxArgs: 1,
+		Flags:   command.JSONFlags(false).With(batchFormFlag(&asBatch)),
+		Run:     factory.Run(func(ctx context.Context, c *factory.Call) error { return runShow(ctx, c, via, asBatch) }),
 	}
 }
 
@@ -96,7 +96,7 @@ func readCommandOverSSH(ctx context.Context, c *factory.Call, via reach.Reach, o
 		return nil // the machine was deleted, or has no SSH link
 	}
 
-	agent, err := via.AgentOf(sudo.Quietly(ctx), fanout.Alone(c, m))
+	agent, err := via.OpenAgentFor(sudo.Quietly(ctx), fanout.NewMachineCall(c, m))
 	if err != nil {
 		return err
 	}

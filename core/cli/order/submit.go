@@ -13,15 +13,15 @@ import (
 	"fleet.example/fleet/core/remote/reach"
 )
 
-var orderSubmitSpec = fanout.Spec{Does: "submit the order", Acts: true, Cheap: true, Paced: true}
+var orderSubmitSpec = fanout.Spec{Verb: "submit the order", IsAction: true, StartsAllAtOnce: true, PacedByPlane: true}
 
 func submitCommand(via reach.Reach) *command.Command {
 	opts := &runOptions{submitOnly: true}
 	return &command.Command{
-		Name:    "submit",
-		Group:   command.Advanced,
-		Args:    "MACHINE…|SELECTOR -- CMD…",
-		Summary: "queue a command for a machine",
+		Name:      "submit",
+		Group:     command.AdvancedGroup,
+		ArgsUsage: "MACHINE…|SELECTOR -- CMD…",
+		Summary:   "queue a command for a machine",
 		Help: `fleet signs the order with your login key, or with --sign-key, encrypts it for the machine, and
 prints the order ID. With a selector, it submits a batch with one order per machine. Unlike with
 fleet run, the order has no time limit and does not wait for earlier orders.
@@ -50,10 +50,10 @@ rollouts, which also explains --verify, --soak, --undo and --reboot.
 
 With --wait, fleet waits for the command to finish and exits with its exit code, or with 255 if
 the command did not run or fleet itself failed.`,
-		Max:      -1,
-		Rest:     command.RestRequired,
-		ArgFlags: fanout.Selectors(),
-		Program:  command.Flags{opts.scriptFlag(), opts.fetchFlag()},
+		MaxArgs:      -1,
+		Rest:         command.RestRequired,
+		ArgFlags:     fanout.SelectionFlags(),
+		ProgramFlags: command.Flags{opts.scriptFlag(), opts.fetchFlag()},
 		Flags: slices.Concat(
 			command.JSONFlags(true),
 			opts.flags(0, "stop the command after it has run for `D`"),

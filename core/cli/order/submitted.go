@@ -39,7 +39,7 @@ func (opts *runOptions) submitAndList(ctx context.Context, c *factory.Call, clie
 	}
 
 	sendErr := plan.Send(ctx)
-	s := &submitted{pendingByMachine: map[string]*batch.PendingOrder{}, many: selection.Many()}
+	s := &submitted{pendingByMachine: map[string]*batch.PendingOrder{}, many: selection.IsList()}
 	var machines []lookup.Machine
 
 	var orders []wire.OrderRecord
@@ -94,8 +94,8 @@ func (s *submitted) await(ctx context.Context, follower *follow.Follower) (stop 
 	}
 }
 
-// result is the fanout.Do of one machine.
-func (s *submitted) result(ctx context.Context, at *fanout.One) (fanout.Outcome, error) {
+// result is the fanout.MachineFunc of one machine.
+func (s *submitted) result(ctx context.Context, at *fanout.MachineCall) (fanout.Outcome, error) {
 	e := s.pendingByMachine[at.ID]
 	o := e.Order
 	if o.ID == "" {
@@ -105,7 +105,7 @@ func (s *submitted) result(ctx context.Context, at *fanout.One) (fanout.Outcome,
 		at.Notef("fleet: %s: the order %s was already submitted; its state is %s%s", at.Label(), o.ID, o.State, ranWhen(o))
 	}
 
-	done := fanout.Outcome{Description: o.ID, Show: func(c *command.Call) error {
+	done := fanout.Outcome{Description: o.ID, PrintText: func(c *command.Call) error {
 		_, err := c.Stdout.Println(o.ID)
 		return err
 	}}
@@ -113,7 +113,7 @@ func (s *submitted) result(ctx context.Context, at *fanout.One) (fanout.Outcome,
 	err := e.Err
 	if err == nil && s.ended != nil {
 		if !s.many && !at.WantsJSON() {
-			if err := done.Show(at.Call.Call); err != nil {
+			if err := done.PrintText(at.Call.Call); err != nil {
 				return done, err
 			}
 			done.Printed = true

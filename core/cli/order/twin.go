@@ -19,14 +19,14 @@ func (opts *runOptions) offerToFollow(ctx context.Context, c *factory.Call, clie
 		return true, nil
 	}
 
-	terminal := command.TerminalOfTypedCommand()
+	terminal := command.OpenForegroundTerminal()
 	if terminal == nil {
 		return true, nil
 	}
 	defer terminal.Close()
 
 	if !duplicate.SameFiles {
-		err := terminal.Agree(ctx, false, "Its files may differ. Start a second batch anyway? [y/N] ")
+		err := terminal.RequireConsent(ctx, false, "Its files may differ. Start a second batch anyway? [y/N] ")
 		return err == nil, err
 	}
 

@@ -24,7 +24,7 @@ type waitOptions struct {
 
 func waitCommand() *command.Command {
 	opts := new(waitOptions)
-	return &command.Command{Name: "wait", Args: "ORDER", Summary: "wait for an order or a batch to finish", Min: 1, Max: 1, FailureExit: fault.ExecFailure,
+	return &command.Command{Name: "wait", ArgsUsage: "ORDER", Summary: "wait for an order or a batch to finish", MinArgs: 1, MaxArgs: 1, FailureExit: fault.ExecFailure,
 		Help: `For a single order, fleet exits with the command's exit code, or with 255 if the command did not
 run.
 
@@ -134,7 +134,7 @@ func tryToFree(ctx context.Context, c *factory.Call, finder *batch.Finder, id st
 		return
 	}
 
-	d, err := c.Factory.DepotAt(*chosen)
+	d, err := c.Factory.OpenDepot(*chosen)
 	if err == nil {
 		defer d.Close()
 		err = finder.FreeFiles(ctx, d, id)

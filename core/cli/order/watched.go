@@ -20,7 +20,7 @@ const dismissTimeout = 5 * time.Second
 // changed, and missing files are easy to overlook, so neither is plain.
 func isWatched(c *factory.Call, work orderspec.Work, opts *runOptions) bool {
 	isPlain := work.Phases == nil && len(opts.fetch) == 0
-	isJob := c.Strict || c.Factory.Identity.HasToken() || c.Factory.Identity.Job != nil
+	isJob := c.Strict || c.Factory.Identity.HasToken() || c.Factory.Identity.JobInvitation != nil
 	return isPlain && !isJob && !opts.detach && !c.WantsJSON() && command.IsTerminal(c.Stderr)
 }
 

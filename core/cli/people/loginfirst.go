@@ -43,14 +43,14 @@ func FirstLogin(ctx context.Context, c *factory.Call, invite invitation.Invitati
 	return opts.prepareComputer(ctx, c, invite.Servers.Plane, invite.Servers)
 }
 
-// createKey creates an SSH key for a user who has none, and returns it as keyring.Login does.
+// createKey creates an SSH key for a user who has none, and returns it as keyring.OpenLoginKey does.
 func createKey(c *command.Call) (ssh.Signer, func(), error) {
 	file, err := keyring.Create(c)
 	if err != nil {
 		return nil, nil, err
 	}
 	c.Notef("created the SSH key %s; to add a passphrase, run: ssh-keygen -p -f %s", file, command.Quote(file))
-	return keyring.Login(c, "--key", file, nil)
+	return keyring.OpenLoginKey(c, "--key", file, nil)
 }
 
 // explainAtSetup adds a hint to an error from logging in with the invitation from planed setup. "invited" can be nil.
@@ -147,7 +147,7 @@ func (opts *Login) teamToStart(ctx context.Context, c *factory.Call, p *localsta
 		return "", nil
 	}
 
-	if _, client, err := c.Factory.ConnectUnasked(); err == nil && team.MachinesHaveTeam(ctx, client) {
+	if _, client, err := c.Factory.ConnectWithoutPrompt(); err == nil && team.MachinesHaveTeam(ctx, client) {
 		c.Notef("The machines already belong to a team. If you are its only administrator, run: fleet team recover")
 		return "", nil
 	}

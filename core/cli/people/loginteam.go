@@ -29,7 +29,7 @@ func (opts *Login) FetchDirectory(ctx context.Context, c *factory.Call, dir stri
 	}
 	defer done()
 	s := team.Session{Printer: c, Dirs: c.Factory.Dirs, Key: chosenKey{signer, c.Call}, DepotClient: c.Factory.DepotClient}
-	return keyring.NameRefused(team.FetchInvited(ctx, s, opts.invite, dir), signer.PublicKey(), opts.invite.SSHKeys)
+	return keyring.AnnotateRefusal(team.FetchInvited(ctx, s, opts.invite, dir), signer.PublicKey(), opts.invite.SSHKeys)
 }
 
 // chosenKey is a team.SigningKey for a key that is already open. The code that opened the key closes it.
@@ -50,7 +50,7 @@ func (k chosenKey) Sign(message []byte, namespace string) ([]byte, error) {
 
 // confirmInvitedTeam fetches and accepts the team of the invitation. The team's settings name the plane and its root.
 func (opts *Login) confirmInvitedTeam(ctx context.Context, c *factory.Call) (*teamdir.Accepted, error) {
-	c.Factory.AwaitPlane()
+	c.Factory.MarkPlaneUnknown()
 	dirs := c.Factory.Dirs
 	id := opts.invite.Directory.Team
 	if opts.newTeam != "" {
@@ -96,7 +96,7 @@ func (opts *Login) joinTeam(ctx context.Context, c *factory.Call, url string, ac
 		return err
 	}
 
-	err = c.Factory.ChooseTeam(p, v, func(choice *localstate.TeamChoice) {
+	err = c.Factory.UpdateTeamChoice(p, v, func(choice *localstate.TeamChoice) {
 		choice.Dir = v.Dir
 		if file := opts.keySource(c).File(); file != "" && len(choice.SSHArgs) == 0 {
 			choice.SSHArgs = sshconfig.Flags{Identities: []string{file}}.Args()

@@ -11,10 +11,10 @@ import (
 )
 
 func logoutCommand() *command.Command {
-	return command.WithDone(&command.Command{
-		Light:   true,
-		Name:    "logout",
-		Summary: "log out of the plane",
+	return command.WithJSONResult(&command.Command{
+		SkipsSlowSetup: true,
+		Name:           "logout",
+		Summary:        "log out of the plane",
 		Help: `fleet revokes all login sessions that this workstation opened at the plane, including their
 browser sessions. If the plane does not confirm this, the command fails. fleet then stops using
 those sessions, and keeps them only so that the next fleet logout can retry.`,
@@ -65,6 +65,6 @@ func closeSharedConnections(ctx context.Context, c *factory.Call, plane string) 
 		return err
 	}
 
-	_, err = s.AskAsIs(ctx, mux.Hello{Op: mux.OpForget, Plane: plane})
+	_, err = s.CallWithoutUpgrade(ctx, mux.Hello{Op: mux.OpForget, Plane: plane})
 	return err
 }

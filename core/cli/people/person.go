@@ -39,7 +39,7 @@ type personOptions struct {
 // checkName returns a usage error if the name of a user or token is malformed.
 func checkName(name string) error {
 	if wire.CheckName(name) != nil {
-		return fault.Usagef("%q: %s", phrase.Clean(name), wire.ErrName)
+		return fault.Usagef("%q: %s", phrase.Sanitize(name), wire.ErrName)
 	}
 	return nil
 }
@@ -48,7 +48,7 @@ func checkName(name string) error {
 // invitations.
 func printPersonChange(c *command.Call, change wire.PersonChanged) error {
 	if c.WantsJSON() {
-		return c.Print(change)
+		return c.PrintJSON(change)
 	}
 	if _, err := c.Stdout.Printf("%s  %s\n", change.Name, strings.ReplaceAll(change.Change, "_", " ")); err != nil {
 		return err

@@ -26,19 +26,19 @@ type personAddOptions struct {
 
 func personAddCommand() *command.Command {
 	var opts personAddOptions
-	return command.WithDone(&command.Command{
-		Name:        "add",
-		Args:        "NAME",
-		Summary:     "invite a user",
-		Help:        "fleet writes the invitation to --out. For an existing user, the invitation adds a key and can raise their role. To lower a role, use fleet person role.",
-		MistakenFor: "this command only creates a login; to give a colleague access to the machines, see: fleet help team add",
+	return command.WithJSONResult(&command.Command{
+		Name:          "add",
+		ArgsUsage:     "NAME",
+		Summary:       "invite a user",
+		Help:          "fleet writes the invitation to --out. For an existing user, the invitation adds a key and can raise their role. To lower a role, use fleet person role.",
+		ConfusionHint: "this command only creates a login; to give a colleague access to the machines, see: fleet help team add",
 		Flags: command.Flags{
 			command.String(&opts.role, "role", "member", "`ROLE`: member, operator or owner").SetAnywhere(&opts.roleSet),
 			command.Duration(&opts.expires, "expires", 0, "the invitation expires after `D`"),
 			opts.out.flag(),
 		},
-		Min:        1,
-		Max:        1,
+		MinArgs:    1,
+		MaxArgs:    1,
 		Positional: []*string{&opts.name},
 		Run:        factory.Run(func(ctx context.Context, c *factory.Call) error { return runPersonAdd(ctx, c, opts) }),
 	})

@@ -17,7 +17,7 @@ func personKeyCommand() *command.Command {
 
 func checkFingerprint(fp, person string) error {
 	if !wire.IsFingerprint(fp) {
-		return fault.Usagef("%q is not a fingerprint of the form SHA256:…", phrase.Clean(fp)).WithHint("fleet person key ls %s lists them", person)
+		return fault.Usagef("%q is not a fingerprint of the form SHA256:…", phrase.Sanitize(fp)).WithHint("fleet person key ls %s lists them", person)
 	}
 	return nil
 }

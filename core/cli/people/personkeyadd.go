@@ -29,11 +29,11 @@ func personKeyAddCommand() *command.Command {
 	var opts personKeyAddOptions
 	return &command.Command{
 		Name:       "add",
-		Args:       "NAME FILE",
+		ArgsUsage:  "NAME FILE",
 		Summary:    "add the public key in FILE; use - for standard input",
 		Flags:      command.JSONFlags(false),
-		Min:        2,
-		Max:        2,
+		MinArgs:    2,
+		MaxArgs:    2,
 		Positional: []*string{&opts.name, &opts.file},
 		Run:        factory.Run(func(ctx context.Context, c *factory.Call) error { return runPersonKeyAdd(ctx, c, opts) }),
 	}
@@ -76,7 +76,7 @@ func readPublicKey(c *command.Call, file string) (string, error) {
 	}
 
 	key := string(textfile.Decode(b))
-	name := phrase.Clean(file)
+	name := phrase.Sanitize(file)
 	switch {
 	case len(b) > maxKey:
 		return "", fault.Usagef("%s is not a public key: it is larger than %d bytes", name, maxKey)

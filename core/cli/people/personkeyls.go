@@ -16,11 +16,11 @@ func personKeyLsCommand() *command.Command {
 	var opts personOptions
 	return &command.Command{
 		Name:       "ls",
-		Args:       "NAME",
+		ArgsUsage:  "NAME",
 		Summary:    "list a user's keys",
 		Flags:      command.ListFlags(),
-		Min:        1,
-		Max:        1,
+		MinArgs:    1,
+		MaxArgs:    1,
 		Positional: []*string{&opts.name},
 		Run:        factory.Run(func(ctx context.Context, c *factory.Call) error { return runPersonKeyLs(ctx, c, opts) }),
 	}

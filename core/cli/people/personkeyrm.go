@@ -15,11 +15,11 @@ func personKeyRmCommand() *command.Command {
 	var opts personKeyRmOptions
 	return &command.Command{
 		Name:       "rm",
-		Args:       "NAME FINGERPRINT",
+		ArgsUsage:  "NAME FINGERPRINT",
 		Summary:    "remove a key, and revoke the login sessions created with it",
 		Flags:      command.JSONFlags(false),
-		Min:        2,
-		Max:        2,
+		MinArgs:    2,
+		MaxArgs:    2,
 		Positional: []*string{&opts.name, &opts.fingerprint},
 		Run:        factory.Run(func(ctx context.Context, c *factory.Call) error { return runPersonKeyRm(ctx, c, opts) }),
 	}

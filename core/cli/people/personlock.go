@@ -11,15 +11,15 @@ import (
 func personLockCommand() *command.Command {
 	var opts personOptions
 	return &command.Command{
-		Name:    "lock",
-		Args:    "NAME",
-		Summary: "lock a user out immediately",
+		Name:      "lock",
+		ArgsUsage: "NAME",
+		Summary:   "lock a user out immediately",
 		Help: `The plane revokes the user's login sessions and tokens, and refuses their keys. Invitations that
 they created or received become invalid. Their machines are not affected. After fleet person
 unlock, they can log in again, but need new tokens.`,
 		Flags:      command.JSONFlags(false),
-		Min:        1,
-		Max:        1,
+		MinArgs:    1,
+		MaxArgs:    1,
 		Positional: []*string{&opts.name},
 		Run:        factory.Run(func(ctx context.Context, c *factory.Call) error { return runPersonLock(ctx, c, opts) }),
 	}

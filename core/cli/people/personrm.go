@@ -12,12 +12,12 @@ func personRmCommand() *command.Command {
 	var opts personOptions
 	return &command.Command{
 		Name:       "rm",
-		Args:       "NAME",
+		ArgsUsage:  "NAME",
 		Summary:    "remove a user or a pending invitation",
 		Help:       "First give the user's machines to someone else with fleet transfer.",
 		Flags:      command.JSONFlags(false),
-		Min:        1,
-		Max:        1,
+		MinArgs:    1,
+		MaxArgs:    1,
 		Positional: []*string{&opts.name},
 		Run:        factory.Run(func(ctx context.Context, c *factory.Call) error { return runPersonRm(ctx, c, opts) }),
 	}

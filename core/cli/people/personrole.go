@@ -17,15 +17,15 @@ type personRoleOptions struct {
 func personRoleCommand() *command.Command {
 	var opts personRoleOptions
 	return &command.Command{
-		Name:    "role",
-		Args:    "NAME member|operator|owner",
-		Summary: "change a user's role",
+		Name:      "role",
+		ArgsUsage: "NAME member|operator|owner",
+		Summary:   "change a user's role",
 		Help: `The new role applies immediately, including to the user's tokens. Lowering a role revokes their
 login sessions. Unless the new role is owner, invitations that they created or received become
 invalid. Their machines, orders and SSH access are not affected.`,
 		Flags:      command.JSONFlags(false),
-		Min:        2,
-		Max:        2,
+		MinArgs:    2,
+		MaxArgs:    2,
 		Positional: []*string{&opts.name, &opts.role},
 		Run:        factory.Run(func(ctx context.Context, c *factory.Call) error { return runPersonRole(ctx, c, opts) }),
 	}

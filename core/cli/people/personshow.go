@@ -17,11 +17,11 @@ func personShowCommand() *command.Command {
 	var opts personOptions
 	return &command.Command{
 		Name:       "show",
-		Args:       "NAME",
+		ArgsUsage:  "NAME",
 		Summary:    "show a user's keys, sessions, tokens and machines",
 		Flags:      command.JSONFlags(false),
-		Min:        1,
-		Max:        1,
+		MinArgs:    1,
+		MaxArgs:    1,
 		Positional: []*string{&opts.name},
 		Run:        factory.Run(func(ctx context.Context, c *factory.Call) error { return runPersonShow(ctx, c, opts) }),
 	}
@@ -41,7 +41,7 @@ func runPersonShow(ctx context.Context, c *factory.Call, opts personOptions) err
 		return planeops.UnknownPerson(ctx, client, opts.name, err)
 	}
 	if c.WantsJSON() {
-		return c.Print(person)
+		return c.PrintJSON(person)
 	}
 	return describePerson(c.Stdout, person)
 }
@@ -49,10 +49,10 @@ func runPersonShow(ctx context.Context, c *factory.Call, opts personOptions) err
 func describePerson(out *command.Text, p wire.Person) error {
 	w, flush := out.Buffered()
 	row := func(k, format string, args ...any) { w.Printf("%-12s %s\n", k+":", fmt.Sprintf(format, args...)) }
-	row("name", "%s", phrase.Clean(p.Name))
-	row("role", "%s", phrase.Clean(p.Role))
+	row("name", "%s", phrase.Sanitize(p.Name))
+	row("role", "%s", phrase.Sanitize(p.Role))
 	if p.LockedAt != nil {
-		row("locked", "at %s by %s", p.LockedAt.Shown(), phrase.Clean(p.LockedBy))
+		row("locked", "at %s by %s", p.LockedAt.Shown(), phrase.Sanitize(p.LockedBy))
 	}
 
 	row("since", "%s", p.CreatedAt.Shown())
@@ -62,7 +62,7 @@ func describePerson(out *command.Text, p wire.Person) error {
 
 	row("sessions", "%d", p.Sessions)
 	if len(p.Tokens) > 0 {
-		row("tokens", "%s", phrase.Clean(strings.Join(p.Tokens, ", ")))
+		row("tokens", "%s", phrase.Sanitize(strings.Join(p.Tokens, ", ")))
 	}
 	if p.Machines != nil {
 		row("machines", "%d", *p.Machines)
@@ -76,7 +76,7 @@ func describePerson(out *command.Text, p wire.Person) error {
 		if k.VouchesAt != nil && time.Now().Before(k.VouchesAt.Time) {
 			used += ", cannot sign changes until " + k.VouchesAt.Shown()
 		}
-		row("key", "%s %s, %s", phrase.Clean(k.Type), phrase.Clean(k.Fingerprint), used)
+		row("key", "%s %s, %s", phrase.Sanitize(k.Type), phrase.Sanitize(k.Fingerprint), used)
 	}
 
 	return flush()

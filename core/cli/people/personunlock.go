@@ -23,9 +23,9 @@ type personUnlockOptions struct {
 func personUnlockCommand() *command.Command {
 	var opts personUnlockOptions
 	return &command.Command{
-		Name:    "unlock",
-		Args:    "NAME",
-		Summary: "let a locked user log in again",
+		Name:      "unlock",
+		ArgsUsage: "NAME",
+		Summary:   "let a locked user log in again",
 		Help: `The user keeps all their keys, and fleet lists them. If an attacker may have added keys, pass
 --since with the time of the compromise. fleet then removes the keys added after that time
 before it unlocks the user. Use --keep to keep specific keys anyway.
@@ -36,8 +36,8 @@ after that time, and their pending invitations.`,
 			command.String(&opts.since, "since", "", "remove keys added since `TIME`: 2d, or 2026-01-31T08:00:00Z"),
 			command.Strings(&opts.keep, "keep", "with --since, keep the key with this `FINGERPRINT`; may be given more than once"),
 		),
-		Min:        1,
-		Max:        1,
+		MinArgs:    1,
+		MaxArgs:    1,
 		Positional: []*string{&opts.name},
 		Run:        factory.Run(func(ctx context.Context, c *factory.Call) error { return runPersonUnlock(ctx, c, opts) }),
 	}

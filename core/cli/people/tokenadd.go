@@ -27,16 +27,16 @@ type tokenAddOptions struct {
 func tokenAddCommand() *command.Command {
 	var opts tokenAddOptions
 	return &command.Command{
-		Name:    "add",
-		Args:    "NAME",
-		Summary: "create a token, and write its secret to --out",
+		Name:      "add",
+		ArgsUsage: "NAME",
+		Summary:   "create a token, and write its secret to --out",
 		Flags: command.JSONFlags(false).With(
 			command.Strings(&opts.scopeLists, "scope", "`SCOPE`: read, rotate, order or logs; for several, use commas or repeat the flag"),
 			command.Duration(&opts.expires, "expires", 0, "the token expires after `D`"),
 			opts.out.flag(),
 		),
-		Min:        1,
-		Max:        1,
+		MinArgs:    1,
+		MaxArgs:    1,
 		Positional: []*string{&opts.name},
 		Run:        factory.Run(func(ctx context.Context, c *factory.Call) error { return runTokenAdd(ctx, c, opts) }),
 	}
@@ -59,7 +59,7 @@ func (o tokenAddOptions) check(c *command.Call) error {
 
 	for _, scope := range o.scopes() {
 		if !slices.Contains(tokenScopes, scope) {
-			return fault.Usagef("--scope: %q is not one of %s", phrase.Clean(scope), strings.Join(tokenScopes, ", "))
+			return fault.Usagef("--scope: %q is not one of %s", phrase.Sanitize(scope), strings.Join(tokenScopes, ", "))
 		}
 	}
 
@@ -90,7 +90,7 @@ func runTokenAdd(ctx context.Context, c *factory.Call, opts tokenAddOptions) err
 	}
 	if c.WantsJSON() {
 		created.Token.Schema = wire.SchemaToken
-		return c.Print(created.Token)
+		return c.PrintJSON(created.Token)
 	}
 	if command.IsTerminal(c.Stderr) { // only on a terminal, because cron would mail this line
 		c.Notef("added the token %s", created.Name)

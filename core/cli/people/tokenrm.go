@@ -13,12 +13,12 @@ type tokenRmOptions struct {
 
 func tokenRmCommand() *command.Command {
 	var opts tokenRmOptions
-	return command.WithDone(&command.Command{
+	return command.WithJSONResult(&command.Command{
 		Name:       "rm",
-		Args:       "NAME",
+		ArgsUsage:  "NAME",
 		Summary:    "remove a token",
-		Min:        1,
-		Max:        1,
+		MinArgs:    1,
+		MaxArgs:    1,
 		Positional: []*string{&opts.name},
 		Run:        factory.Run(func(ctx context.Context, c *factory.Call) error { return runTokenRm(ctx, c, opts) }),
 	})

@@ -58,7 +58,7 @@ func runWeb(ctx context.Context, c *factory.Call, opts webOptions) error {
 		link.URL = link.PagesURL + strings.TrimPrefix(link.URL, client.URL())
 	}
 	if c.WantsJSON() {
-		return c.Print(link)
+		return c.PrintJSON(link)
 	}
 	if command.IsTerminal(c.Stderr) && !opts.noQR && len(link.URL) <= maxQR {
 		qrterminal.GenerateHalfBlock(link.URL, qrterminal.L, c.Stderr.Raw())

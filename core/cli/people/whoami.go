@@ -41,11 +41,11 @@ func runWhoami(ctx context.Context, c *factory.Call) error {
 		return err
 	}
 
-	identityFrom, keyFrom := f.Origins(p)
+	identityFrom, keyFrom := f.DescribeOrigins(p)
 	others := slices.DeleteFunc(f.Dirs.KnownPlanes(), func(url string) bool { return url == p.URL() })
 	if c.WantsJSON() {
 		who.Schema = wire.SchemaWhoami
-		return c.Print(whoamiDoc{Whoami: who, IdentityFrom: identityFrom, KeyFrom: keyFrom, OtherPlanes: others})
+		return c.PrintJSON(whoamiDoc{Whoami: who, IdentityFrom: identityFrom, KeyFrom: keyFrom, OtherPlanes: others})
 	}
 
 	rights := who.Role

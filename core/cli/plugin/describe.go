@@ -12,13 +12,13 @@ import (
 
 func describeCommand(b installenv.Build) *command.Command {
 	return &command.Command{
-		Name:    "describe",
-		Args:    "PLUGIN|FILE",
-		Summary: "show what a plugin reports about itself",
-		Min:     1,
-		Max:     1,
-		Flags:   command.JSONFlags(false),
-		Run:     factory.Run(installenv.With(b, runDescribe)),
+		Name:      "describe",
+		ArgsUsage: "PLUGIN|FILE",
+		Summary:   "show what a plugin reports about itself",
+		MinArgs:   1,
+		MaxArgs:   1,
+		Flags:     command.JSONFlags(false),
+		Run:       factory.Run(installenv.With(b, runDescribe)),
 	}
 }
 
@@ -36,7 +36,7 @@ func runDescribe(ctx context.Context, e *installenv.Env, c *factory.Call) error 
 	}
 
 	if c.WantsJSON() {
-		return c.Print(d)
+		return c.PrintJSON(d)
 	}
 
 	return printDescription(c.Stdout, path, d)

@@ -20,19 +20,19 @@ type installOptions struct {
 func installCommand(b installenv.Build) *command.Command {
 	opts := new(installOptions)
 	return &command.Command{
-		Name:    "install",
-		Args:    "FILE…",
-		Summary: "copy a vendor's plugin to your plugin directory and record its SHA-256",
+		Name:      "install",
+		ArgsUsage: "FILE…",
+		Summary:   "copy a vendor's plugin to your plugin directory and record its SHA-256",
 		Help: `Machines get the installed probes and service managers with the next fleet install,
 fleet update or fleet artifact bundle.
 
 Files with the same name are builds of one plugin for different platforms. One of them must be
 able to run on this workstation. Pass all builds in a single command, because they replace the
 previously installed ones.`,
-		Min:   1,
-		Max:   -1,
-		Flags: command.JSONFlags(false).With(command.Bool(&opts.system, systemFlag, "install for all users of this workstation; requires root")),
-		Run:   factory.Run(func(ctx context.Context, c *factory.Call) error { return opts.run(ctx, b, c) }),
+		MinArgs: 1,
+		MaxArgs: -1,
+		Flags:   command.JSONFlags(false).With(command.Bool(&opts.system, systemFlag, "install for all users of this workstation; requires root")),
+		Run:     factory.Run(func(ctx context.Context, c *factory.Call) error { return opts.run(ctx, b, c) }),
 	}
 }
 
@@ -61,7 +61,7 @@ func (opts *installOptions) run(ctx context.Context, b installenv.Build, c *fact
 	}
 
 	if c.WantsJSON() {
-		return c.Print(doc)
+		return c.PrintJSON(doc)
 	}
 
 	return nil

@@ -56,7 +56,7 @@ func catalogToChange(b installenv.Build, c *factory.Call, system bool) (*plugin.
 
 	if os.Geteuid() != 0 {
 		return nil, fault.New(fault.Refused, wire.CodeForbidden, "only root can change plugins for all users").
-			WithHint("%s", c.Again(command.After("sudo"), command.With(systemFlag)))
+			WithHint("%s", c.RerunCommand(command.WithShellPrefix("sudo"), command.With(systemFlag)))
 	}
 
 	self, err := os.Executable()

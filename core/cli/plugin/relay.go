@@ -11,13 +11,13 @@ import (
 
 func relayCommand() *command.Command {
 	return &command.Command{
-		Name:    "relay",
-		Args:    "HOST PORT",
-		Summary: "connect standard input and output to a TCP address",
-		Min:     2,
-		Max:     2,
-		Hidden:  true,
-		Run:     runRelay,
+		Name:      "relay",
+		ArgsUsage: "HOST PORT",
+		Summary:   "connect standard input and output to a TCP address",
+		MinArgs:   2,
+		MaxArgs:   2,
+		Hidden:    true,
+		Run:       runRelay,
 	}
 }
 

@@ -15,12 +15,12 @@ type removeOptions struct {
 
 func removeCommand(b installenv.Build) *command.Command {
 	opts := new(removeOptions)
-	return command.WithDone(&command.Command{
+	return command.WithJSONResult(&command.Command{
 		Name:       "rm",
-		Args:       "PLUGIN",
+		ArgsUsage:  "PLUGIN",
 		Summary:    "remove a vendor's plugin",
-		Min:        1,
-		Max:        1,
+		MinArgs:    1,
+		MaxArgs:    1,
 		Positional: []*string{&opts.plugin},
 		Flags:      command.Flags{command.Bool(&opts.system, systemFlag, "remove a plugin that is installed for all users; needs root")},
 		Run:        factory.Run(func(_ context.Context, c *factory.Call) error { return opts.run(b, c) }),

@@ -30,9 +30,9 @@ type testOptions struct {
 func testCommand(b installenv.Build) *command.Command {
 	opts := new(testOptions)
 	return &command.Command{
-		Name:    "test",
-		Args:    "PLUGIN|FILE",
-		Summary: "run the conformance suite on a plugin",
+		Name:      "test",
+		ArgsUsage: "PLUGIN|FILE",
+		Summary:   "run the conformance suite on a plugin",
 		Help: `Without --host, the plugin is tested on this workstation, and nothing is changed. The exit code
 is 1 if a check fails.
 
@@ -42,8 +42,8 @@ test service has its own name and no credential, and requires an artifact for th
 platform. fleet removes everything afterwards. A probe changes nothing. A transport plugin is
 tested with every connection method it supports, using jump hosts and proxy commands that fleet
 provides, and receives the values of --transport-option.`,
-		Min:        1,
-		Max:        1,
+		MinArgs:    1,
+		MaxArgs:    1,
 		Positional: []*string{&opts.plugin},
 		Flags: slices.Concat(command.JSONFlags(false), opts.destination.Flags(), command.Flags{
 			command.String(&opts.host, "host", "", "run against `HOST` over SSH"),
@@ -59,7 +59,7 @@ func (opts *testOptions) run(ctx context.Context, e *installenv.Env, c *factory.
 		return err
 	}
 
-	o := install.Options{Host: opts.host, SSH: opts.destination.Ssh.Absolute(), Scope: opts.scope}
+	o := install.Options{Host: opts.host, SSH: opts.destination.Ssh.WithAbsolutePaths(), Scope: opts.scope}
 	if o.Confirm, err = opts.destination.Confirmation(c.Call); err != nil {
 		return err
 	}
@@ -94,12 +94,12 @@ func (opts *testOptions) run(ctx context.Context, e *installenv.Env, c *factory.
 
 // testHere runs the read-only conformance checks for a plugin on this workstation.
 func testHere(ctx context.Context, e *installenv.Env, path string, options map[string]string) (plugin.TestDoc, error) {
-	facts, err := localhost.Gather()
+	facts, err := localhost.GatherFacts()
 	if err != nil {
 		return plugin.TestDoc{}, err
 	}
 	facts.Phase, facts.DataDir = sdk.PhaseUnconfirmed, facts.Home
-	return e.Catalog.Test(ctx, path, plugin.TestHost{Host: &localhost.Host{F: facts}, Hops: jumpHosts, Relay: relay, Options: options})
+	return e.Catalog.Test(ctx, path, plugin.TestHost{Host: &localhost.Host{HostFacts: facts}, StartJumpHosts: jumpHosts, ProxyCommand: relay, TransportOptions: options})
 }
 
 // testThere tests a plugin on a machine over SSH.
@@ -119,7 +119,7 @@ func testThere(ctx context.Context, e *installenv.Env, path string, o install.Op
 	defer show.Done()
 
 	if e.Call.Interactive() && !e.Call.WantsJSON() {
-		in.Ask = show.Ask(e.Call.Call)
+		in.AskHostKey = show.Ask(e.Call.Call)
 	}
 
 	t, err := in.Tryout(ctx, o)
@@ -129,8 +129,8 @@ func testThere(ctx context.Context, e *installenv.Env, path string, o install.Op
 	defer t.Close()
 
 	return e.Catalog.Test(ctx, path, plugin.TestHost{
-		Name: o.Host, Host: t.Host(), Hops: jumpHosts, Relay: relay, Options: options,
-		Service: func(ctx context.Context, m *plugin.Service) (env conformance.ServiceEnv, err error) {
+		Name: o.Host, Host: t.Host(), StartJumpHosts: jumpHosts, ProxyCommand: relay, TransportOptions: options,
+		PrepareService: func(ctx context.Context, m *plugin.Service) (env conformance.ServiceEnv, err error) {
 			if err := t.FitScope(ctx, m); err != nil {
 				return env, err
 			}
@@ -147,15 +147,15 @@ func testThere(ctx context.Context, e *installenv.Env, path string, o install.Op
 			env.Facts, err = env.Host.Facts(ctx)
 			return env, err
 		},
-		Clean: t.Clean,
-		Reach: func(ctx context.Context, d conformance.Dialer) error {
+		CleanUp: t.Clean,
+		LogIn: func(ctx context.Context, d conformance.Dialer) error {
 			return t.Reach(ctx, d.Dial)
 		},
 	})
 }
 
 // jumpHosts starts jump hosts to test a transport plugin.
-func jumpHosts() (plugin.Hops, error) {
+func jumpHosts() (plugin.JumpHosts, error) {
 	h, err := hops.New(2)
 	if err != nil {
 		return nil, err // return an untyped nil, because an interface that holds a nil pointer is not nil
@@ -174,7 +174,7 @@ func relay(host string, port int) string {
 
 func printTest(e *installenv.Env, doc plugin.TestDoc) error {
 	if e.Call.WantsJSON() {
-		if err := e.Call.Print(doc); err != nil {
+		if err := e.Call.PrintJSON(doc); err != nil {
 			return err
 		}
 	}

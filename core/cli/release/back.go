@@ -28,9 +28,9 @@ func backCommand(via reach.Reach) *command.Command {
 	opts := new(backOptions)
 	opts.Many = true
 	return &command.Command{
-		Name:    "back",
-		Args:    "NAME [MACHINE…|SELECTOR]",
-		Summary: "roll a release back to its previous good version",
+		Name:      "back",
+		ArgsUsage: "NAME [MACHINE…|SELECTOR]",
+		Summary:   "roll a release back to its previous good version",
 		Help: `Machines on the latest version or promotion return to the good version before it. Other rings
 are not affected. With MACHINE or a selector, only those machines are rolled back. fleet
 requires a selection if another ring has a later version, or is the only ring whose health check
@@ -53,13 +53,13 @@ While machines are waiting for a rollback, rerunning the command with --window c
 their window.
 
 fleet follows the orders like fleet run, with the same output and exit codes.`,
-		Min:        1,
-		Max:        -1,
+		MinArgs:    1,
+		MaxArgs:    -1,
 		Positional: []*string{&opts.name},
 		Flags: command.JSONFlags(true).With(opts.flags()...).With(opts.planFlags()...).With(
 			command.String(&opts.to, "to", "", "install this good `VERSION` on the selected machines, for example after a hotfix"),
 			windowFlag(&opts.window),
-			keyring.Flag(&opts.signKey),
+			keyring.SignKeyFlag(&opts.signKey),
 		),
 		Run: factory.Run(func(ctx context.Context, c *factory.Call) error {
 			if err := cmp.Or(fanout.CheckGroup(c.Call, opts.Group), checkWindow(opts.window)); err != nil {

@@ -21,9 +21,9 @@ type getOptions struct {
 func getCommand(via reach.Reach) *command.Command {
 	opts := new(getOptions)
 	return &command.Command{
-		Name:    "get",
-		Args:    "NAME[=VERSION] DIR",
-		Summary: "write a version's scripts and files to a directory",
+		Name:      "get",
+		ArgsUsage: "NAME[=VERSION] DIR",
+		Summary:   "write a version's scripts and files to a directory",
 		Help: `Without VERSION, fleet uses the latest good version. DIR must be new or empty. fleet writes:
 
   command                the command, or the script's name and arguments
@@ -32,12 +32,12 @@ func getCommand(via reach.Reach) *command.Command {
   each/                  with --entries, the current per-machine files
 
 Variables and input are not written. This command requires a member with full access.`,
-		Min:        2,
-		Max:        2,
+		MinArgs:    2,
+		MaxArgs:    2,
 		Positional: []*string{&opts.version, &opts.dir},
 		Flags: command.JSONFlags(false).With(
 			command.Bool(&opts.entries, "entries", "also write the per-machine files from --each, which often contain secrets"),
-			keyring.Flag(&opts.signKey),
+			keyring.SignKeyFlag(&opts.signKey),
 		),
 		Run: factory.Run(func(ctx context.Context, c *factory.Call) error {
 			name, version, named := strings.Cut(opts.version, "=")
@@ -61,7 +61,7 @@ func runGet(ctx context.Context, c *command.Call, snapshot *release.Snapshot, r 
 		return err
 	}
 	if c.WantsJSON() {
-		return c.Print(newChangeDoc(mark))
+		return c.PrintJSON(newChangeDoc(mark))
 	}
 
 	_, err = c.Stdout.Printf("wrote %s to %s\n", mark, opts.dir)

@@ -16,9 +16,9 @@ import (
 func keepCommand(via reach.Reach) *command.Command {
 	opts := new(changeOptions)
 	return &command.Command{
-		Name:    "keep",
-		Args:    "NAME",
-		Summary: "accept a release's held or undecided versions",
+		Name:      "keep",
+		ArgsUsage: "NAME",
+		Summary:   "accept a release's held or undecided versions",
 		Help: `When the team removes or restricts a key, the versions published with that key are held: members
 sign no further orders for them, and machines stop their health checks. This command lets an
 administrator review each held version and become its author. fleet then restores the health
@@ -28,8 +28,8 @@ A version is undecided if its batch has stopped and no signature shows why. Any 
 access can use this command to sign that the version is still good.
 
 If you do not trust the version, use fleet release back instead.`,
-		Min:        1,
-		Max:        1,
+		MinArgs:    1,
+		MaxArgs:    1,
 		Positional: []*string{&opts.name},
 		Flags:      opts.flags(),
 		Run: factory.Run(func(ctx context.Context, c *factory.Call) error {
@@ -55,7 +55,7 @@ func runKeep(ctx context.Context, c *command.Call, snapshot *release.Snapshot, o
 			c.Notef("%s", printable.Verbatim(reason))
 		}
 
-		if err := c.Agree(ctx, opts.yes, fmt.Sprintf("Keep %s, and sign it with your key (yes/no)? ", r.Name)); err != nil {
+		if err := c.RequireConsent(ctx, opts.yes, fmt.Sprintf("Keep %s, and sign it with your key (yes/no)? ", r.Name)); err != nil {
 			return err
 		}
 
@@ -72,7 +72,7 @@ func runKeep(ctx context.Context, c *command.Call, snapshot *release.Snapshot, o
 	}
 
 	if c.WantsJSON() {
-		return c.Print(newChangeDoc(r.Mark()))
+		return c.PrintJSON(newChangeDoc(r.Mark()))
 	}
 
 	_, err = c.Stdout.Printf("%s\n", result)

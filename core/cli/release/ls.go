@@ -32,9 +32,9 @@ type listDoc struct {
 
 func lsCommand(via reach.Reach) *command.Command {
 	return &command.Command{
-		Name:    "ls",
-		Args:    "[NAME…]",
-		Summary: "show the releases, and which machines have them",
+		Name:      "ls",
+		ArgsUsage: "[NAME…]",
+		Summary:   "show the releases, and which machines have them",
 		Help: `fleet shows each version that machines should have, along with its selection. Each machine is
 counted in the first row that selects it, even while it is absent. fleet names the machines that
 are not current. With NAME, it lists every machine.
@@ -51,8 +51,8 @@ These states are as reported by the plane. --json always includes all machines.
 
 A job without the team's key cannot tell which version is good. It sees only the version that
 each machine reported.`,
-		Max:   -1,
-		Flags: command.ListFlags(),
+		MaxArgs: -1,
+		Flags:   command.ListFlags(),
 		Run: factory.Run(func(ctx context.Context, c *factory.Call) error {
 			err := releasecmd.WithClient(c, via, "", func(client *batchcmd.Client) error {
 				snapshot, err := release.OpenToList(ctx, client.Batches, c.Args...)
@@ -178,12 +178,12 @@ func printRemarks(c *command.Call, caller advice.Caller, r planner.Summary, with
 		if v.For != nil && r.Good != nil && v.For.String() != r.For.String() {
 			what += " for " + v.For.String()
 		}
-		lines = append(lines, phrase.Clean(what+" "+history.DescribeState(v.State)+whereToLook(v)))
+		lines = append(lines, phrase.Sanitize(what+" "+history.DescribeState(v.State)+whereToLook(v)))
 	}
 
 	for _, g := range groupMachines(r) {
 		if withMachines {
-			lines = append(lines, r.Name+": "+g.description+": "+phrase.Names(g.names))
+			lines = append(lines, r.Name+": "+g.description+": "+phrase.JoinNames(g.names))
 		}
 	}
 
@@ -211,7 +211,7 @@ func versionsInUse(r planner.Summary) (lines []string) {
 		}
 	}
 	for _, version := range slices.Sorted(maps.Keys(names)) {
-		lines = append(lines, phrase.Clean(r.Name+"="+version+" is on "+phrase.Names(names[version])))
+		lines = append(lines, phrase.Sanitize(r.Name+"="+version+" is on "+phrase.JoinNames(names[version])))
 	}
 	return lines
 }
@@ -229,7 +229,7 @@ func whereToLook(v *planner.VersionSummary) string {
 
 // remedies returns the same advice for a release as the overview does, minus the suggestion to run fleet release ls.
 func remedies(caller advice.Caller, r planner.Summary) (lines []string) {
-	self := remedy.Look("", "release", "ls", r.Name)
+	self := remedy.Inspect("", "release", "ls", r.Name)
 	for _, item := range advice.ForRelease(caller, r) {
 		item.Steps = slices.DeleteFunc(item.Steps, func(s remedy.Step) bool { return s == self })
 		if len(item.Steps) > 0 {
@@ -257,7 +257,7 @@ func groupMachines(r planner.Summary) (groups []group) {
 			description += " and away"
 		}
 		if m.Why != "" {
-			description += " (" + phrase.Clean(m.Why) + ")"
+			description += " (" + phrase.Sanitize(m.Why) + ")"
 		}
 
 		if _, has := index[description]; !has {
@@ -266,7 +266,7 @@ func groupMachines(r planner.Summary) (groups []group) {
 		}
 
 		g := &groups[index[description]]
-		g.names = append(g.names, phrase.Clean(m.Name))
+		g.names = append(g.names, phrase.Sanitize(m.Name))
 	}
 
 	return groups

@@ -53,7 +53,7 @@ func (opts *planOptions) carryOut(ctx context.Context, c *command.Call, o opened
 
 func printDryRun(c *command.Call, plan *release.Plan, head headline) error {
 	if c.WantsJSON() {
-		return c.Print(changeDoc{Schema: schemaChange, ReleaseMark: head.version, DryRun: true, Plan: plan.Changes()})
+		return c.PrintJSON(changeDoc{Schema: schemaChange, ReleaseMark: head.version, DryRun: true, Plan: plan.Changes()})
 	}
 	_, err := c.Stdout.Printf("%s\n", head.would)
 	return err

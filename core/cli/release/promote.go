@@ -32,9 +32,9 @@ func promoteCommand(via reach.Reach) *command.Command {
 	opts := new(promoteOptions)
 	opts.Many = true
 	return &command.Command{
-		Name:    "promote",
-		Args:    "NAME=VERSION [MACHINE…|SELECTOR]",
-		Summary: "roll out a good version to more machines",
+		Name:      "promote",
+		ArgsUsage: "NAME=VERSION [MACHINE…|SELECTOR]",
+		Summary:   "roll out a good version to more machines",
 		Help: `fleet adds a selection to a good version: by default, the selections of the earlier versions.
 The version keeps its number, so its pilot machines do not run it again, and pilots with a later
 version keep that version. Nothing is uploaded. If the default selection covers several rings,
@@ -47,13 +47,13 @@ health check is failing on all of its pilots, or was failing on the last pilot t
 This command requires an upgraded team and a member with full access. A job should instead
 publish the version again with more machines selected. fleet follows the orders like fleet run,
 with the same output and exit codes.`,
-		Min:        1,
-		Max:        -1,
+		MinArgs:    1,
+		MaxArgs:    -1,
 		Positional: []*string{&opts.version},
-		Flags: slices.Concat(command.JSONFlags(true), opts.flags(), opts.pacing.Flags().For("pacing"),
-			batchcmd.WindowFlags(&opts.window).For("scheduling"), opts.planFlags()).With(
+		Flags: slices.Concat(command.JSONFlags(true), opts.flags(), opts.pacing.Flags().InHelpSection("pacing"),
+			batchcmd.WindowFlags(&opts.window).InHelpSection("scheduling"), opts.planFlags()).With(
 			batchcmd.WithEachFlag(&opts.withEach),
-			keyring.Flag(&opts.signKey),
+			keyring.SignKeyFlag(&opts.signKey),
 		),
 		Run: factory.Run(func(ctx context.Context, c *factory.Call) error {
 			if err := cmp.Or(fanout.CheckGroup(c.Call, opts.Group), opts.pacing.Check()); err != nil {

@@ -39,20 +39,20 @@ type changeOptions struct {
 }
 
 func (o *changeOptions) flags() command.Flags {
-	return command.JSONFlags(false).With(command.Bool(&o.yes, "yes", "do not prompt for confirmation"), keyring.Flag(&o.signKey))
+	return command.JSONFlags(false).With(command.Bool(&o.yes, "yes", "do not prompt for confirmation"), keyring.SignKeyFlag(&o.signKey))
 }
 
 func removeCommand(via reach.Reach) *command.Command {
 	opts := new(changeOptions)
 	return &command.Command{
-		Name:    "rm",
-		Args:    "NAME",
-		Summary: "remove a release",
+		Name:      "rm",
+		ArgsUsage: "NAME",
+		Summary:   "remove a release",
 		Help: `fleet removes the release's versions, files and per-machine files from the depot. Each machine
 gets an order to forget the version and its health check, which replaces the release's waiting
 orders. Whatever the release installed stays on the machines. fleet does not wait for them.`,
-		Min:        1,
-		Max:        1,
+		MinArgs:    1,
+		MaxArgs:    1,
 		Positional: []*string{&opts.name},
 		Flags:      opts.flags(),
 		Run: factory.Run(func(ctx context.Context, c *factory.Call) error {
@@ -67,13 +67,13 @@ func runRemove(ctx context.Context, c *command.Call, snapshot *release.Snapshot,
 		return err
 	}
 
-	if err := c.Agree(ctx, opts.yes, fmt.Sprintf("Remove %s with all its versions, files and per-machine files (yes/no)? ", r.Name)); err != nil {
+	if err := c.RequireConsent(ctx, opts.yes, fmt.Sprintf("Remove %s with all its versions, files and per-machine files (yes/no)? ", r.Name)); err != nil {
 		return err
 	}
 
 	sent, err := snapshot.Remove(ctx, r)
 	if err != nil && sent.Batch != "" && c.WantsJSON() { // the removal is published
-		return cmp.Or(err, c.Print(newChangeDoc(sent.Version)))
+		return cmp.Or(err, c.PrintJSON(newChangeDoc(sent.Version)))
 	}
 	if err != nil {
 		return err
@@ -90,7 +90,7 @@ func runRemove(ctx context.Context, c *command.Call, snapshot *release.Snapshot,
 	}
 
 	if c.WantsJSON() {
-		err = c.Print(newChangeDoc(sent.Version))
+		err = c.PrintJSON(newChangeDoc(sent.Version))
 	} else {
 		_, err = c.Stdout.Printf("removed %s; %s an order to forget it\n", r.Name, phrase.Count(notified, "machine has", "machines have"))
 	}

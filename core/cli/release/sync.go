@@ -46,9 +46,9 @@ type syncOptions struct {
 func syncCommand(via reach.Reach) *command.Command {
 	opts := new(syncOptions)
 	return &command.Command{
-		Name:    "sync",
-		Args:    "[NAME…]",
-		Summary: "queue orders for machines that are missing a release",
+		Name:      "sync",
+		ArgsUsage: "[NAME…]",
+		Summary:   "queue orders for machines that are missing a release",
 		Help: `fleet queues an order for each machine that is missing the latest good version that selects it,
 using that version's pacing and window. This includes machines whose orders expired. If no
 version selects a machine any more, its waiting orders and the release's health check are
@@ -70,7 +70,7 @@ under cron. It signs orders, so the cron job needs the key of a member with full
 
 The exit code is 3 if a release is held or undecided, or if an order cannot be queued for a
 machine.`,
-		Max: -1,
+		MaxArgs: -1,
 		Flags: command.JSONFlags(false).With(
 			command.Bool(&opts.dryRun, "dry-run", "only show what would change on each machine"),
 			command.Bool(&opts.Failed, "failed", "also retry failed orders"),
@@ -80,7 +80,7 @@ machine.`,
 			windowFlag(&opts.Window),
 			releasecmd.YesFlag(&opts.yes),
 			batchcmd.WithEachFlag(&opts.WithEach),
-			keyring.Flag(&opts.signKey),
+			keyring.SignKeyFlag(&opts.signKey),
 		),
 		Run: factory.Run(func(ctx context.Context, c *factory.Call) error {
 			opts.Each = batch.EachDir(opts.each)
@@ -152,7 +152,7 @@ func runSync(ctx context.Context, c *command.Call, client *batchcmd.Client, opts
 
 	if !c.WantsJSON() {
 		releasecmd.NoteSteps(c, steps, releasecmd.Noting{DryRun: opts.dryRun, Withheld: opts.dryRun || opts.eachSet || opts.Again != nil || c.Interactive()})
-	} else if err := c.Print(syncDoc{schemaSync, opts.dryRun, steps, plans}); err != nil {
+	} else if err := c.PrintJSON(syncDoc{schemaSync, opts.dryRun, steps, plans}); err != nil {
 		return err
 	}
 

@@ -15,9 +15,9 @@ import (
 func cACommand() *command.Command {
 	var opts signedOptions
 	return &command.Command{
-		Name:    "ca",
-		Args:    "--to PIN|FILE|system [--leave MACHINE…]",
-		Summary: "change the plane's root certificate on all machines",
+		Name:      "ca",
+		ArgsUsage: "--to PIN|FILE|system [--leave MACHINE…]",
+		Summary:   "change the plane's root certificate on all machines",
 		Help: `First run planed ca new-root on the plane's host, which creates a root and prints its pin. After
 a SIGHUP, the plane serves a certificate that is valid under both roots.
 
@@ -36,9 +36,9 @@ against their system roots. --to PIN switches them back.
 --abort signs the old root again. After the rotation, other users must log in again with the new
 pin; in a team, fleet team use does this. A job that keeps its state between runs needs a new
 invitation before the next planed ca renew. If --timeout expires first, the exit code is 8.`,
-		Flags: command.JSONFlags(true).With(opts.flags("`PIN` of the new root, sha256:HEX, a file with its certificate, or system")...),
-		Max:   -1,
-		Run:   factory.Run(func(ctx context.Context, c *factory.Call) error { return runCA(ctx, c, opts) }),
+		Flags:   command.JSONFlags(true).With(opts.flags("`PIN` of the new root, sha256:HEX, a file with its certificate, or system")...),
+		MaxArgs: -1,
+		Run:     factory.Run(func(ctx context.Context, c *factory.Call) error { return runCA(ctx, c, opts) }),
 	}
 }
 

@@ -18,9 +18,9 @@ type gateOptions struct {
 func gateCommand() *command.Command {
 	var opts gateOptions
 	return &command.Command{
-		Name:    "gate",
-		Args:    "[--leave MACHINE…]",
-		Summary: "rotate the gate token of all machines",
+		Name:      "gate",
+		ArgsUsage: "[--leave MACHINE…]",
+		Summary:   "rotate the gate token of all machines",
 		Help: `The plane creates the next version of the token. The rotation has four steps:
 
   widen   the plane accepts both versions
@@ -45,8 +45,8 @@ the owner role, or an owner's token with the read and rotate scopes.`,
 		Flags: command.JSONFlags(true).With(opts.flags()...).With(
 			command.Bool(&opts.leaveAbsent, "leave-absent", "do not wait for machines that are offline"),
 		),
-		Max: -1,
-		Run: factory.Run(func(ctx context.Context, c *factory.Call) error { return runGate(ctx, c, opts) }),
+		MaxArgs: -1,
+		Run:     factory.Run(func(ctx context.Context, c *factory.Call) error { return runGate(ctx, c, opts) }),
 	}
 }
 

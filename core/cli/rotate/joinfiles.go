@@ -36,12 +36,12 @@ func warnOfJoinFiles(
 	if len(ended.Images) > 0 {
 		c.Notef(
 			"fleet: warning: these images contain the current %s, and will stop working: %s\nafter the rotation, fleet prints the command to rebuild each one",
-			materialName(kind), fanout.Counted(ended.Images))
+			materialName(kind), fanout.NamesWithCount(ended.Images))
 	}
 
 	if len(ended.Admissions) > 0 {
 		c.Notef("fleet: warning: these unused admissions contain the current %s, and will stop working: %s\nafter the rotation, admit these machines again with --replace, which keeps their labels",
-			materialName(kind), fanout.Counted(ended.Admissions))
+			materialName(kind), fanout.NamesWithCount(ended.Admissions))
 	}
 
 	return files

@@ -51,13 +51,13 @@ type failureLog struct {
 }
 
 // around returns a function that calls do(), and records its error unless the machine is away.
-func (l *failureLog) around(do fanout.Do) fanout.Do {
-	return func(ctx context.Context, one *fanout.One) (fanout.Outcome, error) {
+func (l *failureLog) around(do fanout.MachineFunc) fanout.MachineFunc {
+	return func(ctx context.Context, one *fanout.MachineCall) (fanout.Outcome, error) {
 		outcome, err := do(ctx, one)
 		if err != nil && ctx.Err() == nil && !errors.As(err, new(awayError)) {
 			l.mu.Lock()
 			defer l.mu.Unlock()
-			line := one.Label() + ": " + phrase.Clean(err.Error())
+			line := one.Label() + ": " + phrase.Sanitize(err.Error())
 			if f := fault.Of(err); f.Code == wire.ConcernClone { // otherwise the summary would not show the fix
 				line += "; " + f.Hint
 			}

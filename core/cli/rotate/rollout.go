@@ -62,7 +62,7 @@ func (o rolloutOptions) check(c *command.Call, kind string) error {
 	case modes > 0 && o.toSet:
 		return fault.Usagef("--to cannot be used with --status, --resume or --abort")
 	case modes == 0 && kind != wire.MaterialGate && !o.toSet && len(o.leave) == 0:
-		return fault.Usagef("--to is missing").WithHint("fleet rotate %s --status shows the current or last rotation", phrase.RotateVerb(kind))
+		return fault.Usagef("--to is missing").WithHint("fleet rotate %s --status shows the current or last rotation", phrase.RotateSubcommand(kind))
 	case len(o.leave) > 0 && (o.status || o.abort):
 		return fault.Usagef("--leave has no effect with --status or --abort")
 	case o.status && o.quiet:
@@ -237,7 +237,7 @@ func steerRotation(ctx context.Context, client *planeclient.Client, m mover, opt
 	case opts.resumes(kind) && r.State != wire.RotationRunning:
 		to := map[string]string{wire.MaterialURL: " --to URL", wire.MaterialTrust: " --to PIN"}[kind]
 		return r, fault.New(fault.Refused, wire.CodeConflict, "no rotation of the %s is running", materialName(kind)).
-			WithHint("fleet rotate %s%s starts one", phrase.RotateVerb(kind), to)
+			WithHint("fleet rotate %s%s starts one", phrase.RotateSubcommand(kind), to)
 	case len(leave) == 0:
 		return r, nil
 	}
@@ -265,7 +265,7 @@ func watchRotation(
 			lastStep = step
 			switch {
 			case c.JSONLines:
-				if err := c.Print(r); err != nil {
+				if err := c.PrintJSON(r); err != nil {
 					return r, err
 				}
 			case !c.WantsJSON():
@@ -306,7 +306,7 @@ func watchRotation(
 // withDocument prints a rotation's last known state as JSON, and returns the error that ends the command (R59).
 func withDocument(c *command.Call, r wire.MaterialRotation, err error) error {
 	if c.WantsJSON() {
-		c.Print(r) // a failed write must not hide err
+		c.PrintJSON(r) // a failed write must not hide err
 	}
 	return err
 }
@@ -328,6 +328,6 @@ func explainUnfinished(c *command.Call, r wire.MaterialRotation, err error) erro
 		description = r.Problem
 	}
 
-	return fault.New(fault.NotYet, "not_yet", "the rotation of the %s is in step %s: %s", materialName(r.Kind), r.Step, phrase.Clean(description)).
-		WithHint("fleet rotate %s --resume keeps waiting; --leave skips a straggler; --abort returns to the previous version", phrase.RotateVerb(r.Kind))
+	return fault.New(fault.NotYet, "not_yet", "the rotation of the %s is in step %s: %s", materialName(r.Kind), r.Step, phrase.Sanitize(description)).
+		WithHint("fleet rotate %s --resume keeps waiting; --leave skips a straggler; --abort returns to the previous version", phrase.RotateSubcommand(r.Kind))
 }

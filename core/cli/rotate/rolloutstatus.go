@@ -11,7 +11,7 @@ import (
 
 func showRotation(c *command.Call, r wire.MaterialRotation) error {
 	if c.WantsJSON() {
-		return c.Print(r)
+		return c.PrintJSON(r)
 	}
 
 	w := c.Stdout
@@ -50,7 +50,7 @@ func showRotation(c *command.Call, r wire.MaterialRotation) error {
 // stepLine describes a rotation on one line.
 func stepLine(r wire.MaterialRotation) string {
 	if r.State != wire.RotationRunning {
-		return fmt.Sprintf("%s: %s, version %d", phrase.RotateVerb(r.Kind), r.State, r.Version)
+		return fmt.Sprintf("%s: %s, version %d", phrase.RotateSubcommand(r.Kind), r.State, r.Version)
 	}
 
 	from, to := r.From, r.To
@@ -59,7 +59,7 @@ func stepLine(r wire.MaterialRotation) string {
 	}
 
 	var b strings.Builder
-	fmt.Fprintf(&b, "%s: %s, version %d to %d", phrase.RotateVerb(r.Kind), r.Step, from, to)
+	fmt.Fprintf(&b, "%s: %s, version %d to %d", phrase.RotateSubcommand(r.Kind), r.Step, from, to)
 	switch {
 	case r.Drill && r.Back:
 		b.WriteString(" (drill, returning to the previous version)")
@@ -123,7 +123,7 @@ func stragglerNames(all []wire.RotationStraggler) string {
 
 func stragglerName(s wire.RotationStraggler) string {
 	if s.Endpoint != "" {
-		return "unknown callers of " + phrase.Clean(s.Endpoint)
+		return "unknown callers of " + phrase.Sanitize(s.Endpoint)
 	}
 	return phrase.MachineName(s.Name, s.Machine)
 }

@@ -31,7 +31,7 @@ func (o *signedOptions) flags(toUsage string) command.Flags {
 	return command.Flags{
 		command.String(&o.to, "to", "", toUsage).SetAnywhere(&o.toSet),
 		command.Strings(&o.also, "also", "confirm that `URL` also belongs to this plane; may be given more than once"),
-		command.String(&o.key, "key", "", keyring.Usage+" (default: your login key)"),
+		command.String(&o.key, "key", "", keyring.FlagUsage+" (default: your login key)"),
 	}.With(o.rolloutOptions.flags()...)
 }
 
@@ -100,7 +100,7 @@ func (s *signedMover) begin(ctx context.Context, current fetchRotation, req *wir
 	if r.State == wire.RotationRunning {
 		if r.Back || !hasValue(s.material, r.ToValue, s.newValue) {
 			return false, fault.New(fault.Refused, wire.CodeConflict, "another rotation of the %s is running", materialName(s.material)).
-				WithHint("fleet rotate %s --status shows it; --resume waits for it; --abort returns to the previous version", phrase.RotateVerb(s.material))
+				WithHint("fleet rotate %s --status shows it; --resume waits for it; --abort returns to the previous version", phrase.RotateSubcommand(s.material))
 		}
 		if s.material == wire.MaterialURL { // the user typed this URL, so remember it for a later --resume
 			return true, s.plane.KeepURLs(ctx, s.newValue)
@@ -225,7 +225,7 @@ func (s *signedMover) abort(ctx context.Context, current fetchRotation, req *wir
 	if s.material == wire.MaterialURL {
 		if r.FromValue != s.plane.URL() {
 			return fault.New(fault.Refused, wire.CodeConflict,
-				"cannot abort: the plane reports %s as its previous URL, but fleet uses %s", phrase.Clean(r.FromValue), s.plane.URL()).
+				"cannot abort: the plane reports %s as its previous URL, but fleet uses %s", phrase.Sanitize(r.FromValue), s.plane.URL()).
 				WithHint("if that URL belongs to your plane, log in with fleet login %s, and run this command again", command.Quote(r.FromValue))
 		}
 		return s.sign(ctx, r, r.FromValue, req)

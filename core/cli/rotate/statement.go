@@ -93,8 +93,8 @@ func (s *signedMover) checkReported(st *wire.Statement, now time.Time) error {
 	}
 
 	if len(unknown) > 0 {
-		return fault.New(fault.Refused, "plane_url_unknown", "the plane reports URLs that fleet does not know: %s", phrase.Clean(strings.Join(unknown, ", "))).
-			WithHint("if they all belong to your plane, run %s", s.call.Again(also...))
+		return fault.New(fault.Refused, "plane_url_unknown", "the plane reports URLs that fleet does not know: %s", phrase.Sanitize(strings.Join(unknown, ", "))).
+			WithHint("if they all belong to your plane, run %s", s.call.RerunCommand(also...))
 	}
 
 	return nil

@@ -16,9 +16,9 @@ import (
 func uRLCommand() *command.Command {
 	var opts signedOptions
 	return &command.Command{
-		Name:    "url",
-		Args:    "--to URL [--leave MACHINE…]",
-		Summary: "change the plane's URL on all machines",
+		Name:      "url",
+		ArgsUsage: "--to URL [--leave MACHINE…]",
+		Summary:   "change the plane's URL on all machines",
 		Help: `The plane must be reachable at both URLs until the rotation finishes. Use a second name for the
 same address, or pass --listen twice to planed serve.
 
@@ -35,9 +35,9 @@ The depot keeps its URL. If it uses the old host name too, fleet prints the step
 
 --abort signs the old URL again. After the rotation, other users must log in at the new URL; in
 a team, fleet team use does this. If --timeout expires first, the exit code is 8.`,
-		Flags: command.JSONFlags(true).With(opts.flags("new `URL`, https://HOST[:PORT]")...),
-		Max:   -1,
-		Run:   factory.Run(func(ctx context.Context, c *factory.Call) error { return runURL(ctx, c, opts) }),
+		Flags:   command.JSONFlags(true).With(opts.flags("new `URL`, https://HOST[:PORT]")...),
+		MaxArgs: -1,
+		Run:     factory.Run(func(ctx context.Context, c *factory.Call) error { return runURL(ctx, c, opts) }),
 	}
 }
 

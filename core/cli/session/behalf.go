@@ -11,11 +11,11 @@ import (
 // descriptors. --jsonl buffers partial lines, which would be lost if the mux exited.
 func (opts *execOptions) fitsMux(c *command.Call) bool {
 	for _, name := range opts.variables.Files {
-		if name != "" && !reach.SameEverywhere(c.File(name)) {
+		if name != "" && !reach.IsSameForAllProcesses(c.ResolvePath(name)) {
 			return false
 		}
 	}
-	return fanout.NamesOne(c) && !opts.terminal && !opts.scriptSet && !c.JSONLines && opts.timeout == 0 && !opts.name.set
+	return fanout.NamesOneMachine(c) && !opts.terminal && !opts.scriptSet && !c.JSONLines && opts.timeout == 0 && !opts.name.set
 }
 
 // reportToClient lets the client of the mux count every byte of the session's output, including the missing ones. The
@@ -25,14 +25,14 @@ func reportToClient(client reach.MuxClient, local *agentclient.Attachment) {
 	local.Flush = client.Flush
 	if noteSkip := local.Skipped; noteSkip != nil {
 		local.Skipped = func(from, to int64) {
-			client.Gap(to - from)
+			client.ReportGap(to - from)
 			noteSkip(from, to)
 		}
 	}
 
 	noteLoss := local.Lost
 	local.Lost = func(from, to int64) {
-		client.Gap(to - from)
+		client.ReportGap(to - from)
 		noteLoss(from, to)
 	}
 }

@@ -25,7 +25,7 @@ func sharedInput(c *command.Call) ([]byte, error) {
 	}
 
 	input, err := io.ReadAll(io.LimitReader(c.Input(), maxSharedInput+1))
-	if err != nil && !stdio.IsEnd(err) {
+	if err != nil && !stdio.IsEndOfInput(err) {
 		return nil, fmt.Errorf("cannot read standard input: %w", err)
 	}
 	if len(input) > maxSharedInput {

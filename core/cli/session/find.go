@@ -51,7 +51,7 @@ func errNameTaken(agent *reach.Agent, running *wire.Session) error {
 		where = "in the workspace " + running.Workspace
 	}
 	return fault.New(fault.Refused, wire.CodeExists, "your session %s is already running %s; nothing was started", running.Name, where).
-		WithHint("choose another name, or attach to it: %s", command.Quote("fleet", "attach", agent.One.Label(), running.Name))
+		WithHint("choose another name, or attach to it: %s", command.Quote("fleet", "attach", agent.MachineCall.Label(), running.Name))
 }
 
 // checkSession refuses an argument that cannot name a session.
@@ -70,7 +70,7 @@ func findSession(ctx context.Context, agent *reach.Agent, word string) (*wire.Se
 	}
 
 	found, err := listMatches(ctx, agent, word)
-	machine := agent.One.Label()
+	machine := agent.MachineCall.Label()
 	list := command.Quote("fleet", "sessions", machine)
 	switch {
 	case err != nil:
@@ -83,11 +83,11 @@ func findSession(ctx context.Context, agent *reach.Agent, word string) (*wire.Se
 		return nil, fault.New(fault.NotFound, wire.CodeNotFound, "you have no session %q on %s", word, machine).WithHint("%s", list)
 	case word != "":
 		return nil, fault.Usagef("%d sessions have IDs that begin with %s", len(found), word).WithHint("%s --full", list)
-	case !agent.One.Interactive():
+	case !agent.MachineCall.Interactive():
 		return nil, fault.Usagef("you have %d running sessions on %s; specify one", len(found), machine).WithHint("%s --running", list)
 	}
 
-	return chooseSession(ctx, agent.One.Call.Call, found)
+	return chooseSession(ctx, agent.MachineCall.Call.Call, found)
 }
 
 func listMatches(ctx context.Context, agent *reach.Agent, word string) ([]wire.Session, error) {
@@ -96,7 +96,7 @@ func listMatches(ctx context.Context, agent *reach.Agent, word string) ([]wire.S
 		return nil, err
 	}
 	if !list.HasNames && !sessionid.IsPrefix(word) {
-		return nil, tooold.Agent(agent.One.Label(), "to look up sessions by anything other than their full ID")
+		return nil, tooold.Agent(agent.MachineCall.Label(), "to look up sessions by anything other than their full ID")
 	}
 	return matches(list.Sessions, word), nil
 }
@@ -121,7 +121,7 @@ func matches(all []wire.Session, word string) (found []wire.Session) {
 
 // chooseSession asks the person. The answer is a row's number, a name, or the start of an ID.
 func chooseSession(ctx context.Context, c *command.Call, running []wire.Session) (*wire.Session, error) {
-	release, err := promptlock.Take(ctx, c.Stdin)
+	release, err := promptlock.Acquire(ctx, c.Stdin)
 	if err != nil {
 		return nil, err
 	}
@@ -138,7 +138,7 @@ func chooseSession(ctx context.Context, c *command.Call, running []wire.Session)
 		return nil, err
 	}
 
-	c.Stderr.Plain().Printf("Which session? [1-%d] ", len(running))
+	c.Stderr.WithoutJSON().Printf("Which session? [1-%d] ", len(running))
 	line, _ := bufio.NewReader(c.Input()).ReadString('\n') // Ctrl-D is an empty answer
 	if err := ctx.Err(); err != nil {
 		return nil, err

@@ -35,9 +35,9 @@ type forwardOptions struct {
 func forwardCommand(via reach.Reach) *command.Command {
 	var opts forwardOptions
 	return &command.Command{
-		Name:    "forward",
-		Args:    "MACHINE [[BIND:]PORT:]TARGET…",
-		Summary: "forward a local port to a machine, or a machine's port to this workstation",
+		Name:      "forward",
+		ArgsUsage: "MACHINE [[BIND:]PORT:]TARGET…",
+		Summary:   "forward a local port to a machine, or a machine's port to this workstation",
 		Help: `TARGET is a TCP port on the machine's loopback interface, HOST:HOSTPORT as with ssh -L, the path
 of a UNIX socket on the machine, or the word agent. PORT is the local port; 0 picks a free one.
 Without PORT, both ports are the same. BIND is a local loopback address, 127.0.0.1 by default.
@@ -67,7 +67,7 @@ PORT:agent serves the agent's API to programs that cannot use its UNIX socket. C
 at least 32 characters and write it to the standard input of this command. Each request must
 then have the header "Authorization: Bearer TOKEN". All other requests, and all requests from
 browsers, are refused.`,
-		Min: 2, Max: -1,
+		MinArgs: 2, MaxArgs: -1,
 		Positional: []*string{&opts.machine},
 		Flags: command.JSONFlags(false).With(
 			command.Bool(&opts.reverse, "reverse", "listen on the machine, and connect to TARGET on this workstation").Alias("R"),
@@ -103,7 +103,7 @@ func runForward(ctx context.Context, c *factory.Call, via reach.Reach, opts forw
 		}
 	}
 
-	agent, err := via.Agent(ctx, c, opts.machine)
+	agent, err := via.OpenAgent(ctx, c, opts.machine)
 	if err != nil {
 		return err
 	}
@@ -115,7 +115,7 @@ func runForward(ctx context.Context, c *factory.Call, via reach.Reach, opts forw
 			return err
 		}
 		if !identity.ForwardsToHosts {
-			return tooold.Agent(agent.One.Label(), "to forward to another host")
+			return tooold.Agent(agent.MachineCall.Label(), "to forward to another host")
 		}
 	}
 
@@ -174,12 +174,12 @@ const (
 // forwardAll opens a listener for each forward. It forwards connections until the context is canceled, or the session
 // or the relay ends. The session can be "".
 func forwardAll(ctx context.Context, agent *reach.Agent, plan forwardPlan, session string) error {
-	one := agent.One
+	one := agent.MachineCall
 	f := &forwarding{call: one.Call.Call, name: one.Label(), client: agent.Client, slots: make(chan struct{}, maxForwarded)}
 	if one.Interactive() && !one.WantsJSON() {
 		f.status = attach.NewStatusLine(one.Call.Call, f.name)
-		defer f.status.Status("")
-		agent.Attend(f.status)
+		defer f.status.SetStatus("")
+		agent.SetPerson(f.status)
 	}
 	defer f.wg.Wait()
 	ctx, cancel := context.WithCancelCause(ctx)
@@ -256,7 +256,7 @@ func (f *forwarding) announce(l net.Listener, target, machine string) error {
 	at := l.Addr().(*net.TCPAddr)
 	if f.call.WantsJSON() {
 		doc := wire.Forward{Schema: wire.SchemaForward, Machine: machine, Listen: at.String(), Port: at.Port, Target: target}
-		return f.call.Print(phrase.About(machine, f.name, doc))
+		return f.call.PrintJSON(phrase.WithMachineRef(machine, f.name, doc))
 	}
 	_, err := f.call.Stdout.Printf("%s -> %s:%s\n", at, f.name, target)
 	return err
@@ -330,8 +330,8 @@ func (f *forwarding) reportProblem(err error) {
 	}
 
 	f.lastProblem = message
-	if f.status != nil && (message == "" || reach.Unreachable(err)) {
-		f.status.Status(message)
+	if f.status != nil && (message == "" || reach.IsUnreachable(err)) {
+		f.status.SetStatus(message)
 	} else if message != "" {
 		f.call.Notef("fleet: %s: %s", f.name, message)
 	}
@@ -365,9 +365,9 @@ func (f *forwarding) whyOver(ctx context.Context, session string) error {
 		return err
 	case f.status == nil:
 	case err != nil:
-		f.status.Status("not reconnected yet: " + err.Error())
+		f.status.SetStatus("not reconnected yet: " + err.Error())
 	default:
-		f.status.Status("")
+		f.status.SetStatus("")
 	}
 
 	return nil

@@ -50,7 +50,7 @@ func callerToken(c *command.Call) (secret.Digest, error) {
 			WithHint("create a token with openssl rand -hex 32; programs that use the port must send it with each request")
 	}
 
-	return secret.Of(string(t)).Digest(), nil
+	return secret.FromString(string(t)).Digest(), nil
 }
 
 // agentPort serves the agent's API on a loopback port.
@@ -87,9 +87,9 @@ func (p *agentPort) serve(ctx context.Context, l net.Listener) {
 	srv := &http.Server{ErrorLog: log.New(io.Discard, "", 0), BaseContext: func(net.Listener) context.Context { return ctx },
 		Handler: http.HandlerFunc(func(w http.ResponseWriter, r *http.Request) {
 			t, ok := strings.CutPrefix(r.Header.Get("Authorization"), "Bearer ")
-			if secret.Match(secret.Of(t).Digest(), p.caller) < 0 || !ok || !loopback.Admit(r) {
+			if secret.Match(secret.FromString(t).Digest(), p.caller) < 0 || !ok || !loopback.Admit(r) {
 				// The client gets this response only if an earlier request on the same connection had a valid token.
-				// Otherwise loopback.Conn replaces the response with loopback.Refusal.
+				// Otherwise loopback.Conn replaces the response with loopback.RefusalResponse.
 				w.WriteHeader(http.StatusUnauthorized)
 				return
 			}
@@ -123,7 +123,7 @@ func (g *guardedPort) Accept() (net.Conn, error) {
 			c.Close()
 			continue
 		}
-		return g.unauthenticated.Guard(&slotted{TCPConn: tcp, free: func() { <-g.slots }}), nil
+		return g.unauthenticated.Track(&slotted{TCPConn: tcp, free: func() { <-g.slots }}), nil
 	}
 }
 

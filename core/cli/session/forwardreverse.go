@@ -57,7 +57,7 @@ func parseReverse(word string) (reverseSpec, error) {
 		s.listen = "127.0.0.1:" + s.listen
 	}
 
-	if _, err := agentpath.Loopback(s.listen); err != nil {
+	if _, err := agentpath.ParseLoopback(s.listen); err != nil {
 		return bad("the machine can listen only on a loopback port or a socket, and TARGET must not include a host")
 	}
 
@@ -111,13 +111,13 @@ func (f *forwarding) reverse(ctx context.Context, s reverseSpec, machine string,
 
 	notice := func(text string) { f.reportProblem(errors.New(text)) }
 	if f.status != nil {
-		notice = f.status.Status
+		notice = f.status.SetStatus
 	}
 
 	f.wg.Go(func() { end(l.Serve(ctx, notice, arrived)) })
 	at, _ := netip.ParseAddrPort(l.Address) // for a UNIX socket, parsing fails and the port stays 0
 	doc := wire.Forward{Schema: wire.SchemaForward, Machine: machine, Listen: l.Address, Port: int(at.Port()), Target: s.target, Reverse: true}
-	return f.call.Show(phrase.About(machine, f.name, doc), nil, func() error {
+	return f.call.PrintResult(phrase.WithMachineRef(machine, f.name, doc), nil, func() error {
 		_, err := f.call.Stdout.Printf("%s:%s -> %s\n", f.name, l.Address, s.target)
 		return err
 	})

@@ -71,7 +71,7 @@ func parseForward(word string) (forwardSpec, error) {
 			s.bind = "127.0.0.1"
 		}
 
-		if _, err := agentpath.Loopback(net.JoinHostPort(s.bind, "0")); err != nil {
+		if _, err := agentpath.ParseLoopback(net.JoinHostPort(s.bind, "0")); err != nil {
 			return bad("BIND must be a loopback address")
 		}
 

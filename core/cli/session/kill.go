@@ -27,15 +27,15 @@ type killOptions struct {
 func killCommand(via reach.Reach) *command.Command {
 	var opts killOptions
 	return &command.Command{
-		Name:    "kill",
-		Args:    "MACHINE SESSION",
-		Summary: "send a signal to a session",
+		Name:      "kill",
+		ArgsUsage: "MACHINE SESSION",
+		Summary:   "send a signal to a session",
 		Help: "SESSION is the name of one of your sessions, an ID, or an ID prefix. TERM asks the command to exit; KILL forces it to. " +
 			"TERM, KILL, INT, QUIT and HUP are sent to every process that the command started. Once the command exits, the remaining " +
 			"processes have ten seconds before SIGKILL. An order that receives one of these signals fails, regardless of its exit " +
 			"code. Any other signal is sent to the command's process group. Without --signal, a shell also gets HUP, because it " +
 			"ignores TERM. fleet waits two seconds for the session to exit, and reports if it is still running.",
-		Min: 2, Max: 2,
+		MinArgs: 2, MaxArgs: 2,
 		Positional: []*string{&opts.machine, &opts.session},
 		Flags: command.JSONFlags(false).With(
 			command.String(&opts.signal, "signal", "TERM", "`SIGNAL` to send, such as TERM or KILL").Alias("s").SetAnywhere(&opts.signalSet),
@@ -50,7 +50,7 @@ func runKill(ctx context.Context, c *factory.Call, via reach.Reach, opts killOpt
 		return err
 	}
 
-	agent, err := via.Agent(ctx, c, opts.machine)
+	agent, err := via.OpenAgent(ctx, c, opts.machine)
 	if err != nil {
 		return err
 	}
@@ -76,11 +76,11 @@ func runKill(ctx context.Context, c *factory.Call, via reach.Reach, opts killOpt
 	if slices.Contains(endingSignals, shortName(signal)) {
 		session = awaitEnd(ctx, agent, session)
 		if session.State == wire.SessionRunning && !c.WantsJSON() {
-			noteStillRunning(c.Call, agent.One.Label(), session, signal)
+			noteStillRunning(c.Call, agent.MachineCall.Label(), session, signal)
 		}
 	}
 
-	return c.Show(agent.One.About(session), nil, nil)
+	return c.PrintResult(agent.MachineCall.About(session), nil, nil)
 }
 
 // endingSignals ask a session to end.
@@ -109,7 +109,7 @@ func awaitEnd(ctx context.Context, agent *reach.Agent, session *wire.Session) *w
 func noteStillRunning(c *command.Call, machine string, session *wire.Session, signal string) {
 	next := remedy.Fix("to force it to exit", "kill", machine, session.ID, "--signal", "KILL")
 	if shortName(signal) == "KILL" || session.Order != "" { // a second signal would end the undo of an order
-		next = remedy.Look("to see its state", "sessions", machine, "--running")
+		next = remedy.Inspect("to see its state", "sessions", machine, "--running")
 	}
 	c.Notef("fleet: the signal was sent, but the session is still running; %s", next.Sentence())
 }

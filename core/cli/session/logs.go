@@ -28,23 +28,23 @@ type logsOptions struct {
 	uploaded     bool
 }
 
-var logsSpec = fanout.Spec{Does: "show its log", ReadsOnly: true, Linked: true, Streams: true}
+var logsSpec = fanout.Spec{Verb: "show its log", ReadOnly: true, NeedsLink: true, StreamsOutput: true}
 
 func logsCommand(via reach.Reach) *command.Command {
 	var opts logsOptions
 	return &command.Command{
-		Name:    "logs",
-		Args:    "MACHINE…|SELECTOR",
-		Summary: "show the agent's log",
+		Name:      "logs",
+		ArgsUsage: "MACHINE…|SELECTOR",
+		Summary:   "show the agent's log",
 		Help: "With several machines, each line starts with the machine's name. With --jsonl, each line is an object with the text in " +
 			"its data field, or in data_b64 if the text is not UTF-8. Each machine's result follows its last line. With -f, fleet " +
 			"reconnects if the connection drops or the agent restarts, and continues where it left off.\n\n--request works without " +
 			"SSH. The machine uploads at most 256 KiB of its log to the plane after its next check-in. For 24 hours, the machine's " +
 			"owner and the plane's operators and owners can read that log with --uploaded.",
-		Max: -1,
+		MaxArgs: -1,
 		Flags: command.Flags{
 			command.Bool(&opts.follow, "f", "keep printing new lines").Alias("follow"),
-			command.Int(&opts.lines, "n", 100, "start with the last `N` lines").Alias("lines").Unlisted("tail").SetAnywhere(&opts.linesSet),
+			command.Int(&opts.lines, "n", 100, "start with the last `N` lines").Alias("lines").HiddenAlias("tail").SetAnywhere(&opts.linesSet),
 			command.Bool(new(bool), "jsonl", "print JSON Lines").Alias("json"), // see command.Call.JSONLines
 			command.Bool(&opts.request, "request", "ask the machine to upload its log to the plane"),
 			command.Bool(&opts.wait, "wait", "with --request, wait for the upload and print it"),
@@ -52,13 +52,13 @@ func logsCommand(via reach.Reach) *command.Command {
 				"with --wait, give up on a machine after `D`; 0 means no limit").SetOutsideConfig(&opts.timeoutGiven),
 			command.Bool(&opts.uploaded, "uploaded", "print the machine's most recently uploaded log"),
 		}.With(logsSpec.Flags()...),
-		Mux: command.Mux{Begins: command.BeginsWithOutput, Only: opts.fitsMux},
+		Mux: command.Mux{CommitPoint: command.CommitOnOutput, Accepts: opts.fitsMux},
 		Run: factory.Run(func(ctx context.Context, c *factory.Call) error { return runLogs(ctx, c, via, opts) }),
 	}
 }
 
 func (opts *logsOptions) fitsMux(c *command.Call) bool {
-	return fanout.NamesOne(c) && !opts.follow && !opts.request && !opts.uploaded
+	return fanout.NamesOneMachine(c) && !opts.follow && !opts.request && !opts.uploaded
 }
 
 func (opts *logsOptions) check() error {
@@ -104,20 +104,20 @@ func runLogs(ctx context.Context, c *factory.Call, via reach.Reach, opts logsOpt
 		}
 	}
 
-	show := func(ctx context.Context, one *fanout.One) (fanout.Outcome, error) {
+	show := func(ctx context.Context, one *fanout.MachineCall) (fanout.Outcome, error) {
 		return logOverSSH(ctx, one, via, opts)
 	}
 	return selection.Each(ctx, c, machines, show, nil)
 }
 
-func logOverSSH(ctx context.Context, one *fanout.One, via reach.Reach, opts logsOptions) (fanout.Outcome, error) {
-	agent, err := via.AgentOf(ctx, one)
+func logOverSSH(ctx context.Context, one *fanout.MachineCall, via reach.Reach, opts logsOptions) (fanout.Outcome, error) {
+	agent, err := via.OpenAgentFor(ctx, one)
 	if err != nil {
 		return fanout.Outcome{}, err
 	}
 	defer agent.Close()
 	if opts.follow {
-		err = agent.FollowLogs(ctx, opts.lines, agent.NoteConnection, logOutput(one))
+		err = agent.FollowLogs(ctx, opts.lines, agent.ReportConnection, logOutput(one))
 	} else {
 		err = agent.Logs(ctx, opts.lines, logOutput(one))
 	}
@@ -126,18 +126,18 @@ func logOverSSH(ctx context.Context, one *fanout.One, via reach.Reach, opts logs
 
 // logOutput returns the writer for the lines of a log. It escapes control characters, because the
 // log contains text from the plane and from plugins.
-func logOutput(one *fanout.One) io.Writer {
+func logOutput(one *fanout.MachineCall) io.Writer {
 	if one.JSONLines {
 		return one.Out
 	}
-	return printable.Lines(one.Out)
+	return printable.NewWriter(one.Out)
 }
 
 // logsAtPlane implements fleet logs --request and fleet logs --uploaded.
 func logsAtPlane(ctx context.Context, c *factory.Call, opts logsOptions) error {
-	spec := fanout.Spec{Does: "show its uploaded log", ReadsOnly: true, Streams: true}
+	spec := fanout.Spec{Verb: "show its uploaded log", ReadOnly: true, StreamsOutput: true}
 	if opts.request {
-		spec = fanout.Spec{Does: "ask for its log", Streams: opts.wait, Waits: true}
+		spec = fanout.Spec{Verb: "ask for its log", StreamsOutput: opts.wait, WaitsForMachines: true}
 	}
 
 	selection, err := spec.Parse(c.Call)
@@ -155,7 +155,7 @@ func logsAtPlane(ctx context.Context, c *factory.Call, opts logsOptions) error {
 		return err
 	}
 
-	show := func(ctx context.Context, one *fanout.One) (fanout.Outcome, error) {
+	show := func(ctx context.Context, one *fanout.MachineCall) (fanout.Outcome, error) {
 		if opts.request {
 			return requestLog(ctx, one, plane, opts)
 		}
@@ -165,7 +165,7 @@ func logsAtPlane(ctx context.Context, c *factory.Call, opts logsOptions) error {
 	return selection.Each(ctx, c, machines, show, nil)
 }
 
-func requestLog(ctx context.Context, one *fanout.One, plane *planeclient.Client, opts logsOptions) (fanout.Outcome, error) {
+func requestLog(ctx context.Context, one *fanout.MachineCall, plane *planeclient.Client, opts logsOptions) (fanout.Outcome, error) {
 	if err := planeops.RequireAnswers(ctx, plane, one.ID, wire.RequestLogs); err != nil {
 		return fanout.Outcome{}, err
 	}
@@ -177,7 +177,7 @@ func requestLog(ctx context.Context, one *fanout.One, plane *planeclient.Client,
 
 	if !opts.wait {
 		m.Schema = wire.SchemaMachine
-		return fanout.Outcome{Document: m, Description: "requested", Show: func(c *command.Call) error {
+		return fanout.Outcome{Document: m, Description: "requested", PrintText: func(c *command.Call) error {
 			c.Notef("%s: log requested; %s", one.Label(), planeops.WhenAnswered(m))
 			c.Notef("to read the log, run fleet logs %s --uploaded", command.Quote(one.Label()))
 			return nil
@@ -194,11 +194,11 @@ func requestLog(ctx context.Context, one *fanout.One, plane *planeclient.Client,
 
 // awaitLog waits until the machine uploads its log. If somebody else requests the log in the meantime, the
 // upload for that request is accepted too.
-func awaitLog(ctx context.Context, one *fanout.One, plane *planeclient.Client, m wire.Machine, limit time.Duration) (log wire.Log, err error) {
+func awaitLog(ctx context.Context, one *fanout.MachineCall, plane *planeclient.Client, m wire.Machine, limit time.Duration) (log wire.Log, err error) {
 	asked := m.Requests.Logs
 	name := command.Quote(one.Label())
 	lost := fault.New(fault.Failure, "request_lost", "the plane has no pending log request and no new log for %s", one.Label()).
-		WithHint("%s", one.Again(fanout.OnlyFor(one.Label())))
+		WithHint("%s", one.RerunCommand(fanout.ReplaceSelection(one.Label())))
 	if asked == nil {
 		return log, lost
 	}
@@ -232,7 +232,7 @@ func awaitLog(ctx context.Context, one *fanout.One, plane *planeclient.Client, m
 	return log, err
 }
 
-func showUploaded(ctx context.Context, one *fanout.One, plane *planeclient.Client, opts logsOptions) (fanout.Outcome, error) {
+func showUploaded(ctx context.Context, one *fanout.MachineCall, plane *planeclient.Client, opts logsOptions) (fanout.Outcome, error) {
 	m, err := plane.Machine(ctx, one.ID)
 	if err != nil {
 		return fanout.Outcome{}, err
@@ -246,7 +246,7 @@ func showUploaded(ctx context.Context, one *fanout.One, plane *planeclient.Clien
 		if m.Requests.Logs != nil {
 			f = fault.New(fault.NotYet, "not_yet", "%s has not uploaded its log yet: %s", one.Label(), planeops.WhenAnswered(m))
 		}
-		err = f.WithHint("%s", one.Again(fanout.OnlyFor(one.Label()), command.Without("uploaded"), fanout.AsLogRequest(one.Call.Call)))
+		err = f.WithHint("%s", one.RerunCommand(fanout.ReplaceSelection(one.Label()), command.Without("uploaded"), fanout.AsLogRequest(one.Call.Call)))
 	}
 	if err != nil {
 		return fanout.Outcome{}, err
@@ -264,7 +264,7 @@ func showUploaded(ctx context.Context, one *fanout.One, plane *planeclient.Clien
 }
 
 // printLog prints the last n lines of an uploaded log. The upload can have more lines if somebody else requested it.
-func printLog(one *fanout.One, log wire.Log, n int) (fanout.Outcome, error) {
+func printLog(one *fanout.MachineCall, log wire.Log, n int) (fanout.Outcome, error) {
 	text := logtext.Tail([]byte(log.Text), n)
 	if log.Truncated && len(text) == len(log.Text) {
 		one.Notef("older lines are missing, because uploads are limited to %d KiB", wire.MaxLog>>10)

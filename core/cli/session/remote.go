@@ -40,7 +40,7 @@ func newRemoteCommand(agent *reach.Agent, request wire.SessionRequest, sshAgent 
 // startDetached starts the session without attaching to it. The outcome is the session ID.
 func (r *remoteCommand) startDetached(ctx context.Context) (fanout.Outcome, error) {
 	if r.muxClient != nil {
-		if _, err := reach.Begin(ctx, r.muxClient, r.agent, &r.request); err != nil {
+		if _, err := reach.BeginSession(ctx, r.muxClient, r.agent, &r.request); err != nil {
 			return fanout.Outcome{}, err
 		}
 	}
@@ -61,25 +61,25 @@ func (r *remoteCommand) startDetached(ctx context.Context) (fanout.Outcome, erro
 		return outcome, err
 	}
 
-	return fanout.Outcome{Document: session, Description: session.ID, Show: printID}, nil
+	return fanout.Outcome{Document: session, Description: session.ID, PrintText: printID}, nil
 }
 
 // run connects the person's streams and signals to the session, and waits for its end. An exit code other than 0 is
 // returned as a *command.Exit.
 func (r *remoteCommand) run(ctx context.Context) error {
 	streams := attach.Streams{
-		Session:   &r.request.ID,
-		Input:     r.request.Stdin,
-		Pty:       r.request.PTY != nil,
-		Signals:   true,
-		HangUp:    r.request.HangUp,
-		SSHAgent:  r.sshAgent.forward,
-		Name:      r.request.Name,
-		DetachKey: r.detachKey,
+		SessionID:      &r.request.ID,
+		ForwardInput:   r.request.Stdin,
+		HasPTY:         r.request.PTY != nil,
+		ForwardSignals: true,
+		HangUpOnExit:   r.request.HangUp,
+		SSHAgent:       r.sshAgent.forward,
+		SessionName:    r.request.Name,
+		DetachKey:      r.detachKey,
 	}
 
 	if r.muxClient != nil {
-		streams.Client = r.muxClient.ClientStreams()
+		streams.MuxClient = r.muxClient.ClientStreams()
 	}
 	if r.timeout > 0 {
 		return attach.Run(ctx, r.agent, streams, r.transferWithTimeout)
@@ -98,7 +98,7 @@ func (r *remoteCommand) transfer(ctx context.Context, local agentclient.Attachme
 	sessionCtx := ctx
 	if r.muxClient != nil {
 		var err error
-		if sessionCtx, err = reach.Begin(ctx, r.muxClient, r.agent, &r.request); err != nil {
+		if sessionCtx, err = reach.BeginSession(ctx, r.muxClient, r.agent, &r.request); err != nil {
 			return nil, err
 		}
 		reportToClient(r.muxClient, &local)
@@ -113,7 +113,7 @@ func (r *remoteCommand) transfer(ctx context.Context, local agentclient.Attachme
 	if cause := context.Cause(sessionCtx); err != nil && errors.Is(cause, agentclient.ErrOutput) {
 		err = cause
 	}
-	if attach.OutputClosed(err) {
+	if attach.IsOutputClosed(err) {
 		return endUnread(ctx, r.agent.Client, id)
 	}
 	return exit, err

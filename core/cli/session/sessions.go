@@ -28,14 +28,14 @@ type sessionsOptions struct {
 	since   string
 }
 
-var sessionsSpec = fanout.Spec{Does: "list its sessions", ReadsOnly: true, Linked: true, LoginOptional: true, RelaysFew: true}
+var sessionsSpec = fanout.Spec{Verb: "list its sessions", ReadOnly: true, NeedsLink: true, LoginOptional: true, RelaysSmallSelection: true}
 
 func sessionsCommand(via reach.Reach) *command.Command {
 	var opts sessionsOptions
 	return &command.Command{
-		Name:    "sessions",
-		Args:    "MACHINE…|SELECTOR",
-		Summary: "list a machine's running and finished sessions",
+		Name:      "sessions",
+		ArgsUsage: "MACHINE…|SELECTOR",
+		Summary:   "list a machine's running and finished sessions",
 		Help: `On a terminal, fleet shows each session's name, its foreground program, and the time since it
 last produced output or exited. The state "waiting" means that a program rang the bell or sent a
 notification, and nobody has typed in the session since. Relayed connections, fleet rsh sessions
@@ -50,20 +50,20 @@ begins with "claimed:". Root and the agent's account can modify the log.
 
 With several machines, --json prints one result per machine, with its sessions in the document
 field. --jsonl prints each machine's sessions, one per line, followed by its result.`,
-		Max: -1,
+		MaxArgs: -1,
 		Flags: command.ListFlags().With(
 			command.Bool(&opts.running, "running", "list only running sessions"),
 			command.Bool(&opts.full, "full", "list all sessions with their commands, as in a pipe"),
 			command.Bool(&opts.watch, "watch", "keep running and print changes"),
 			command.String(&opts.since, "since", "", "list who did what since `TIME`, such as 90d"),
 		).With(sessionsSpec.Flags()...),
-		Mux: command.Mux{Begins: command.BeginsWithOutput, Only: opts.fitsMux},
+		Mux: command.Mux{CommitPoint: command.CommitOnOutput, Accepts: opts.fitsMux},
 		Run: factory.Run(func(ctx context.Context, c *factory.Call) error { return runSessions(ctx, c, via, opts) }),
 	}
 }
 
 func (opts *sessionsOptions) fitsMux(c *command.Call) bool {
-	return fanout.NamesOne(c) && !opts.watch && opts.since == ""
+	return fanout.NamesOneMachine(c) && !opts.watch && opts.since == ""
 }
 
 func runSessions(ctx context.Context, c *factory.Call, via reach.Reach, opts sessionsOptions) error {
@@ -74,7 +74,7 @@ func runSessions(ctx context.Context, c *factory.Call, via reach.Reach, opts ses
 
 	if opts.since != "" {
 		selection.Spec.LoginOptional = false // an audit must not miss machines
-		selection.Spec.RelaysFew = false
+		selection.Spec.RelaysSmallSelection = false
 		return runSessionsSince(ctx, c, via, selection, opts)
 	}
 
@@ -93,15 +93,15 @@ func runSessions(ctx context.Context, c *factory.Call, via reach.Reach, opts ses
 		}
 	}
 
-	list := func(ctx context.Context, one *fanout.One) (fanout.Outcome, error) {
+	list := func(ctx context.Context, one *fanout.MachineCall) (fanout.Outcome, error) {
 		return listSessions(ctx, one, via, opts)
 	}
 
-	table := func(done []fanout.Done) error { return opts.print(c.Call, done, true) }
+	table := func(done []fanout.Success) error { return opts.print(c.Call, done, true) }
 	if opts.showsOverview(c.Call) && !c.WantsJSON() && !selection.DryRun {
 		early := &earlyOverview{table: overview{many: true}}
-		selection.Arrived = early.add
-		table = func([]fanout.Done) error { return early.finish(c.Call) }
+		selection.OnSuccess = early.add
+		table = func([]fanout.Success) error { return early.finish(c.Call) }
 	}
 
 	return selection.Each(ctx, c, machines, list, table)
@@ -111,15 +111,15 @@ func (opts *sessionsOptions) showsOverview(c *command.Call) bool {
 	return command.IsTerminal(c.Stdout) && !opts.full
 }
 
-func listSessions(ctx context.Context, one *fanout.One, via reach.Reach, opts sessionsOptions) (fanout.Outcome, error) {
-	agent, err := via.AgentOf(ctx, one)
+func listSessions(ctx context.Context, one *fanout.MachineCall, via reach.Reach, opts sessionsOptions) (fanout.Outcome, error) {
+	agent, err := via.OpenAgentFor(ctx, one)
 	if err != nil {
 		return fanout.Outcome{}, err
 	}
 	defer agent.Close()
 
 	if opts.watch {
-		err := agent.WatchSessions(ctx, termtable.WatchInterval, agent.NoteConnection, changePrinter(one.Call.Call, one.Machine, opts.running))
+		err := agent.WatchSessions(ctx, termtable.WatchInterval, agent.ReportConnection, changePrinter(one.Call.Call, one.Machine, opts.running))
 		return fanout.Outcome{Printed: true}, err
 	}
 
@@ -134,7 +134,7 @@ func listSessions(ctx context.Context, one *fanout.One, via reach.Reach, opts se
 	if one.JSONLines {
 		for _, s := range list.Sessions {
 			s.Schema = wire.SchemaSession
-			if err := one.Print(one.About(s)); err != nil {
+			if err := one.PrintJSON(one.About(s)); err != nil {
 				return fanout.Outcome{}, err
 			}
 		}
@@ -142,14 +142,14 @@ func listSessions(ctx context.Context, one *fanout.One, via reach.Reach, opts se
 	}
 
 	outcome := fanout.Outcome{Document: list}
-	outcome.Show = func(c *command.Call) error {
-		return opts.print(c, []fanout.Done{{Machine: one.Machine, Outcome: outcome}}, false)
+	outcome.PrintText = func(c *command.Call) error {
+		return opts.print(c, []fanout.Success{{Machine: one.Machine, Outcome: outcome}}, false)
 	}
 	return outcome, nil
 }
 
 // print prints a table with the sessions of one or many machines.
-func (opts *sessionsOptions) print(c *command.Call, done []fanout.Done, many bool) error {
+func (opts *sessionsOptions) print(c *command.Call, done []fanout.Success, many bool) error {
 	if opts.showsOverview(c) {
 		table := overview{many: many}
 		defer table.printNotes(c)
@@ -243,7 +243,7 @@ func remarks(s wire.Session) (text string) {
 func sessionCommand(s wire.Session) string {
 	argv := s.Argv
 	if len(argv) == 0 {
-		return printable.Fit(s.Argv0, 28)
+		return printable.Truncate(s.Argv0, 28)
 	}
 	if isRelay(s) {
 		return wire.RelayVerb
@@ -295,7 +295,7 @@ func changePrinter(c *command.Call, m lookup.Machine, onlyRunning bool) func(*wi
 
 			if c.WantsJSON() {
 				s.Schema = wire.SchemaSession
-				if err := c.Print(m.About(s)); err != nil {
+				if err := c.PrintJSON(m.About(s)); err != nil {
 					return err
 				}
 			} else if _, err := c.Stdout.Println(strings.Join(sessionRow(s), "  ")); err != nil {
@@ -310,7 +310,7 @@ func changePrinter(c *command.Call, m lookup.Machine, onlyRunning bool) func(*wi
 // checkAllAtOnce checks that all selected machines can run at once under --parallel. Commands that run until
 // interrupted need this check, because queued machines would never start.
 func checkAllAtOnce(selection *fanout.Selection, what string, machines []lookup.Machine) error {
-	if selection.Many() && !selection.DryRun && len(machines) > selection.Parallel {
+	if selection.IsList() && !selection.DryRun && len(machines) > selection.Parallel {
 		return fault.Usagef("%s runs until it is interrupted, so --parallel must be at least %d", what, len(machines)).
 			WithHint("add --parallel %d", len(machines))
 	}

@@ -18,13 +18,13 @@ const gatherFor = time.Second
 type earlyOverview struct {
 	mu      sync.Mutex
 	table   overview
-	waiting []fanout.Done
+	waiting []fanout.Success
 	timer   *time.Timer
 	err     error
 }
 
-// add implements fanout.Selection.Arrived.
-func (e *earlyOverview) add(c *command.Call, done fanout.Done) {
+// add implements fanout.Selection.OnSuccess.
+func (e *earlyOverview) add(c *command.Call, done fanout.Success) {
 	e.mu.Lock()
 	defer e.mu.Unlock()
 	e.waiting = append(e.waiting, done)
@@ -40,7 +40,7 @@ func (e *earlyOverview) add(c *command.Call, done fanout.Done) {
 
 // flush prints the waiting machines. The caller holds the mutex.
 func (e *earlyOverview) flush(c *command.Call) {
-	slices.SortStableFunc(e.waiting, func(a, b fanout.Done) int { return nameset.Compare(a.Name, b.Name) })
+	slices.SortStableFunc(e.waiting, func(a, b fanout.Success) int { return nameset.Compare(a.Name, b.Name) })
 	if e.err == nil {
 		e.err = e.table.print(c, e.waiting)
 	}

@@ -18,7 +18,7 @@ func TestOverviewDoesNotWaitForSlowMachine(t *testing.T) {
 		c := &command.Call{Stdout: command.NewText(&out), Stderr: command.NewText(&out), Getenv: func(string) string { return "" }}
 		early := &earlyOverview{table: overview{many: true}}
 		responds := func(name string) {
-			var done fanout.Done
+			var done fanout.Success
 			done.Name = name
 			done.Document = &wire.Sessions{Sessions: []wire.Session{{ID: "s_" + name}}}
 			early.add(c, done)

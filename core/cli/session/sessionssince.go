@@ -33,15 +33,15 @@ func runSessionsSince(ctx context.Context, c *factory.Call, via reach.Reach, sel
 		return err
 	}
 
-	list := func(ctx context.Context, one *fanout.One) (fanout.Outcome, error) {
+	list := func(ctx context.Context, one *fanout.MachineCall) (fanout.Outcome, error) {
 		return listActivities(ctx, one, via, since)
 	}
-	table := func(done []fanout.Done) error { return printActivities(c.Call, done, since) }
+	table := func(done []fanout.Success) error { return printActivities(c.Call, done, since) }
 	return selection.Each(ctx, c, machines, list, table)
 }
 
-func listActivities(ctx context.Context, one *fanout.One, via reach.Reach, since time.Time) (fanout.Outcome, error) {
-	agent, err := via.AgentOf(ctx, one)
+func listActivities(ctx context.Context, one *fanout.MachineCall, via reach.Reach, since time.Time) (fanout.Outcome, error) {
+	agent, err := via.OpenAgentFor(ctx, one)
 	if err != nil {
 		return fanout.Outcome{}, err
 	}
@@ -55,7 +55,7 @@ func listActivities(ctx context.Context, one *fanout.One, via reach.Reach, since
 	if one.JSONLines {
 		for _, a := range list.Activities {
 			a.Schema = wire.SchemaActivity
-			if err := one.Print(one.About(a)); err != nil {
+			if err := one.PrintJSON(one.About(a)); err != nil {
 				return fanout.Outcome{}, err
 			}
 		}
@@ -63,14 +63,14 @@ func listActivities(ctx context.Context, one *fanout.One, via reach.Reach, since
 	}
 
 	outcome := fanout.Outcome{Document: list}
-	outcome.Show = func(c *command.Call) error {
-		return printActivities(c, []fanout.Done{{Machine: one.Machine, Outcome: outcome}}, since)
+	outcome.PrintText = func(c *command.Call) error {
+		return printActivities(c, []fanout.Success{{Machine: one.Machine, Outcome: outcome}}, since)
 	}
 	return outcome, nil
 }
 
 // printActivities prints one table, and says if a record does not cover the whole time.
-func printActivities(c *command.Call, done []fanout.Done, since time.Time) error {
+func printActivities(c *command.Call, done []fanout.Success, since time.Time) error {
 	g := &termtable.Grid{Head: []string{"NAME", "TIME", "PERSON", "KIND", "ID", "RESULT", "COMMAND"}, Flex: []int{0, 2, 6}, Optional: []int{4}}
 	shortest := ""
 	for _, d := range done {

@@ -25,11 +25,11 @@ type shellOptions struct {
 func shellCommand(via reach.Reach) *command.Command {
 	var opts shellOptions
 	return &command.Command{
-		Name:    "shell",
-		Args:    "MACHINE",
-		Summary: "open a login shell; fleet ssh also runs commands, as ssh does",
-		Help:    "To detach, press Ctrl-\\ or close the window. The shell keeps running. To reattach, repeat the command with the same --name, or use fleet attach; see its help for details. Without a terminal, the shell reads commands from standard input. fleet exits with the shell's exit code.",
-		Min:     1, Max: 1,
+		Name:      "shell",
+		ArgsUsage: "MACHINE",
+		Summary:   "open a login shell; fleet ssh also runs commands, as ssh does",
+		Help:      "To detach, press Ctrl-\\ or close the window. The shell keeps running. To reattach, repeat the command with the same --name, or use fleet attach; see its help for details. Without a terminal, the shell reads commands from standard input. fleet exits with the shell's exit code.",
+		MinArgs:   1, MaxArgs: 1,
 		Positional:  []*string{&opts.machine},
 		FailureExit: fault.ExecFailure,
 		Flags: command.Flags{
@@ -47,7 +47,7 @@ func runShell(ctx context.Context, c *factory.Call, via reach.Reach, opts shellO
 		return err
 	}
 
-	agent, err := via.Agent(ctx, c, opts.machine)
+	agent, err := via.OpenAgent(ctx, c, opts.machine)
 	if err != nil {
 		return err
 	}
@@ -77,8 +77,8 @@ func startOrReturn(ctx context.Context, c *command.Call, agent *reach.Agent, opt
 		return attachTo(ctx, agent, namesake, attachOptions{sshAgent: opts.sshAgent, detachKey: opts.detachKey})
 	}
 
-	streams := attach.Streams{Session: &shell.id, Input: true, Pty: shell.terminal, Signals: true, SSHAgent: opts.sshAgent.forward}
-	streams.Name = opts.name.value
+	streams := attach.Streams{SessionID: &shell.id, ForwardInput: true, HasPTY: shell.terminal, ForwardSignals: true, SSHAgent: opts.sshAgent.forward}
+	streams.SessionName = opts.name.value
 	streams.DetachKey = opts.detachKey
 	return attach.Run(ctx, agent, streams, shell.transfer)
 }
@@ -98,7 +98,7 @@ func (s *loginShell) succeed(ctx context.Context, previous *wire.Session) {
 		return
 	}
 
-	one := s.agent.One
+	one := s.agent.MachineCall
 	one.Notef("fleet: a reboot or crash ended the previous session %s; to read its output: %s",
 		previous.Name, command.Quote("fleet", "attach", "--text", one.Label(), previous.ID))
 	if previous.Workspace == "" || s.opts.workDir != (reach.WorkDir{}) {
@@ -113,7 +113,7 @@ func (s *loginShell) succeed(ctx context.Context, previous *wire.Session) {
 
 // transfer starts the shell, and carries its input and output until it ends.
 func (s *loginShell) transfer(ctx context.Context, local agentclient.Attachment) (*frame.ExitStatus, error) {
-	one := s.agent.One
+	one := s.agent.MachineCall
 	request := wire.SessionRequest{
 		ID:        s.id,
 		Name:      s.opts.name.value,
@@ -133,7 +133,7 @@ func (s *loginShell) transfer(ctx context.Context, local agentclient.Attachment)
 	}
 	defer stopSSHAgent()
 
-	ctx = reach.ShowPrepare(ctx, one.Call.Call, one, request.Workspace)
+	ctx = reach.WithPrepareOutput(ctx, one.Call.Call, one, request.Workspace)
 	_, exit, err := s.agent.Run(ctx, request, local)
 	if fault.CodeOf(err) != wire.CodeOrderAlone || !s.terminal {
 		return exit, err

@@ -13,7 +13,7 @@ import (
 // line takes precedence.
 func sessionEnv(agent *reach.Agent, given map[string]string, hasTerminal bool) map[string]string {
 	env := agent.SSHSession().Env
-	if colors := agent.One.Getenv("COLORTERM"); hasTerminal && colors != "" {
+	if colors := agent.MachineCall.Getenv("COLORTERM"); hasTerminal && colors != "" {
 		env["COLORTERM"] = cmp.Or(env["COLORTERM"], colors)
 	}
 	maps.Copy(env, given)

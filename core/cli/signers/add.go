@@ -27,16 +27,16 @@ import (
 type addOptions struct {
 	keyFile    string
 	keyFileSet bool
-	narrowing  keylimitflags.Narrowing
+	narrowing  keylimitflags.Options
 	orOrder    agentmaint.Options
 }
 
 func addCommand(b installenv.Build) *command.Command {
 	opts := new(addOptions)
 	return &command.Command{
-		Name:    "add",
-		Args:    "MACHINE…|SELECTOR",
-		Summary: "add your login key, or the keys in a file",
+		Name:      "add",
+		ArgsUsage: "MACHINE…|SELECTOR",
+		Summary:   "add your login key, or the keys in a file",
 		Help: `If the machine already has the key, this command replaces the key's permissions, whether that
 widens or narrows them.
 
@@ -58,7 +58,7 @@ On their own, --orders-only and --until protect only against mistakes: such a ke
 command, including one that grants it full access.
 
 ` + agentmaint.Help,
-		Max: -1,
+		MaxArgs: -1,
 		Flags: signersFlags(
 			command.String(&opts.keyFile, "key", "", "public keys in `FILE`, one per line, or - for standard input").SetAnywhere(&opts.keyFileSet),
 		).With(opts.narrowing.Flags()...).With(opts.orOrder.Flags()...),
@@ -160,7 +160,7 @@ func (a signersAddition) AsOrder(agent wire.MachineAgent) (agentmaint.Order, err
 	return order, agentmaint.RequireNewAgent(agent)
 }
 
-func (a signersAddition) OverSSH(ctx context.Context, one *fanout.One) (fanout.Outcome, error) {
+func (a signersAddition) OverSSH(ctx context.Context, one *fanout.MachineCall) (fanout.Outcome, error) {
 	if err := a.add(ctx, *one.Link); err != nil {
 		return fanout.Outcome{}, err
 	}

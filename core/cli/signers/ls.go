@@ -48,19 +48,19 @@ type listOptions struct {
 	reported bool
 }
 
-var signersListSpec = fanout.Spec{Does: "list its signers", ReadsOnly: true}
+var signersListSpec = fanout.Spec{Verb: "list its signers", ReadOnly: true}
 
 func listCommand(b installenv.Build) *command.Command {
 	opts := new(listOptions)
 	return &command.Command{
-		Name:    "ls",
-		Args:    "MACHINE…|SELECTOR",
-		Summary: "list the signers of machines",
+		Name:      "ls",
+		ArgsUsage: "MACHINE…|SELECTOR",
+		Summary:   "list the signers of machines",
 		Help: `fleet queries each machine over SSH. If it cannot reach a machine, it shows what the machine
 last reported to the plane, and how long ago. A report says that a key is limited but not what
 it may run, so fleet adds that from the team's member list. User names come from your team and
 the plane.`,
-		Max: -1,
+		MaxArgs: -1,
 		Flags: signersFlags(command.NoHeaderFlag(),
 			command.Bool(&opts.reported, "reported", "show only what the machines reported to the plane, without trying SSH")),
 		Run: factory.Run(installenv.With(b, opts.run)),
@@ -86,7 +86,7 @@ func (opts *listOptions) run(ctx context.Context, e *installenv.Env, c *factory.
 		return err
 	}
 
-	machines, err := sel.Machines(ctx, c, fanout.Linked)
+	machines, err := sel.Machines(ctx, c, fanout.FindLinked)
 	if err != nil {
 		return err
 	}
@@ -108,10 +108,10 @@ func (opts *listOptions) run(ctx context.Context, e *installenv.Env, c *factory.
 		}
 	}
 
-	return sel.Each(ctx, c, machines, lister.list, func(done []fanout.Done) error { return printSigners(c.Call, done, true) })
+	return sel.Each(ctx, c, machines, lister.list, func(done []fanout.Success) error { return printSigners(c.Call, done, true) })
 }
 
-func (l signersLister) list(ctx context.Context, o *fanout.One) (fanout.Outcome, error) {
+func (l signersLister) list(ctx context.Context, o *fanout.MachineCall) (fanout.Outcome, error) {
 	doc, err := l.read(ctx, o)
 	if err != nil {
 		return fanout.Outcome{}, err
@@ -125,14 +125,14 @@ func (l signersLister) list(ctx context.Context, o *fanout.One) (fanout.Outcome,
 	}
 
 	what := fanout.Outcome{Document: doc}
-	what.Show = func(c *command.Call) error {
-		return printSigners(c, []fanout.Done{{Machine: o.Machine, Outcome: what}}, false)
+	what.PrintText = func(c *command.Call) error {
+		return printSigners(c, []fanout.Success{{Machine: o.Machine, Outcome: what}}, false)
 	}
 	return what, nil
 }
 
 // read asks the machine, or else the plane.
-func (l signersLister) read(ctx context.Context, o *fanout.One) (signersDoc, error) {
+func (l signersLister) read(ctx context.Context, o *fanout.MachineCall) (signersDoc, error) {
 	if l.installer == nil || o.Link == nil {
 		return l.fromPlane(o.ID)
 	}
@@ -203,7 +203,7 @@ func peopleByKey(ctx context.Context, c *factory.Call) map[string]string {
 		defer maps.Copy(names, plane.Team().Names()) // the team's names are signed, so they win
 	}
 
-	_, client, err := c.Factory.ConnectUnasked()
+	_, client, err := c.Factory.ConnectWithoutPrompt()
 	if err != nil {
 		return names
 	}
@@ -227,7 +227,7 @@ func peopleByKey(ctx context.Context, c *factory.Call) map[string]string {
 
 // printSigners prints a table with the signers of one or many machines. The document of each outcome
 // must be a signersDoc.
-func printSigners(c *command.Call, done []fanout.Done, many bool) error {
+func printSigners(c *command.Call, done []fanout.Success, many bool) error {
 	g := &termtable.Grid{Head: []string{"PERSON", "MAY SIGN", "AS OF", "FINGERPRINT", "COMMENT"}, Flex: []int{4}}
 	if many {
 		g.Head = append([]string{"NAME"}, g.Head...)

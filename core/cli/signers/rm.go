@@ -24,13 +24,13 @@ type removeOptions struct {
 func removeCommand(b installenv.Build) *command.Command {
 	opts := new(removeOptions)
 	return &command.Command{
-		Name:    "rm",
-		Args:    "MACHINE…|SELECTOR --key FINGERPRINT",
-		Summary: "remove a signer from machines",
+		Name:      "rm",
+		ArgsUsage: "MACHINE…|SELECTOR --key FINGERPRINT",
+		Summary:   "remove a signer from machines",
 		Help: "From now on, the machine refuses orders signed with the key, including those that are already waiting.\nRunning orders " +
 			"continue; use fleet order cancel --running to stop them.\n\n" + agentmaint.Help +
 			"\n\nWithout --expires, an order to remove a key waits for 30 days.",
-		Max: -1,
+		MaxArgs: -1,
 		Flags: signersFlags(command.Strings(&opts.fingerprints, "key", "`FINGERPRINT` of the key, SHA256:…; may be given more than once")).
 			With(opts.orOrder.Flags()...),
 		Run: factory.Run(installenv.With(b, opts.run)),
@@ -59,7 +59,7 @@ func (opts *removeOptions) run(ctx context.Context, e *installenv.Env, c *factor
 		return err
 	}
 
-	removal := signersRemoval{installer: installer, fingerprints: opts.fingerprints, number: agentmaint.ChangeNumber(), many: sel.Many()}
+	removal := signersRemoval{installer: installer, fingerprints: opts.fingerprints, number: agentmaint.ChangeNumber(), many: sel.IsList()}
 	return opts.orOrder.Run(ctx, c, sel, removal)
 }
 
@@ -84,7 +84,7 @@ func (r signersRemoval) AsOrder(agent wire.MachineAgent) (agentmaint.Order, erro
 
 // OverSSH removes the keys from one machine. If the command selects several machines, it is not a failure that one of
 // them did not have a key.
-func (r signersRemoval) OverSSH(ctx context.Context, one *fanout.One) (fanout.Outcome, error) {
+func (r signersRemoval) OverSSH(ctx context.Context, one *fanout.MachineCall) (fanout.Outcome, error) {
 	err := r.installer.RemoveSigners(ctx, *one.Link, r.number, r.fingerprints)
 	switch missing := agentmaint.MissingSigners(err); {
 	case err != nil && (missing == 0 || !r.many):

@@ -27,21 +27,21 @@ type addKeyOptions struct {
 func addKeyCommand(b installenv.Build) *command.Command {
 	opts := new(addKeyOptions)
 	return &command.Command{
-		Name:    "add-key",
-		Args:    "FILE",
-		Summary: "add the public key of your new workstation",
+		Name:      "add-key",
+		ArgsUsage: "FILE",
+		Summary:   "add the public key of your new workstation",
 		Help: `Run this on a workstation that you already use. fleet adds the key to the team's directory, your
 account at the plane, and the signers of all machines. Then, on the new workstation, run the
 command that fleet prints. It needs the --invite file, or a checkout if the team uses git. You
 can also add a key that you already use. You do not have to be an administrator.
 
 The exit codes are the same as for fleet team sync.`,
-		Min:        1,
-		Max:        1,
+		MinArgs:    1,
+		MaxArgs:    1,
 		Positional: []*string{&opts.file},
 		Flags: command.JSONFlags(true).With(
 			command.String(&opts.invite, "invite", "", "write an invitation for the new workstation to the new private `FILE`"),
-			keyring.Flag(&opts.sync.OrOrder.SignKey),
+			keyring.SignKeyFlag(&opts.sync.OrOrder.SignKey),
 		),
 		Run: factory.Run(installenv.With(b, opts.run)),
 	}
@@ -116,7 +116,7 @@ func (opts *addKeyOptions) inviteComputer(ctx context.Context, c *factory.Call, 
 		file.explain(c.Call)
 	case c.WantsJSON():
 	case v.Mode().InDepot():
-		c.Notef("The new workstation needs an invitation: %s", c.Again(command.WithValue("invite", team.NewInviteFile("laptop"))))
+		c.Notef("The new workstation needs an invitation: %s", c.RerunCommand(command.WithValue("invite", team.NewInviteFile("laptop"))))
 	default:
 		c.Notef("Commit the directory. On the new workstation, run this in a checkout:\n  fleet team use . %s", v.Confirmation())
 	}

@@ -135,7 +135,7 @@ func (opts *addOptions) keysWithNewEnd(c *factory.Call) ([]wire.Signer, error) {
 		key, found := signerfile.Find(own, strings.TrimSuffix(opts.keyFile, "="))
 		if !found {
 			return nil, fault.Usagef("cannot change the expiry: user %s has no expiring key %s", opts.Name, opts.keyFile).
-				WithSteps(remedy.Look("to list the keys", "team", "status"))
+				WithSteps(remedy.Inspect("to list the keys", "team", "status"))
 		}
 		own = []wire.Signer{key}
 	}
@@ -144,11 +144,11 @@ func (opts *addOptions) keysWithNewEnd(c *factory.Call) ([]wire.Signer, error) {
 		return nil, fault.Usagef("--key is required: the keys of %s expire at different times", opts.Name).
 			WithSteps(
 				remedy.Fix("rerun the command with --key and the fingerprint of one key"),
-				remedy.Look("to list the keys", "team", "status"),
+				remedy.Inspect("to list the keys", "team", "status"),
 			)
 	}
 
-	keys, err := opts.narrowing.MoveEnd(own, time.Now())
+	keys, err := opts.narrowing.UpdateExpiry(own, time.Now())
 	if err == nil && len(keys) == 0 {
 		err = fault.Usagef("--key is required: user %s has no expiring key to apply --until to", opts.Name)
 	}

@@ -52,7 +52,7 @@ func isDepotDown(ctx context.Context, f *factory.Factory) bool {
 		return false
 	}
 
-	d, err := f.DepotAt(*location)
+	d, err := f.OpenDepot(*location)
 	if err != nil {
 		return false // the next step reports it
 	}

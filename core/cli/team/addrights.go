@@ -126,5 +126,5 @@ func (opts *addOptions) confirmWidening(ctx context.Context, c *command.Call, ch
 		c.Notef("  without --keep-limits, any limit that you do not specify again is removed")
 	}
 
-	return c.Agree(ctx, opts.yes, "Give "+opts.Name+" these wider permissions (yes/no)? ")
+	return c.RequireConsent(ctx, opts.yes, "Give "+opts.Name+" these wider permissions (yes/no)? ")
 }

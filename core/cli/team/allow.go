@@ -22,16 +22,16 @@ type allowOptions struct {
 func allowCommand() *command.Command {
 	opts := new(allowOptions)
 	return &command.Command{
-		Name:    "allow",
-		Args:    "[MACHINE…]",
-		Summary: "confirm the programs that the team's links run",
+		Name:      "allow",
+		ArgsUsage: "[MACHINE…]",
+		Summary:   "confirm the programs that the team's links run",
 		Help: `A link with a ProxyCommand or a transport runs that program on your workstation, so fleet does
 not use the link until you confirm the command. You must confirm it again if the command or a
 transport option changes. The same applies to a link with an unusual directory, because fleet
 runs the agentd in that directory. Orders work without a link.`,
-		Max:   -1,
-		Flags: command.JSONFlags(false).With(command.Bool(&opts.yes, "yes", "allow the commands without a prompt")),
-		Run:   factory.Run(opts.run),
+		MaxArgs: -1,
+		Flags:   command.JSONFlags(false).With(command.Bool(&opts.yes, "yes", "allow the commands without a prompt")),
+		Run:     factory.Run(opts.run),
 	}
 }
 
@@ -48,7 +48,7 @@ func (opts *allowOptions) run(ctx context.Context, c *factory.Call) error {
 
 	for _, word := range c.Args {
 		if !slices.ContainsFunc(waiting, func(m teamdir.Machine) bool { return m.Name == word || m.ID == word }) {
-			return fault.New(fault.NotFound, "not_found", "no link for %q needs confirmation", word).WithSteps(remedy.Look("", "team", "status"))
+			return fault.New(fault.NotFound, "not_found", "no link for %q needs confirmation", word).WithSteps(remedy.Inspect("", "team", "status"))
 		}
 	}
 
@@ -67,7 +67,7 @@ func (opts *allowOptions) run(ctx context.Context, c *factory.Call) error {
 		return err
 	}
 
-	err = c.Factory.ChooseTeam(p, p.Team(), func(choice *localstate.TeamChoice) { choice.Allowed = append(choice.Allowed, commands...) })
+	err = c.Factory.UpdateTeamChoice(p, p.Team(), func(choice *localstate.TeamChoice) { choice.Allowed = append(choice.Allowed, commands...) })
 	if err != nil {
 		return err
 	}
@@ -85,7 +85,7 @@ func (opts *allowOptions) confirm(ctx context.Context, c *command.Call) error {
 		return nil
 	}
 	if !c.Interactive() {
-		return fault.Usagef("cannot prompt for confirmation").WithSteps(repeating(remedy.Fix("to allow these commands"), c.Again(command.With("yes"))))
+		return fault.Usagef("cannot prompt for confirmation").WithSteps(repeating(remedy.Fix("to allow these commands"), c.RerunCommand(command.With("yes"))))
 	}
 	agreed, err := c.Confirm(ctx, "Run these programs when you connect (yes/no)? ")
 	if err != nil || agreed {

@@ -15,7 +15,7 @@ type backupOptions struct {
 
 func backupCommand() *command.Command {
 	opts := new(backupOptions)
-	return command.WithDone(&command.Command{
+	return command.WithJSONResult(&command.Command{
 		Name:    "backup",
 		Summary: "back up the team's key in the depot, or turn that backup off",
 		Help: `While you are the only administrator, the built-in depot keeps a copy of the team's key,
@@ -29,9 +29,9 @@ recover the team.
 
 The backup requires an Ed25519 or RSA key whose private key file you have. With any other key,
 add a second administrator instead.`,
-		Flags: command.Flags{command.Bool(&opts.off, "off", "remove the backup, and do not create new ones")},
-		Light: true, // a fetch before --off would store a backup
-		Run:   factory.Run(opts.run),
+		Flags:          command.Flags{command.Bool(&opts.off, "off", "remove the backup, and do not create new ones")},
+		SkipsSlowSetup: true, // a fetch before --off would store a backup
+		Run:            factory.Run(opts.run),
 	})
 }
 

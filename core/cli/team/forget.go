@@ -26,10 +26,10 @@ type forgetOptions struct {
 
 func forgetCommand() *command.Command {
 	opts := new(forgetOptions)
-	return command.WithDone(&command.Command{
+	return command.WithJSONResult(&command.Command{
 		Name:       "forget",
-		Standalone: true,
-		Args:       "[DIR]",
+		SkipsSetup: true,
+		ArgsUsage:  "[DIR]",
 		Summary:    "stop using a team on this workstation",
 		Help: `fleet removes the links, pins and encryption keys that came from the team, and forgets which
 member list it accepted. The team's directory and the machines are not changed. To use the team
@@ -40,7 +40,7 @@ If you plan to create a new team for the same machines, add --keep-machines. Thi
 then keeps their links, encryption keys and labels, and the depot, and fleet team init imports
 them. You must confirm SSH host keys again. After a key is stolen, use --since to drop
 everything that this workstation received after that time.`,
-		Max: 1,
+		MaxArgs: 1,
 		Flags: command.Flags{
 			command.Bool(&opts.keepMachines, "keep-machines", "keep the team's machines and depot for a new team"),
 			command.Bool(&opts.discard, "discard", "also discard changes that have not been uploaded to the depot"),

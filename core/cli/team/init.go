@@ -23,19 +23,19 @@ func initCommand() *command.Command {
 	opts := new(initOptions)
 	return &command.Command{
 		Name:       "init",
-		Standalone: true,
-		Args:       "DIR",
+		SkipsSetup: true,
+		ArgsUsage:  "DIR",
 		Summary:    "create a team, with you as its administrator",
 		Help: `fleet writes your plane, your depot and the machines that this workstation knows to DIR, and
 uses DIR from then on. The built-in depot shares the directory with your colleagues. If you use
 a bucket or have no depot, share it through git. Add colleagues with fleet team add.`,
-		Min:        1,
-		Max:        1,
+		MinArgs:    1,
+		MaxArgs:    1,
 		Positional: []*string{&opts.dir},
 		Flags: command.JSONFlags(false).With(
 			gitFlag(&opts.git),
 			command.Bool(&opts.noKeyBackup, "no-key-backup", "do not back up the team's key (see fleet team backup)"),
-			keyring.Flag(&opts.signKey),
+			keyring.SignKeyFlag(&opts.signKey),
 		),
 		Run: factory.Run(opts.run),
 	}

@@ -98,7 +98,7 @@ func (f *invitationFile) explain(c *command.Call) {
 // storeOrGoOn uploads pending team changes before later steps rely on them. It ignores a depot that is unreachable or
 // refuses them, but fails if the member list has forked.
 func storeOrGoOn(ctx context.Context, c *factory.Call, p *localstate.Plane) error {
-	if err := c.Factory.Store(ctx, p); fault.CodeOf(err) != factory.CodeUnstored {
+	if err := c.Factory.UploadTeam(ctx, p); fault.CodeOf(err) != factory.CodeUnstored {
 		return err
 	}
 	return nil

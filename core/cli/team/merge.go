@@ -31,7 +31,7 @@ from machines that it can reach over SSH.
 After a merge, fleet runs fleet team sync on all machines and exits with its exit code.`,
 		Flags: command.JSONFlags(true).With(
 			command.Bool(&opts.Yes, "yes", "do not prompt for confirmation"),
-			keyring.Flag(&opts.OrOrder.SignKey),
+			keyring.SignKeyFlag(&opts.OrOrder.SignKey),
 		),
 		Run: factory.Run(installenv.With(b, func(ctx context.Context, e *installenv.Env, c *factory.Call) error { return runMerge(ctx, e, c, opts) })),
 	}
@@ -55,7 +55,7 @@ func runMerge(ctx context.Context, e *installenv.Env, c *factory.Call, opts *syn
 					remedy.Fix("to keep this workstation's side, run", "team", "merge", "--yes"),
 				)
 		}
-		return c.Agree(ctx, opts.Yes, "Merge both sides into this member list (yes/no)? ")
+		return c.RequireConsent(ctx, opts.Yes, "Merge both sides into this member list (yes/no)? ")
 	}
 
 	merged, err := team.Merge(ctx, factory.TeamSession(c, p, opts.OrOrder.SignKey), agree)

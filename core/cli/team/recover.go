@@ -26,9 +26,9 @@ type recoverOptions struct {
 func recoverCommand() *command.Command {
 	opts := new(recoverOptions)
 	return &command.Command{
-		Name:    "recover",
-		Args:    "[URL]",
-		Summary: "recover your team on a new workstation, as its only administrator",
+		Name:      "recover",
+		ArgsUsage: "[URL]",
+		Summary:   "recover your team on a new workstation, as its only administrator",
 		Help: `fleet downloads the backup made by fleet team backup from the depot at URL, and decrypts it with
 your private key file. It then fetches the team, logs you in, and adds this workstation. Without
 URL, it uses the depot set by fleet depot use. On the server, journalctl -u depotd shows the URL
@@ -39,21 +39,21 @@ passphrase, because an ssh-agent cannot decrypt. If recovery is interrupted, run
 command again.
 
 If the team has another administrator, ask them for an invitation instead.`,
-		Max:        1,
+		MaxArgs:    1,
 		Positional: []*string{&opts.url},
 		Flags: command.JSONFlags(false).With(
 			command.String(&opts.pin, "pin", "", "the `PIN` of the depot"),
 			command.String(&opts.keyFile, "key", "", "your private key `FILE` (default: as for fleet login)"),
 			command.String(&opts.id, "id", "", "the team's `ID`, if you have several teams in the depot"),
 		),
-		Standalone: true,
+		SkipsSetup: true,
 		Run:        factory.Run(opts.run),
 	}
 }
 
 func (opts *recoverOptions) run(ctx context.Context, c *factory.Call) error {
 	f := c.Factory
-	f.AwaitPlane()
+	f.MarkPlaneUnknown()
 	recovery, v, err := opts.fetch(ctx, c)
 	if err != nil {
 		return err
@@ -65,10 +65,10 @@ func (opts *recoverOptions) run(ctx context.Context, c *factory.Call) error {
 		return err
 	}
 
-	err = f.ChooseTeam(p, v, func(choice *localstate.TeamChoice) {
+	err = f.UpdateTeamChoice(p, v, func(choice *localstate.TeamChoice) {
 		choice.Dir = v.Dir
 		if opts.keyFile != "" {
-			choice.SSHArgs = sshconfig.Flags{Identities: []string{opts.keyFile}}.Absolute().Args()
+			choice.SSHArgs = sshconfig.Flags{Identities: []string{opts.keyFile}}.WithAbsolutePaths().Args()
 		}
 	})
 	if err != nil {
@@ -95,7 +95,7 @@ func (opts *recoverOptions) fetch(ctx context.Context, c *factory.Call) (*team.R
 
 	known, _ := f.Dirs.OpenPlane("") // it only helps to choose among several keys
 	known = cmp.Or(known, new(localstate.Plane))
-	signer, done, err := keyring.Login(c.Call, "--key", opts.keyFile, known)
+	signer, done, err := keyring.OpenLoginKey(c.Call, "--key", opts.keyFile, known)
 	if err != nil {
 		return nil, nil, err
 	}
@@ -119,7 +119,7 @@ func (opts *recoverOptions) fetch(ctx context.Context, c *factory.Call) (*team.R
 }
 
 func (opts *recoverOptions) depot(f *factory.Factory) (at depot.Location, err error) {
-	findPin := remedy.Look("on the server, journalctl -u depotd shows the depot's URL and pin")
+	findPin := remedy.Inspect("on the server, journalctl -u depotd shows the depot's URL and pin")
 	if opts.url == "" {
 		chosen, err := f.DepotLocation()
 		if err != nil {

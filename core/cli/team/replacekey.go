@@ -30,9 +30,9 @@ type replaceKeyOptions struct {
 func replaceKeyCommand(b installenv.Build) *command.Command {
 	opts := new(replaceKeyOptions)
 	return &command.Command{
-		Name:    "replace-key",
-		Args:    "FILE",
-		Summary: "replace an SSH key everywhere (administrators only)",
+		Name:      "replace-key",
+		ArgsUsage: "FILE",
+		Summary:   "replace an SSH key everywhere (administrators only)",
 		Help: `FILE is your new key. fleet adds it to the team, logs in with it, re-signs your good release
 versions, and removes the old key from the plane, the depot and all machines. If the command is
 interrupted, run it again. For a stolen key, use fleet team rm --distrust instead.
@@ -44,8 +44,8 @@ author of its good versions.
 fleet changes nothing while a version signed with the old key is rolling out. It lists the old
 key's other waiting orders, then cancels them. Sessions that the old key started over a relayed
 connection end too. The exit codes are the same as for fleet team rm.`,
-		Min:        1,
-		Max:        1,
+		MinArgs:    1,
+		MaxArgs:    1,
 		Positional: []*string{&opts.file},
 		Flags: command.Flags{
 			command.String(&opts.invite, "invite", "", "write an invitation for the new key to the new private `FILE`"),
@@ -81,11 +81,11 @@ func (opts *replaceKeyOptions) run(ctx context.Context, b installenv.Build, c *f
 	if settings := r.plane.Team().Settings; settings != nil && settings.AuthorizedKeys {
 		c.Notef("fleet also removes the old key from authorized_keys. Make sure that ssh offers the new key, with ssh-add or IdentityFile.")
 	}
-	if err := c.Agree(ctx, opts.yes, "Continue (yes/no)? "); err != nil {
+	if err := c.RequireConsent(ctx, opts.yes, "Continue (yes/no)? "); err != nil {
 		return err
 	}
 
-	return unfinished(opts.replace(ctx, r), c.Again())
+	return unfinished(opts.replace(ctx, r), c.RerunCommand())
 }
 
 // plan finds the two keys, and checks the command line against the team's list.
@@ -120,7 +120,7 @@ func (opts *replaceKeyOptions) plan(c *factory.Call) (*keyReplacement, error) {
 	byAdmin := remedy.Fix("with the new public key", "team", "replace-key", "FILE", "--old", r.Old, "--invite", team.NewInviteFile(r.Member)).WithPlaceholder()
 	if own, _ := teamlist.FindKey(v.List.Keys(), p.Login().Key()); !own.Admin {
 		return nil, fault.New(fault.Refused, "not_an_admin", "only an administrator can remove a key from the member list").
-			WithSteps(byAdmin.By("an administrator"))
+			WithSteps(byAdmin.PerformedBy("an administrator"))
 	}
 	if opts.invite == "" && r.Member != v.SignerName(p.Login().Key()) {
 		return nil, fault.Usagef("cannot replace the key: its owner %s needs an invitation", r.Member).WithSteps(byAdmin)
@@ -136,7 +136,7 @@ func (opts *replaceKeyOptions) newKey(c *command.Call) (wire.Signer, error) {
 		return readOneKey(c, opts.file)
 	}
 
-	key, done, err := keyring.Login(c, "FILE", opts.file, nil)
+	key, done, err := keyring.OpenLoginKey(c, "FILE", opts.file, nil)
 	if err != nil {
 		return wire.Signer{}, fault.Of(err).AddSteps(remedy.Fix("specify the private key; for another workstation's public key, add --invite FILE"))
 	}

@@ -67,7 +67,7 @@ func (r *keyReplacement) check(ctx context.Context) error {
 		case v.Good:
 		case len(v.Waiting) > 0, slices.ContainsFunc(work.running, runsIt):
 			return fault.New(fault.NotYet, wire.CodeConflict, "%s is still rolling out, and removing the old key would stop it", v.Version).
-				WithSteps(remedy.Look("wait until it is good, or cancel it; to see what it is waiting for", "release", "ls", v.Version.Name))
+				WithSteps(remedy.Inspect("wait until it is good, or cancel it; to see what it is waiting for", "release", "ls", v.Version.Name))
 		default:
 			r.call.Notef("fleet: warning: %s is not a good version, so it becomes invalid with the old key", v.Version)
 		}
@@ -79,7 +79,7 @@ func (r *keyReplacement) check(ctx context.Context) error {
 	}
 
 	if len(lost) > 0 {
-		r.call.Notef("fleet: warning: these waiting orders will be cancelled with the old key: %s", phrase.Names(lost))
+		r.call.Notef("fleet: warning: these waiting orders will be cancelled with the old key: %s", phrase.JoinNames(lost))
 	}
 
 	return r.warnOfRelayedSessions()
@@ -112,7 +112,7 @@ func (r *keyReplacement) warnOfRelayedSessions() error {
 	if len(unlinked) > 0 {
 		slices.Sort(unlinked)
 		r.call.Notef("fleet: warning: sessions that the old key started on machines without a link will be terminated: %s; "+
-			"to see them: fleet sessions --all --running --or-depot", phrase.Names(unlinked))
+			"to see them: fleet sessions --all --running --or-depot", phrase.JoinNames(unlinked))
 	}
 	return nil
 }
@@ -141,7 +141,7 @@ func (r *keyReplacement) addNewKey(ctx context.Context) error {
 	if err := r.AddNewKey(ctx, r.session()); err != nil {
 		return err
 	}
-	if err := f.Store(ctx, r.plane); err != nil {
+	if err := f.UploadTeam(ctx, r.plane); err != nil {
 		return err
 	}
 	if _, err := team.GiveAccess(ctx, r.session(), client, r.Member); err != nil {
@@ -158,7 +158,7 @@ func (r *keyReplacement) sync(ctx context.Context, opts *syncOptions) error {
 	quiet := *r.call.Call
 	quiet.JSON = false
 	if !strings.HasPrefix(r.plane.Login().PublicKey(), "sk-") {
-		quiet.Stderr = r.call.Stderr.Through(&output)
+		quiet.Stderr = r.call.Stderr.WithWriter(&output)
 	}
 
 	quiet.Stdout = quiet.Stderr
@@ -224,7 +224,7 @@ func (r *keyReplacement) switchLogin(ctx context.Context, key string) (err error
 	}
 
 	addKey := func(choice *localstate.TeamChoice) { choice.SSHArgs = localstate.WithIdentity(choice.SSHArgs, file) }
-	if err := f.ChooseTeam(r.plane, r.plane.Team(), addKey); err != nil {
+	if err := f.UpdateTeamChoice(r.plane, r.plane.Team(), addKey); err != nil {
 		return err
 	}
 
@@ -309,5 +309,5 @@ func (r *keyReplacement) removeFromList(ctx context.Context, removal team.Remova
 	if err := team.AddComputer(ctx, r.session()); err != nil {
 		return err
 	}
-	return r.call.Factory.Store(ctx, r.plane)
+	return r.call.Factory.UploadTeam(ctx, r.plane)
 }

@@ -127,7 +127,7 @@ func (w leftWork) note(c *command.Call, name string) {
 	}
 
 	if len(cancelled) > 0 {
-		c.Notef("cancelled the waiting orders created by %s: %s", name, phrase.Names(cancelled))
+		c.Notef("cancelled the waiting orders created by %s: %s", name, phrase.JoinNames(cancelled))
 	}
 
 	for _, o := range w.running {

@@ -35,7 +35,7 @@ workstations.`,
 			command.Bool(&opts.all, "all", "also write data that only this workstation has, and files missing from the directory"),
 			command.Bool(&opts.discard, "discard", "keep the changes on this workstation without saving them"),
 			command.Bool(&opts.yes, "yes", "sign removals made by a key that has left the team, without prompting"),
-			keyring.Flag(&opts.signKey),
+			keyring.SignKeyFlag(&opts.signKey),
 		),
 		Run: factory.Run(opts.run),
 	}
@@ -112,7 +112,7 @@ func learnAdmitted(ctx context.Context, c *factory.Call, p *localstate.Plane) {
 		return
 	}
 
-	_, client, err := c.Factory.ConnectUnasked()
+	_, client, err := c.Factory.ConnectWithoutPrompt()
 	if err != nil {
 		c.Notef("fleet: cannot get the encryption keys of admitted machines: %s", fault.Of(err).Msg)
 		return

@@ -79,7 +79,7 @@ func describeTeam(c *factory.Call, p *localstate.Plane) (teamDoc, error) {
 	}
 
 	for _, m := range machines {
-		if m.Labels[naming.UnconfirmedLabel] == naming.OwnName {
+		if m.Labels[naming.UnconfirmedLabel] == naming.SelfChosenName {
 			doc.OwnNames = append(doc.OwnNames, m.Label())
 		}
 	}
@@ -106,7 +106,7 @@ func printTeam(c *factory.Call, p *localstate.Plane, next string) error {
 	}
 
 	doc, err := describeTeam(c, p)
-	return c.Show(doc, err, func() error {
+	return c.PrintResult(doc, err, func() error {
 		c.Stdout.Printf("%s\n", doc.summary())
 		doc.noteUnconfirmed(c.Call)
 		for line := range strings.Lines(next) {
@@ -123,7 +123,7 @@ func (doc teamDoc) summary() string {
 
 func (doc teamDoc) noteUnconfirmed(c *command.Call) {
 	if len(doc.Unconfirmed) > 0 {
-		c.Notef("the links for %s run a program; to review and confirm it, run: fleet team allow", phrase.Names(doc.Unconfirmed))
+		c.Notef("the links for %s run a program; to review and confirm it, run: fleet team allow", phrase.JoinNames(doc.Unconfirmed))
 	}
 }
 
@@ -144,7 +144,7 @@ func runStatus(ctx context.Context, c *factory.Call) error {
 
 	var planeErr error
 	doc.StaleAccess, planeErr = findStaleAccess(ctx, c, p)
-	if err := c.Show(doc, nil, func() error { return doc.print(c, p) }); err != nil {
+	if err := c.PrintResult(doc, nil, func() error { return doc.print(c, p) }); err != nil {
 		return err
 	}
 

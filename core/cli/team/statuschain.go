@@ -54,7 +54,7 @@ func printChain(c *factory.Call, v *teamdir.View, isLimited bool) {
 	}
 
 	if len(waiting) > 0 {
-		c.Stdout.Printf("workstations of %s do not have the team's key; run: fleet team save\n", phrase.Names(waiting))
+		c.Stdout.Printf("workstations of %s do not have the team's key; run: fleet team save\n", phrase.JoinNames(waiting))
 	}
 }
 

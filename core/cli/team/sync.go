@@ -19,10 +19,10 @@ func syncCommand(b installenv.Build) *command.Command {
 	opts := new(syncOptions)
 	var keep []string
 	return &command.Command{
-		Name:    "sync",
-		Args:    "[MACHINE…|SELECTOR]",
-		Summary: "sync the machines' signers with the member list",
-		Resumes: true,
+		Name:        "sync",
+		ArgsUsage:   "[MACHINE…|SELECTOR]",
+		Summary:     "sync the machines' signers with the member list",
+		IsResumable: true,
 		Help: `Each machine gets the members' keys and loses the keys that the team has removed. Other signers
 are kept, unless you pass --exact. A machine refuses a member list that is older than its
 current one, and never removes its last signer with full access. Without a selector, fleet syncs
@@ -48,14 +48,14 @@ all machines, the team remembers the flag, so new machines get the block too.
 
 If the plane does not respond, fleet still updates the machines that it can reach over SSH, and
 then fails.`,
-		Max: -1,
+		MaxArgs: -1,
 		Flags: slices.Concat(command.JSONFlags(true), command.Flags{
 			command.Bool(&opts.Exact, "exact", "also remove the signers that are not in the team"),
 			command.Bool(&opts.TakeOver, "take-over", "replace another team, or another side of a fork, on the machines"),
 			command.Strings(&keep, "keep", "as an administrator, stop reporting the key with this `FINGERPRINT`"),
 			authorizedKeysFlag(opts),
 			command.Bool(&opts.Yes, "yes", "do not prompt for confirmation"),
-			keyring.Flag(&opts.OrOrder.SignKey),
+			keyring.SignKeyFlag(&opts.OrOrder.SignKey),
 		}, syncSpec.Flags()),
 		Run: factory.Run(installenv.With(b, func(ctx context.Context, e *installenv.Env, c *factory.Call) error {
 			return runSync(ctx, e, c, opts, keep)

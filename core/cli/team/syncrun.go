@@ -68,12 +68,12 @@ func (opts *syncOptions) noteGiven(m lookup.Machine) {
 }
 
 // syncSpec says how fleet team sync selects machines.
-var syncSpec = fanout.Spec{Does: "give it the team's list", AllByDefault: true}
+var syncSpec = fanout.Spec{Verb: "give it the team's list", AllByDefault: true}
 
 // RunOnAll is the last step of a command that the user has already agreed to.
 func (opts *syncOptions) RunOnAll(ctx context.Context, e *installenv.Env, p *localstate.Plane) error {
 	opts.agreed = true
-	return opts.Run(ctx, e, p, syncSpec.List())
+	return opts.Run(ctx, e, p, syncSpec.ListSelection())
 }
 
 // Run gives the team's list to the depot and to the selected machines.
@@ -160,12 +160,12 @@ func (s *syncRun) withoutPlane(ctx context.Context) {
 	selection := s.selection
 	var machines []lookup.Machine
 	links, err := s.plane.Links().All()
-	if selection.All() {
+	if selection.SelectsAll() {
 		for _, l := range links {
 			machines = append(machines, lookup.Machine{ID: l.Machine, Name: l.Name, Link: &l})
 		}
 	} else {
-		machines, err = selection.Machines(ctx, s.call, fanout.Linked)
+		machines, err = selection.Machines(ctx, s.call, fanout.FindLinked)
 	}
 	if err != nil || s.Confirm(ctx, machines) != nil {
 		return
@@ -228,7 +228,7 @@ func (s *syncRun) needsBareList(ctx context.Context, client *depot.BuiltIn) (boo
 	case state.List == string(s.InForce.Head.Digest):
 		return false, nil
 	case team.IsUnstoredList(s.call.Factory.Dirs, s.InForce.Head): // the command ends by saying what still waits
-		return err == nil && fault.CodeOf(s.call.Factory.StoreAgain(ctx, s.plane)) == factory.CodeUnstored, nil
+		return err == nil && fault.CodeOf(s.call.Factory.RetryUploadTeam(ctx, s.plane)) == factory.CodeUnstored, nil
 	case s.leavesOutAddition(): // the depot has already stored the list that the machines get
 		return false, nil
 	case err != nil:
@@ -236,7 +236,7 @@ func (s *syncRun) needsBareList(ctx context.Context, client *depot.BuiltIn) (boo
 	}
 
 	return false, fault.New(fault.Refused, "team_list_older", "it has a different member list, and this workstation has no list to replace it with").
-		WithSteps(remedy.Look("for details", "team", "status"))
+		WithSteps(remedy.Inspect("for details", "team", "status"))
 }
 
 // syncRun is one run of fleet team sync. It implements agentmaint.Change and all its optional interfaces. It sends the
@@ -273,7 +273,7 @@ func (s *syncRun) Plan(ctx context.Context, agents map[string]wire.MachineAgent)
 func (s *syncRun) BeforeMachines(ctx context.Context) error {
 	s.begun = true
 	s.depotErr = s.sendToDepot(ctx)
-	if s.selection.All() && s.List.AuthorizedKeys != s.hadLogins {
+	if s.selection.SelectsAll() && s.List.AuthorizedKeys != s.hadLogins {
 		return s.plane.Changes().Note(localstate.TeamChange{Kind: localstate.ChangeLogins, On: s.List.AuthorizedKeys})
 	}
 	return nil
@@ -294,7 +294,7 @@ func (s *syncRun) Confirm(ctx context.Context, machines []lookup.Machine) error 
 
 	c.Notef("member list %d, compared with the machines' last reports:", s.List.Number)
 	for _, difference := range slices.Sorted(maps.Keys(byDifference)) {
-		c.Notef("  %s: %s", phrase.Names(byDifference[difference]), difference)
+		c.Notef("  %s: %s", phrase.JoinNames(byDifference[difference]), difference)
 	}
 
 	if s.opts.Yes || !c.Interactive() {
@@ -326,7 +326,7 @@ func (s *syncRun) forMachine(m lookup.Machine) *syncRun {
 	return &one
 }
 
-func (s *syncRun) OverSSH(ctx context.Context, o *fanout.One) (fanout.Outcome, error) {
+func (s *syncRun) OverSSH(ctx context.Context, o *fanout.MachineCall) (fanout.Outcome, error) {
 	outcome, err := s.forMachine(o.Machine).overLink(ctx, *o.Link)
 	if err == nil {
 		s.opts.noteGiven(o.Machine)

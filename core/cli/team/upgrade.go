@@ -28,7 +28,7 @@ fleet then runs fleet team sync on all machines and exits with its exit code.`,
 		Flags: command.JSONFlags(true).With(
 			command.Bool(&opts.Yes, "yes", "do not prompt for confirmation"),
 			gitFlag(&git),
-			keyring.Flag(&opts.OrOrder.SignKey),
+			keyring.SignKeyFlag(&opts.OrOrder.SignKey),
 		),
 		Run: factory.Run(installenv.With(b, func(ctx context.Context, e *installenv.Env, c *factory.Call) error {
 			return runUpgrade(ctx, e, c, opts, git)
@@ -43,7 +43,7 @@ func runUpgrade(ctx context.Context, e *installenv.Env, c *factory.Call, opts *s
 	}
 
 	agree := func() error {
-		return c.Agree(ctx, opts.Yes, "Migrate these, and require every colleague to update fleet (yes/no)? ")
+		return c.RequireConsent(ctx, opts.Yes, "Migrate these, and require every colleague to update fleet (yes/no)? ")
 	}
 	session := factory.TeamSession(c, p, opts.OrOrder.SignKey)
 	session.PrefersGit = git

@@ -22,15 +22,15 @@ type removeOptions struct {
 func removeCommand(b installenv.Build) *command.Command {
 	opts := new(removeOptions)
 	return &command.Command{
-		Name:    "rm",
-		Args:    "HOST",
-		Summary: "remove a host's pinned key",
+		Name:      "rm",
+		ArgsUsage: "HOST",
+		Summary:   "remove a host's pinned key",
 		Help: `HOST is an SSH destination, or a host as fleet trust ls shows it.
 
 If your team pinned the same key, fleet removes the team's pin too. If the team pinned a
 different key, fleet removes only yours, and the team's pin applies from then on.`,
-		Min:        1,
-		Max:        1,
+		MinArgs:    1,
+		MaxArgs:    1,
 		Positional: []*string{&opts.host},
 		// Older versions accepted and ignored the hidden flags, so they must not become errors.
 		Flags: slices.Concat(command.JSONFlags(false), opts.destination.SSHFlags(), opts.destination.ConfirmFlags().Hidden()),
@@ -44,7 +44,7 @@ func (opts *removeOptions) run(ctx context.Context, e *installenv.Env, c *factor
 		return err
 	}
 
-	name, chain, _ := strings.Cut(opts.host, hostkey.Via)
+	name, chain, _ := strings.Cut(opts.host, hostkey.ChainSeparator)
 	err := removePin(ctx, e, hostkey.Server{Name: name, Chain: chain})
 	if err == nil || fault.Of(err).Exit != fault.NotFound || chain != "" {
 		return err

@@ -24,9 +24,9 @@ type trustOptions struct {
 func Command(b installenv.Build) *command.Command {
 	opts := new(trustOptions)
 	return &command.Command{
-		Name:    "trust",
-		Args:    "HOST",
-		Summary: "pin the host key of an SSH server",
+		Name:      "trust",
+		ArgsUsage: "HOST",
+		Summary:   "pin the host key of an SSH server",
 		Help: `fleet connects, shows the host key, and pins it when you confirm it: at the prompt,
 with --fingerprint, or with --trust. The new pin replaces the old one. fleet does not
 log in to HOST.
@@ -47,12 +47,12 @@ After you change a jump host, fleet trust --all --trust unchanged pins the key o
 behind it, provided that the same key was already pinned for that host.
 
 In a team, the new pin also replaces the team's pin for this host.`,
-		Max:        1,
+		MaxArgs:    1,
 		Positional: []*string{&opts.host},
 		Flags: command.JSONFlags(false).With(opts.destination.Flags()...).With(
 			command.Bool(&opts.all, "all", "instead of HOST, confirm the host keys of all your unpinned links")),
-		Verbs: []*command.Command{listCommand(b), removeCommand(b)},
-		Run:   factory.Run(installenv.With(b, opts.run)),
+		OptionalSub: []*command.Command{listCommand(b), removeCommand(b)},
+		Run:         factory.Run(installenv.With(b, opts.run)),
 	}
 }
 
@@ -103,7 +103,7 @@ func hostKeyIDOf(ctx context.Context, e *installenv.Env, h factory.HostArgument)
 func trustHost(ctx context.Context, e *installenv.Env, h factory.HostArgument, by ssh.Confirmation) error {
 	connector := e.Connector()
 	if e.Call.Interactive() && !e.Call.WantsJSON() {
-		connector.Ask = installenv.AskHostKey(e.Call.Call)
+		connector.AskHostKey = installenv.AskHostKey(e.Call.Call)
 	}
 
 	// Ignore any existing pin for the target, because the user is about to confirm its current key. Jump hosts
@@ -118,19 +118,19 @@ func trustHost(ctx context.Context, e *installenv.Env, h factory.HostArgument, b
 		return err
 	}
 
-	by.Replace = true
-	connector.JumpKey = func(m hostkey.SeenKey, how string, err error) {
+	by.ReplacePin = true
+	connector.OnJumpKey = func(m hostkey.SeenKey, how string, err error) {
 		if err == nil && how != "" && !e.Call.WantsJSON() {
 			e.Call.Stdout.Printf("pinned: %s %s\n", m.HostKeyID, hostkey.Describe(m.Key))
 		}
 	}
 
-	peer, err := connector.HostKey(ctx, h.Destination, h.Flags, by)
+	peer, err := connector.FetchHostKey(ctx, h.Destination, h.Flags, by)
 	if err != nil {
 		return err
 	}
 
-	if ok, err := hostkey.Check(hostKeyID, old, peer.Key); ok && err == nil {
+	if ok, err := hostkey.CheckPinned(hostKeyID, old, peer.HostKey); ok && err == nil {
 		return trusted(e, peer, "already pinned")
 	}
 
@@ -140,16 +140,16 @@ func trustHost(ctx context.Context, e *installenv.Env, h factory.HostArgument, b
 		return err
 	}
 
-	if _, differs := hostkey.Check(hostKeyID, pins, peer.Key); differs != nil {
-		seen.Replaces = pins
+	if _, differs := hostkey.CheckPinned(hostKeyID, pins, peer.HostKey); differs != nil {
+		seen.ReplacedPins = pins
 	}
 
-	how, err := connector.Decide(ctx, seen, by)
+	how, err := connector.DecideHostKey(ctx, seen, by)
 	if err != nil {
 		return err
 	}
 
-	if err := peer.Confirm(ctx, how); err != nil {
+	if err := peer.ConfirmHostKey(ctx, how); err != nil {
 		return err
 	}
 
@@ -157,7 +157,7 @@ func trustHost(ctx context.Context, e *installenv.Env, h factory.HostArgument, b
 }
 
 func trusted(e *installenv.Env, peer *ssh.Peer, what string) error {
-	if err := e.Call.Factory.NoteForTeam(pinChange(peer.HostKeyID)); err != nil {
+	if err := e.Call.Factory.QueueTeamChange(pinChange(peer.HostKeyID)); err != nil {
 		return err
 	}
 
@@ -166,10 +166,10 @@ func trusted(e *installenv.Env, peer *ssh.Peer, what string) error {
 		if err != nil {
 			return err
 		}
-		return e.Call.Print(trustDoc{wire.SchemaTrust, []hostkey.Entry{{Name: peer.HostKeyID.Name, Chain: peer.HostKeyID.Chain, Keys: pins}}})
+		return e.Call.PrintJSON(trustDoc{wire.SchemaTrust, []hostkey.Entry{{Name: peer.HostKeyID.Name, Chain: peer.HostKeyID.Chain, Keys: pins}}})
 	}
 
-	e.Call.Stdout.Printf("%s: %s %s\n", what, peer.HostKeyID, hostkey.Describe(peer.Key))
+	e.Call.Stdout.Printf("%s: %s %s\n", what, peer.HostKeyID, hostkey.Describe(peer.HostKey))
 	return nil
 }
 

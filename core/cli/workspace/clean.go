@@ -18,12 +18,12 @@ type cleanOptions struct {
 func cleanCommand(via reach.Reach) *command.Command {
 	var opts cleanOptions
 	return &command.Command{
-		Name:    "clean",
-		Args:    "MACHINE NAME",
-		Summary: "run the cleanup script, but keep the workspace and its files",
+		Name:      "clean",
+		ArgsUsage: "MACHINE NAME",
+		Summary:   "run the cleanup script, but keep the workspace and its files",
 		Help: "The script does not run while a session is running in the workspace. If the script fails, so does this command. The " +
 			"workspace stays usable, and fleet workspace rm runs the script again.",
-		Min: 2, Max: 2,
+		MinArgs: 2, MaxArgs: 2,
 		Positional: []*string{&opts.machine, &opts.name},
 		Flags:      command.JSONFlags(false).With(scriptVariablesFlag(&opts.variables), opts.sshAgent.Flag(sshAgentUsage)),
 		Run:        factory.Run(func(ctx context.Context, c *factory.Call) error { return runClean(ctx, c, via, opts) }),
@@ -40,7 +40,7 @@ func runClean(ctx context.Context, c *factory.Call, via reach.Reach, opts cleanO
 		return err
 	}
 
-	agent, err := via.Agent(ctx, c, opts.machine)
+	agent, err := via.OpenAgent(ctx, c, opts.machine)
 	if err != nil {
 		return err
 	}
@@ -57,5 +57,5 @@ func runClean(ctx context.Context, c *factory.Call, via reach.Reach, opts cleanO
 		c.Notef("fleet: workspace %s has no cleanup script", opts.name)
 	}
 
-	return c.Show(agent.One.About(kept), explainBusy(ctx, agent, opts.name, err), nil)
+	return c.PrintResult(agent.MachineCall.About(kept), explainBusy(ctx, agent, opts.name, err), nil)
 }

@@ -47,9 +47,9 @@ func (p pathFlag) empty() bool { return p.set && p.path == "" }
 func createCommand(via reach.Reach) *command.Command {
 	var opts createOptions
 	return &command.Command{
-		Name:    "create",
-		Args:    "MACHINE NAME",
-		Summary: "create a workspace and its checkouts",
+		Name:      "create",
+		ArgsUsage: "MACHINE NAME",
+		Summary:   "create a workspace and its checkouts",
 		Help: `The first repository is checked out in the workspace directory itself. Each additional
 repository gets a subdirectory named after it, or NAME-BRANCH if the same repository is given
 more than once. Submodules are cloned too.
@@ -64,7 +64,7 @@ The prepare script runs before each command, so it must be safe to repeat. The c
 runs when the workspace is removed. Both run in the workspace, with the variables
 FLEET_WORKSPACE, FLEET_WORKSPACE_PATH, FLEET_REPO and FLEET_BRANCH. A #! line chooses a script's
 interpreter. git and any tools that the scripts use must be installed on the machine.`,
-		Min: 2, Max: 2,
+		MinArgs: 2, MaxArgs: 2,
 		Positional: []*string{&opts.machine, &opts.name},
 		Flags: command.JSONFlags(false).With(
 			command.Strings(&opts.repos, "repo", "check out `URL[#BRANCH]`; may be given more than once"),
@@ -120,7 +120,7 @@ func runCreate(ctx context.Context, c *factory.Call, via reach.Reach, opts creat
 		return err
 	}
 
-	agent, err := via.Agent(ctx, c, opts.machine)
+	agent, err := via.OpenAgent(ctx, c, opts.machine)
 	if err != nil {
 		return err
 	}
@@ -143,15 +143,15 @@ func runCreate(ctx context.Context, c *factory.Call, via reach.Reach, opts creat
 	}
 
 	for i, note := range workspace.Notes {
-		workspace.Notes[i] = fault.ForMachine(note, agent.Machine)
+		workspace.Notes[i] = fault.FillMachineName(note, agent.Machine)
 	}
 
 	if c.WantsJSON() {
-		return c.Print(agent.One.About(workspace))
+		return c.PrintJSON(agent.MachineCall.About(workspace))
 	}
 
 	for _, note := range workspace.Notes {
-		c.Notef("%s: %s", agent.One.Label(), command.Paragraph{Text: note, Indent: "  "})
+		c.Notef("%s: %s", agent.MachineCall.Label(), command.Paragraph{Text: note, Indent: "  "})
 	}
 
 	_, err = c.Stdout.Println(workspace.Path)
@@ -171,7 +171,7 @@ func checkAgentKnows(ctx context.Context, agent *reach.Agent, req *wire.Workspac
 	case !isOld:
 		return err
 	case req.Base != "":
-		return tooold.Agent(agent.One.Label(), "for --base")
+		return tooold.Agent(agent.MachineCall.Label(), "for --base")
 	}
 
 	warnOfOldAgent(agent, "to check out tags, commits and submodules, and to read the #! line of a script")
@@ -245,7 +245,7 @@ func readScript(c *command.Call, flag, name string) (string, error) {
 	}
 
 	for i, line := range strings.Split(text, "\n") {
-		if textfile.Check(line) != nil && !strings.HasPrefix(strings.TrimSpace(line), "#") {
+		if textfile.CheckEncoding(line) != nil && !strings.HasPrefix(strings.TrimSpace(line), "#") {
 			c.Notef("line %d of the %s script %s", i+1, flag, notUTF8)
 			break
 		}

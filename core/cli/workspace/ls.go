@@ -16,22 +16,22 @@ import (
 	"fleet.example/fleet/core/text/printable"
 )
 
-var workspaceLsSpec = fanout.Spec{Does: "list its workspaces", ReadsOnly: true, Linked: true}
+var workspaceLsSpec = fanout.Spec{Verb: "list its workspaces", ReadOnly: true, NeedsLink: true}
 
 func lsCommand(via reach.Reach) *command.Command {
 	return &command.Command{
-		Name:    "ls",
-		Args:    "MACHINE…|SELECTOR",
-		Summary: "list workspaces with their size and last use",
+		Name:      "ls",
+		ArgsUsage: "MACHINE…|SELECTOR",
+		Summary:   "list workspaces with their size and last use",
 		Help: `SIZE is the workspace's disk usage, excluding bound directories. USED is the time since a
 command last started there or a file last changed. A machine spends at most ten seconds
 measuring; a > before the size means that it did not count all files.
 
 With several machines, --json prints one result per machine, with its workspaces in the document
 field. --jsonl prints each machine's workspaces, one per line, followed by its result.`,
-		Max:   -1,
-		Flags: command.ListFlags().With(workspaceLsSpec.Flags()...),
-		Run:   factory.Run(func(ctx context.Context, c *factory.Call) error { return runLs(ctx, c, via) }),
+		MaxArgs: -1,
+		Flags:   command.ListFlags().With(workspaceLsSpec.Flags()...),
+		Run:     factory.Run(func(ctx context.Context, c *factory.Call) error { return runLs(ctx, c, via) }),
 	}
 }
 
@@ -46,15 +46,15 @@ func runLs(ctx context.Context, c *factory.Call, via reach.Reach) error {
 		return err
 	}
 
-	list := func(ctx context.Context, one *fanout.One) (fanout.Outcome, error) {
+	list := func(ctx context.Context, one *fanout.MachineCall) (fanout.Outcome, error) {
 		return listWorkspaces(ctx, one, via)
 	}
-	table := func(done []fanout.Done) error { return printWorkspaces(c.Call, done, true) }
+	table := func(done []fanout.Success) error { return printWorkspaces(c.Call, done, true) }
 	return selection.Each(ctx, c, machines, list, table)
 }
 
-func listWorkspaces(ctx context.Context, one *fanout.One, via reach.Reach) (fanout.Outcome, error) {
-	agent, err := via.AgentOf(ctx, one)
+func listWorkspaces(ctx context.Context, one *fanout.MachineCall, via reach.Reach) (fanout.Outcome, error) {
+	agent, err := via.OpenAgentFor(ctx, one)
 	if err != nil {
 		return fanout.Outcome{}, err
 	}
@@ -75,7 +75,7 @@ func listWorkspaces(ctx context.Context, one *fanout.One, via reach.Reach) (fano
 	if one.JSONLines {
 		for _, w := range list.Workspaces {
 			w.Schema = wire.SchemaWorkspace
-			if err := one.Print(one.About(w)); err != nil {
+			if err := one.PrintJSON(one.About(w)); err != nil {
 				return fanout.Outcome{}, err
 			}
 		}
@@ -83,14 +83,14 @@ func listWorkspaces(ctx context.Context, one *fanout.One, via reach.Reach) (fano
 	}
 
 	outcome := fanout.Outcome{Document: list}
-	outcome.Show = func(c *command.Call) error {
-		return printWorkspaces(c, []fanout.Done{{Machine: one.Machine, Outcome: outcome}}, false)
+	outcome.PrintText = func(c *command.Call) error {
+		return printWorkspaces(c, []fanout.Success{{Machine: one.Machine, Outcome: outcome}}, false)
 	}
 	return outcome, nil
 }
 
 // printWorkspaces prints a table with the workspaces of one or many machines.
-func printWorkspaces(c *command.Call, done []fanout.Done, many bool) error {
+func printWorkspaces(c *command.Call, done []fanout.Success, many bool) error {
 	g := &termtable.Grid{Head: []string{"WORKSPACE", "SESSIONS", "SIZE", "USED", "REPOSITORY", "BRANCH", "PATH"}, Flex: []int{4, 6}}
 	if many {
 		g.Head = append([]string{"NAME"}, g.Head...)
@@ -117,7 +117,7 @@ func printWorkspaces(c *command.Call, done []fanout.Done, many bool) error {
 }
 
 // noteAllKept describes removed workspaces on standard error, so that the table has only workspaces that can be used.
-func noteAllKept(c *command.Call, done []fanout.Done) {
+func noteAllKept(c *command.Call, done []fanout.Success) {
 	for _, d := range done {
 		for _, kept := range d.Document.(*wire.Workspaces).Kept {
 			c.Notef("\nThe removed workspace %s on %s has unsaved work, and uses %s.", kept.Name, d.Label(), sizeCell(kept.Usage))

@@ -23,9 +23,9 @@ type rmOptions struct {
 func rmCommand(via reach.Reach) *command.Command {
 	var opts rmOptions
 	return &command.Command{
-		Name:    "rm",
-		Args:    "MACHINE NAME",
-		Summary: "run the cleanup script, and remove a workspace",
+		Name:      "rm",
+		ArgsUsage: "MACHINE NAME",
+		Summary:   "run the cleanup script, and remove a workspace",
 		Help: `A workspace cannot be removed while a session is running in it. The output of finished sessions
 is deleted too. If the cleanup script fails, fleet reports the failure and removes the workspace
 anyway.
@@ -35,7 +35,7 @@ covers unpushed commits, stashes, and files that git neither tracks nor ignores.
 remains after a cleanup script, or if fleet cannot prompt, the directory is moved aside and kept
 for 14 days, or until disk space runs low. fleet workspace ls shows it as NAME@SUFFIX; pass that
 name to this command to delete it.`,
-		Min: 2, Max: 2,
+		MinArgs: 2, MaxArgs: 2,
 		Positional: []*string{&opts.machine, &opts.name},
 		Flags: command.JSONFlags(false).With(
 			command.Bool(&opts.yes, "yes", "delete unpushed and uncommitted work too, without asking"),
@@ -56,7 +56,7 @@ func runRm(ctx context.Context, c *factory.Call, via reach.Reach, opts rmOptions
 		return err
 	}
 
-	agent, err := via.Agent(ctx, c, opts.machine)
+	agent, err := via.OpenAgent(ctx, c, opts.machine)
 	if err != nil {
 		return err
 	}
@@ -78,7 +78,7 @@ func runRm(ctx context.Context, c *factory.Call, via reach.Reach, opts rmOptions
 		return explainBusy(ctx, agent, opts.name, err)
 	}
 	if c.WantsJSON() {
-		return c.Print(agent.One.About(removed))
+		return c.PrintJSON(agent.MachineCall.About(removed))
 	}
 
 	if removed.Cleanup != "" {
@@ -89,7 +89,7 @@ func runRm(ctx context.Context, c *factory.Call, via reach.Reach, opts rmOptions
 	if kept := removed.Kept; kept != nil {
 		c.Notef("Workspace %s was removed, but had work that exists nowhere else:", opts.name)
 		noteUnsaved(c.Call, removed.Unsaved)
-		noteKept(c.Call, agent.One.Label(), *kept, agent.SSHSession().Agent != "")
+		noteKept(c.Call, agent.MachineCall.Label(), *kept, agent.SSHSession().AgentSocket != "")
 	}
 
 	return nil
@@ -115,14 +115,14 @@ func explainBusy(ctx context.Context, agent *reach.Agent, workspace string, err 
 		if s.Own && wire.CheckSessionName(s.Name) == nil {
 			word = s.Name
 		}
-		kills = append(kills, command.Quote("fleet", "kill", agent.One.Label(), word))
+		kills = append(kills, command.Quote("fleet", "kill", agent.MachineCall.Label(), word))
 	}
 
 	if len(kills) == 0 {
 		return err
 	}
 
-	return fault.Of(err).WithHint("%s shows the sessions; to stop them:\n%s", command.Quote("fleet", "sessions", agent.One.Label()), strings.Join(kills, "\n"))
+	return fault.Of(err).WithHint("%s shows the sessions; to stop them:\n%s", command.Quote("fleet", "sessions", agent.MachineCall.Label()), strings.Join(kills, "\n"))
 }
 
 // mayDiscard reports whether the user accepts the loss of unsaved work. It returns an error if the workspace is to stay.
@@ -157,7 +157,7 @@ func confirmLoss(ctx context.Context, c *command.Call, agent *reach.Agent, opts 
 	default:
 		c.Notef("Workspace %s has work that exists nowhere else:", opts.name)
 		noteUnsaved(c, checkouts)
-		c.Notef("To inspect it: %s", command.Quote("fleet", "shell", agent.One.Label(), "--dir", workspace.Path))
+		c.Notef("To inspect it: %s", command.Quote("fleet", "shell", agent.MachineCall.Label(), "--dir", workspace.Path))
 	}
 
 	agreed, err := c.Confirm(ctx, "Delete the workspace with all its files (yes/no)? ")

@@ -27,8 +27,10 @@ func TestUnsavedWorkIsNamed(t *testing.T) {
 // noAgent is a connection to an agent that is down.
 type noAgent struct{}
 
-func (noAgent) Dial(context.Context) (net.Conn, error)           { return nil, net.ErrClosed }
-func (noAgent) Token(context.Context, bool) (secret.Text, error) { return secret.Of(""), net.ErrClosed }
+func (noAgent) Dial(context.Context) (net.Conn, error) { return nil, net.ErrClosed }
+func (noAgent) Token(context.Context, bool) (secret.Text, error) {
+	return secret.FromString(""), net.ErrClosed
+}
 
 func TestScriptDiscardsWorkOnlyOnRequest(t *testing.T) { // R34
 	agent := &reach.Agent{Client: agentclient.New(noAgent{})}

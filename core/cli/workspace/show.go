@@ -17,10 +17,10 @@ type showOptions struct {
 func showCommand(via reach.Reach) *command.Command {
 	var opts showOptions
 	return &command.Command{
-		Name:    "show",
-		Args:    "MACHINE NAME",
-		Summary: "show a workspace",
-		Min:     2, Max: 2,
+		Name:      "show",
+		ArgsUsage: "MACHINE NAME",
+		Summary:   "show a workspace",
+		MinArgs:   2, MaxArgs: 2,
 		Positional: []*string{&opts.machine, &opts.name},
 		Flags:      command.JSONFlags(false),
 		Run:        factory.Run(func(ctx context.Context, c *factory.Call) error { return runShow(ctx, c, via, opts) }),
@@ -32,7 +32,7 @@ func runShow(ctx context.Context, c *factory.Call, via reach.Reach, opts showOpt
 		return err
 	}
 
-	agent, err := via.Agent(ctx, c, opts.machine)
+	agent, err := via.OpenAgent(ctx, c, opts.machine)
 	if err != nil {
 		return err
 	}
@@ -43,7 +43,7 @@ func runShow(ctx context.Context, c *factory.Call, via reach.Reach, opts showOpt
 		return err
 	}
 	if c.WantsJSON() {
-		return c.Print(agent.One.About(workspace))
+		return c.PrintJSON(agent.MachineCall.About(workspace))
 	}
 
 	return showWorkspace(c.Call, workspace)

@@ -52,8 +52,8 @@ func isOldAgent(ctx context.Context, agent *reach.Agent) (bool, error) {
 
 // warnOfOldAgent says what an agent is too old for, and how to update it. `what` begins with "to".
 func warnOfOldAgent(agent *reach.Agent, what string) {
-	f := tooold.Agent(agent.One.Label(), what)
-	agent.One.Notef("fleet: warning: %s\nhint: %s", f.Msg, f.Hint)
+	f := tooold.Agent(agent.MachineCall.Label(), what)
+	agent.MachineCall.Notef("fleet: warning: %s\nhint: %s", f.Msg, f.Hint)
 }
 
 // readScriptVariables reads each --env-file, and warns about a value that a request cannot carry.
@@ -67,7 +67,7 @@ func readScriptVariables(c *command.Call, variables reach.Variables) (map[string
 	}
 
 	for _, value := range env {
-		if textfile.Check(value) != nil {
+		if textfile.CheckEncoding(value) != nil {
 			c.Notef("a value in --env-file %s", notUTF8)
 			break
 		}

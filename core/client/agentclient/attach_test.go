@@ -41,7 +41,9 @@ func newAgent(t *testing.T, serve func(n int, nc net.Conn, r *http.Request)) (*a
 	return a, c
 }
 
-func (a *agent) Token(context.Context, bool) (secret.Text, error) { return secret.Of("fa_t"), nil }
+func (a *agent) Token(context.Context, bool) (secret.Text, error) {
+	return secret.FromString("fa_t"), nil
+}
 
 func (a *agent) Dial(context.Context) (net.Conn, error) {
 	a.mu.Lock()
@@ -300,7 +302,7 @@ type left struct {
 	closed chan struct{}
 }
 
-func (*left) Token(context.Context, bool) (secret.Text, error) { return secret.Of("fa_t"), nil }
+func (*left) Token(context.Context, bool) (secret.Text, error) { return secret.FromString("fa_t"), nil }
 func (l *left) Dial(context.Context) (net.Conn, error)         { return l, nil }
 func (l *left) Close() error                                   { l.once.Do(func() { close(l.closed) }); return nil }
 

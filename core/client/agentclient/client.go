@@ -159,7 +159,7 @@ func (c *Client) request(ctx context.Context, method, path string, in any, upgra
 		}
 
 		if c.Machine != "" {
-			refused.Detail.Hint = fault.ForMachine(refused.Detail.Hint, c.Machine)
+			refused.Detail.Hint = fault.FillMachineName(refused.Detail.Hint, c.Machine)
 		}
 
 		return resp, refused.asFault()
@@ -527,7 +527,7 @@ func (c *Client) stream(ctx context.Context, method, path string, in any, firstF
 func (c *Client) passWarning(resp *http.Response) {
 	text, _ := url.PathUnescape(resp.Header.Get(wire.HeaderWarning)) // "" if it is malformed
 	if text != "" && c.Warn != nil {
-		c.Warn(fault.ForMachine(text, cmp.Or(c.Machine, "MACHINE")))
+		c.Warn(fault.FillMachineName(text, cmp.Or(c.Machine, "MACHINE")))
 	}
 }
 

@@ -196,8 +196,8 @@ func (b *sendBuffer) noteDroppedKeys() {
 
 	b.mu.Lock()
 	sent := min(max(b.sent.Load()-b.base, 0), int64(len(b.buf)))
-	isWaiting := ansi.HasKey(b.buf[sent:], ansi.Control('c'))
-	wasSent := ansi.HasKey(b.buf[:sent], ansi.Control('c'))
+	isWaiting := ansi.HasKey(b.buf[sent:], ansi.ControlKey('c'))
+	wasSent := ansi.HasKey(b.buf[:sent], ansi.ControlKey('c'))
 	isPending := isWaiting || (wasSent && b.stalled)
 	b.mu.Unlock()
 

@@ -42,7 +42,7 @@ func (c *Client) Tree(ctx context.Context, req wire.TreeRequest) (net.Conn, Tree
 	}
 
 	if r, ok := conn.(*buffered); ok {
-		socket.WidenBuffer(r.Conn)
+		socket.GrowSendBuffer(r.Conn)
 	}
 
 	a.As, a.Sum = resp.Header.Get(wire.HeaderTreeAs), resp.Header.Get(wire.HeaderTreeSum)

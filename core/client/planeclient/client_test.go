@@ -72,7 +72,7 @@ func pemOf(c *x509.Certificate) string {
 func client(t *testing.T, h http.HandlerFunc) *Client {
 	t.Helper()
 	url, authority := fakePlane(t, h)
-	c, err := New(Options{URL: url, RootsPEM: pemOf(authority.Root), Token: secret.Of("fs_x")})
+	c, err := New(Options{URL: url, RootsPEM: pemOf(authority.Root), Token: secret.FromString("fs_x")})
 	if err != nil {
 		t.Fatal(err)
 	}

@@ -29,7 +29,7 @@ func TestCommandsShareConnectionsButNotTokens(t *testing.T) {
 
 	var kept Connections
 	ask := func(roots, token string) error {
-		c, err := New(Options{URL: url, RootsPEM: roots, Token: secret.Of(token), Context: kept.With(t.Context())})
+		c, err := New(Options{URL: url, RootsPEM: roots, Token: secret.FromString(token), Context: kept.With(t.Context())})
 		if err != nil {
 			t.Fatal(err)
 		}

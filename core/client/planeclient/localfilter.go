@@ -67,5 +67,5 @@ func (l *localFilter) match(m *wire.Machine) (bool, error) {
 
 // mayHide reports whether the plane may have made the stored value of a fact out of this one (R18).
 func mayHide(stored, value string) bool {
-	return stored != value && (stored == redact.Addresses(value) || (stored == redact.Mark && redact.LooksLikeAddress(value)))
+	return stored != value && (stored == redact.Addresses(value) || (stored == redact.Placeholder && redact.LooksLikeAddress(value)))
 }

@@ -34,10 +34,10 @@ func TestEndedSessionIsRenewedOnce(t *testing.T) {
 			defer plane.Close()
 
 			logins := 0
-			client := &Client{url: plane.URL, http: plane.Client(), token: secret.Of("first")}
+			client := &Client{url: plane.URL, http: plane.Client(), token: secret.FromString("first")}
 			client.RenewWith(&Renewal{LogIn: func() (secret.Text, error) {
 				logins++
-				return secret.Of("second"), tt.loginErr
+				return secret.FromString("second"), tt.loginErr
 			}})
 
 			for range 2 {

@@ -41,7 +41,7 @@ func load(data, name string) (*Setting, error) {
 
 	var f file
 	err = json.Unmarshal(b, &f)
-	s := &Setting{secret.Of(f.URL), f.NoProxy, f.Chosen}
+	s := &Setting{secret.FromString(f.URL), f.NoProxy, f.Chosen}
 	if err != nil || s.Check() != nil {
 		return nil, fmt.Errorf("cannot read the proxy setting: %s is damaged", name)
 	}

@@ -46,7 +46,7 @@ func checkFailures(t *testing.T, route func(Setting, *http.Transport, string) *h
 			return new(net.Dialer).DialContext(ctx, network, addr)
 		}
 
-		client := http.Client{Transport: route(Setting{URL: secret.Of(c.url)}, tr, c.roots)}
+		client := http.Client{Transport: route(Setting{URL: secret.FromString(c.url)}, tr, c.roots)}
 		resp, err := client.Get(strings.Replace(plane.URL, "127.0.0.1", "plane.invalid", 1))
 		if err == nil {
 			resp.Body.Close()
@@ -70,11 +70,11 @@ func TestNoProxy(t *testing.T) {
 }
 
 func TestLoginReplacesOnlySettingOfLogin(t *testing.T) {
-	login := Setting{URL: secret.Of("new.test")}
+	login := Setting{URL: secret.FromString("new.test")}
 	if (Choice{}).Resolve(login, &Setting{Chosen: true}) != nil || (Choice{}).Resolve(Setting{}, &login) != nil {
 		t.Error("the stored setting must stay")
 	}
-	if s := (Choice{}).Resolve(login, &Setting{URL: secret.Of("old.test")}); s == nil || s.Address() != "http://new.test:80" {
+	if s := (Choice{}).Resolve(login, &Setting{URL: secret.FromString("old.test")}); s == nil || s.Address() != "http://new.test:80" {
 		t.Errorf("want the proxy of the new login, got %v", s)
 	}
 }
@@ -85,7 +85,7 @@ func FuzzPassword(f *testing.F) {
 		f.Add(s)
 	}
 	f.Fuzz(func(t *testing.T, password string) {
-		s := Setting{URL: secret.Of("http://dana:" + password + "@proxy.test:3128")}
+		s := Setting{URL: secret.FromString("http://dana:" + password + "@proxy.test:3128")}
 		if err := s.Check(); !errors.Is(err, errURL) && s.Address() != "http://proxy.test:3128" {
 			t.Fatalf("address %q, error %v", s.Address(), err)
 		}
@@ -94,7 +94,7 @@ func FuzzPassword(f *testing.F) {
 
 func TestNoProxyMayHaveSpacesBetweenEntries(t *testing.T) {
 	for list, used := range map[string]bool{"a.example plane.example": false, "a.example,\tplane.example ": false, "a.example b.example": true} {
-		if got := (Setting{URL: secret.Of("proxy:3128"), NoProxy: list}).UsedFor("https://plane.example:8443"); got != used {
+		if got := (Setting{URL: secret.FromString("proxy:3128"), NoProxy: list}).UsedFor("https://plane.example:8443"); got != used {
 			t.Errorf("with NO_PROXY=%q, the proxy is used: %v", list, got)
 		}
 	}

@@ -15,7 +15,7 @@ import (
 )
 
 func requestWith(url string, dial dialFunc) error {
-	_, err := (&http.Client{Transport: Setting{URL: secret.Of(url)}.Apply(&http.Transport{DialContext: dial}, "")}).Get("https://plane.example")
+	_, err := (&http.Client{Transport: Setting{URL: secret.FromString(url)}.Apply(&http.Transport{DialContext: dial}, "")}).Get("https://plane.example")
 	return err
 }
 

@@ -11,7 +11,7 @@ import (
 func TestSourceFollowsStoredSetting(t *testing.T) {
 	const service, stored = "http://service:80", "http://stored:80"
 	type step func(data string) error
-	store := Setting{URL: secret.Of(stored)}.Store
+	store := Setting{URL: secret.FromString(stored)}.Store
 	off := Setting{Chosen: true}.Store
 	damage := func(data string) error { return os.WriteFile(filepath.Join(data, File), []byte("x"), 0o600) }
 	remove := func(data string) error { return os.Remove(filepath.Join(data, File)) }
@@ -29,7 +29,7 @@ func TestSourceFollowsStoredSetting(t *testing.T) {
 		{"removed", []step{store, remove}, service},
 	} {
 		t.Run(c.name, func(t *testing.T) {
-			source := Source{Data: t.TempDir(), Service: Setting{URL: secret.Of(service)}}
+			source := Source{Data: t.TempDir(), Service: Setting{URL: secret.FromString(service)}}
 			got := source.Current()
 			for _, change := range c.steps {
 				if err := change(source.Data); err != nil {

@@ -18,26 +18,26 @@ import (
 	"fleet.example/fleet/core/text/textfile"
 )
 
-// Narrowing holds the flags with which fleet and agentd narrow the keys that they add.
-type Narrowing struct {
-	ordersOnly bool
-	commands   []string
-	scripts    []string
-	files      bool
-	releases   []string
-	until      string
-	untilSet   bool
-	fetch      []string
-	view       bool
-	patches    bool
+// Options holds the flags with which fleet and agentd narrow the keys that they add.
+type Options struct {
+	ordersOnly   bool
+	commands     []string
+	scripts      []string
+	allowFiles   bool
+	releases     []string
+	until        string
+	untilSet     bool
+	allowFetch   []string
+	allowView    bool
+	allowPatches bool
 }
 
 // Flags returns the flags.
-func (n *Narrowing) Flags() command.Flags {
+func (n *Options) Flags() command.Flags {
 	return command.Flags{
 		command.Strings(&n.commands, "allow", "let the keys run only this `COMMAND` with exactly these arguments; can be repeated"),
 		command.Strings(&n.scripts, "allow-script", "let the keys run only the current contents of the script `FILE`, without arguments; can be repeated"),
-		command.Bool(&n.files, "allow-files", "let the keys send files to the --allow-script scripts, with --file and --each"),
+		command.Bool(&n.allowFiles, "allow-files", "let the keys send files to the --allow-script scripts, with --file and --each"),
 		command.Strings(&n.releases, "allow-release", "let the keys publish versions of the release `NAME`; can be repeated"),
 		command.String(&n.until, "until", "", "accept the keys only before `DATE`: 2027-03-31, 2027-03-31T18:00 or RFC 3339").SetAnywhere(&n.untilSet),
 		command.Bool(&n.ordersOnly, "orders-only", "let the keys sign any order, but not a new URL or root certificate for the plane"),
@@ -45,17 +45,17 @@ func (n *Narrowing) Flags() command.Flags {
 }
 
 // TeamFlags returns Flags, and those that only a team's list takes.
-func (n *Narrowing) TeamFlags() command.Flags {
+func (n *Options) TeamFlags() command.Flags {
 	return n.Flags().With(
-		command.Bool(&n.patches, "allow-patches", "let the keys read the files that others publish in their releases, to make patches from them"),
-		command.Strings(&n.fetch, "allow-fetch", "let the keys fetch regular files under `DIR`; can be repeated"),
-		command.Bool(&n.view, "view", "let the keys read only state, not output"),
+		command.Bool(&n.allowPatches, "allow-patches", "let the keys read the files that others publish in their releases, to make patches from them"),
+		command.Strings(&n.allowFetch, "allow-fetch", "let the keys fetch regular files under `DIR`; can be repeated"),
+		command.Bool(&n.allowView, "view", "let the keys read only state, not output"),
 	)
 }
 
 // Apply returns the keys with the rights that the flags give. It refuses a key whose line has limits too, if the two
 // would have to be merged.
-func (n *Narrowing) Apply(keys []wire.Signer, now time.Time) ([]wire.Signer, error) {
+func (n *Options) Apply(keys []wire.Signer, now time.Time) ([]wire.Signer, error) {
 	flags, err := n.limits(now)
 	if err != nil {
 		return nil, err
@@ -77,15 +77,15 @@ func (n *Narrowing) Apply(keys []wire.Signer, now time.Time) ([]wire.Signer, err
 	return keys, nil
 }
 
-// OnlyUntil reports whether --until is the only flag that was given.
-func (n *Narrowing) OnlyUntil() bool {
-	hasSwitch := slices.Contains([]bool{n.ordersOnly, n.files, n.view, n.patches}, true)
-	hasList := len(n.commands)+len(n.scripts)+len(n.releases)+len(n.fetch) > 0
+// HasOnlyUntil reports whether --until is the only flag that was given.
+func (n *Options) HasOnlyUntil() bool {
+	hasSwitch := slices.Contains([]bool{n.ordersOnly, n.allowFiles, n.allowView, n.allowPatches}, true)
+	hasList := len(n.commands)+len(n.scripts)+len(n.releases)+len(n.allowFetch) > 0
 	return n.untilSet && !hasSwitch && !hasList
 }
 
-// MoveEnd returns those of the keys that have an end, with the end of --until. Their other limits stay. OnlyUntil must be true.
-func (n *Narrowing) MoveEnd(keys []wire.Signer, now time.Time) (moved []wire.Signer, _ error) {
+// UpdateExpiry returns those of the keys that have an end, with the end of --until. Their other limits stay. HasOnlyUntil must be true.
+func (n *Options) UpdateExpiry(keys []wire.Signer, now time.Time) (moved []wire.Signer, _ error) {
 	flags, err := n.limits(now)
 	if err != nil {
 		return nil, err
@@ -103,7 +103,7 @@ func (n *Narrowing) MoveEnd(keys []wire.Signer, now time.Time) (moved []wire.Sig
 }
 
 // limits returns the limits that the flags give, or nil.
-func (n *Narrowing) limits(now time.Time) (*wire.SignerLimits, error) {
+func (n *Options) limits(now time.Time) (*wire.SignerLimits, error) {
 	limits, err := n.parse(now)
 	if err != nil || isEmpty(limits) {
 		return nil, err
@@ -116,7 +116,7 @@ func isEmpty(limits *wire.SignerLimits) bool {
 }
 
 // check refuses limits that contradict each other.
-func (n *Narrowing) check(limits *wire.SignerLimits) error {
+func (n *Options) check(limits *wire.SignerLimits) error {
 	scripts := signerfile.RunnableScripts(limits)
 	confines := len(limits.Commands)+len(scripts) > 0
 	publishesFiles := limits.Files && len(limits.Releases) > 0
@@ -135,7 +135,7 @@ func (n *Narrowing) check(limits *wire.SignerLimits) error {
 }
 
 // Amend returns the key with the limits of the given flags. Each flag replaces its earlier values, and the other limits stay.
-func (n *Narrowing) Amend(key wire.Signer, now time.Time) (wire.Signer, error) {
+func (n *Options) Amend(key wire.Signer, now time.Time) (wire.Signer, error) {
 	given, err := n.parse(now)
 	if err != nil {
 		return key, err
@@ -150,7 +150,7 @@ func (n *Narrowing) Amend(key wire.Signer, now time.Time) (wire.Signer, error) {
 	replaceIfGiven(&limits.Commands, given.Commands)
 	limits.Scripts = signerfile.RunnableScripts(&limits)
 	replaceIfGiven(&limits.Scripts, signerfile.RunnableScripts(given))
-	if n.patches || signerfile.AllowsPatches(key) {
+	if n.allowPatches || signerfile.AllowsPatches(key) {
 		limits.Scripts = append(limits.Scripts, signerfile.PatchRight)
 	}
 
@@ -171,16 +171,16 @@ func replaceIfGiven[T string | []string | wire.AllowedScript](values *[]T, given
 }
 
 // parse returns the values of the flags. It does not check their combination.
-func (n *Narrowing) parse(now time.Time) (*wire.SignerLimits, error) {
-	limits := &wire.SignerLimits{Files: n.files, Releases: slices.Compact(slices.Sorted(slices.Values(n.releases)))}
+func (n *Options) parse(now time.Time) (*wire.SignerLimits, error) {
+	limits := &wire.SignerLimits{Files: n.allowFiles, Releases: slices.Compact(slices.Sorted(slices.Values(n.releases)))}
 	for _, name := range limits.Releases {
 		if err := wire.CheckReleaseName(name); err != nil {
 			return nil, fault.Usagef("--allow-release %q: %w", name, err)
 		}
 	}
 
-	limits.View = n.view
-	for _, dir := range n.fetch {
+	limits.View = n.allowView
+	for _, dir := range n.allowFetch {
 		if err := signerfile.CheckFetchDir(filepath.Clean(dir)); err != nil {
 			return nil, fault.Usagef("--allow-fetch %q: %w", dir, err)
 		}
@@ -203,7 +203,7 @@ func (n *Narrowing) parse(now time.Time) (*wire.SignerLimits, error) {
 		limits.Scripts = append(limits.Scripts, script)
 	}
 
-	if n.patches {
+	if n.allowPatches {
 		limits.Scripts = append(limits.Scripts, signerfile.PatchRight)
 	}
 
@@ -224,7 +224,7 @@ func (n *Narrowing) parse(now time.Time) (*wire.SignerLimits, error) {
 // parseDate reads a time. A date alone means the start of that day in the local time zone, as it does for sshd.
 func parseDate(text string) (time.Time, error) {
 	t, err := parsetime.Parse(text, time.Local)
-	if errors.Is(err, parsetime.ErrForm) || t.UTC().Year() > 9999 {
+	if errors.Is(err, parsetime.ErrFormat) || t.UTC().Year() > 9999 {
 		return time.Time{}, fmt.Errorf("%q is not a date such as 2027-03-31 or 2027-03-31T18:00", text)
 	}
 	return t.UTC().Truncate(time.Second), err

@@ -29,7 +29,7 @@ type keys struct {
 }
 
 func keysOf(id, secretKey, token string, expires time.Time) keys {
-	return keys{id, secret.Of(secretKey), secret.Of(token), expires}
+	return keys{id, secret.FromString(secretKey), secret.FromString(token), expires}
 }
 
 func (k keys) complete() bool { return k.id != "" && k.secret.Reveal() != "" }

@@ -27,17 +27,17 @@ depotd version
 // App describes the program depotd.
 func App(version string) *command.App {
 	return &command.App{
-		Name:     "depotd",
-		Summary:  "the built-in depot of fleet",
-		Version:  version,
-		Signals:  true,
-		Examples: examples,
+		Name:           "depotd",
+		Summary:        "the built-in depot of fleet",
+		Version:        version,
+		CancelOnSignal: true,
+		Examples:       examples,
 		Commands: []*command.Command{
 			serveflag.Command(runServe),
 			{Name: "version", Summary: "print the version", Run: runVersion},
 			// planed runs these two under the depot's account.
-			{Name: "save-part", Args: "DIR", Summary: "print the depot's part of a backup", Min: 1, Max: 1, Hidden: true, Run: runSavePart},
-			{Name: "restore-part", Args: "DIR [DIGEST]", Summary: "read the depot's part of a backup", Min: 1, Max: 2, Hidden: true, Run: runRestorePart},
+			{Name: "save-part", ArgsUsage: "DIR", Summary: "print the depot's part of a backup", MinArgs: 1, MaxArgs: 1, Hidden: true, Run: runSavePart},
+			{Name: "restore-part", ArgsUsage: "DIR [DIGEST]", Summary: "read the depot's part of a backup", MinArgs: 1, MaxArgs: 2, Hidden: true, Run: runRestorePart},
 		},
 	}
 }

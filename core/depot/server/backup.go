@@ -74,7 +74,7 @@ func Restore(archive io.Reader, dir string, invitation secret.Digest) error {
 	r := &restoration{dir: dir, state: restoremark.State{Digest: invitation.Hex()}}
 	err = r.prepare(mark)
 	if err == nil {
-		err = tarfiles.Each(archive, r.take)
+		err = tarfiles.Walk(archive, r.take)
 	}
 
 	switch {

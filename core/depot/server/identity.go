@@ -51,7 +51,7 @@ func loadIdentity(dir string) (identity, error) {
 	}
 
 	sum := sha256.Sum256(append([]byte("fleet depot rooms\x00"), key...))
-	return identity{certificate, secret.Of(hex.EncodeToString(sum[:]))}, nil
+	return identity{certificate, secret.FromString(hex.EncodeToString(sum[:]))}, nil
 }
 
 func createIdentity(path string) ([]byte, error) {

@@ -171,7 +171,7 @@ func (s *Server) listOwnTeams(w http.ResponseWriter, r *http.Request) error {
 
 // presentKey returns the key of the team that a request's token stands for. The token must be for one of the slots.
 func (s *Server) presentKey(r *http.Request, team *chainedTeam, slots ...string) (teamlist.Key, error) {
-	token := secret.Of(cmp.Or(r.URL.Query().Get("token"), strings.TrimPrefix(r.Header.Get("Authorization"), "Bearer ")))
+	token := secret.FromString(cmp.Or(r.URL.Query().Get("token"), strings.TrimPrefix(r.Header.Get("Authorization"), "Bearer ")))
 	for _, slot := range slots {
 		terms, valid := depot.CheckToken(s.identity.secret, token, slot)
 		key, present := teamlist.FindKey(team.Keys, terms.Signer)

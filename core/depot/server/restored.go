@@ -58,7 +58,7 @@ func (s *Server) restoringKeys() ([]wire.Signer, error) {
 }
 
 func bearer(r *http.Request) secret.Text {
-	return secret.Of(strings.TrimPrefix(r.Header.Get("Authorization"), "Bearer "))
+	return secret.FromString(strings.TrimPrefix(r.Header.Get("Authorization"), "Bearer "))
 }
 
 func (s *Server) claimRestore(w http.ResponseWriter, r *http.Request) error {

@@ -188,7 +188,7 @@ func (s *Server) answerFor(err error) error {
 
 // authorize returns the terms on which a request may write to a slot.
 func (s *Server) authorize(r *http.Request, slot string) (depot.Terms, error) {
-	token := secret.Of(strings.TrimPrefix(r.Header.Get("Authorization"), "Bearer "))
+	token := secret.FromString(strings.TrimPrefix(r.Header.Get("Authorization"), "Bearer "))
 	terms, valid := depot.CheckToken(s.identity.secret, token, slot)
 	if !valid {
 		return terms, refusal{http.StatusForbidden, "the token is not valid for this object"}

@@ -110,7 +110,7 @@ func lockDirectory(dir string) (*os.File, error) {
 		return nil, err
 	}
 
-	err = filelock.Wait(context.Background(), lock, time.Second, 50*time.Millisecond)
+	err = filelock.WaitLock(context.Background(), lock, time.Second, 50*time.Millisecond)
 	if errors.Is(err, filelock.ErrHeld) {
 		err = fmt.Errorf("%s is in use by another depot", dir)
 	}

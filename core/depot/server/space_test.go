@@ -21,7 +21,7 @@ func TestOnlyDeleteTokenFreesSlot(t *testing.T) {
 	otherDeletion, _ := depot.DeleteTokenFor(reservation, other.Slot)
 	grant, err := reservation.Grant(o.Slot)
 	must(t, err)
-	wantStatus(t, f.Free(t.Context(), depot.DeleteToken{Slot: deletion.Slot, Token: secret.Of(grant.Token)}), http.StatusForbidden)
+	wantStatus(t, f.Free(t.Context(), depot.DeleteToken{Slot: deletion.Slot, Token: secret.FromString(grant.Token)}), http.StatusForbidden)
 	wantStatus(t, f.Free(t.Context(), depot.DeleteToken{Slot: deletion.Slot, Token: otherDeletion.Token}), http.StatusForbidden)
 	for range 2 {
 		must(t, f.Free(t.Context(), deletion))

@@ -248,7 +248,7 @@ func TestFilesArriveWholeOrNotAtAll(t *testing.T) {
 	}{
 		"withheld": {func(*wire.OrderFiles, []byte) []byte { return nil }, depot.ErrMissing},
 		"forged by another machine of the batch": {func(files *wire.OrderFiles, _ []byte) []byte {
-			key, _ := depot.ParseKey(secret.Of(files.Key))
+			key, _ := depot.ParseKey(secret.FromString(files.Key))
 			o := depot.Object{Slot: depot.SlotOf(files.Secret, "", "", time.Time{}), Stream: depot.Files, Number: 1}
 			data, _ := o.Seal([]string{key.Reader()}, []byte("evil"), true)
 			return data

@@ -36,29 +36,29 @@ type Step struct {
 	HasPlaceholder bool `json:"-"`
 }
 
-// Look returns a step that only shows more. Its command is "fleet ARGS", quoted for the shell. Without arguments, the
+// Inspect returns a step that only shows more. Its command is "fleet ARGS", quoted for the shell. Without arguments, the
 // step has no command.
-func Look(text string, args ...string) Step { return newStep(Looks, text, args) }
+func Inspect(text string, args ...string) Step { return newStep(Looks, text, args) }
 
-// Fix is like Look, for a step that fixes the problem.
+// Fix is like Inspect, for a step that fixes the problem.
 func Fix(text string, args ...string) Step { return newStep(Fixes, text, args) }
 
-// Accept is like Look, for a step that only ends the alarm.
+// Accept is like Inspect, for a step that only ends the alarm.
 func Accept(text string, args ...string) Step { return newStep(Accepts, text, args) }
 
-// Remove is like Look, for a step that gives something up. Call Destroying on the result.
+// Remove is like Inspect, for a step that gives something up. Call Destroying on the result.
 func Remove(text string, args ...string) Step { return newStep(Removes, text, args) }
 
 func newStep(effect Effect, text string, args []string) Step {
 	s := Step{Effect: effect, Text: text}
 	if len(args) > 0 {
-		return s.Then(args...)
+		return s.ThenRun(args...)
 	}
 	return s
 }
 
-// Then adds the command "fleet ARGS". It runs after the step's earlier command, if that succeeds.
-func (s Step) Then(args ...string) Step {
+// ThenRun adds the command "fleet ARGS". It runs after the step's earlier command, if that succeeds.
+func (s Step) ThenRun(args ...string) Step {
 	if s.Command != "" {
 		s.Command += " && "
 	}
@@ -66,14 +66,14 @@ func (s Step) Then(args ...string) Step {
 	return s
 }
 
-// WithLine sets a command that is already quoted for the shell.
-func (s Step) WithLine(line string) Step {
+// WithCommandLine sets a command that is already quoted for the shell.
+func (s Step) WithCommandLine(line string) Step {
 	s.Command = line
 	return s
 }
 
-// By sets Who.
-func (s Step) By(who string) Step {
+// PerformedBy sets Who.
+func (s Step) PerformedBy(who string) Step {
 	s.Who = who
 	return s
 }

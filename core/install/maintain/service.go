@@ -67,7 +67,7 @@ func ServiceMain(args []string, version string, openLog func(data string) io.Wri
 	// The step must finish even if its caller or the agent is stopped.
 	signal.Notify(make(chan os.Signal, 1), syscall.SIGHUP, syscall.SIGPIPE, syscall.SIGINT, syscall.SIGTERM)
 	dropFleetVariables()
-	logTo := printable.Lines(openLog(step.Dirs.Data))
+	logTo := printable.NewWriter(openLog(step.Dirs.Data))
 	log := hclog.New(&hclog.LoggerOptions{Name: "agentd.service", Output: logTo})
 	step.Notef = func(format string, args ...any) { log.Warn(fmt.Sprintf(format, args...)) }
 
@@ -128,7 +128,7 @@ func lockStep(ctx context.Context, data string) (*os.File, error) {
 	if err != nil {
 		return nil, err
 	}
-	for errors.Is(filelock.Try(f), filelock.ErrHeld) { // a file system without locks cannot exclude anything
+	for errors.Is(filelock.TryLock(f), filelock.ErrHeld) { // a file system without locks cannot exclude anything
 		if !backoff.Sleep(ctx, 200*time.Millisecond) {
 			f.Close()
 			return nil, fmt.Errorf("another change to the service files is still in progress: %w", ctx.Err())

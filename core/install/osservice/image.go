@@ -35,17 +35,17 @@ func ImageMain(m sdk.ServiceManager, stderr io.Writer) int {
 }
 
 func writeSystemFiles(ctx context.Context, m sdk.ServiceManager) error {
-	facts, err := localhost.Gather()
+	facts, err := localhost.GatherFacts()
 	if err != nil {
 		return err
 	}
 
-	dirs, err := agentpath.Resolve(agentpath.Facts{Scope: agentpath.System, Account: "root"})
+	dirs, err := agentpath.Resolve(agentpath.Facts{Scope: agentpath.ScopeSystem, Account: "root"})
 	if err != nil {
 		return err
 	}
 
-	rendered, err := m.Render(ctx, facts, Spec(dirs, agentpath.System, "root"))
+	rendered, err := m.Render(ctx, facts, Spec(dirs, agentpath.ScopeSystem, "root"))
 	if err != nil {
 		return err
 	}
@@ -92,14 +92,14 @@ func JoinMain(args []string, version string, stderr io.Writer) int {
 }
 
 func manageJoin(ctx context.Context, m Manager, action, home string) error {
-	facts, err := localhost.Gather()
+	facts, err := localhost.GatherFacts()
 	if err != nil {
 		return err
 	}
 
 	facts.Phase = sdk.PhaseChange
 	facts.Scope = sdk.ScopeSystem
-	s := &Service{Manager: m, Host: &localhost.Host{F: facts}, Write: write}
+	s := &Service{Manager: m, Host: &localhost.Host{HostFacts: facts}, Write: write}
 	found, err := m.Detect(ctx, s.Host)
 	if err != nil {
 		return err

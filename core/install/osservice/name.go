@@ -24,7 +24,7 @@ func hostServiceName(data string) string { return serviceName + "-" + path.Base(
 
 // RecordedName returns the registered service name for the installation in `data`. rec can be nil.
 func RecordedName(data string, rec *wire.ServiceRecord) string {
-	if rec != nil && agentpath.PerHost(data) && strings.Contains(rec.Unit, hostServiceName(data)) {
+	if rec != nil && agentpath.IsPerHostDir(data) && strings.Contains(rec.Unit, hostServiceName(data)) {
 		return hostServiceName(data)
 	}
 	return serviceName
@@ -33,7 +33,7 @@ func RecordedName(data string, rec *wire.ServiceRecord) string {
 // othersScript lists the other installations whose data directories are siblings of $1. $2 is the home
 // directory. The script exits with status unitTaken if an installation under a different XDG_DATA_HOME already
 // uses the default unit name.
-const othersScript = agentpath.UnitData + `
+const othersScript = agentpath.UnitDataFunc + `
 d=$(unit_data "$2/.config/systemd/user/` + serviceName + `.service")
 [ "${d%/*}" = "${1%/*}" ] || [ ! -O "$d/installation" ] || [ "$(cat "$d/installation")" = "$(cat "$1/installation")" ] || exit 90
 for d in "${1%/*}"/*; do [ "$d" = "$1" ] || [ ! -e "$d/installation" ] || echo "${d##*/}"; done`
@@ -45,7 +45,7 @@ const unitTaken = 90
 func (s *Service) ResolveName(ctx context.Context, h sdk.Host, rec *wire.ServiceRecord) error {
 	data := s.Spec.DataDir
 	s.Spec.Name = RecordedName(data, rec)
-	if s.Spec.Name != serviceName || !agentpath.PerHost(data) {
+	if s.Spec.Name != serviceName || !agentpath.IsPerHostDir(data) {
 		return nil
 	}
 
@@ -123,5 +123,5 @@ func mentions(file []byte, data string) bool {
 
 // NamesOtherInstallation reports whether a service file in a home directory starts another agent than the one in `data`.
 func NamesOtherInstallation(file []byte, data string) bool {
-	return agentpath.PerHost(data) && bytes.Contains(file, []byte("fleet-agent/")) && !mentions(file, data)
+	return agentpath.IsPerHostDir(data) && bytes.Contains(file, []byte("fleet-agent/")) && !mentions(file, data)
 }

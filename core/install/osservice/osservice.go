@@ -57,7 +57,7 @@ type options struct {
 // Main runs the program and returns its exit code. It prints one
 // wire.Registered document.
 func Main(args []string, version string, stdout, stderr io.Writer) int {
-	stderr = printable.Lines(stderr) // escape control characters, because plugins can write part of the text
+	stderr = printable.NewWriter(stderr) // escape control characters, because plugins can write part of the text
 	var o options
 	f := flag.NewFlagSet("register", flag.ContinueOnError)
 	f.SetOutput(stderr)
@@ -70,7 +70,7 @@ func Main(args []string, version string, stdout, stderr io.Writer) int {
 		return 2
 	}
 
-	validScope := o.scope == agentpath.User || o.scope == agentpath.System
+	validScope := o.scope == agentpath.ScopeUser || o.scope == agentpath.ScopeSystem
 	if f.NArg() > 0 || !filepath.IsAbs(o.dirs.Data) || !filepath.IsAbs(o.dirs.Runtime) || !validScope {
 		fmt.Fprintln(stderr, "usage: register --data DIR --runtime DIR --scope user|system [--manager NAME] [--check]")
 		return 2
@@ -98,7 +98,7 @@ func Main(args []string, version string, stdout, stderr io.Writer) int {
 }
 
 func run(ctx context.Context, o options, version string, stderr io.Writer) (wire.Registered, error) {
-	facts, err := localhost.Gather()
+	facts, err := localhost.GatherFacts()
 	if err != nil {
 		return wire.Registered{}, err
 	}
@@ -113,7 +113,7 @@ func run(ctx context.Context, o options, version string, stderr io.Writer) (wire
 	}
 	defer done()
 
-	h := &localhost.Host{F: facts}
+	h := &localhost.Host{HostFacts: facts}
 	record, err := ReadRecord(ctx, h, o.dirs.Data)
 	if err != nil {
 		return wire.Registered{}, err
@@ -127,7 +127,7 @@ func run(ctx context.Context, o options, version string, stderr io.Writer) (wire
 		o.manager = record.Manager
 	}
 
-	managers := plugin.Managers{Names: []string{o.manager}}
+	managers := plugin.ServiceManagerList{Names: []string{o.manager}}
 	if o.manager == "" {
 		all, _, err := c.Discover()
 		if err != nil {
@@ -151,14 +151,14 @@ func run(ctx context.Context, o options, version string, stderr io.Writer) (wire
 	}
 	defer m.Close()
 
-	h.F.ServiceManager = m.Description().Name
-	s := &Service{Manager: m, Found: &found, Host: h, Spec: Spec(o.dirs, o.scope, h.F.User), Write: write, State: servicestate.Read(o.dirs.Data)}
+	h.HostFacts.ServiceManager = m.Description().Name
+	s := &Service{Manager: m, Found: &found, Host: h, Spec: Spec(o.dirs, o.scope, h.HostFacts.User), Write: write, State: servicestate.Read(o.dirs.Data)}
 	s.Spec.Details = found.Details
 	if s.State.Details != nil && !switches {
 		s.Spec.Details = s.State.Details
 	}
 	if o.check {
-		return wire.Registered{Schema: wire.SchemaRegistered, Manager: m.Description().Name}, checkWritable(ctx, m, h.F, s.Spec)
+		return wire.Registered{Schema: wire.SchemaRegistered, Manager: m.Description().Name}, checkWritable(ctx, m, h.HostFacts, s.Spec)
 	}
 
 	if err := s.ResolveName(ctx, h, record); err != nil {
@@ -191,13 +191,13 @@ func catalog(program, data, version string, level hclog.Level, log io.Writer) *p
 	c := plugin.ForMachine(program, RunBase(data))
 	c.Version = version
 	c.Log = hclog.New(&hclog.LoggerOptions{Name: "service", Level: level, Output: log})
-	c.Stderr = plugin.StderrLog{Data: data}
+	c.Stderr = plugin.StderrLog{DataDir: data}
 	return c
 }
 
 // RunBase returns the directory for the sockets of plugins. Remove it after they have exited.
 func RunBase(data string) string {
-	if dir := filepath.Join(data, "plugin"); plugin.FitsRunBase(dir) {
+	if dir := filepath.Join(data, "plugin"); plugin.FitsSocketBase(dir) {
 		return dir
 	}
 	return "/tmp/fleet-register-" + strconv.Itoa(os.Geteuid())

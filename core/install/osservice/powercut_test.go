@@ -16,7 +16,7 @@ func TestFilesOfServiceManagerAreFlushed(t *testing.T) { // R6
 			t.Fatal(err)
 		}
 
-		h := &localhost.Host{F: sdk.Facts{Phase: sdk.PhaseChange, Home: dir, DataDir: dir}}
+		h := &localhost.Host{HostFacts: sdk.Facts{Phase: sdk.PhaseChange, Home: dir, DataDir: dir}}
 		if err := Flush(t.Context(), h); err != nil {
 			t.Fatal(err)
 		}

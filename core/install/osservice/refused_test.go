@@ -15,8 +15,8 @@ import (
 
 func TestNoManagerSaysWhy(t *testing.T) {
 	const refusal = "launchd: other accounts can write to /opt/lib"
-	for want, managers := range map[string]plugin.Managers{refusal: {Refused: []string{refusal}}, "fleet has no plugin for this system": {}} {
-		_, _, err := Launcher{}.Best(t.Context(), managers, agentpath.User)
+	for want, managers := range map[string]plugin.ServiceManagerList{refusal: {Refused: []string{refusal}}, "fleet has no plugin for this system": {}} {
+		_, _, err := Launcher{}.Best(t.Context(), managers, agentpath.ScopeUser)
 		if err == nil || !strings.HasSuffix(err.Error(), want) {
 			t.Errorf("got %v, want %q", err, want)
 		}
@@ -29,7 +29,7 @@ func TestInterruptIsNotReportedAsMissingManager(t *testing.T) {
 		interrupt()
 		return nil, errors.New("the plugin exited")
 	}}
-	_, _, err := launcher.Best(ctx, plugin.Managers{Names: []string{"systemd", "plain"}}, agentpath.User)
+	_, _, err := launcher.Best(ctx, plugin.ServiceManagerList{Names: []string{"systemd", "plain"}}, agentpath.ScopeUser)
 	if err == nil || fault.Of(err).Exit != fault.Interrupted {
 		t.Errorf("got %v, want an interrupt", err)
 	}
@@ -57,16 +57,16 @@ func TestFailedDetectIsNamed(t *testing.T) {
 		Warnf:  func(format string, args ...any) { warning = fmt.Sprintf(format, args...) },
 	}
 
-	_, _, err := launcher.Best(t.Context(), plugin.Managers{Names: []string{"acme", "plain"}}, agentpath.User)
+	_, _, err := launcher.Best(t.Context(), plugin.ServiceManagerList{Names: []string{"acme", "plain"}}, agentpath.ScopeUser)
 	if err != nil || !strings.Contains(warning, "acme failed: panic: a bug") {
 		t.Errorf("got %v, and the warning %q", err, warning)
 	}
 }
 
 func TestSystemOnlyManagerSuggestsSystemScope(t *testing.T) {
-	systemOnly := Unusable(sdk.Detection{Score: 10, Scopes: []sdk.Scope{sdk.ScopeSystem}}, agentpath.User)
+	systemOnly := Unusable(sdk.Detection{Score: 10, Scopes: []sdk.Scope{sdk.ScopeSystem}}, agentpath.ScopeUser)
 	for reason, want := range map[string]bool{systemOnly: true, "s6 is not running": false} {
-		hint := fault.Of(NoManager(agentpath.User, []string{"s6: " + reason}, "")).Hint
+		hint := fault.Of(NoManager(agentpath.ScopeUser, []string{"s6: " + reason}, "")).Hint
 		if strings.Contains(hint, "--scope system") != want {
 			t.Errorf("%s: got the hint %q, want --scope system in it: %t", reason, hint, want)
 		}

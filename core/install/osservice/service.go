@@ -49,7 +49,7 @@ type Launcher struct {
 
 // Best starts the plugins in parallel and returns the highest-scoring one that supports the scope. It
 // stops the others. Parallel starts save time, because starting a plugin is mostly waiting.
-func (l Launcher) Best(ctx context.Context, managers plugin.Managers, scope string) (Manager, sdk.Detection, error) {
+func (l Launcher) Best(ctx context.Context, managers plugin.ServiceManagerList, scope string) (Manager, sdk.Detection, error) {
 	names := managers.Names
 	type candidate struct {
 		manager Manager
@@ -144,7 +144,7 @@ func NoManager(scope string, why []string, otherwise string) error {
 	}
 
 	f := fault.New(fault.Refused, "service_manager", "no service manager can run the agent in %s scope: %s", scope, strings.Join(why, "; "))
-	if scope == agentpath.System {
+	if scope == agentpath.ScopeSystem {
 		return f.WithHint("%s", otherwise)
 	}
 	if slices.ContainsFunc(why, func(reason string) bool { return strings.HasSuffix(reason, onlyScope(sdk.ScopeSystem)) }) {

@@ -151,7 +151,7 @@ trap 'rm -f "$programs/planed" "$programs/depotd"; rmdir "$programs" 2>/dev/null
 // Upgrade installs the version that Upload has sent. If its services do not start, planed setup restores the previous programs.
 func (h Host) Upgrade(ctx context.Context, in Installation, version string) error {
 	result, err := h.asRoot(ctx, upgradeScript, in.planed, in.PlanedVersion, version)
-	if err == nil && result.Exit != 0 {
+	if err == nil && result.ExitCode != 0 {
 		return startFailure(result)
 	}
 	return err

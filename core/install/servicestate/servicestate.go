@@ -58,7 +58,7 @@ func (s State) Edited(path string, content []byte) bool {
 }
 
 // OverwriteHint returns the hint for an agent that does not start under an edited file, or "" if no file is edited. It
-// names the machine with the placeholder of fault.ForMachine.
+// names the machine with the placeholder of fault.FillMachineName.
 func (s State) OverwriteHint(read func(path string) ([]byte, error)) string {
 	for _, w := range s.Written {
 		if content, _ := read(w.Path); len(content) > 0 && s.Edited(w.Path, content) {

@@ -243,7 +243,7 @@ func (inst *Installation) BlockersBeforeLogout(ctx context.Context) (note string
 
 	for _, b := range st.Blockers {
 		if b.Severity != wire.SeverityWarn {
-			remedy := fault.ForMachine(fault.SuggestedBy("the machine", b.Remedy), cmp.Or(inst.Machine, "MACHINE"))
+			remedy := fault.FillMachineName(fault.SuggestedBy("the machine", b.Remedy), cmp.Or(inst.Machine, "MACHINE"))
 			note += strings.TrimSuffix(fmt.Sprintf("; blocked by %s: %s; %s", b.Code, b.Detail, remedy), "; ")
 		}
 	}

@@ -12,8 +12,8 @@ import (
 // Connection is a way to reach a machine. ownedSSH, borrowedSSH and localConnection implement it.
 type Connection interface {
 	hostshell.Runner
-	// Sudo reports whether the account can use sudo without a password.
-	Sudo(ctx context.Context) (bool, error)
+	// HasPasswordlessSudo reports whether the account can use sudo without a password.
+	HasPasswordlessSudo(ctx context.Context) (bool, error)
 
 	// Destination returns the SSH destination, for hints.
 	Destination() Destination

@@ -36,7 +36,7 @@ func (inst *Installation) ReadCurrent(ctx context.Context) (Stored, error) {
 
 // ReadStored reads the version in a directory. Missing and damaged files are not errors, because an install repairs them.
 func (inst *Installation) ReadStored(ctx context.Context, dir string) (Stored, error) {
-	out, err := inst.Remote.RunOK(ctx, false, hostshell.Script{Args: []string{dir}, Body: storedScript, MaxStdout: 2 * artifact.MaxLock})
+	out, err := inst.Remote.RunChecked(ctx, false, hostshell.Script{Args: []string{dir}, Body: storedScript, MaxStdout: 2 * artifact.MaxLock})
 	if err != nil {
 		return Stored{}, fmt.Errorf("cannot read the agent's version and plugins on the machine: %w", err)
 	}

@@ -46,7 +46,7 @@ func (inst *Installation) maskedFile(ctx context.Context) string {
 	for _, w := range inst.state.Written {
 		script.Args = append(script.Args, w.Path)
 	}
-	out, _ := inst.Remote.RunOK(ctx, false, script)
+	out, _ := inst.Remote.RunChecked(ctx, false, script)
 	return string(out)
 }
 

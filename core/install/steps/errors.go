@@ -36,5 +36,5 @@ func AgentdError(res *hostshell.Result) error {
 	if json.Unmarshal([]byte(text), &doc) == nil && doc.Error.Message != "" { // with --json, agentd prints its error as JSON
 		text = doc.Error.Message
 	}
-	return fault.New(res.Exit, fault.CodeFailure, "%s", strings.TrimPrefix(text, "agentd: "))
+	return fault.New(res.ExitCode, fault.CodeFailure, "%s", strings.TrimPrefix(text, "agentd: "))
 }

@@ -52,7 +52,7 @@ func (e *Setup) NewInstallation(conn Connection, facts *hostshell.Facts, scope s
 	remote.Phase = sdk.PhaseChange
 	remote.Scope = sdk.Scope(scope)
 	remote.DataDir = dirs.Data
-	remote.Notice = func(m string) { e.Notice("%s", m) }
+	remote.OnProgress = func(m string) { e.Notice("%s", m) }
 	return &Installation{env: e, Conn: conn, Facts: facts, Remote: remote, Scope: scope, Dirs: dirs, planeURL: e.PlaneURL}
 }
 
@@ -124,7 +124,7 @@ true`
 func (inst *Installation) ReadState(ctx context.Context) error {
 	var id [16]byte
 	rand.Read(id[:])
-	out, err := inst.Remote.RunOK(ctx, false, hostshell.Script{
+	out, err := inst.Remote.RunChecked(ctx, false, hostshell.Script{
 		Args:  []string{inst.Dirs.Data},
 		Input: []byte(hex.EncodeToString(id[:]) + "\n"),
 		Body:  installationScript,
@@ -143,7 +143,7 @@ func (inst *Installation) ReadState(ctx context.Context) error {
 			WithHint("delete the machine with fleet delete, remove the file, and install again")
 	}
 
-	inst.Id = secret.Of(words[0])
+	inst.Id = secret.FromString(words[0])
 	inst.Found = parseFound(words)
 	return nil
 }
@@ -179,13 +179,13 @@ umask 077
 [ -d "$1" ] || mkdir -p "$1"
 chmod 700 "$1"`}
 
-	if inst.Scope == agentpath.System {
+	if inst.Scope == agentpath.ScopeSystem {
 		s.Body = strings.Replace(s.Body, `[ -d "$1" ] ||`, `p=$(dirname "$1"); [ -d "$p" ] || (umask 022; mkdir -p "$p")
 chmod go+x "$p"
 [ -d "$1" ] ||`, 1) + "\nchown \"$2\" \"$1\""
 	}
 
-	if _, err := inst.Remote.RunOK(ctx, inst.Scope == agentpath.System, s); err != nil {
+	if _, err := inst.Remote.RunChecked(ctx, inst.Scope == agentpath.ScopeSystem, s); err != nil {
 		return fmt.Errorf("cannot create %s on the machine: %w", inst.Dirs.Data, err)
 	}
 
@@ -194,8 +194,8 @@ chmod go+x "$p"
 
 // AskSudo checks whether sudo works, but only if the scope requires root.
 func AskSudo(ctx context.Context, conn Connection, facts *hostshell.Facts, scope string) (err error) {
-	if scope == agentpath.System && facts.UID != 0 {
-		facts.Sudo, err = conn.Sudo(ctx)
+	if scope == agentpath.ScopeSystem && facts.UID != 0 {
+		facts.CanSudo, err = conn.HasPasswordlessSudo(ctx)
 	}
 	return err
 }

@@ -61,7 +61,7 @@ func (l Local) find(ctx context.Context, env *Setup) (*Installation, error) {
 		return nil, err
 	}
 
-	if rival := all.Rival(HostOf(facts), l.Dirs.Data); rival != "" {
+	if rival := all.ConflictingHost(HostOf(facts), l.Dirs.Data); rival != "" {
 		return nil, errRival(rival, l.Dirs.Data)
 	}
 
@@ -70,7 +70,7 @@ func (l Local) find(ctx context.Context, env *Setup) (*Installation, error) {
 		return nil, err
 	}
 
-	scope := agentpath.User
+	scope := agentpath.ScopeUser
 	if record != nil {
 		scope = record.Scope
 	}
@@ -262,7 +262,7 @@ func (l Local) uninstall(ctx context.Context, p *Progress, acceptLostWork bool) 
 }
 
 func (l Local) mayUninstall(ctx context.Context, p *Progress, inst *Installation, acceptLostWork bool) error {
-	if inst.Scope == agentpath.System && inst.Facts.UID != 0 && !inst.Facts.Sudo {
+	if inst.Scope == agentpath.ScopeSystem && inst.Facts.UID != 0 && !inst.Facts.CanSudo {
 		return fault.New(fault.Refused, "no_root", "the agent is a system service, and %s is not root", inst.Facts.User).
 			WithHint("allow the account to use sudo without a password")
 	}

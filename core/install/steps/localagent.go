@@ -83,5 +83,5 @@ func (d runtimeDir) Token(ctx context.Context, _ bool) (secret.Text, error) {
 	defer cancel()
 	dial := func(ctx context.Context) (net.Conn, error) { return d.dial(ctx, agentpath.MintSocket) }
 	minted, err := mint.Token(ctx, dial, wire.TokenMint{})
-	return secret.Of(minted.Token), err
+	return secret.FromString(minted.Token), err
 }

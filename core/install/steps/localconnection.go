@@ -16,9 +16,9 @@ type localConnection struct {
 	session string // the ID of the session in which this program runs, or ""
 }
 
-func (c localConnection) Sudo(ctx context.Context) (bool, error) {
+func (c localConnection) HasPasswordlessSudo(ctx context.Context) (bool, error) {
 	facts, err := c.Facts(ctx, hostshell.AskSudo)
-	return err == nil && facts.Sudo, err
+	return err == nil && facts.CanSudo, err
 }
 
 func (localConnection) Destination() Destination { return Destination{} }
@@ -34,7 +34,7 @@ func (c localConnection) SendArchive(ctx context.Context, data string, art *arti
 
 	res, err := c.Run(ctx, hostshell.Script{Args: []string{ArchivePath(data, art)}, Stdin: bytes.NewReader(b),
 		Body: `umask 077; cat > "$1" || { rm -f "$1"; exit 1; }`})
-	if err == nil && res.Exit != 0 {
+	if err == nil && res.ExitCode != 0 {
 		err = res.Err()
 	}
 	if err != nil {

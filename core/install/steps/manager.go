@@ -32,7 +32,7 @@ func (inst *Installation) ChooseManager(ctx context.Context, want string) (err e
 		return err
 	}
 
-	managers := plugin.Managers{Names: []string{want}}
+	managers := plugin.ServiceManagerList{Names: []string{want}}
 	if want == "" {
 		managers = inst.env.Managers(inst.Facts.GOOS, inst.Facts.GOARCH)
 	}
@@ -41,7 +41,7 @@ func (inst *Installation) ChooseManager(ctx context.Context, want string) (err e
 		Launch:    inst.env.Launch,
 		Notef:     inst.env.Verbosef,
 		Warnf:     inst.env.warn,
-		Host:      func(d sdk.Description) sdk.Host { return inst.Remote.For(d) },
+		Host:      func(d sdk.Description) sdk.Host { return inst.Remote.ForPlugin(d) },
 		Otherwise: UseUserScope,
 	}
 
@@ -53,7 +53,7 @@ func (inst *Installation) ChooseManager(ctx context.Context, want string) (err e
 
 // detect asks the plugin again for the details that the machine has no record of. Most plugins work without them.
 func (inst *Installation) detect(ctx context.Context) {
-	if found, err := inst.Manager.Detect(ctx, inst.Remote.For(inst.Manager.Description())); err == nil {
+	if found, err := inst.Manager.Detect(ctx, inst.Remote.ForPlugin(inst.Manager.Description())); err == nil {
 		inst.detected = &found
 	}
 }
@@ -116,11 +116,11 @@ func (inst *Installation) writeFile(ctx context.Context, f sdk.File) (changed bo
 }
 
 func (inst *Installation) serviceOf(m osservice.Manager) *osservice.Service {
-	s := &osservice.Service{Manager: m, Host: inst.Remote.For(m.Description()), Spec: inst.spec(), Write: inst.writeFile}
+	s := &osservice.Service{Manager: m, Host: inst.Remote.ForPlugin(m.Description()), Spec: inst.spec(), Write: inst.writeFile}
 	if inst.Facts.UID != 0 {
 		s.Sudo = func(ctx context.Context) (_ bool, err error) {
-			inst.Facts.Sudo, err = inst.Conn.Sudo(ctx)
-			return inst.Facts.Sudo, err
+			inst.Facts.CanSudo, err = inst.Conn.HasPasswordlessSudo(ctx)
+			return inst.Facts.CanSudo, err
 		}
 	}
 	return s

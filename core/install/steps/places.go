@@ -14,19 +14,19 @@ import (
 
 // HostOf returns what tells this host from others that share its home directory.
 func HostOf(f *hostshell.Facts) agentpath.Host {
-	return agentpath.Host{Digest: agentpath.MachineDigest(f.MachineID), Name: f.HostName}
+	return agentpath.Host{MachineDigest: agentpath.MachineDigest(f.MachineID), Name: f.HostName}
 }
 
 // Sites describes where the account's installations are on a host, or where they would be created.
 type Sites struct {
 	Dirs   map[string]agentpath.Dirs // by scope
 	Others agentpath.Survey          // other hosts' installations; set only if this host has no user-scope installation
-	Rival  string                    // the name of another host that is using the same directory (see agentpath.Survey.Rival)
+	Rival  string                    // the name of another host that is using the same directory (see agentpath.Survey.ConflictingHost)
 }
 
 // in() returns the installation directories for a scope. It fails if another host is using them.
 func (s Sites) In(scope string) (agentpath.Dirs, error) {
-	if scope == agentpath.User && s.Rival != "" {
+	if scope == agentpath.ScopeUser && s.Rival != "" {
 		return s.Dirs[scope], errRival(s.Rival, s.Dirs[scope].Data)
 	}
 	return s.Dirs[scope], nil
@@ -40,11 +40,11 @@ func errRival(host, data string) error {
 
 // Survey reads the installations that the account has in its home directory, and in the further data directories.
 func Survey(ctx context.Context, host hostshell.Runner, home string, dirs ...string) (agentpath.Survey, error) {
-	res, err := host.ReadOnly(ctx, hostshell.Script{Args: append([]string{home}, dirs...), Body: agentpath.HomeSurveyScript})
+	res, err := host.RunReadOnly(ctx, hostshell.Script{Args: append([]string{home}, dirs...), Body: agentpath.HomeSurveyScript})
 	if err != nil {
 		return nil, err
 	}
-	if res.Exit != 0 {
+	if res.ExitCode != 0 {
 		return nil, fmt.Errorf("cannot look for installations on the machine: %w", res.Err())
 	}
 	return agentpath.ParseSurvey(string(res.Stdout)), nil
@@ -54,45 +54,45 @@ func Survey(ctx context.Context, host hostshell.Runner, home string, dirs ...str
 // not have.
 func DefaultScope(f *hostshell.Facts) string {
 	if f.UID == 0 {
-		return agentpath.System
+		return agentpath.ScopeSystem
 	}
-	return agentpath.User
+	return agentpath.ScopeUser
 }
 
 // Claim marks the installation as belonging to this host if the OS machine ID has changed since the install.
 // Otherwise agentd would refuse to run here.
 func (inst *Installation) Claim(ctx context.Context) error {
 	h := HostOf(inst.Facts)
-	if !agentpath.PerHost(inst.Dirs.Data) || path.Base(inst.Dirs.Data) == h.Digest {
+	if !agentpath.IsPerHostDir(inst.Dirs.Data) || path.Base(inst.Dirs.Data) == h.MachineDigest {
 		return nil
 	}
-	_, err := inst.Remote.WriteFile(ctx, path.Join(inst.Dirs.Data, agentpath.HostFile), h.Line(), 0o600, false)
+	_, err := inst.Remote.WriteFile(ctx, path.Join(inst.Dirs.Data, agentpath.HostFile), h.FileContent(), 0o600, false)
 	return err
 }
 
 // JoinHome records that this host shares its home directory with other hosts. It returns a note for the step's
 // progress line.
 func (inst *Installation) JoinHome(ctx context.Context, others agentpath.Survey) (note string, err error) {
-	if agentpath.PerHost(inst.Dirs.Data) && path.Base(inst.Dirs.Data) != HostOf(inst.Facts).Digest {
+	if agentpath.IsPerHostDir(inst.Dirs.Data) && path.Base(inst.Dirs.Data) != HostOf(inst.Facts).MachineDigest {
 		return "; the host's OS machine ID has changed, but the host still uses its existing installation in " + inst.Dirs.Data, nil
 	}
-	if len(others) == 0 || inst.Scope != agentpath.User {
+	if len(others) == 0 || inst.Scope != agentpath.ScopeUser {
 		return "", nil
 	}
 
-	_, err = inst.Remote.RunOK(ctx, false, hostshell.Script{Args: []string{path.Dir(inst.Dirs.Data), agentpath.SharedFile},
+	_, err = inst.Remote.RunChecked(ctx, false, hostshell.Script{Args: []string{path.Dir(inst.Dirs.Data), agentpath.SharedFile},
 		Body: `umask 077; for d in "$1"/*; do [ ! -O "$d/installation" ] || true >> "$d/$2" || exit 1; done`})
 	if err == nil {
-		_, err = inst.Remote.WriteFile(ctx, path.Join(inst.Dirs.Data, agentpath.HostFile), HostOf(inst.Facts).Line(), 0o600, false)
+		_, err = inst.Remote.WriteFile(ctx, path.Join(inst.Dirs.Data, agentpath.HostFile), HostOf(inst.Facts).FileContent(), 0o600, false)
 	}
 	if err != nil {
 		return "", fmt.Errorf("cannot record that the home directory is shared with another host: %w", err)
 	}
 
 	note = "; the home directory is shared with another host, whose installation is in "
-	if i := slices.IndexFunc(others, func(c agentpath.Candidate) bool { return c.Last.Digest == "" }); i >= 0 {
-		return note + others[i].Data + "; update that machine, because its agent is old and might start on the wrong host", nil
+	if i := slices.IndexFunc(others, func(c agentpath.Candidate) bool { return c.LastHost.MachineDigest == "" }); i >= 0 {
+		return note + others[i].DataDir + "; update that machine, because its agent is old and might start on the wrong host", nil
 	}
 
-	return note + others[0].Data, nil
+	return note + others[0].DataDir, nil
 }

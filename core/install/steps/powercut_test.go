@@ -20,7 +20,7 @@ func TestInstallStepsAreFlushed(t *testing.T) { // R6
 	flushtest.Run(t, func(disk *flushtest.Disk) {
 		inst := withTwoVersions(t, &Setup{})
 		data := disk.Watch(inst.Dirs.Data)
-		if _, err := inst.Remote.RunOK(t.Context(), false,
+		if _, err := inst.Remote.RunChecked(t.Context(), false,
 			hostshell.Script{Body: installationScript, Args: []string{data}, Input: []byte("id\n")}); err != nil {
 			t.Fatal(err)
 		}
@@ -76,7 +76,7 @@ func TestUninstallIsFlushed(t *testing.T) { // R6
 			t.Fatal(err)
 		}
 
-		inst := (&Setup{}).NewInstallation(localConnection{}, &hostshell.Facts{}, agentpath.User, dirs)
+		inst := (&Setup{}).NewInstallation(localConnection{}, &hostshell.Facts{}, agentpath.ScopeUser, dirs)
 		inst.Remote.Phase = sdk.PhaseChange
 		inst.Record = &wire.ServiceRecord{}
 		inst.Manager = linkingManager{link: home + "/enabled"}

@@ -30,13 +30,13 @@ func (inst *Installation) ReadRecord(ctx context.Context) (*wire.ServiceRecord, 
 func (inst *Installation) UseRecord(record *wire.ServiceRecord) {
 	inst.Record = record
 	if record != nil {
-		inst.Remote.Manager = record.Manager
+		inst.Remote.ServiceManager = record.Manager
 	}
 }
 
 // serviceScript prints the service manager and the service file for the installation in $1. $2 is the
 // directory of systemd's units.
-const serviceScript = agentpath.UnitData + `
+const serviceScript = agentpath.UnitDataFunc + `
 for f in "$2"/fleet-agent*.service; do
   [ "$(unit_data "$f")" != "$1" ] || { printf 'systemd %s' "${f##*/}"; exit; }
 done
@@ -48,11 +48,11 @@ done`
 // files.
 func (inst *Installation) RecoverRecord(ctx context.Context) (*wire.ServiceRecord, error) {
 	units := path.Join(inst.Facts.Home, ".config/systemd/user")
-	if inst.Scope == agentpath.System {
+	if inst.Scope == agentpath.ScopeSystem {
 		units = "/etc/systemd/system"
 	}
 
-	out, err := inst.Remote.RunOK(ctx, false, hostshell.Script{Args: []string{inst.Dirs.Data, units}, Body: serviceScript, MaxStdout: 4 << 10})
+	out, err := inst.Remote.RunChecked(ctx, false, hostshell.Script{Args: []string{inst.Dirs.Data, units}, Body: serviceScript, MaxStdout: 4 << 10})
 	manager, unit, found := strings.Cut(string(out), " ")
 	if err != nil {
 		return nil, err
@@ -94,11 +94,11 @@ func (inst *Installation) askPlugins(ctx context.Context) *wire.ServiceRecord {
 func (inst *Installation) ResolveRuntimeDir() {
 	manager := inst.ManagerName()
 	switch {
-	case inst.Scope != agentpath.User:
+	case inst.Scope != agentpath.ScopeUser:
 	case inst.Record != nil && inst.Record.DataDir == inst.Dirs.Data && usableRuntime(inst.Record.RuntimeDir, inst.Facts):
 		inst.Dirs.Runtime = inst.Record.RuntimeDir
 	case manager != "" && manager != osservice.Systemd:
-		inst.Dirs = inst.Dirs.WithoutLogin(inst.Facts.UID)
+		inst.Dirs = inst.Dirs.WithoutUserManager(inst.Facts.UID)
 	}
 }
 
@@ -106,9 +106,9 @@ func (inst *Installation) ResolveRuntimeDir() {
 // may have changed since the install.
 func usableRuntime(dir string, f *hostshell.Facts) bool {
 	if rest, ok := strings.CutPrefix(dir, "/run/user/"); ok {
-		return f.RunUser && strings.HasPrefix(rest, fmt.Sprintf("%d/", f.UID))
+		return f.HasRunUserDir && strings.HasPrefix(rest, fmt.Sprintf("%d/", f.UID))
 	}
-	if rest, ok := strings.CutPrefix(dir, agentpath.SharedRuntime); ok {
+	if rest, ok := strings.CutPrefix(dir, agentpath.SharedRuntimePrefix); ok {
 		return strings.HasPrefix(rest, fmt.Sprintf("%d-", f.UID))
 	}
 	return path.IsAbs(dir)

@@ -16,7 +16,7 @@ func TestRecordedRuntimeDirectoryWinsWhileUsable(t *testing.T) {
 		{"/data", "/run/user/77/fleet-agent-1", computed},
 		{"/data", "/tmp/fleet-agent-77-1", computed},
 	} {
-		inst := &Installation{Scope: agentpath.User, Facts: &hostshell.Facts{UID: 7, RunUser: true}, Dirs: agentpath.Dirs{Data: "/data", Runtime: computed},
+		inst := &Installation{Scope: agentpath.ScopeUser, Facts: &hostshell.Facts{UID: 7, HasRunUserDir: true}, Dirs: agentpath.Dirs{Data: "/data", Runtime: computed},
 			Record: &wire.ServiceRecord{Manager: "systemd", DataDir: x.data, RuntimeDir: x.runtime}}
 		inst.ResolveRuntimeDir()
 		if inst.Dirs.Runtime != x.want {

@@ -36,7 +36,7 @@ func (inst *Installation) LockAndReadToRemove(ctx context.Context) error {
 	return err
 }
 
-// ownFallback is the start of a script. $1 is the data directory, and $3 is the directory from agentpath.Dirs.Fallback.
+// ownFallback is the start of a script. $1 is the data directory, and $3 is the directory from agentpath.Dirs.FallbackDir.
 // Another account may have created that directory, so the script sets $3 to "" unless both directories have the same
 // owner.
 const ownFallback = `
@@ -76,7 +76,7 @@ echo "$w $s"`
 // RequireNoWork returns an error if an uninstall would delete somebody's work. `machine` is for the hint.
 // The session with the ID ownSession does not count.
 func (inst *Installation) RequireNoWork(ctx context.Context, machine, ownSession string) error {
-	b, err := inst.Remote.RunOK(ctx, false, hostshell.Script{Args: []string{inst.Dirs.Data, ownSession, inst.Dirs.Fallback(inst.Facts.GOOS)}, Body: workScript})
+	b, err := inst.Remote.RunChecked(ctx, false, hostshell.Script{Args: []string{inst.Dirs.Data, ownSession, inst.Dirs.FallbackDir(inst.Facts.GOOS)}, Body: workScript})
 	if err != nil {
 		return fmt.Errorf("cannot check for workspaces and sessions: %w", err)
 	}
@@ -168,8 +168,8 @@ func (inst *Installation) UnregisterOverSSH(ctx context.Context, acceptLostWork 
 	// agentd takes the lock itself.
 	const body = `rm -f "$1/` + lock.File + `" && exec "$1/current/agentd" uninstall --data "$1" "$2"`
 	args := []string{inst.Dirs.Data, fmt.Sprintf("--accept-lost-work=%t", acceptLostWork)}
-	res, err := inst.Remote.Script(ctx, hostshell.Script{Body: body, Args: args, Timeout: StepTimeout})
-	if err == nil && res.Exit != 0 {
+	res, err := inst.Remote.RunScript(ctx, hostshell.Script{Body: body, Args: args, Timeout: StepTimeout})
+	if err == nil && res.ExitCode != 0 {
 		err = AgentdError(res)
 	}
 
@@ -179,7 +179,7 @@ func (inst *Installation) UnregisterOverSSH(ctx context.Context, acceptLostWork 
 // RemoveFiles removes the files of the installation. Sessions that still run keep their
 // open files but lose their directory.
 func (inst *Installation) RemoveFiles(ctx context.Context) (bool, string, error) {
-	fallback := inst.Dirs.Fallback(inst.Facts.GOOS)
+	fallback := inst.Dirs.FallbackDir(inst.Facts.GOOS)
 	if fallback == inst.Dirs.Runtime {
 		fallback = ""
 	}
@@ -189,7 +189,7 @@ func (inst *Installation) RemoveFiles(ctx context.Context) (bool, string, error)
 		inst.Dirs.Runtime = inst.Dirs.Data
 	}
 
-	s := hostshell.Script{Args: []string{inst.Dirs.Data, inst.Dirs.Runtime, fallback}, Body: ownFallback + flushing + rmtree.Shell + `
+	s := hostshell.Script{Args: []string{inst.Dirs.Data, inst.Dirs.Runtime, fallback}, Body: ownFallback + flushing + rmtree.ShellFunc + `
 case $1 in */fleet-agent/?*) ;; *) echo "refusing to remove $1" >&2; exit 1;; esac
 # The data directory may be a mount point itself. Its contents are the agent's all the same.
 [ -L "$1" ] || remove_tree "$1"/* "$1"/.[!.]* 2>/dev/null
@@ -198,7 +198,7 @@ p=$(dirname "$1")
 ! rmdir -- "$p" 2>/dev/null || p=$(dirname "$p")
 [ ! -d "$p" ] || flush "$p"`}
 
-	if _, err := inst.Remote.RunOK(ctx, inst.Scope == agentpath.System, s); err != nil {
+	if _, err := inst.Remote.RunChecked(ctx, inst.Scope == agentpath.ScopeSystem, s); err != nil {
 		return false, "", fmt.Errorf("cannot remove %s on the machine: %w", inst.Dirs.Data, err)
 	}
 

@@ -129,17 +129,17 @@ cat manifest.json`
 
 // verifyPrevious returns the previous version if it exists and is unaltered.
 func (inst *Installation) verifyPrevious(ctx context.Context) (wire.InstallArtifact, error) {
-	b, err := inst.Remote.RunOK(ctx, false, hostshell.Script{Args: []string{inst.Dirs.Data}, Body: previousScript})
+	b, err := inst.Remote.RunChecked(ctx, false, hostshell.Script{Args: []string{inst.Dirs.Data}, Body: previousScript})
 	if err != nil {
 		return wire.InstallArtifact{}, fault.New(fault.Refused, "no_former_version", "%w", err)
 	}
 
 	id := string(b)
-	res, err := inst.Remote.Script(ctx, hostshell.Script{Args: []string{inst.Dirs.Data + "/versions/" + id, id}, Body: unalteredScript})
+	res, err := inst.Remote.RunScript(ctx, hostshell.Script{Args: []string{inst.Dirs.Data + "/versions/" + id, id}, Body: unalteredScript})
 	if err != nil {
 		return wire.InstallArtifact{}, err
 	}
-	if res.Exit != 0 {
+	if res.ExitCode != 0 {
 		return wire.InstallArtifact{}, fault.New(fault.Refused, "artifact_altered", "%w", res.Err())
 	}
 

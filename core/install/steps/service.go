@@ -90,7 +90,7 @@ func (inst *Installation) runServiceStep(ctx context.Context, programs string, a
 	var outcome ServiceOutcome
 	script := hostshell.Script{Body: serviceStepScript, Timeout: serviceTimeout,
 		Args: append([]string{inst.Dirs.Data, inst.Dirs.Runtime, programs}, args...)}
-	out, err := inst.Remote.RunOK(ctx, false, script)
+	out, err := inst.Remote.RunChecked(ctx, false, script)
 	if err == nil {
 		err = json.Unmarshal(out, &outcome)
 	}
@@ -133,7 +133,7 @@ func (inst *Installation) ApplyService(ctx context.Context, req ServiceRequest, 
 	}
 
 	if b := outcome.Outdated; b != nil {
-		inst.env.warn("%s; %s", b.Detail, fault.ForMachine(b.Remedy, cmp.Or(inst.Machine, "MACHINE")))
+		inst.env.warn("%s; %s", b.Detail, fault.FillMachineName(b.Remedy, cmp.Or(inst.Machine, "MACHINE")))
 	}
 	if err != nil || !outcome.Applied {
 		return outcome, err
@@ -155,7 +155,7 @@ func (inst *Installation) rereadService(ctx context.Context) error {
 func (inst *Installation) applyFromWorkstation(
 	ctx context.Context, req ServiceRequest, onMachine ServiceOutcome, warning *wire.Blocker,
 ) (ServiceOutcome, error) {
-	if inst.lacksRoot() && !inst.Facts.Sudo {
+	if inst.lacksRoot() && !inst.Facts.CanSudo {
 		return onMachine, nil
 	}
 
@@ -198,10 +198,10 @@ func (inst *Installation) applyFromWorkstation(
 // logFailure adds the error of a step on the workstation to the agent's log, as the step on the machine does itself.
 func (inst *Installation) logFailure(ctx context.Context, failure error) {
 	var entry bytes.Buffer
-	log := hclog.New(&hclog.LoggerOptions{Name: "agentd.service", Output: printable.Lines(&entry)})
+	log := hclog.New(&hclog.LoggerOptions{Name: "agentd.service", Output: printable.NewWriter(&entry)})
 	log.Error("cannot update the service files", "error", failure)
 	script := hostshell.Script{Body: `umask 077; cat >>"$1"`, Args: []string{path.Join(inst.Dirs.Data, agentpath.LogFile)}, Input: entry.Bytes()}
-	if _, err := inst.Remote.RunOK(ctx, false, script); err != nil {
+	if _, err := inst.Remote.RunChecked(ctx, false, script); err != nil {
 		inst.env.Verbosef("cannot write the agent's log: %v", err)
 	}
 }
@@ -263,7 +263,7 @@ func (inst *Installation) SuggestOverwrite(ctx context.Context, p *Progress, fai
 		return failure
 	}
 
-	return AddHint(failure, fault.ForMachine(printable.Line(hint), inst.Machine))
+	return AddHint(failure, fault.FillMachineName(printable.Line(hint), inst.Machine))
 }
 
 // undoInterruptedChange removes the recovery service that an interrupted step may have left.

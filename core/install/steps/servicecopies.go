@@ -98,7 +98,7 @@ func (inst *Installation) readRootCopies(ctx context.Context) ([]rootCopy, error
 	}
 
 	script := hostshell.Script{Body: `[ ! -e "$1" ] || cat "$1"`, Args: []string{inst.rootCopyFile()}, MaxStdout: maxJournal}
-	b, err := inst.Remote.RunOK(ctx, true, script)
+	b, err := inst.Remote.RunChecked(ctx, true, script)
 	if err != nil {
 		return nil, fmt.Errorf("cannot read the previous service files: %w", err)
 	}

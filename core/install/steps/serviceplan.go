@@ -57,7 +57,7 @@ type serviceChange struct {
 }
 
 func (inst *Installation) lacksRoot() bool {
-	return inst.Scope == agentpath.System && inst.Facts.UID != 0
+	return inst.Scope == agentpath.ScopeSystem && inst.Facts.UID != 0
 }
 
 // pluginUnavailable reports whether err means that a plugin is absent or cannot be run here, as opposed to being faulty.
@@ -361,7 +361,7 @@ while [ -n "$d" ] && [ ! -e "$d" ]; do d=${d%/*}; done
 // unwritable returns a warning if the new files cannot be written, as with a read-only /etc.
 func (c *serviceChange) unwritable(ctx context.Context) *wire.Blocker {
 	for _, f := range c.next.Files {
-		out, _ := c.inst.Remote.RunOK(ctx, f.Owner == "root" && c.remote, hostshell.Script{Body: unwritableScript, Args: []string{f.Path}})
+		out, _ := c.inst.Remote.RunChecked(ctx, f.Owner == "root" && c.remote, hostshell.Script{Body: unwritableScript, Args: []string{f.Path}})
 		if len(out) > 0 {
 			return outdated(f.Path+" cannot be written", "make its directory writable; then, "+updateOverSSH)
 		}

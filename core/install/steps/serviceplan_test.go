@@ -81,17 +81,17 @@ func TestLimitsOfServiceStep(t *testing.T) { // R4, R40
 		edited                   []string
 		overwrite                bool
 	}{
-		{name: "user service", scope: agentpath.User, uid: 7},
-		{name: "root's service", scope: agentpath.System, owner: "root"},
-		{name: "system service of another account", scope: agentpath.System, uid: 7, keeps: true},
-		{name: "root's file in user scope", scope: agentpath.User, owner: "root", uid: 7, keeps: true},
-		{name: "from the workstation", scope: agentpath.System, owner: "root", uid: 7, remote: true},
-		{name: "renamed from the workstation", scope: agentpath.System, uid: 7, remote: true, unit: "new", keeps: true},
-		{name: "renamed on the machine", scope: agentpath.User, uid: 7, unit: "new"},
-		{name: "sessions survive", scope: agentpath.User, uid: 7, sessions: 1},
-		{name: "sessions would die", scope: agentpath.User, uid: 7, sessions: 1, kills: true, keeps: true},
-		{name: "edited file", scope: agentpath.User, uid: 7, edited: []string{"/unit"}, keeps: true},
-		{name: "--overwrite-service-files", scope: agentpath.User, uid: 7, edited: []string{"/unit"}, overwrite: true},
+		{name: "user service", scope: agentpath.ScopeUser, uid: 7},
+		{name: "root's service", scope: agentpath.ScopeSystem, owner: "root"},
+		{name: "system service of another account", scope: agentpath.ScopeSystem, uid: 7, keeps: true},
+		{name: "root's file in user scope", scope: agentpath.ScopeUser, owner: "root", uid: 7, keeps: true},
+		{name: "from the workstation", scope: agentpath.ScopeSystem, owner: "root", uid: 7, remote: true},
+		{name: "renamed from the workstation", scope: agentpath.ScopeSystem, uid: 7, remote: true, unit: "new", keeps: true},
+		{name: "renamed on the machine", scope: agentpath.ScopeUser, uid: 7, unit: "new"},
+		{name: "sessions survive", scope: agentpath.ScopeUser, uid: 7, sessions: 1},
+		{name: "sessions would die", scope: agentpath.ScopeUser, uid: 7, sessions: 1, kills: true, keeps: true},
+		{name: "edited file", scope: agentpath.ScopeUser, uid: 7, edited: []string{"/unit"}, keeps: true},
+		{name: "--overwrite-service-files", scope: agentpath.ScopeUser, uid: 7, edited: []string{"/unit"}, overwrite: true},
 	} {
 		change := &serviceChange{inst: &Installation{Scope: c.scope, Facts: &hostshell.Facts{UID: c.uid}}, remote: c.remote, sparesSessions: !c.kills,
 			next: layout{Files: []sdk.File{{Owner: c.owner}}, Record: wire.ServiceRecord{Unit: c.unit}}}

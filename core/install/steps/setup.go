@@ -16,7 +16,7 @@ type Setup struct {
 	PlaneURL string
 	// Managers returns the service-manager plugins for a platform. Launch starts such
 	// a plugin, and can be called from several goroutines.
-	Managers func(goos, goarch string) plugin.Managers
+	Managers func(goos, goarch string) plugin.ServiceManagerList
 	Launch   func(ctx context.Context, name string) (osservice.Manager, error)
 	Signers  artifact.Signers
 	// StayUp is how long a new version must run without a restart before its update has succeeded. It can be 0.

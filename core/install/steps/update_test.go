@@ -44,7 +44,7 @@ func (u agentWithoutCheckIn) Update(context.Context, string, bool) error { retur
 // withTwoVersions returns an installation on this computer that runs the version "old", and also has "new".
 func withTwoVersions(t *testing.T, env *Setup) *Installation {
 	data := t.TempDir()
-	inst := env.NewInstallation(localConnection{}, &hostshell.Facts{}, agentpath.User, agentpath.Dirs{Data: data})
+	inst := env.NewInstallation(localConnection{}, &hostshell.Facts{}, agentpath.ScopeUser, agentpath.Dirs{Data: data})
 	for _, id := range []string{"new", "old"} {
 		dir := filepath.Join(data, agentpath.VersionsDir, id)
 		if err := os.MkdirAll(dir, 0o700); err != nil {
@@ -94,7 +94,7 @@ func TestRepairReturnsOnlyFromUnprovenVersion(t *testing.T) { // R4
 		{"the version has worked", "", "new"},
 	} {
 		synctest.Test(t, func(t *testing.T) {
-			noManagers := func(_, _ string) plugin.Managers { return plugin.Managers{} } // so every restart fails
+			noManagers := func(_, _ string) plugin.ServiceManagerList { return plugin.ServiceManagerList{} } // so every restart fails
 			env := &Setup{Report: func(wire.Step) {}, Notice: func(string, ...any) {}, Verbosef: t.Logf, Managers: noManagers}
 			inst := withTwoVersions(t, env)
 			if err := inst.SetCurrent(t.Context(), "new"); err != nil {
@@ -163,7 +163,7 @@ func TestLateUpdateOrderDoesNotDowngrade(t *testing.T) { // R4
 	} {
 		l := Local{NoDowngrade: c.noDowngrade, Report: func(wire.Step) {}, Notef: t.Logf}
 		p := l.newProgress()
-		inst := p.env.NewInstallation(localConnection{}, &hostshell.Facts{}, agentpath.User, agentpath.Dirs{Data: t.TempDir()})
+		inst := p.env.NewInstallation(localConnection{}, &hostshell.Facts{}, agentpath.ScopeUser, agentpath.Dirs{Data: t.TempDir()})
 		inst.Record = new(wire.ServiceRecord)
 		inst.Conn = toAgent{Connection: inst.Conn, agent: busy{status: wire.AgentStatus{Version: c.runs, Sessions: 1}}}
 
@@ -182,7 +182,7 @@ func TestNewServiceFilesRequireCheckIn(t *testing.T) { // R4
 		"failed check-in": {PID: 2, LastCheck: new(wire.LastCheck)},
 	} {
 		synctest.Test(t, func(t *testing.T) {
-			inst := new(Setup).NewInstallation(toAgent{agent: busy{status: after}}, &hostshell.Facts{}, agentpath.User, agentpath.Dirs{})
+			inst := new(Setup).NewInstallation(toAgent{agent: busy{status: after}}, &hostshell.Facts{}, agentpath.ScopeUser, agentpath.Dirs{})
 			if err := inst.awaitRestart(t.Context(), before); (err == nil) != (name == "checked in") {
 				t.Errorf("%s: got %v", name, err)
 			}

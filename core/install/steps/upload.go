@@ -49,7 +49,7 @@ func links(m *artifact.Manifest) []string {
 // Intact reports whether the version directory exists and all its files match the signed manifest. The hashes
 // are computed on the machine (R3).
 func Intact(ctx context.Context, h *hostshell.Remote, dataDir string, a *artifact.Artifact) (bool, error) {
-	res, err := h.Script(ctx, hostshell.Script{
+	res, err := h.RunScript(ctx, hostshell.Script{
 		Args:  append([]string{artifact.VersionDir(dataDir, a.ID), artifact.ID(a.Bytes)}, links(a.Manifest)...),
 		Input: []byte(a.Manifest.Sums() + a.ID + "  " + artifact.ManifestFile + "\n"),
 		Body: Hashing + `
@@ -59,7 +59,7 @@ check_links "$@" && check_sums || exit 92`})
 	if err != nil {
 		return false, err
 	}
-	return res.Exit == 0, nil
+	return res.ExitCode == 0, nil
 }
 
 // Upload sends the artifact's archive unless the version is on the machine already. It is the step "upload", and
@@ -94,8 +94,8 @@ func ArchivePath(data string, art *artifact.Artifact) string {
 
 // Send removes what earlier uploads have left, and sends the archive.
 func (inst *Installation) Send(ctx context.Context, art *artifact.Artifact) (how string, err error) {
-	_, err = inst.Remote.RunOK(ctx, false, hostshell.Script{Args: []string{path.Join(inst.Dirs.Data, "versions")},
-		Body: rmtree.Shell + `umask 077; mkdir -p "$1" && remove_tree "$1"/.incoming-* "$1"/.unpack-*`})
+	_, err = inst.Remote.RunChecked(ctx, false, hostshell.Script{Args: []string{path.Join(inst.Dirs.Data, "versions")},
+		Body: rmtree.ShellFunc + `umask 077; mkdir -p "$1" && remove_tree "$1"/.incoming-* "$1"/.unpack-*`})
 	if err != nil {
 		return "", fmt.Errorf("cannot create the versions directory on the machine: %w", err)
 	}
@@ -106,12 +106,12 @@ func (inst *Installation) Send(ctx context.Context, art *artifact.Artifact) (how
 func (inst *Installation) Unpack(ctx context.Context, art *artifact.Artifact) error {
 	var nonce [6]byte
 	rand.Read(nonce[:])
-	res, err := inst.Remote.Script(ctx, hostshell.Script{
+	res, err := inst.Remote.RunScript(ctx, hostshell.Script{
 		Args: append([]string{path.Join(inst.Dirs.Data, "versions"), art.ID,
 			ArchivePath(inst.Dirs.Data, art), hex.EncodeToString(nonce[:]), art.Manifest.Archive.SHA256},
 			links(art.Manifest)...),
 		Input: []byte(art.Manifest.Sums()),
-		Body: Hashing + rmtree.Shell + `
+		Body: Hashing + rmtree.ShellFunc + `
 umask 022
 u=$1/.unpack-$4
 v=$1/$2
@@ -139,10 +139,10 @@ flush "$d"`})
 		return err
 	}
 
-	if res.Exit == 93 {
+	if res.ExitCode == 93 {
 		return fault.New(fault.Refused, "artifact_altered", "the archive on the machine does not match the one that was uploaded: %w", res.Err())
 	}
-	if res.Exit != 0 {
+	if res.ExitCode != 0 {
 		return fmt.Errorf("cannot unpack the artifact on the machine: %w", res.Err())
 	}
 

@@ -4,17 +4,17 @@ import "fleet.example/fleet/core/command"
 
 // RelayOptions holds the flags of a command that can use a relayed connection.
 type RelayOptions struct {
-	ViaDepot   bool
-	OrDepot    bool
-	OrDepotSet bool // so that --or-depot=false can turn off automatic relays
-	SignKey    string
+	ViaDepot        bool
+	FallBackToDepot bool
+	FallBackGiven   bool // so that --or-depot=false can turn off automatic relays
+	SignKey         string
 }
 
 // Flags returns the flags that RelayOptionsOf reads.
 func (o *RelayOptions) Flags() command.Flags {
 	return command.Flags{
-		command.Bool(&o.OrDepot, "or-depot", "connect through the depot to machines that have no link; the default in a terminal").
-			Env("FLEET_OR_DEPOT").SetAnywhere(&o.OrDepotSet),
+		command.Bool(&o.FallBackToDepot, "or-depot", "connect through the depot to machines that have no link; the default in a terminal").
+			Env("FLEET_OR_DEPOT").SetAnywhere(&o.FallBackGiven),
 		command.Bool(&o.ViaDepot, "via-depot", "connect through the depot instead of using the machine's link").Env("FLEET_VIA_DEPOT"),
 		command.String(&o.SignKey, "sign-key", "", "request a relayed connection with the SSH key in `FILE` instead of your login key"),
 	}

@@ -16,7 +16,7 @@ func SSHFlags(into *sshconfig.Flags) command.Flags {
 		command.Strings(&into.Options, "o", "ssh configuration `OPTION`; may be given more than once"),
 		command.String(&into.Transport, "transport", "", "connect with the transport plugin `NAME` (see fleet plugin ls)"),
 		command.Strings(&into.TransportOptions, "transport-option", "`KEY=VALUE` for the transport; may be given more than once"),
-	}.For("SSH")
+	}.InHelpSection("SSH")
 }
 
 // PortFlag returns the flag -p, which is one of SSHFlags.

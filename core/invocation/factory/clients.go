@@ -18,38 +18,38 @@ import (
 // clients has the connections of one command.
 type clients struct {
 	mu     sync.Mutex
-	planes map[planeAt]*planeclient.Client // there is a second one only if the command moves the plane
-	depots map[server]*depot.Client
+	planes map[planeKey]*planeclient.Client // there is a second one only if the command moves the plane
+	depots map[endpoint]*depot.Client
 
-	dialing     sync.WaitGroup     // see dialPlane
-	stopDialing context.CancelFunc // nil unless dialPlane was called
+	dialing     sync.WaitGroup     // see preconnectPlane
+	stopDialing context.CancelFunc // nil unless preconnectPlane was called
 }
 
-// server is a URL with the roots or the pin that verify it.
-type server struct{ url, trust string }
+// endpoint is a URL with the roots or the pin that verify it.
+type endpoint struct{ url, rootsOrPin string }
 
-type planeAt struct {
-	server
-	automation bool // the hints of errors differ for an automation token
+type planeKey struct {
+	endpoint
+	hasAutomationToken bool // the hints of errors differ for an automation token
 }
 
 // Connect returns Plane and a client for it, which the caller does not close. The client presents the automation token, or
 // else the login session. A job logs in first. If the user typed the command, Connect offers to renew an expired login.
 func (f *Factory) Connect() (*localstate.Plane, *planeclient.Client, error) {
-	p, client, err := f.ConnectUnasked()
+	p, client, err := f.ConnectWithoutPrompt()
 	if fault.CodeOf(err) != wire.CodeLoginRequired {
 		f.SkipLoginOffer() // if the login expires later, the command may be using the terminal
 		return p, client, err
 	}
-	f.offeredLogin.Do(func() { f.renewErr = f.offerLogin() })
+	f.offerLoginOnce.Do(func() { f.renewErr = f.offerLogin() })
 	if f.renewErr != nil {
 		return nil, nil, f.renewErr
 	}
-	return f.ConnectUnasked()
+	return f.ConnectWithoutPrompt()
 }
 
-// ConnectUnasked is Connect without the offer, for callers that can do without the plane.
-func (f *Factory) ConnectUnasked() (*localstate.Plane, *planeclient.Client, error) {
+// ConnectWithoutPrompt is Connect without the offer, for callers that can do without the plane.
+func (f *Factory) ConnectWithoutPrompt() (*localstate.Plane, *planeclient.Client, error) {
 	p, err := f.Plane()
 	if err != nil {
 		return nil, nil, err
@@ -69,7 +69,7 @@ func (f *Factory) ConnectUnasked() (*localstate.Plane, *planeclient.Client, erro
 	if !f.Identity.HasToken() { // a token may belong to someone else than the login key
 		client.SignWith(f.changeSigner(p))
 	}
-	if !f.Identity.HasToken() && p.Team() != nil && f.Identity.selfLoginKey(p) != nil {
+	if !f.Identity.HasToken() && p.Team() != nil && f.Identity.autoLoginKey(p) != nil {
 		client.RenewWith(&f.renewal)
 	}
 
@@ -78,15 +78,15 @@ func (f *Factory) ConnectUnasked() (*localstate.Plane, *planeclient.Client, erro
 
 // planeClient returns the command's client, without a token.
 func (f *Factory) planeClient(p *localstate.Plane) (*planeclient.Client, error) {
-	return f.client(planeAt{server{p.URL(), p.RootsPEM()}, f.Identity.HasToken()}, p.ReceiptFile())
+	return f.cachedClient(planeKey{endpoint{p.URL(), p.RootsPEM()}, f.Identity.HasToken()}, p.ReceiptFile())
 }
 
 // AnonymousClient returns a client without a token, for a login or a plane that is not stored yet. The caller does not close it.
 func (f *Factory) AnonymousClient(url, rootsPEM string) (*planeclient.Client, error) {
-	return f.client(planeAt{server: server{url, rootsPEM}}, "")
+	return f.cachedClient(planeKey{endpoint: endpoint{url, rootsPEM}}, "")
 }
 
-func (f *Factory) client(at planeAt, receiptFile string) (*planeclient.Client, error) {
+func (f *Factory) cachedClient(at planeKey, receiptFile string) (*planeclient.Client, error) {
 	f.clients.mu.Lock()
 	defer f.clients.mu.Unlock()
 
@@ -96,11 +96,11 @@ func (f *Factory) client(at planeAt, receiptFile string) (*planeclient.Client, e
 
 	client, err := planeclient.New(planeclient.Options{
 		URL:          at.url,
-		RootsPEM:     at.trust,
-		Automation:   at.automation,
+		RootsPEM:     at.rootsOrPin,
+		Automation:   at.hasAutomationToken,
 		Interactive:  f.call.Interactive(),
-		TokenEnds:    f.noteTokenEnd,
-		RootReplaced: f.noteRootReplaced,
+		TokenEnds:    f.warnTokenExpiring,
+		RootReplaced: f.warnRootReplaced,
 		Receipts:     receipt.Open(receiptFile),
 		Context:      f.call.Context(),
 	})
@@ -111,9 +111,9 @@ func (f *Factory) client(at planeAt, receiptFile string) (*planeclient.Client, e
 	return client, err
 }
 
-// dialPlane starts connecting to the plane in the background, with a request that needs no login, so that the command's
+// preconnectPlane starts connecting to the plane in the background, with a request that needs no login, so that the command's
 // first real request finds a connection ready. That request reports any failure.
-func (f *Factory) dialPlane(p *localstate.Plane) {
+func (f *Factory) preconnectPlane(p *localstate.Plane) {
 	client, err := f.planeClient(p)
 	if err != nil {
 		return
@@ -125,15 +125,15 @@ func (f *Factory) dialPlane(p *localstate.Plane) {
 	f.clients.dialing.Go(func() { client.Version(ctx) })
 }
 
-func (f *Factory) noteTokenEnd(t wire.Token) {
-	f.notedTokenEnd.Do(func() {
+func (f *Factory) warnTokenExpiring(t wire.Token) {
+	f.warnTokenOnce.Do(func() {
 		end := wire.Expiry{Kind: wire.ExpiryToken, Name: t.Name, ExpiresAt: t.ExpiresAt}
 		f.call.Notef("fleet: warning: %s\n%s", end.Summary(), planeclient.RenewalHint(t))
 	})
 }
 
-func (f *Factory) noteRootReplaced() {
-	f.notedRootReplaced.Do(func() {
+func (f *Factory) warnRootReplaced() {
+	f.warnRootOnce.Do(func() {
 		f.call.Notef("fleet: warning: this job trusts a root certificate that the plane has replaced\n" +
 			"set FLEET_CA_PIN to the pin that planed ca show prints on the plane's host")
 	})
@@ -153,7 +153,7 @@ func (f *Factory) changeSigner(p *localstate.Plane) planeclient.Sign {
 func (f *Factory) DepotClient(location depot.Location) *depot.Client {
 	f.clients.mu.Lock()
 	defer f.clients.mu.Unlock()
-	at := server{location.URL, location.Pin}
+	at := endpoint{location.URL, location.Pin}
 	if f.clients.depots[at] == nil {
 		f.clients.depots[at] = depot.NewClient(location.URL, location.Pin, depot.Route{Proxy: proxy.FromEnv(f.call.Getenv)})
 	}

@@ -29,7 +29,7 @@ func (f *Factory) DepotLocation() (*depot.Location, error) {
 func (f *Factory) ChosenDepot() (d *localstate.Depot) {
 	location, err := f.DepotLocation()
 	if err == nil && location != nil {
-		d, err = f.DepotAt(*location)
+		d, err = f.OpenDepot(*location)
 	}
 	if err != nil {
 		f.call.Notef("fleet: cannot use the depot: %s", err)
@@ -60,8 +60,8 @@ func (f *Factory) DepotUsageAt(ctx context.Context, location depot.Location) (de
 	return localstate.DepotUsage(ctx, depot.BuiltIn{Client: f.DepotClient(location)}, team)
 }
 
-// DepotAt returns a depot with this workstation's keys for it. The caller must close it. It does not connect yet.
-func (f *Factory) DepotAt(location depot.Location) (*localstate.Depot, error) {
+// OpenDepot returns a depot with this workstation's keys for it. The caller must close it. It does not connect yet.
+func (f *Factory) OpenDepot(location depot.Location) (*localstate.Depot, error) {
 	var access localstate.DepotAccess
 	if location.Bucket == "" {
 		access.Client = f.DepotClient(location)
@@ -76,7 +76,7 @@ func (f *Factory) DepotAt(location depot.Location) (*localstate.Depot, error) {
 // signPass signs the request for a depot pass. If the caller has only a token and no key, it reports missing permission
 // rather than a usage error.
 func (f *Factory) signPass(p *localstate.Plane, message []byte) ([]byte, error) {
-	key := f.ownSession(p).Key
+	key := f.depotKeySession(p).Key
 	defer key.Close()
 	signature, err := key.Sign(message, wire.NamespacePass)
 	if cause := fault.Of(err); cause != nil && cause.Exit == fault.Usage && f.Identity.HasToken() {

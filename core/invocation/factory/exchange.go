@@ -18,43 +18,43 @@ import (
 
 // exchangeState remembers how the command has exchanged the team's directory with the depot.
 type exchangeState struct {
-	requested    atomic.Bool // FetchTeam was called
-	checkedNames atomic.Bool // CheckNames was called
-	readStale    atomic.Bool // the check was due when the command read the directory
-	notedNames   atomic.Bool // the user knows that the names may be out of date
-	linkFailed   atomic.Bool
+	fetchRequested   atomic.Bool // FetchTeam was called
+	checkedNames     atomic.Bool // CheckNames was called
+	namesWereStale   atomic.Bool // the check was due when the command read the directory
+	warnedStaleNames atomic.Bool // the user knows that the names may be out of date
+	linkFailed       atomic.Bool
 
-	mu     sync.Mutex
-	edited *localstate.Plane // whose directory the command may have changed
-	failed error             // of the last exchange
-	downAt time.Time         // when the depot has last failed to answer
-	warned bool
+	mu          sync.Mutex
+	editedPlane *localstate.Plane // whose directory the command may have changed
+	lastErr     error             // of the last exchange
+	depotDownAt time.Time         // when the depot has last failed to answer
+	warned      bool
 }
 
 // JoinAsJob downloads the team's directory for a job with an invitation, unless the job already has it. Call it before
 // the command runs. If it fails, the next call to Plane returns the error.
 func (f *Factory) JoinAsJob(ctx context.Context) {
-	job := f.Identity.Job
+	job := f.Identity.JobInvitation
 	if job == nil || job.Directory == nil {
 		return
 	}
 
-	dir, err := f.namedTeam()
+	dir, err := f.namedTeamDir()
 	if err != nil {
 		return
 	}
 
-	if v, _ := f.Dirs.TeamAt(dir); !f.isUnconfirmed(v) { // namedTeam has read the view
+	if v, _ := f.Dirs.TeamAt(dir); !f.isUnconfirmed(v) { // namedTeamDir has read the view
 		return
 	}
 
-	s := f.ownSession(new(localstate.Plane))
+	s := f.depotKeySession(new(localstate.Plane))
 	s.Plane = nil
 	defer s.Key.Close()
 
 	public, err := s.Key.PublicKey()
 	if err == nil {
-		err = keyring.NameRefused(team.FetchInvited(ctx, s, *job, dir), public, job.SSHKeys)
+		err = keyring.AnnotateRefusal(team.FetchInvited(ctx, s, *job, dir), public, job.SSHKeys)
 	}
 	f.joinErr = err
 }
@@ -62,47 +62,47 @@ func (f *Factory) JoinAsJob(ctx context.Context) {
 // FetchTeam fetches colleagues' changes from the depot, at most once per command. A failure is only a warning. A Plane
 // that was opened earlier sees the new links but not the other changes, so open it again.
 func (f *Factory) FetchTeam() {
-	f.exchanges.requested.Store(true)
+	f.exchanges.fetchRequested.Store(true)
 	p, err := f.optionalPlane()
 	if err != nil || p.Team() == nil { // the caller gets the error when it opens the plane
 		return
 	}
-	f.fetched.Do(func() {
-		if p.Team().Mode().InDepot() && !f.call.IsLight() {
-			f.dialPlane(p)
+	f.fetchOnce.Do(func() {
+		if p.Team().Mode().InDepot() && !f.call.SkipsSlowSetup() {
+			f.preconnectPlane(p)
 		}
-		f.Fetch(p)
+		f.RefetchTeam(p)
 	})
 }
 
-// downFor is how long a command skips the depot after it failed to respond.
-const downFor = time.Minute
+// depotRetryDelay is how long a command skips the depot after it failed to respond.
+const depotRetryDelay = time.Minute
 
-func (f *Factory) exchange(ctx context.Context, p *localstate.Plane) error {
+func (f *Factory) exchangeTeam(ctx context.Context, p *localstate.Plane) error {
 	f.exchanges.mu.Lock()
 	defer f.exchanges.mu.Unlock()
-	if time.Since(f.exchanges.downAt) < downFor && !p.Changes().Has(localstate.DepotChange) {
-		return f.exchanges.failed
+	if time.Since(f.exchanges.depotDownAt) < depotRetryDelay && !p.Changes().Has(localstate.DepotChange) {
+		return f.exchanges.lastErr
 	}
 
 	began := time.Now()
-	f.exchanges.failed = team.Exchange(ctx, f.ownSession(p))
-	if f.exchanges.failed == nil && p.Membership().FollowsDepot() {
+	f.exchanges.lastErr = team.Exchange(ctx, f.depotKeySession(p))
+	if f.exchanges.lastErr == nil && p.Membership().FollowsDepot() {
 		f.Dirs.NameCheck(p.Team()).Pass(began)
 		p.Links().ForgetFormerNames() // the next exchange tries again
 	}
 
-	f.exchanges.downAt = time.Time{}
-	if errors.Is(f.exchanges.failed, depot.ErrUnreachable) {
-		f.exchanges.downAt = time.Now()
+	f.exchanges.depotDownAt = time.Time{}
+	if errors.Is(f.exchanges.lastErr, depot.ErrUnreachable) {
+		f.exchanges.depotDownAt = time.Now()
 	}
-	return f.exchanges.failed
+	return f.exchanges.lastErr
 }
 
-// Fetch is like FetchTeam, but asks the depot each time, and brings p up to date.
-func (f *Factory) Fetch(p *localstate.Plane) {
+// RefetchTeam is like FetchTeam, but asks the depot each time, and brings p up to date.
+func (f *Factory) RefetchTeam(p *localstate.Plane) {
 	ctx := f.call.Context()
-	err := f.exchange(ctx, p)
+	err := f.exchangeTeam(ctx, p)
 
 	f.exchanges.mu.Lock()
 	defer f.exchanges.mu.Unlock()
@@ -120,12 +120,12 @@ func (f *Factory) Fetch(p *localstate.Plane) {
 
 // beforeEdit implements team.Session.BeforeEdit. If the plane is unreachable, it skips the check.
 func (f *Factory) beforeEdit(ctx context.Context, p *localstate.Plane) error {
-	f.noteEdit(p)
+	f.markTeamEdited(p)
 	if !p.Membership().FollowsDepot() || p.Team().Chain.Withheld { // the editor reports that
 		return nil
 	}
 
-	_, client, err := f.ConnectUnasked()
+	_, client, err := f.ConnectWithoutPrompt()
 	if err != nil {
 		return nil
 	}
@@ -140,32 +140,32 @@ func (f *Factory) beforeEdit(ctx context.Context, p *localstate.Plane) error {
 	return ctx.Err()
 }
 
-func (f *Factory) noteEdit(p *localstate.Plane) {
+func (f *Factory) markTeamEdited(p *localstate.Plane) {
 	f.exchanges.mu.Lock()
 	defer f.exchanges.mu.Unlock()
-	f.exchanges.edited = p
+	f.exchanges.editedPlane = p
 }
 
-// Edited returns the plane whose team the command may have changed, or nil.
-func (f *Factory) Edited() *localstate.Plane {
+// EditedPlane returns the plane whose team the command may have changed, or nil.
+func (f *Factory) EditedPlane() *localstate.Plane {
 	f.exchanges.mu.Lock()
 	defer f.exchanges.mu.Unlock()
-	return f.exchanges.edited
+	return f.exchanges.editedPlane
 }
 
 // CodeUnstored means that a team change has taken effect on this workstation, but has not been uploaded to the depot
 // yet.
 const CodeUnstored = "team_unstored"
 
-// Store uploads this workstation's pending team files to the depot. A caller may ignore CodeUnstored and continue;
+// UploadTeam uploads this workstation's pending team files to the depot. A caller may ignore CodeUnstored and continue;
 // teamautosave.Around tries again at the end, and reports that error if they are still pending.
-func (f *Factory) Store(ctx context.Context, p *localstate.Plane) error {
+func (f *Factory) UploadTeam(ctx context.Context, p *localstate.Plane) error {
 	if team.Unstored(f.Dirs, p.Team()) == 0 {
 		return nil
 	}
 
-	f.noteEdit(p)
-	err := f.exchange(ctx, p)
+	f.markTeamEdited(p)
+	err := f.exchangeTeam(ctx, p)
 	switch {
 	case team.Unstored(f.Dirs, p.Team()) == 0:
 		return nil
@@ -181,17 +181,17 @@ func (f *Factory) Store(ctx context.Context, p *localstate.Plane) error {
 		WithSteps(fault.Of(err).Steps()...).AddSteps(remedy.Fix("your next command will upload it, for example", "team", "status"))
 }
 
-// StoreAgain is like Store, but retries immediately even if the depot recently failed to respond.
-func (f *Factory) StoreAgain(ctx context.Context, p *localstate.Plane) error {
+// RetryUploadTeam is like UploadTeam, but retries immediately even if the depot recently failed to respond.
+func (f *Factory) RetryUploadTeam(ctx context.Context, p *localstate.Plane) error {
 	f.exchanges.mu.Lock()
-	f.exchanges.downAt = time.Time{}
+	f.exchanges.depotDownAt = time.Time{}
 	f.exchanges.mu.Unlock()
-	return f.Store(ctx, p)
+	return f.UploadTeam(ctx, p)
 }
 
-// AnnounceMove uploads the team's new depot setting to its previous depot, because colleagues still fetch from there.
-func (f *Factory) AnnounceMove(ctx context.Context, p *localstate.Plane, from depot.Location) {
-	if err := team.ExchangeAt(ctx, f.ownSession(p), from); err != nil {
+// AnnounceDepotMove uploads the team's new depot setting to its previous depot, because colleagues still fetch from there.
+func (f *Factory) AnnounceDepotMove(ctx context.Context, p *localstate.Plane, from depot.Location) {
+	if err := team.ExchangeAt(ctx, f.depotKeySession(p), from); err != nil {
 		f.call.Notef("fleet: cannot notify your colleagues through the previous depot, so each of them must also run this command, with --no-copy: %s", fault.Of(err).Msg)
 	}
 	f.call.Notef("fleet: each job needs a new invitation; to create one: fleet team add NAME --invite FILE")
@@ -200,15 +200,15 @@ func (f *Factory) AnnounceMove(ctx context.Context, p *localstate.Plane, from de
 	}
 }
 
-// NoteFailedLink records that a link failed, so that FetchAfterFailure fetches. A command on several machines needs
+// MarkLinkFailed records that a link failed, so that FetchAfterFailure fetches. A command on several machines needs
 // this, because its final error does not show the individual causes.
-func (f *Factory) NoteFailedLink() { f.exchanges.linkFailed.Store(true) }
+func (f *Factory) MarkLinkFailed() { f.exchanges.linkFailed.Store(true) }
 
 // FetchAfterFailure fetches the team's directory after a link failed, because a colleague may have changed the link or
 // its host key. If the machines changed, it suggests running the command again.
 func (f *Factory) FetchAfterFailure(failure error) {
 	cause := fault.Of(failure)
-	if cause == nil || f.exchanges.requested.Load() {
+	if cause == nil || f.exchanges.fetchRequested.Load() {
 		return
 	}
 
@@ -232,5 +232,5 @@ func (f *Factory) FetchAfterFailure(failure error) {
 func (f *Factory) ExchangeError() error {
 	f.exchanges.mu.Lock()
 	defer f.exchanges.mu.Unlock()
-	return f.exchanges.failed
+	return f.exchanges.lastErr
 }

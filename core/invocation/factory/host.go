@@ -39,7 +39,7 @@ func FindHost(ctx context.Context, c *Call, word string, flags sshconfig.Flags) 
 
 	stored, ambiguous := lookup.Stored(p, word)
 	if stored.Link != nil && c.Factory.MustCheckNames(p) {
-		_, stored, ambiguous = c.Factory.FindStored(word)
+		_, stored, ambiguous = c.Factory.FindStoredMachine(word)
 	}
 	if ambiguous != nil && fault.CodeOf(ambiguous) != "ambiguous" {
 		return typed, ambiguous
@@ -50,15 +50,15 @@ func FindHost(ctx context.Context, c *Call, word string, flags sshconfig.Flags) 
 		return typed, nil
 	}
 
-	if named, err := c.Factory.SSHResolver().Names(ctx, word); named || err != nil {
+	if named, err := c.Factory.SSHResolver().HasHostSettings(ctx, word); named || err != nil {
 		return typed, err
 	}
 	if ambiguous != nil {
 		return typed, fault.Of(ambiguous).WithHint("use a machine ID, or ssh://%s for the host with this name", word)
 	}
 
-	h := HostArgument{Destination: l.Host, Scope: l.Scope, Sudo: l.Sudo()}
-	if h.Flags, err = sshconfig.FlagsOf(l.SSHArgs); err != nil {
+	h := HostArgument{Destination: l.Host, Scope: l.Scope, Sudo: l.UsesSudo()}
+	if h.Flags, err = sshconfig.ParseFlags(l.SSHArgs); err != nil {
 		return typed, err
 	}
 	if len(flags.Identities) > 0 {
@@ -71,10 +71,10 @@ func FindHost(ctx context.Context, c *Call, word string, flags sshconfig.Flags) 
 	return h, nil
 }
 
-// ExplainHost adds a hint to a DNS error for the HOST argument, if that argument is or resembles the name of a linked
+// AddHostHint adds a hint to a DNS error for the HOST argument, if that argument is or resembles the name of a linked
 // machine. It returns all other errors unchanged. fleet only suggests the machine instead of using it, because a
 // machine can choose its own name.
-func ExplainHost(c *Call, word string, err error) error {
+func AddHostHint(c *Call, word string, err error) error {
 	if dns, ok := errors.AsType[*net.DNSError](err); !ok || dns.Name != word {
 		return err
 	}
@@ -101,8 +101,8 @@ func ExplainHost(c *Call, word string, err error) error {
 	return err
 }
 
-// HostOf returns the SSH destination of a machine for a hint, or "" if this workstation knows none.
-func (f *Factory) HostOf(machine string) string {
+// SSHDestinationOf returns the SSH destination of a machine for a hint, or "" if this workstation knows none.
+func (f *Factory) SSHDestinationOf(machine string) string {
 	p, err := f.optionalPlane()
 	if err != nil {
 		return ""

@@ -32,7 +32,7 @@ func TestUnknownHostSuggestsMachine(t *testing.T) {
 			Name:  "fleet",
 			Flags: cmdflags.CommonFlags(),
 			Commands: []*command.Command{{Name: "install", Run: Run(func(_ context.Context, call *Call) error {
-				return ExplainHost(call, c.word, fault.New(fault.Unreachable, "unreachable", "cannot reach: %w", &net.DNSError{Name: c.lookedUp}))
+				return AddHostHint(call, c.word, fault.New(fault.Unreachable, "unreachable", "cannot reach: %w", &net.DNSError{Name: c.lookedUp}))
 			})}},
 		}
 

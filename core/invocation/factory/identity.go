@@ -12,14 +12,14 @@ import (
 
 // Identity says who is acting: a job, a token, or else the user who has logged in on this workstation.
 type Identity struct {
-	// Job is the invitation in InviteVariable, or nil.
-	Job *invitation.Invitation
+	// JobInvitation is the invitation in InviteVariable, or nil.
+	JobInvitation *invitation.Invitation
 	// TokenFile has the automation token that replaces a login, or is empty.
 	TokenFile string
 
-	flagValue   string          // of --sign-key
+	signKeyFlag string          // of --sign-key
 	flagKey     *keyring.Source // nil without --sign-key
-	variableKey *keyring.Source // nil without KeyVariable
+	envKey      *keyring.Source // nil without KeyVariable
 }
 
 // HasToken reports whether an automation token replaces the login.
@@ -27,10 +27,10 @@ func (who Identity) HasToken() bool { return who.TokenFile != "" }
 
 func identityOf(c *command.Call, globals cmdflags.Globals) (who Identity, err error) {
 	who.TokenFile = globals.TokenFile
-	who.variableKey = keyOfVariable(c)
-	c.Bind(command.Flags{keyring.Flag(&who.flagValue)})
-	if who.flagValue != "" {
-		who.flagKey = keyring.NewSource("--sign-key", who.flagValue)
+	who.envKey = keyFromEnv(c)
+	c.Bind(command.Flags{keyring.SignKeyFlag(&who.signKeyFlag)})
+	if who.signKeyFlag != "" {
+		who.flagKey = keyring.NewSource("--sign-key", who.signKeyFlag)
 	}
 
 	value := c.Getenv(InviteVariable)
@@ -41,13 +41,13 @@ func identityOf(c *command.Call, globals cmdflags.Globals) (who Identity, err er
 		who.TokenFile = ""
 	}
 
-	who.Job, err = readJobInvitation(value)
+	who.JobInvitation, err = readJobInvitation(value)
 	return who, err
 }
 
-// JobKey returns the key with which the job logs in. Job must be set.
+// JobKey returns the key with which the job logs in. JobInvitation must be set.
 func (who Identity) JobKey() *keyring.Source {
-	return cmp.Or(who.variableKey, who.flagKey, keyring.NewSource(KeyVariable, "", who.Job.SSHKeys...))
+	return cmp.Or(who.envKey, who.flagKey, keyring.NewSource(KeyVariable, "", who.JobInvitation.SSHKeys...))
 }
 
 // SigningKey returns the key that signs for a command. "named" is the value of --sign-key. The caller must close the key.
@@ -57,14 +57,14 @@ func SigningKey(c *Call, p *localstate.Plane, named string) *keyring.Key {
 
 func (who Identity) signingKey(p *localstate.Plane, named string) *keyring.Source {
 	switch {
-	case named != "" && named == who.flagValue: // it may be a pipe, which the command can read only once
+	case named != "" && named == who.signKeyFlag: // it may be a pipe, which the command can read only once
 		return who.flagKey
 	case named != "":
 		return keyring.NewSource("--sign-key", named)
-	case who.Job != nil:
+	case who.JobInvitation != nil:
 		return who.JobKey()
-	case who.variableHasLoggedIn(p):
-		return who.variableKey
+	case who.isLoggedInWithEnvKey(p):
+		return who.envKey
 	}
 	return keyring.NewSource("--sign-key", "")
 }
@@ -72,30 +72,30 @@ func (who Identity) signingKey(p *localstate.Plane, named string) *keyring.Sourc
 // depotKey returns the SSH key that requests a depot pass. It can differ from the login key, because a job without an
 // invitation needs the pass before it has logged in.
 func (who Identity) depotKey(p *localstate.Plane) *keyring.Source {
-	if who.flagKey == nil && who.variableKey != nil && !hasFullLogin(p) {
-		return who.variableKey
+	if who.flagKey == nil && who.envKey != nil && !hasFullLogin(p) {
+		return who.envKey
 	}
-	return who.signingKey(p, who.flagValue)
+	return who.signingKey(p, who.signKeyFlag)
 }
 
-// variableHasLoggedIn reports whether the stored login belongs to the key in KeyVariable.
-func (who Identity) variableHasLoggedIn(p *localstate.Plane) bool {
-	return who.variableKey != nil && p.Login().Key() != "" && who.variableKey.Fingerprint() == p.Login().Key()
+// isLoggedInWithEnvKey reports whether the stored login belongs to the key in KeyVariable.
+func (who Identity) isLoggedInWithEnvKey(p *localstate.Plane) bool {
+	return who.envKey != nil && p.Login().Key() != "" && who.envKey.Fingerprint() == p.Login().Key()
 }
 
 func hasFullLogin(p *localstate.Plane) bool {
 	return p.Login().Key() != "" && !p.Login().HasLimitedKey()
 }
 
-// Origins says where the identity and its key come from. A token has no key.
-func (f *Factory) Origins(p *localstate.Plane) (identity, key string) {
+// DescribeOrigins says where the identity and its key come from. A token has no key.
+func (f *Factory) DescribeOrigins(p *localstate.Plane) (identity, key string) {
 	switch who := f.Identity; {
 	case who.HasToken():
 		return f.tokenSetting() + " (" + who.TokenFile + ")", ""
-	case who.Job != nil:
+	case who.JobInvitation != nil:
 		return describeInvitation(f.call.Getenv(InviteVariable)), who.JobKey().Origin()
-	case who.variableHasLoggedIn(p):
-		return "the login of the key in " + KeyVariable, who.variableKey.Origin()
+	case who.isLoggedInWithEnvKey(p):
+		return "the login of the key in " + KeyVariable, who.envKey.Origin()
 	}
 	return "the last fleet login on this workstation", keyring.NewSource("--key of that login", p.Login().KeyFile()).Origin()
 }

@@ -29,11 +29,11 @@ const renewalWindow = 6 * time.Hour
 // token returns what the command presents to the plane.
 func (f *Factory) token(p *localstate.Plane, client *planeclient.Client) (secret.Text, error) {
 	if f.Identity.HasToken() {
-		return localstate.TokenFile(f.call.File(f.Identity.TokenFile))
+		return localstate.TokenFile(f.call.ResolvePath(f.Identity.TokenFile))
 	}
 
 	if p.Team() != nil {
-		f.loggedIn.Do(func() { f.loginErr = f.logInAlone(p, client) })
+		f.loginOnce.Do(func() { f.loginErr = f.autoLogIn(p, client) })
 		if f.loginErr != nil {
 			return secret.Text{}, f.loginErr
 		}
@@ -52,39 +52,39 @@ func (f *Factory) token(p *localstate.Plane, client *planeclient.Client) (secret
 	return token, err
 }
 
-// selfLoginKey returns the key with which fleet logs in automatically, as it does for jobs and limited keys. It returns
+// autoLoginKey returns the key with which fleet logs in automatically, as it does for jobs and limited keys. It returns
 // nil if the user must run fleet login.
-func (who Identity) selfLoginKey(p *localstate.Plane) *keyring.Source {
+func (who Identity) autoLoginKey(p *localstate.Plane) *keyring.Source {
 	login := p.Login()
 	switch {
-	case who.Job != nil:
+	case who.JobInvitation != nil:
 		return who.JobKey()
 	case login.HasLimitedKey():
-		return cmp.Or(who.variableKey, keyring.NewSource(KeyVariable, ""))
-	case who.variableKey == nil:
+		return cmp.Or(who.envKey, keyring.NewSource(KeyVariable, ""))
+	case who.envKey == nil:
 		return nil
 	case login.Key() == "", p.Team().List.IsFormer(login.Key()): // there is no member's login to overwrite
-		return who.variableKey
-	case who.variableKey.File() != login.KeyFile(): // a member can have set the variable for artifacts
+		return who.envKey
+	case who.envKey.File() != login.KeyFile(): // a member can have set the variable for artifacts
 		return nil
-	case login.KeyFile() != "", who.variableHasLoggedIn(p): // the same file or content has logged in before
-		return who.variableKey
+	case login.KeyFile() != "", who.isLoggedInWithEnvKey(p): // the same file or content has logged in before
+		return who.envKey
 	}
 
 	return nil
 }
 
-// logInAlone logs in automatically if selfLoginKey returns a key and there is no session with enough time left.
-func (f *Factory) logInAlone(p *localstate.Plane, client *planeclient.Client) error {
-	source := f.Identity.selfLoginKey(p)
+// autoLogIn logs in automatically if autoLoginKey returns a key and there is no session with enough time left.
+func (f *Factory) autoLogIn(p *localstate.Plane, client *planeclient.Client) error {
+	source := f.Identity.autoLoginKey(p)
 	if source == nil {
 		f.warnOfIgnoredKey(p)
 		return nil
 	}
 
-	isUnnamed := f.Identity.variableKey == nil && source != f.Identity.flagKey
+	isUnnamed := f.Identity.envKey == nil && source != f.Identity.flagKey
 	if isUnnamed || source.Fingerprint() == p.Login().Key() {
-		if lasts, err := sessionLasts(f.call.Call, p, client); lasts || err != nil {
+		if lasts, err := hasFreshSession(f.call.Call, p, client); lasts || err != nil {
 			return err
 		}
 	}
@@ -105,8 +105,8 @@ func (f *Factory) logInAlone(p *localstate.Plane, client *planeclient.Client) er
 	return p.Login().SetKeyFile(source.File())
 }
 
-// logInAloneAgain returns a new session for a command whose automatic login ended while it ran.
-func (f *Factory) logInAloneAgain() (secret.Text, error) {
+// renewAutoLogin returns a new session for a command whose automatic login ended while it ran.
+func (f *Factory) renewAutoLogin() (secret.Text, error) {
 	p, err := f.Plane()
 	if err != nil {
 		return secret.Text{}, err
@@ -116,7 +116,7 @@ func (f *Factory) logInAloneAgain() (secret.Text, error) {
 		return secret.Text{}, err
 	}
 
-	if err := f.logInAlone(p, client); err != nil {
+	if err := f.autoLogIn(p, client); err != nil {
 		return secret.Text{}, err
 	}
 	return p.Login().Session()
@@ -127,11 +127,11 @@ func (f *Factory) logInAloneAgain() (secret.Text, error) {
 func (who Identity) checkJobKey(v *teamdir.View, fingerprint string) error {
 	holder, key := v.Holder(fingerprint)
 	switch {
-	case who.Job == nil, key == nil, key.Limited:
+	case who.JobInvitation == nil, key == nil, key.Limited:
 		return nil
-	case slices.Contains(who.Job.SSHKeys, fingerprint): // an administrator has lifted the job's limits
+	case slices.Contains(who.JobInvitation.SSHKeys, fingerprint): // an administrator has lifted the job's limits
 		return nil
-	case len(who.Job.SSHKeys) == 0 && who.variableKey != nil: // possibly the same case, but older invitations do not name their key
+	case len(who.JobInvitation.SSHKeys) == 0 && who.envKey != nil: // possibly the same case, but older invitations do not name their key
 		return nil
 	}
 	return fault.Usagef("cannot use the job invitation in %s: key %s belongs to user %s", InviteVariable, fingerprint, holder.Name).
@@ -141,18 +141,18 @@ func (who Identity) checkJobKey(v *teamdir.View, fingerprint string) error {
 // warnOfIgnoredKey warns if KeyVariable holds a job's key but is being ignored. That happens when a job runs in a
 // member's account without its invitation, and so acts as the member.
 func (f *Factory) warnOfIgnoredKey(p *localstate.Plane) {
-	if f.Identity.variableKey == nil {
+	if f.Identity.envKey == nil {
 		return
 	}
-	if holder, key := p.Team().Holder(f.Identity.variableKey.Fingerprint()); key != nil && key.Limited {
+	if holder, key := p.Team().Holder(f.Identity.envKey.Fingerprint()); key != nil && key.Limited {
 		f.call.Notef("fleet: warning: acting as %s, although %s contains the key of %s; a job also needs %s",
 			p.Login().Person(), KeyVariable, holder.Name, InviteVariable)
 	}
 }
 
-// sessionLasts reports whether the login session is valid for longer than renewalWindow. It asks the plane, because a
+// hasFreshSession reports whether the login session is valid for longer than renewalWindow. It asks the plane, because a
 // role change or a restore can end a session early.
-func sessionLasts(c *command.Call, p *localstate.Plane, client *planeclient.Client) (bool, error) {
+func hasFreshSession(c *command.Call, p *localstate.Plane, client *planeclient.Client) (bool, error) {
 	token, err := p.Login().Session()
 	if err != nil {
 		return false, nil
@@ -182,7 +182,7 @@ func logIn(c *command.Call, p *localstate.Plane, client *planeclient.Client, key
 
 	answer, err := client.Login(ctx, wire.LoginRequest{Nonce: challenge.Nonce, URL: p.URL(), PublicKey: public.Key, Signature: string(signature)})
 	if err != nil {
-		return explainRefusal(fault.Of(keyring.NameRefused(err, key.PublicKey(), nil)), p, public.Fingerprint)
+		return explainRefusal(fault.Of(keyring.AnnotateRefusal(err, key.PublicKey(), nil)), p, public.Fingerprint)
 	}
 
 	if err := p.Login().Keep(ctx, p.URL(), p.RootsPEM(), public.Fingerprint, answer); err != nil {
@@ -202,14 +202,14 @@ func (f *Factory) CanRenewLogin() bool {
 // ActsAsUser reports whether the command relies on a user's login, and not on a token, a job's key or a limited key.
 func (f *Factory) ActsAsUser() bool {
 	p, err := f.Plane()
-	return err == nil && !f.Identity.HasToken() && f.Identity.selfLoginKey(p) == nil
+	return err == nil && !f.Identity.HasToken() && f.Identity.autoLoginKey(p) == nil
 }
 
 // LoginQuestion offers RenewLogin.
 const LoginQuestion = "fleet: your login has expired; log in again? [y/N] "
 
 // SkipLoginOffer keeps Connect from asking, for a command that makes its own offer.
-func (f *Factory) SkipLoginOffer() { f.offeredLogin.Do(func() {}) }
+func (f *Factory) SkipLoginOffer() { f.offerLoginOnce.Do(func() {}) }
 
 // offerLogin renews an expired login if the user typed the command, is watching its output, and agrees.
 func (f *Factory) offerLogin() error {
@@ -222,14 +222,14 @@ func (f *Factory) offerLogin() error {
 		return err
 	}
 
-	terminal := command.TerminalOfTypedCommand()
+	terminal := command.OpenForegroundTerminal()
 	if terminal == nil {
 		return nil
 	}
 	defer terminal.Close()
 
-	f.Screen.Lock()
-	defer f.Screen.Unlock()
+	f.ScreenMu.Lock()
+	defer f.ScreenMu.Unlock()
 
 	if yes, err := terminal.Confirm(c.Context(), LoginQuestion); !yes {
 		return err
@@ -266,7 +266,7 @@ func (f *Factory) RenewLogin() error {
 // ExplainLimitedKey gives a refused fleet login the hint that other commands give, if the key is a limited key of the team.
 // It returns the errors of other keys unchanged.
 func (f *Factory) ExplainLimitedKey(url, fingerprint string, refusal error) error {
-	p, err := f.open(localstate.Selection{URL: url})
+	p, err := f.openPlane(localstate.Selection{URL: url})
 	if err != nil || p.Login().Key() != fingerprint || !p.Login().HasLimitedKey() {
 		return refusal
 	}
@@ -282,7 +282,7 @@ func explainRefusal(f *fault.Error, p *localstate.Plane, fingerprint string) err
 		return f.WithSteps(remedy.Fix("the key " + fingerprint + " is not in the team; an administrator can grant it access with fleet team add"))
 	case key.Expired(time.Now()):
 		return f.WithSteps(remedy.Fix("the key expired at " + key.Limits.Until.Shown() + "; to extend it, an administrator can run").
-			WithLine(team.ExpiryOf(p.Team(), key).ExtendCommand(time.Now().AddDate(0, 1, 0))))
+			WithCommandLine(team.ExpiryOf(p.Team(), key).ExtendCommand(time.Now().AddDate(0, 1, 0))))
 	default: // the administrator may still have the file of the first invitation
 		return f.WithSteps(remedy.Fix("the team may have revoked your access; if not, an administrator can run",
 			"team", "add", key.Comment, "--invite", key.Comment+"-"+time.Now().Format(time.DateOnly)+".invite"))

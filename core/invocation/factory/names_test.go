@@ -34,7 +34,7 @@ func TestNameCheckDelaysCommandOnlyBriefly(t *testing.T) { // R56
 		{name: "silent depot without a dial", responds: never, ends: never, want: errSlowDepot, wantWait: 3 * second},
 		{name: "stopped depot", dial: second, responds: never, result: refused, want: refused},
 		{name: "changes take longer", responds: second / 2, ends: 5 * second, wantWait: 5 * second},
-		{name: "changes never arrive", responds: second / 2, ends: never, want: errSlowDepot, wantWait: nameCheckLimit},
+		{name: "changes never arrive", responds: second / 2, ends: never, want: errSlowDepot, wantWait: nameCheckTimeout},
 		{name: "the old host is dead", dial: never, responds: second, ends: 2 * second, wantWait: 2 * second},
 	} {
 		t.Run(c.name, func(t *testing.T) {
@@ -47,7 +47,7 @@ func TestNameCheckDelaysCommandOnlyBriefly(t *testing.T) { // R56
 				}
 
 				began := time.Now()
-				err := awaitCheck(t.Context(), dial, func(ctx context.Context, responded func()) error {
+				err := awaitNameCheck(t.Context(), dial, func(ctx context.Context, responded func()) error {
 					defer time.AfterFunc(c.responds, responded).Stop()
 					select {
 					case <-time.After(c.ends):
@@ -74,12 +74,12 @@ func TestOnlyStoredNameTriggersCheck(t *testing.T) { // R56
 		p := statetest.InDepotTeam(t, env["HOME"], depot.URL)
 		find := func(ctx context.Context, c *Call) error {
 			f, v := c.Factory, p.Team()
-			err := errors.Join(p.Links().Save(ctx, link), f.ChooseTeam(p, v, func(choice *localstate.TeamChoice) { choice.Dir = v.Dir }))
+			err := errors.Join(p.Links().Save(ctx, link), f.UpdateTeamChoice(p, v, func(choice *localstate.TeamChoice) { choice.Dir = v.Dir }))
 			if err != nil {
 				return err
 			}
 
-			_, _, err = f.FindStored(word) // after a check, this fails because the team's directory is empty
+			_, _, err = f.FindStoredMachine(word) // after a check, this fails because the team's directory is empty
 			if got := f.exchanges.checkedNames.Load(); got != want {
 				t.Errorf("%s: got checked %t, error %v", word, got, err)
 			}

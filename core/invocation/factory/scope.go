@@ -10,9 +10,9 @@ import (
 	"fleet.example/fleet/core/workstation/localstate"
 )
 
-// Scope makes suggested commands name their plane and team, if the account knows another plane (R58). They name even
+// HintScope makes suggested commands name their plane and team, if the account knows another plane (R58). They name even
 // the default plane, because the next login changes it. They never name a token, an invitation or a pin.
-func Scope() *command.Scope { return &command.Scope{Flags: scopeFlags, Exempt: needsNoPlane} }
+func HintScope() *command.Scope { return &command.Scope{Flags: scopeFlags, Exempt: needsNoPlane} }
 
 // needsNoPlane reports whether a command chooses its own plane, or uses none.
 func needsNoPlane(words []string) bool {
@@ -29,29 +29,29 @@ func needsNoPlane(words []string) bool {
 
 func scopeFlags(c *command.Call) []command.TypedFlag {
 	if f, hasFactory := c.Resources.(*Factory); hasFactory {
-		return (*f.scope.Load())()
+		return (*f.hintFlags.Load())()
 	}
-	return flagsFor(c, cmdflags.GlobalsOf(c).Plane) // the command line is invalid
+	return planeFlags(c, cmdflags.GlobalsOf(c).Plane) // the command line is invalid
 }
 
-// setScope records which plane the command uses. The flags are computed once, because a list can have a hint in each row.
-func (f *Factory) setScope(plane string) {
-	f.scope.Store(new(sync.OnceValue(func() []command.TypedFlag { return flagsFor(f.call.Call, plane) })))
+// setHintPlane records which plane the command uses. The flags are computed once, because a list can have a hint in each row.
+func (f *Factory) setHintPlane(plane string) {
+	f.hintFlags.Store(new(sync.OnceValue(func() []command.TypedFlag { return planeFlags(f.call.Call, plane) })))
 }
 
 // unknownPlane stands for a plane that fleet cannot name. A command with it fails, and so does not use the default.
 const unknownPlane = "URL"
 
-// AwaitPlane is for a command that learns its plane from a team or an invitation. Until it selects that plane, its hints
+// MarkPlaneUnknown is for a command that learns its plane from a team or an invitation. Until it selects that plane, its hints
 // do not name the previous default.
-func (f *Factory) AwaitPlane() {
+func (f *Factory) MarkPlaneUnknown() {
 	if !f.globals.PlaneGiven || f.globals.Plane == "" {
-		f.setScope(unknownPlane)
+		f.setHintPlane(unknownPlane)
 	}
 }
 
-// flagsFor returns the flags that select a plane, given as a URL or a host name, or as "" if the user named none.
-func flagsFor(c *command.Call, plane string) (flags []command.TypedFlag) {
+// planeFlags returns the flags that select a plane, given as a URL or a host name, or as "" if the user named none.
+func planeFlags(c *command.Call, plane string) (flags []command.TypedFlag) {
 	account := localstate.DirsOf(c.Getenv) // even for a job, because a user pastes the command
 	globals := cmdflags.GlobalsOf(c)
 	isJob := c.Getenv(InviteVariable) != ""

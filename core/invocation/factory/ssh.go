@@ -19,9 +19,9 @@ func (f *Factory) SSHResolver() sshconfig.Resolver {
 }
 
 // Banners says which banners the command shows for a login that it needs.
-func (f *Factory) Banners() sshconfig.Banners {
+func (f *Factory) Banners() sshconfig.BannerPolicy {
 	c := f.call
-	isQuiet := slices.ContainsFunc(c.Typed(), func(flag command.TypedFlag) bool { return flag.Name == "quiet" && flag.Value != "false" })
+	isQuiet := slices.ContainsFunc(c.TypedFlags(), func(flag command.TypedFlag) bool { return flag.Name == "quiet" && flag.Value != "false" })
 	onScreen := command.IsTerminal(c.Stderr)
 	switch {
 	case onScreen && !isQuiet:
@@ -32,8 +32,8 @@ func (f *Factory) Banners() sshconfig.Banners {
 	return sshconfig.BannersIfFailed
 }
 
-// MayShowPrompt reports whether the last line of the terminal may be the prompt of a Match exec program.
-func (f *Factory) MayShowPrompt() bool { return f.matchTerminal().MayShowPrompt() }
+// PromptMayBeVisible reports whether the last line of the terminal may be the prompt of a Match exec program.
+func (f *Factory) PromptMayBeVisible() bool { return f.matchTerminal().MayShowPrompt() }
 
 // QuestionSocket returns the socket at which the mux can put a proxy command's questions to the user, or "" if the
 // command cannot prompt. The socket exists until the command ends.

@@ -23,12 +23,12 @@ type teamViews struct {
 	lastRead atomic.Pointer[teamdir.Accepted] // see team.Session.LastRead
 }
 
-// view returns what this workstation accepts of a directory. It looks at the directory once for each command.
-func (f *Factory) view(dir string) (*teamdir.View, error) {
-	f.views.mu.Lock()
-	defer f.views.mu.Unlock()
+// teamView returns what this workstation accepts of a directory. It looks at the directory once for each command.
+func (f *Factory) teamView(dir string) (*teamdir.View, error) {
+	f.teamViews.mu.Lock()
+	defer f.teamViews.mu.Unlock()
 
-	if v := f.views.byDir[dir]; v != nil {
+	if v := f.teamViews.byDir[dir]; v != nil {
 		return v, nil
 	}
 
@@ -42,13 +42,13 @@ func (f *Factory) view(dir string) (*teamdir.View, error) {
 	}
 
 	if v.Mode().InDepot() && f.Dirs.NameCheck(v).IsDue() { // another command's check must not vouch for this view later
-		f.exchanges.readStale.Store(true)
+		f.exchanges.namesWereStale.Store(true)
 	}
 
 	if f.isUnconfirmed(v) || v.Stamp != teamdir.Stamp(dir) {
 		err := team.Read(f.call.Context(), f.Dirs, dir, cmp.Or(f.globals.TeamPin, f.globals.TeamAdmin))
 		if !f.isUnconfirmed(v) {
-			err = f.orStoredNames(v, err)
+			err = f.ignoreUnwritableState(v, err)
 		}
 		if err != nil {
 			return nil, err
@@ -62,7 +62,7 @@ func (f *Factory) view(dir string) (*teamdir.View, error) {
 		// A name check changes the directory unasked, and must not make a quiet job repeat old problems.
 		isOld := before.Mode().InDepot() && v != nil && slices.Equal(before.Problems, v.Problems)
 		if !isOld {
-			NoteTeamProblems(f.call.Call, v)
+			WarnTeamProblems(f.call.Call, v)
 		}
 	}
 
@@ -70,7 +70,7 @@ func (f *Factory) view(dir string) (*teamdir.View, error) {
 		return nil, fmt.Errorf("this workstation has not read the team's directory %s", dir)
 	}
 
-	f.views.byDir[dir] = v
+	f.teamViews.byDir[dir] = v
 	return v, nil
 }
 
@@ -80,8 +80,8 @@ func (f *Factory) isUnconfirmed(v *teamdir.View) bool {
 	return v == nil || (f.globals.TeamPin != "" && f.globals.TeamPin != v.Anchor)
 }
 
-// NoteTeamProblems tells the user that files of a directory were refused. v can be nil.
-func NoteTeamProblems(c *command.Call, v *teamdir.View) {
+// WarnTeamProblems tells the user that files of a directory were refused. v can be nil.
+func WarnTeamProblems(c *command.Call, v *teamdir.View) {
 	if v == nil || len(v.Problems) == 0 || c.WantsJSON() {
 		return
 	}
@@ -94,26 +94,26 @@ func NoteTeamProblems(c *command.Call, v *teamdir.View) {
 	}
 }
 
-// FollowTeam makes the rest of the command use a view that it has just stored.
-func (f *Factory) FollowTeam(p *localstate.Plane, v *teamdir.View) error {
-	f.views.mu.Lock()
-	f.views.byDir[v.Dir] = v
-	f.views.mu.Unlock()
+// UseTeamView makes the rest of the command use a view that it has just stored.
+func (f *Factory) UseTeamView(p *localstate.Plane, v *teamdir.View) error {
+	f.teamViews.mu.Lock()
+	f.teamViews.byDir[v.Dir] = v
+	f.teamViews.mu.Unlock()
 	f.shared.Add(p)
 	return p.Membership().Apply(f.call.Context(), f.Dirs, v)
 }
 
-// ChooseTeam is like FollowTeam, and first changes the user's decisions about the team.
-func (f *Factory) ChooseTeam(p *localstate.Plane, v *teamdir.View, change func(*localstate.TeamChoice)) error {
+// UpdateTeamChoice is like UseTeamView, and first changes the user's decisions about the team.
+func (f *Factory) UpdateTeamChoice(p *localstate.Plane, v *teamdir.View, change func(*localstate.TeamChoice)) error {
 	if err := p.Membership().ChangeChoice(f.call.Context(), change); err != nil {
 		return err
 	}
-	return f.FollowTeam(p, v)
+	return f.UseTeamView(p, v)
 }
 
-// NoteForTeam queues a change for the team. It does nothing if there is no plane, so that commands that work without
+// QueueTeamChange queues a change for the team. It does nothing if there is no plane, so that commands that work without
 // one can call it.
-func (f *Factory) NoteForTeam(change localstate.TeamChange) error {
+func (f *Factory) QueueTeamChange(change localstate.TeamChange) error {
 	p, err := f.optionalPlane()
 	if errors.Is(err, localstate.ErrNoPlane) {
 		return nil
@@ -127,33 +127,35 @@ func (f *Factory) NoteForTeam(change localstate.TeamChange) error {
 // TeamSession returns what package team needs of a command. It prints through c. "signKey" is the value of --sign-key.
 func TeamSession(c *Call, p *localstate.Plane, signKey string) team.Session {
 	f := c.Factory
-	return f.session(c.Call, p, f.Identity.signingKey(p, signKey))
+	return f.teamSession(c.Call, p, f.Identity.signingKey(p, signKey))
 }
 
-func (f *Factory) session(c *command.Call, p *localstate.Plane, key *keyring.Source) team.Session {
+func (f *Factory) teamSession(c *command.Call, p *localstate.Plane, key *keyring.Source) team.Session {
 	return team.Session{
 		Printer:     c,
 		Quiet:       c.WantsJSON(),
 		Dirs:        f.Dirs,
 		Plane:       p,
-		Key:         &touchingKey{keyring.Key{Call: c, Plane: p, Source: key}},
+		Key:         &touchPromptKey{keyring.Key{Call: c, Plane: p, Source: key}},
 		DepotClient: f.DepotClient,
-		Follow:      func(v *teamdir.View) error { return f.FollowTeam(p, v) },
-		Choose:      func(v *teamdir.View, change func(*localstate.TeamChoice)) error { return f.ChooseTeam(p, v, change) },
-		LastRead:    &f.views.lastRead,
-		BeforeEdit:  func(ctx context.Context) error { return f.beforeEdit(ctx, p) },
+		Follow:      func(v *teamdir.View) error { return f.UseTeamView(p, v) },
+		Choose: func(v *teamdir.View, change func(*localstate.TeamChoice)) error {
+			return f.UpdateTeamChoice(p, v, change)
+		},
+		LastRead:   &f.teamViews.lastRead,
+		BeforeEdit: func(ctx context.Context) error { return f.beforeEdit(ctx, p) },
 	}
 }
 
-// ownSession returns a session with the key that the command shows to the depot.
-func (f *Factory) ownSession(p *localstate.Plane) team.Session {
-	return f.session(f.call.Call, p, f.Identity.depotKey(p))
+// depotKeySession returns a session with the key that the command shows to the depot.
+func (f *Factory) depotKeySession(p *localstate.Plane) team.Session {
+	return f.teamSession(f.call.Call, p, f.Identity.depotKey(p))
 }
 
-// touchingKey asks for each touch of a security key.
-type touchingKey struct{ keyring.Key }
+// touchPromptKey asks for each touch of a security key.
+type touchPromptKey struct{ keyring.Key }
 
-func (k *touchingKey) Sign(message []byte, namespace string) ([]byte, error) {
+func (k *touchPromptKey) Sign(message []byte, namespace string) ([]byte, error) {
 	touch, err := k.NeedsTouch()
 	if err != nil {
 		return nil, err

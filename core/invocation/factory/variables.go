@@ -26,22 +26,22 @@ const (
 // HideSecrets removes a job's key and invitation from this process's environment, so that child processes do not
 // inherit them. The returned getenv function still provides them.
 //
-// The variables are set to command.Withheld rather than unset. A child that runs fleet then fails, instead of acting as
+// The variables are set to command.WithheldSecret rather than unset. A child that runs fleet then fails, instead of acting as
 // the account's owner.
 func HideSecrets(getenv func(string) string) func(string) string {
 	hidden := map[string]string{}
 	for _, variable := range []string{InviteVariable, KeyVariable} {
-		if command.IsContent(os.Getenv(variable)) {
+		if command.IsSecretContent(os.Getenv(variable)) {
 			hidden[variable] = getenv(variable)
-			os.Setenv(variable, command.Withheld)
+			os.Setenv(variable, command.WithheldSecret)
 		}
 	}
 	return func(name string) string { return cmp.Or(hidden[name], getenv(name)) }
 }
 
-// contentOf returns the file that a variable contains.
-func contentOf(variable, value string) ([]byte, error) {
-	if value == command.Withheld {
+// variableContent returns the file that a variable contains.
+func variableContent(variable, value string) ([]byte, error) {
+	if value == command.WithheldSecret {
 		return nil, fault.Usagef("%s contained a secret, and fleet never passes secrets to subcommands or other programs in the environment", variable).
 			WithHint(`pass the path of a file instead: f=$(mktemp); printf '%%s\n' "$%[1]s" >"$f"; export %[1]s="$f"`, variable)
 	}
@@ -52,21 +52,21 @@ func contentOf(variable, value string) ([]byte, error) {
 	return bytes.TrimSuffix(textfile.Decode(text), []byte("\r")), nil // $(cat FILE) removes only the LF of the last CR LF
 }
 
-// keyOfVariable returns nil if KeyVariable is not set.
-func keyOfVariable(c *command.Call) *keyring.Source {
+// keyFromEnv returns nil if KeyVariable is not set.
+func keyFromEnv(c *command.Call) *keyring.Source {
 	switch value := c.Getenv(KeyVariable); {
 	case value == "":
 		return nil
-	case command.IsContent(value):
-		return keyring.InVariable(KeyVariable, func() ([]byte, error) { return contentOf(KeyVariable, value) })
+	case command.IsSecretContent(value):
+		return keyring.NewEnvSource(KeyVariable, func() ([]byte, error) { return variableContent(KeyVariable, value) })
 	default:
-		return keyring.NewSource(KeyVariable, c.File(value))
+		return keyring.NewSource(KeyVariable, c.ResolvePath(value))
 	}
 }
 
 // describeInvitation returns a name for the value of InviteVariable that is safe to print.
 func describeInvitation(value string) string {
-	if command.IsContent(value) {
+	if command.IsSecretContent(value) {
 		return "the content of " + InviteVariable
 	}
 	return InviteVariable + " (" + value + ")"
@@ -76,8 +76,8 @@ func readJobInvitation(value string) (_ *invitation.Invitation, err error) {
 	var text []byte
 	const asPerson = "to log in as a user, unset the variable and run"
 	logIn := remedy.Fix(asPerson, "login", "--invite-file", "FILE").WithPlaceholder()
-	if command.IsContent(value) {
-		text, err = contentOf(InviteVariable, value)
+	if command.IsSecretContent(value) {
+		text, err = variableContent(InviteVariable, value)
 	} else {
 		text, err = localstate.ReadInvitation(value)
 		logIn = remedy.Fix(asPerson, "login", "--invite-file", value)

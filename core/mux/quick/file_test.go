@@ -23,7 +23,7 @@ func TestSocketOfAnotherAccountGetsNoCommand(t *testing.T) {
 	if err == nil {
 		syscall.Close(int(c))
 	}
-	if !errors.Is(err, errForeign) {
+	if !errors.Is(err, errOtherAccount) {
 		t.Errorf("fleet would send its command line and environment: %v", err)
 	}
 }

@@ -9,17 +9,17 @@ import (
 )
 
 // Main runs the command through the mux if possible (see Try). Otherwise it replaces this process with
-// fleet-host, passing the same arguments. It returns the exit code. The callback widen() raises GOMAXPROCS
+// fleet-host, passing the same arguments. It returns the exit code. The callback raiseMaxProcs() raises GOMAXPROCS
 // when more threads are needed.
-func Main(args []string, version string, widen func()) int {
+func Main(args []string, version string, raiseMaxProcs func()) int {
 	askVersion := len(args) == 2 && args[1] == "version"
 	completes := len(args) > 1 && args[1] == "__complete" // shell completion must not hang on a stuck mux
 	if !askVersion && !completes && !hasJobSecret() {
-		exit, done, goOn := Try(args, widen)
+		exit, done, hostArgs := Try(args, raiseMaxProcs)
 		if done {
 			return exit
 		}
-		args = goOn
+		args = hostArgs
 	}
 
 	exe, err := os.Executable()
@@ -34,7 +34,7 @@ func Main(args []string, version string, widen func()) int {
 
 	// Handle `fleet version` only after locating fleet-host, so that it fails on an incomplete installation.
 	if askVersion {
-		if _, err := stdio.Of(os.Stdout).WriteString("fleet " + version + "\n"); err == nil {
+		if _, err := stdio.NewStream(os.Stdout).WriteString("fleet " + version + "\n"); err == nil {
 			return 0
 		}
 	}
@@ -44,11 +44,11 @@ func Main(args []string, version string, widen func()) int {
 }
 
 func fail(what, hint string) (exit int) {
-	stdio.Of(os.Stderr).WriteString("fleet: " + what + "\n")
+	stdio.NewStream(os.Stderr).WriteString("fleet: " + what + "\n")
 	if hint != "" {
-		stdio.Of(os.Stderr).WriteString("hint: " + hint + "\n")
+		stdio.NewStream(os.Stderr).WriteString("hint: " + hint + "\n")
 	}
-	return failure
+	return exitFailure
 }
 
 // hasJobSecret reports whether the environment may contain a job's secret, or name a pipe with it. The mux must get neither.

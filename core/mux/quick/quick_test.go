@@ -105,12 +105,12 @@ func (h *host) expect(kind byte, n int64) {
 type client struct {
 	exit        int
 	done        bool
-	goOn        []string
+	hostArgs    []string
 	out, errOut string
 }
 
 // served runs a command through a fake the mux.
-func served(t *testing.T, serve func(h *host), change ...func(*attempt)) (c client) {
+func served(t *testing.T, serve func(h *host), change ...func(*muxRun)) (c client) {
 	t.Helper()
 	l, err := net.ListenUnix("unix", &net.UnixAddr{Name: filepath.Join(port.SocketDir(t), "s"), Net: "unix"})
 	if err != nil {
@@ -134,7 +134,7 @@ func served(t *testing.T, serve func(h *host), change ...func(*attempt)) (c clie
 	socket, err := dial(l.Addr().String())
 	if err == nil {
 		// This timeout is long enough never to expire. The test for timeouts sets a shorter one.
-		err = limit(int(socket), syscall.SO_RCVTIMEO, time.Minute)
+		err = setTimeout(int(socket), syscall.SO_RCVTIMEO, time.Minute)
 	}
 	if err != nil {
 		t.Fatal(err)
@@ -148,16 +148,16 @@ func served(t *testing.T, serve func(h *host), change ...func(*attempt)) (c clie
 		defer files[i].Close()
 	}
 
-	a := &attempt{socket: socket, args: words, stdin: files[0], stdout: files[0], stderr: files[1], widen: func() {}}
+	a := &muxRun{socket: socket, args: words, stdin: files[0], stdout: files[0], stderr: files[1], raiseMaxProcs: func() {}}
 	for _, f := range change {
 		f(a)
 	}
 
-	c.exit, c.done, c.goOn = a.run(7)
+	c.exit, c.done, c.hostArgs = a.run(7)
 	syscall.Close(int(socket))
 	<-ended
-	for i := range c.goOn {
-		c.goOn[i] = strings.Replace(c.goOn[i], a.session+"@", id+"@", 1)
+	for i := range c.hostArgs {
+		c.hostArgs[i] = strings.Replace(c.hostArgs[i], a.sessionID+"@", id+"@", 1)
 	}
 
 	text := func(f *os.File) string {
@@ -178,7 +178,7 @@ func rejoined(state string) []string {
 }
 
 func TestOutputAndExitCodeArrive(t *testing.T) {
-	large := strings.Repeat("x", 3*bulk+1)
+	large := strings.Repeat("x", 3*spliceThreshold+1)
 	c := served(t, func(h *host) {
 		if r := h.req; !sessionid.Is(r.Session) || !cmp.Equal(r.Args, words) || r.Getenv("HOME") != os.Getenv("HOME") || r.Width != 0 {
 			t.Errorf("request: got %+v, want a session ID, the client's arguments and HOME, and width 0", r)
@@ -202,7 +202,7 @@ func TestCommandWithoutBeginGoesToFleetFront(t *testing.T) {
 		"closed before Go was read": func(*host) {},
 		"an older fleet-host":       func(h *host) { h.expect(Go, 0); h.Write([]byte("\x00\x00\x00\x02{}")) },
 	} {
-		if c := served(t, serve); c.exit != 0 || c.done || !cmp.Equal(c.goOn, words) || c.out+c.errOut != "" {
+		if c := served(t, serve); c.exit != 0 || c.done || !cmp.Equal(c.hostArgs, words) || c.out+c.errOut != "" {
 			t.Errorf("%s: served(serve): got %+v, want a silent handover with the same arguments", name, c)
 		}
 	}
@@ -211,11 +211,11 @@ func TestCommandWithoutBeginGoesToFleetFront(t *testing.T) {
 // The command may or may not have started. fleet-host then joins the session if it exists, and otherwise starts it
 // with the same ID.
 func TestCommandThatMayHaveStartedIsRejoined(t *testing.T) {
-	c := served(t, func(h *host) { io.Copy(io.Discard, h) }, func(a *attempt) { limit(int(a.socket), syscall.SO_RCVTIMEO, time.Millisecond) })
-	if c.done || !cmp.Equal(c.goOn, rejoined("0:0:0")) {
+	c := served(t, func(h *host) { io.Copy(io.Discard, h) }, func(a *muxRun) { setTimeout(int(a.socket), syscall.SO_RCVTIMEO, time.Millisecond) })
+	if c.done || !cmp.Equal(c.hostArgs, rejoined("0:0:0")) {
 		t.Errorf("silent: %+v", c)
 	}
-	if c := served(t, func(h *host) { h.expect(Go, 0); h.say('?') }); c.done || !cmp.Equal(c.goOn, rejoined("0:0:0")) {
+	if c := served(t, func(h *host) { h.expect(Go, 0); h.say('?') }); c.done || !cmp.Equal(c.hostArgs, rejoined("0:0:0")) {
 		t.Errorf("garbled: %+v", c)
 	}
 }
@@ -226,7 +226,7 @@ func TestCommandIsRejoinedOnItsMachineWhateverNameMeansNow(t *testing.T) { // R5
 		h.say(Begin)
 		h.send(Machine, "m_old")
 	})
-	if want := id + "@0:0:0:0/m_old"; c.done || !slices.Contains(c.goOn, want) {
+	if want := id + "@0:0:0:0/m_old"; c.done || !slices.Contains(c.hostArgs, want) {
 		t.Errorf("got %+v, want to rejoin %s", c, want)
 	}
 }
@@ -256,14 +256,14 @@ func TestCommandIsRejoinedAtLastWrittenByte(t *testing.T) {
 			h.say(Begin)
 			c.serve(h)
 		})
-		if got.done || !cmp.Equal(got.goOn, rejoined(c.at)) {
-			t.Errorf("%s: served: got got.done %v, got.goOn %q; want a rejoin at the last written byte", name, got.done, got.goOn)
+		if got.done || !cmp.Equal(got.hostArgs, rejoined(c.at)) {
+			t.Errorf("%s: served: got got.done %v, got.goOn %q; want a rejoin at the last written byte", name, got.done, got.hostArgs)
 		}
 	}
 }
 
 func TestReadingCommandRunsAgainOnlyWithoutOutput(t *testing.T) {
-	ls := func(a *attempt) { a.args = []string{"fleet", "ls"} }
+	ls := func(a *muxRun) { a.args = []string{"fleet", "ls"} }
 	begun := func(text string) func(*host) {
 		return func(h *host) {
 			h.expect(Go, 0)
@@ -272,7 +272,7 @@ func TestReadingCommandRunsAgainOnlyWithoutOutput(t *testing.T) {
 		}
 	}
 
-	if c := served(t, begun(""), ls); c.done || !cmp.Equal(c.goOn, []string{"fleet", "ls"}) {
+	if c := served(t, begun(""), ls); c.done || !cmp.Equal(c.hostArgs, []string{"fleet", "ls"}) {
 		t.Errorf("served: got %+v, want a handover to fleet ls", c)
 	}
 	if c := served(t, begun("NAME"), ls); !c.done || c.exit != 1 || !strings.Contains(c.errOut, "before the output was complete") {
@@ -324,12 +324,12 @@ func TestInputIsReadOnlyOnRequest(t *testing.T) {
 
 		h.say(Input)
 		h.expect(Input, 0)
-	}, func(a *attempt) { a.stdin = in })
+	}, func(a *muxRun) { a.stdin = in })
 
-	state, file, _ := strings.Cut(strings.Join(c.goOn, " "), "0:0:5:")
+	state, file, _ := strings.Cut(strings.Join(c.hostArgs, " "), "0:0:5:")
 	fd, err := strconv.Atoi(strings.Fields(file)[0])
 	if c.done || err != nil || !strings.HasSuffix(state, "@") {
-		t.Fatalf(`served: got c.done %v, c.goOn %q; want c.done = false, no error and state ending in "@"`, c.done, c.goOn)
+		t.Fatalf(`served: got c.done %v, c.goOn %q; want c.done = false, no error and state ending in "@"`, c.done, c.hostArgs)
 	}
 
 	// fleet-host gets a file with the input, so that it can send the part that the session has not received.
@@ -361,11 +361,11 @@ func TestFleetFrontReportsFailedWrite(t *testing.T) {
 
 	ls := []string{"fleet", "ls"}
 	for name, x := range map[string]struct {
-		to   *os.File
-		args []string
-		no   syscall.Errno
-		exit int
-		goOn []string
+		to       *os.File
+		args     []string
+		no       syscall.Errno
+		exit     int
+		hostArgs []string
 	}{
 		"exec, full disk":     {full, words, syscall.ENOSPC, 0, rejoined("0:0:0")},
 		"exec, closed pipe":   {w, words, syscall.EPIPE, 141, nil},
@@ -376,13 +376,13 @@ func TestFleetFrontReportsFailedWrite(t *testing.T) {
 			h.expect(Go, 0)
 			h.say(Begin)
 			h.send(Stdout, "lost")
-			h.expect(Failed, int64(x.no))
-			h.send(Stdout, strings.Repeat("x", bulk))
+			h.expect(WriteFailed, int64(x.no))
+			h.send(Stdout, strings.Repeat("x", spliceThreshold))
 			h.number(Exit, 0)
-		}, func(a *attempt) {
+		}, func(a *muxRun) {
 			a.stdout, a.args = x.to, x.args
 		})
-		if c.exit != x.exit || c.done != (x.goOn == nil) || !cmp.Equal(c.goOn, x.goOn) || c.errOut != "" {
+		if c.exit != x.exit || c.done != (x.hostArgs == nil) || !cmp.Equal(c.hostArgs, x.hostArgs) || c.errOut != "" {
 			t.Errorf("%s: served: got %+v, want the exit and handover of this case, and empty stderr", name, c)
 		}
 	}
@@ -397,14 +397,14 @@ func TestSignalFromTimeoutCountsOnce(t *testing.T) {
 			t.Fatal(err)
 		}
 
-		a, far := attempt{socket: file(ends[0])}, file(ends[1])
+		a, far := muxRun{socket: rawFD(ends[0])}, rawFD(ends[1])
 		defer syscall.Close(ends[1])
 
 		signals := make(chan os.Signal, 2)
 		signals <- syscall.SIGTERM
 		signals <- syscall.SIGTERM
 		close(signals)
-		a.relay(signals)
+		a.forwardSignals(signals)
 		syscall.Close(ends[0])
 		if got, err := io.ReadAll(far); err != nil || !bytes.Equal(got, AppendFrame(nil, Signal, 15)) {
 			t.Errorf("frames: got %q, error %v; want a single SIGTERM", got, err)
@@ -459,29 +459,29 @@ func TestLastSignalIsRepeatedAfterRejoin(t *testing.T) {
 			h.expect(Signal, 15)
 			c.after(h)
 		})
-		if got.done || !cmp.Equal(got.goOn, rejoined(c.at)) {
-			t.Errorf("%s: served: got got.done %v, got.goOn %q; want a rejoin at the last written byte", name, got.done, got.goOn)
+		if got.done || !cmp.Equal(got.hostArgs, rejoined(c.at)) {
+			t.Errorf("%s: served: got got.done %v, got.goOn %q; want a rejoin at the last written byte", name, got.done, got.hostArgs)
 		}
 	}
 }
 
 func TestOnlyExecIsRejoined(t *testing.T) {
 	for _, line := range []string{"fleet", "fleet ls", "fleet cp -- a box:b", "fleet exec"} {
-		a := attempt{args: strings.Fields(line)}
-		if got := a.rejoin(); !cmp.Equal(got, a.args) {
+		a := muxRun{args: strings.Fields(line)}
+		if got := a.rejoinArgs(); !cmp.Equal(got, a.args) {
 			t.Errorf("rejoin: got %q, want the arguments of this case", got)
 		}
 	}
 }
 func FuzzParseRequest(f *testing.F) {
-	f.Add(string(Request{Session: id, Dir: "/", Args: words, Width: 80, Environ: []string{"A=b", "HOME=/x"}}.message()[4:]))
+	f.Add(string(Request{Session: id, Dir: "/", Args: words, Width: 80, Environ: []string{"A=b", "HOME=/x"}}.encode()[4:]))
 	f.Add(id + "\x00/\x000\x00-1\x000")
 	f.Fuzz(func(t *testing.T, text string) {
 		r, err := ParseRequest(text)
 		if err != nil {
 			return
 		}
-		again, err := ParseRequest(string(r.message()[4:]))
+		again, err := ParseRequest(string(r.encode()[4:]))
 		if err != nil || !cmp.Equal(r, again) {
 			t.Errorf("ParseRequest: got %+v, again %+v, error %v; want the same request after a round trip", r, again, err)
 		}

@@ -5,8 +5,8 @@ import (
 	"unsafe"
 )
 
-// move always fails, because macOS has no splice(2).
-func move(int, int, int64) (int64, error) { return 0, syscall.ENOTSUP }
+// splice always fails, because macOS has no splice(2).
+func splice(int, int, int64) (int64, error) { return 0, syscall.ENOTSUP }
 
 // xucred mirrors struct xucred from sys/ucred.h.
 type xucred struct {
@@ -35,5 +35,5 @@ func peerUID(fd int) (int, error) {
 	return int(cred.uid), nil
 }
 
-// enlarge does nothing, because macOS sizes pipe buffers automatically.
-func enlarge(int, int) {}
+// enlargePipe does nothing, because macOS sizes pipe buffers automatically.
+func enlargePipe(int, int) {}

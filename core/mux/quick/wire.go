@@ -11,10 +11,10 @@ import (
 // OpRun is the operation (mux.Hello.Op) that asks the mux to run a command.
 const OpRun = "run"
 
-// hello returns the mux.Hello that comes before the Request, encoded as a message. "built" identifies
+// encodeHello returns the mux.Hello that comes before the Request, encoded as a message. buildTime identifies
 // the fleet-host program (see Build).
-func hello(built int64) []byte {
-	return message(`{"op":"` + OpRun + `","build":{"program":` + strconv.FormatInt(built, 10) + `}}`)
+func encodeHello(buildTime int64) []byte {
+	return encodeMessage(`{"op":"` + OpRun + `","build":{"program":` + strconv.FormatInt(buildTime, 10) + `}}`)
 }
 
 // These are the mux's answers to a Request. Each answer is one byte. If the mux disconnects
@@ -32,8 +32,8 @@ const (
 	Notice = 'n' // length of the message that follows, which fleet prints on standard error
 	Gap    = 'g' // number of bytes of output that are missing because the machine deleted or skipped them
 	Exit   = 'x' // the exit code
-	// IfInput is like Notice, but fleet prints the message only if input waits on its standard input, and only once.
-	IfInput = 'w'
+	// NoticeIfInput is like Notice, but fleet prints the message only if input waits on its standard input, and only once.
+	NoticeIfInput = 'w'
 	// Machine is followed by the ID of the session's machine. The integer is its length.
 	Machine = 'm'
 )
@@ -41,10 +41,10 @@ const (
 // These are the frame kinds that fleet sends over the socket. Each frame also carries an integer, whose
 // meaning is given below.
 const (
-	Go     = 'r' // signal handlers are installed, so the session can start; the integer is unused
-	Signal = 'k' // the number of a signal
-	Failed = 'f' // errno from a failed write to standard output or standard error
-	Input  = 'i' // number of bytes of standard input that follow this frame; 0 at the end of input
+	Go          = 'r' // signal handlers are installed, so the session can start; the integer is unused
+	Signal      = 'k' // the number of a signal
+	WriteFailed = 'f' // errno from a failed write to standard output or standard error
+	Input       = 'i' // number of bytes of standard input that follow this frame; 0 at the end of input
 )
 
 // MaxInput is the maximum payload of an Input frame, in bytes.
@@ -88,17 +88,17 @@ type Request struct {
 	Session string // the ID for the new session
 	Dir     string // the working directory
 	Width   int    // terminal width, or 0 if standard output is not a terminal
-	Streams Streams
+	Streams StreamFlags
 	Args    []string
 	Environ []string
 }
 
-// Streams has what the mux cannot see of fleet's standard input and standard error.
-type Streams uint8
+// StreamFlags has what the mux cannot see of fleet's standard input and standard error.
+type StreamFlags uint8
 
-// The bits of Streams.
+// The bits of StreamFlags.
 const (
-	StdinTerminal Streams = 1 << iota
+	StdinTerminal StreamFlags = 1 << iota
 	StderrTerminal
 	StdinPending // standard input has data, or is an open pipe
 	HasTerminal  // fleet has a controlling terminal
@@ -106,17 +106,17 @@ const (
 )
 
 // ClientStreams returns r.Streams.
-func (r *Request) ClientStreams() Streams { return r.Streams }
+func (r *Request) ClientStreams() StreamFlags { return r.Streams }
 
-// message encodes the request, using NUL bytes as separators. Arguments, paths and environment variables
+// encode encodes the request, using NUL bytes as separators. Arguments, paths and environment variables
 // cannot contain NUL.
-func (r Request) message() []byte {
+func (r Request) encode() []byte {
 	head := []string{r.Session, r.Dir, strconv.Itoa(r.Width), strconv.Itoa(len(r.Args)), strconv.Itoa(int(r.Streams))}
-	return message(strings.Join(slices.Concat(head, r.Args, r.Environ), "\x00"))
+	return encodeMessage(strings.Join(slices.Concat(head, r.Args, r.Environ), "\x00"))
 }
 
-// message encodes text in the format of package mux: a four-byte length followed by the text.
-func message(text string) []byte {
+// encodeMessage encodes text in the format of package mux: a four-byte length followed by the text.
+func encodeMessage(text string) []byte {
 	n := len(text)
 	return append([]byte{byte(n >> 24), byte(n >> 16), byte(n >> 8), byte(n)}, text...)
 }
@@ -137,7 +137,7 @@ func ParseRequest(text string) (*Request, error) {
 		return nil, errRequest
 	}
 
-	return &Request{Session: fields[0], Dir: fields[1], Width: width, Streams: Streams(streams), Args: rest[:n:n], Environ: rest[n:]}, nil
+	return &Request{Session: fields[0], Dir: fields[1], Width: width, Streams: StreamFlags(streams), Args: rest[:n:n], Environ: rest[n:]}, nil
 }
 
 // errRequest means that a request is invalid.

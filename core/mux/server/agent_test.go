@@ -11,27 +11,27 @@ import (
 )
 
 func TestWarningShowsNoNegativeAge(t *testing.T) {
-	if got := confirmed(90); got != "at most 1m30s ago" {
+	if got := describeConfirmation(90); got != "at most 1m30s ago" {
 		t.Errorf(`confirmed(90): got %q, want "at most 1m30s ago"`, got)
 	}
-	if got := confirmed(-90); strings.Contains(got, "ago") {
+	if got := describeConfirmation(-90); strings.Contains(got, "ago") {
 		t.Errorf(`confirmed(-90): got %q, want text without "ago"`, got)
 	}
 }
 
 func TestClientGetsNoOutdatedWarning(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
-		g := &agent{server: new(Server), token: secret.Of("token"), warning: "the plane is silent", matched: time.Now()}
+		g := &agent{server: new(Server), token: secret.FromString("token"), warning: "the plane is silent", matchedAt: time.Now()}
 		checks := 0
 		recheck := func() {
-			time.Sleep(warningHolds / 2)
+			time.Sleep(warningTTL / 2)
 			checks++
 			g.warning = ""
-			g.checking = false
+			g.isRechecking = false
 		}
 
 		for range 2 {
-			time.Sleep(2 * warningHolds)
+			time.Sleep(2 * warningTTL)
 			g.refreshWarning(t.Context(), recheck)
 			if checks != 1 {
 				t.Errorf("%d checks, want one, and none without a warning", checks)
@@ -45,7 +45,7 @@ func TestNoWarningDuringFirstCheckIn(t *testing.T) { // R5
 	g := &agent{server: new(Server), machine: machine}
 	for _, first := range []bool{true, false} {
 		id := &wire.Identity{Machine: machine, Credential: wire.CredentialUnproven, Row: &wire.IdentityRow{Machine: machine, FirstCheck: first}}
-		warning, err := g.match(id)
+		warning, err := g.matchIdentity(id)
 		if err != nil || (warning == "") != first {
 			t.Errorf("first check %t: %q, %v", first, warning, err)
 		}
@@ -54,8 +54,8 @@ func TestNoWarningDuringFirstCheckIn(t *testing.T) { // R5
 
 func TestIdentityFromFirstCheckInIsCheckedAgain(t *testing.T) { // R5
 	synctest.Test(t, func(t *testing.T) {
-		g := &agent{server: new(Server), token: secret.Of("token"), early: true, matched: time.Now()}
-		time.Sleep(2 * warningHolds)
+		g := &agent{server: new(Server), token: secret.FromString("token"), matchedTooEarly: true, matchedAt: time.Now()}
+		time.Sleep(2 * warningTTL)
 		checked := false
 		g.refreshWarning(t.Context(), func() { checked = true })
 		if !checked {

@@ -24,11 +24,11 @@ import (
 )
 
 const (
-	// maxEarly is how many bytes of output can be buffered before Begin. This amount fits into a pipe, so
+	// maxEarlyOutput is how many bytes of output can be buffered before Begin. This amount fits into a pipe, so
 	// Begin never blocks on the client when it flushes the buffer.
-	maxEarly = 32 << 10
-	// maxCollected is how many bytes of output are buffered before they are flushed to the pipe.
-	maxCollected = 256 << 10
+	maxEarlyOutput = 32 << 10
+	// maxBufferedOutput is how many bytes of output are buffered before they are flushed to the pipe.
+	maxBufferedOutput = 256 << 10
 	// frameHeadroom is the space reserved for a frame header in front of the collected output.
 	frameHeadroom = 9
 )
@@ -37,43 +37,43 @@ const (
 // how the two programs work together.
 type Call struct {
 	*quick.Request
-	signals
-	id     string // see CommandOf
-	server *Server
-	conn   net.Conn
-	pipe   *os.File
-	ready  chan struct{} // closed when the client has sent quick.Go
-	gone   chan struct{} // closed when the client has disconnected
-	input  chan []byte   // the input that the client has sent
-	spent  chan []byte   // a buffer whose input the command has read
+	signalRouter
+	id          string // see CommandIDOf
+	server      *Server
+	conn        net.Conn
+	pipe        *os.File
+	clientReady chan struct{} // closed when the client has sent quick.Go
+	clientGone  chan struct{} // closed when the client has disconnected
+	input       chan []byte   // the input that the client has sent
+	freeInput   chan []byte   // a buffer whose input the command has read
 
-	mu     sync.Mutex // held while something is written to the pipe
-	begun  bool
-	early  []byte // frames buffered until Begin is called
-	ctx    context.Context
-	stream bool  // call Begin automatically when "early" is full (see Stream)
-	failed error // set when the client reports that it cannot write the output
-	fail   context.CancelCauseFunc
-	kind   byte   // the frame kind of the buffered output, such as quick.Stdout
-	frame  []byte // space for a frame header, followed by the collected output
+	mu          sync.Mutex // held while something is written to the pipe
+	begun       bool
+	earlyOutput []byte // frames buffered until Begin is called
+	ctx         context.Context
+	autoBegin   bool  // call Begin automatically when earlyOutput is full (see EnableStreaming)
+	writeErr    error // set when the client reports that it cannot write the output
+	cancel      context.CancelCauseFunc
+	frameKind   byte   // the frame kind of the buffered output, such as quick.Stdout
+	frame       []byte // space for a frame header, followed by the collected output
 }
 
-// call runs a command on behalf of a client. If it returns without calling Call.Begin, the client falls back
+// serveCall runs a command on behalf of a client. If it returns without calling Call.Begin, the client falls back
 // to running the command itself.
-func (s *Server) call(ctx context.Context, h mux.Hello, conn net.Conn) {
+func (s *Server) serveCall(ctx context.Context, h mux.Hello, conn net.Conn) {
 	socket, ok := conn.(*net.UnixConn)
 	if !ok || s.Run == nil || h.Build.Program != s.Build.Program {
 		return
 	}
 
 	conn.SetReadDeadline(time.Now().Add(messageTimeout))
-	pipe, err := mux.Take(socket)
+	pipe, err := mux.ReceiveFile(socket)
 	if err != nil || pipe == nil {
 		return
 	}
 	defer pipe.Close()
 
-	text, err := mux.ReadText(conn, quick.MaxRequest)
+	text, err := mux.ReadRawMessage(conn, quick.MaxRequest)
 	if err != nil {
 		return
 	}
@@ -87,8 +87,8 @@ func (s *Server) call(ctx context.Context, h mux.Hello, conn net.Conn) {
 	ctx, cancel := context.WithCancel(ctx)
 	defer cancel()
 
-	c := &Call{Request: req, id: rand.Text(), server: s, ctx: ctx, conn: conn, pipe: pipe, ready: make(chan struct{}), gone: make(chan struct{}),
-		input: make(chan []byte, 1), spent: make(chan []byte, 1), frame: make([]byte, frameHeadroom, frameHeadroom+4096)}
+	c := &Call{Request: req, id: rand.Text(), server: s, ctx: ctx, conn: conn, pipe: pipe, clientReady: make(chan struct{}), clientGone: make(chan struct{}),
+		input: make(chan []byte, 1), freeInput: make(chan []byte, 1), frame: make([]byte, frameHeadroom, frameHeadroom+4096)}
 	end := context.AfterFunc(ctx, func() { pipe.Close() }) // unblocks a write if the client has stopped reading
 	defer end()
 
@@ -97,13 +97,13 @@ func (s *Server) call(ctx context.Context, h mux.Hello, conn net.Conn) {
 	defer conn.Close()
 
 	wg.Go(func() {
-		c.read()
-		close(c.gone)
+		c.readFrames()
+		close(c.clientGone)
 		c.hangUp()
 		cancel()
 	})
 
-	exit, ok := s.runGuarded(ctx, c)
+	exit, ok := s.runRecovering(ctx, c)
 	c.mu.Lock()
 	defer c.mu.Unlock()
 
@@ -113,9 +113,9 @@ func (s *Server) call(ctx context.Context, h mux.Hello, conn net.Conn) {
 	}
 }
 
-// runGuarded calls Config.Run, and returns ok=false if Run panics. It logs the panic. The mux's other commands
+// runRecovering calls Config.Run, and returns ok=false if Run panics. It logs the panic. The mux's other commands
 // keep running, and fleet-host takes over the one that panicked.
-func (s *Server) runGuarded(ctx context.Context, c *Call) (exit int, ok bool) {
+func (s *Server) runRecovering(ctx context.Context, c *Call) (exit int, ok bool) {
 	defer func() {
 		value := recover()
 		if value != nil && s.PanicLog != nil {
@@ -127,8 +127,8 @@ func (s *Server) runGuarded(ctx context.Context, c *Call) (exit int, ok bool) {
 	return s.Run(ctx, c), true
 }
 
-// read receives the client's frames and acts on them until the client disconnects.
-func (c *Call) read() {
+// readFrames receives the client's frames and acts on them until the client disconnects.
+func (c *Call) readFrames() {
 	began := false
 	for {
 		kind, n, err := quick.ReadFrame(c.conn)
@@ -137,11 +137,11 @@ func (c *Call) read() {
 			return
 		case kind == quick.Go && !began:
 			began = true
-			close(c.ready)
+			close(c.clientReady)
 		case kind == quick.Signal:
 			c.deliver(syscall.Signal(n))
-		case kind == quick.Failed:
-			c.unwritten(syscall.Errno(n))
+		case kind == quick.WriteFailed:
+			c.recordWriteFailure(syscall.Errno(n))
 		case kind == quick.Input && n <= quick.MaxInput:
 			p := c.inputBuffer(int(n))
 			if _, err := io.ReadFull(c.conn, p); err != nil {
@@ -161,21 +161,21 @@ func (c *Call) read() {
 // inputBuffer returns n bytes of space, from the previous input if possible.
 func (c *Call) inputBuffer(n int) []byte {
 	select {
-	case p := <-c.spent:
+	case p := <-c.freeInput:
 		return slices.Grow(p[:0], n)[:n]
 	default:
 		return make([]byte, n)
 	}
 }
 
-// unwritten records that the client cannot write the output, and cancels the context that Begin
+// recordWriteFailure records that the client cannot write the output, and cancels the context that Begin
 // returned.
-func (c *Call) unwritten(no syscall.Errno) {
+func (c *Call) recordWriteFailure(no syscall.Errno) {
 	c.mu.Lock()
 	defer c.mu.Unlock()
-	if c.fail != nil && c.failed == nil {
-		c.failed = &fs.PathError{Op: "write", Path: os.Stdout.Name(), Err: no} // the error that a direct write to standard output would return
-		c.fail(fmt.Errorf("%w: %w", agentclient.ErrOutput, no))
+	if c.cancel != nil && c.writeErr == nil {
+		c.writeErr = &fs.PathError{Op: "write", Path: os.Stdout.Name(), Err: no} // the error that a direct write to standard output would return
+		c.cancel(fmt.Errorf("%w: %w", agentclient.ErrOutput, no))
 	}
 }
 
@@ -192,8 +192,8 @@ func (c *Call) Begun() bool {
 // its cause.
 func (c *Call) Begin(ctx context.Context, input bool) (session string, sessionCtx context.Context, err error) {
 	select {
-	case <-c.ready:
-	case <-c.gone:
+	case <-c.clientReady:
+	case <-c.clientGone:
 		return "", nil, net.ErrClosed
 	case <-ctx.Done():
 		return "", nil, ctx.Err()
@@ -211,7 +211,7 @@ func (c *Call) Begin(ctx context.Context, input bool) (session string, sessionCt
 		return c.Session, ctx, nil
 	}
 
-	sessionCtx, c.fail = context.WithCancelCause(ctx)
+	sessionCtx, c.cancel = context.WithCancelCause(ctx)
 	c.conn.SetWriteDeadline(time.Now().Add(messageTimeout))
 	if _, err := c.conn.Write(answer); err != nil {
 		return "", nil, err
@@ -219,31 +219,31 @@ func (c *Call) Begin(ctx context.Context, input bool) (session string, sessionCt
 
 	c.conn.SetWriteDeadline(time.Time{})
 	c.begun = true
-	if len(c.early) > 0 {
-		_, err = c.pipe.Write(c.early)
+	if len(c.earlyOutput) > 0 {
+		_, err = c.pipe.Write(c.earlyOutput)
 	}
 
 	return c.Session, sessionCtx, err
 }
 
-// Stream enables streaming of long output: Begin is called automatically once more than maxEarly bytes are
+// EnableStreaming enables streaming of long output: Begin is called automatically once more than maxEarlyOutput bytes are
 // buffered. By default, exceeding that limit before Begin is a write error.
-func (c *Call) Stream() {
+func (c *Call) EnableStreaming() {
 	c.mu.Lock()
 	defer c.mu.Unlock()
-	c.stream = true
+	c.autoBegin = true
 }
 
 // Stderr returns the writer for the standard error of the session.
 func (c *Call) Stderr() io.Writer { return c.Writer(quick.Stderr) }
 
-// errDown means that the command has not begun and there is no SSH connection to the machine. The command is
+// errNotConnected means that the command has not begun and there is no SSH connection to the machine. The command is
 // then left to fleet-host, which can show messages to the person while it connects.
-var errDown = errors.New("there is no connection")
+var errNotConnected = errors.New("there is no connection")
 
 // Do is the in-process equivalent of mux.Server.Do. h.Key must be the digest of the SSH configuration that
 // "route" returns (see mux.KeyOf).
-func (c *Call) Do(ctx context.Context, h mux.Hello, route mux.Route) (net.Conn, *mux.Answer, error) {
+func (c *Call) Do(ctx context.Context, h mux.Hello, route mux.RouteFunc) (net.Conn, *mux.Answer, error) {
 	if h.Op == mux.OpState {
 		return nil, &mux.Answer{State: c.server.connState(h)}, nil
 	}
@@ -251,8 +251,8 @@ func (c *Call) Do(ctx context.Context, h mux.Hello, route mux.Route) (net.Conn, 
 		return nil, nil, fault.Usagef("unknown request %q", h.Op)
 	}
 
-	a := &requester{server: c.server, call: c, given: route, hello: h}
-	far, m, leave, err := a.reach(ctx)
+	a := &requester{server: c.server, call: c, routeFunc: route, hello: h}
+	far, m, leave, err := a.reachAgent(ctx)
 	if err != nil {
 		return nil, nil, err
 	}
@@ -262,39 +262,39 @@ func (c *Call) Do(ctx context.Context, h mux.Hello, route mux.Route) (net.Conn, 
 		return nil, m, nil
 	}
 
-	return &ownStream{far, sync.OnceFunc(leave)}, m, nil
+	return &inProcessStream{far, sync.OnceFunc(leave)}, m, nil
 }
 
-// Connected reports whether this process has an SSH connection to the given ssh_config host alias. This lets
+// IsConnected reports whether this process has an SSH connection to the given ssh_config host alias. This lets
 // the caller decline a command early, without resolving the alias.
-func (c *Call) Connected(alias string) bool {
+func (c *Call) IsConnected(alias string) bool {
 	c.server.mu.Lock()
-	conns := c.server.list()
+	conns := c.server.sortedConns()
 	c.server.mu.Unlock()
 	return slices.ContainsFunc(conns, func(w *sharedConn) bool {
 		w.mu.Lock()
 		defer w.mu.Unlock()
-		return w.live() != nil && w.route != nil && w.route.Target.Alias == alias
+		return w.liveConn() != nil && w.route != nil && w.route.Target.Alias == alias
 	})
 }
 
-// ownStream is a stream to an agent for a command that runs in this process.
-type ownStream struct {
+// inProcessStream is a stream to an agent for a command that runs in this process.
+type inProcessStream struct {
 	net.Conn
-	leave func()
+	releaseConn func()
 }
 
 // CloseWrite shuts down the sending side of the stream.
-func (o *ownStream) CloseWrite() error { return closeWrite(o.Conn) }
+func (o *inProcessStream) CloseWrite() error { return closeWrite(o.Conn) }
 
-func (o *ownStream) Close() error {
-	defer o.leave()
+func (o *inProcessStream) Close() error {
+	defer o.releaseConn()
 	return o.Conn.Close()
 }
 
-// Gap tells the client that the next n bytes of the session's output are missing, because the
+// ReportGap tells the client that the next n bytes of the session's output are missing, because the
 // machine has deleted them.
-func (c *Call) Gap(n int64) {
+func (c *Call) ReportGap(n int64) {
 	c.mu.Lock()
 	defer c.mu.Unlock()
 	c.flush()
@@ -302,9 +302,9 @@ func (c *Call) Gap(n int64) {
 }
 
 // Writer returns a writer for one of the client's streams: quick.Stdout, quick.Stderr or quick.Notice. Before
-// Begin, up to maxEarly bytes are buffered. If Begin is never called, this buffer is discarded, because
+// Begin, up to maxEarlyOutput bytes are buffered. If Begin is never called, this buffer is discarded, because
 // fleet-host reruns the command. After Begin, notices are written at once, and other output is buffered until
-// Flush is called or maxCollected is reached.
+// Flush is called or maxBufferedOutput is reached.
 func (c *Call) Writer(kind byte) io.Writer { return writer{c, kind} }
 
 // SetMachine tells the client which machine the command has resolved. Call it before Begin.
@@ -313,8 +313,8 @@ func (c *Call) SetMachine(id string) error {
 	return err
 }
 
-// IfInput returns a writer for quick.IfInput.
-func (c *Call) IfInput() io.Writer { return c.Writer(quick.IfInput) }
+// NoticeIfInputWriter returns a writer for quick.NoticeIfInputWriter.
+func (c *Call) NoticeIfInputWriter() io.Writer { return c.Writer(quick.NoticeIfInput) }
 
 type writer struct {
 	call *Call
@@ -337,8 +337,8 @@ func (w writer) Write(p []byte) (int, error) {
 	c.mu.Lock()
 	defer c.mu.Unlock()
 
-	if !c.begun && len(c.early)+frameHeadroom+len(p) > maxEarly {
-		if !c.stream {
+	if !c.begun && len(c.earlyOutput)+frameHeadroom+len(p) > maxEarlyOutput {
+		if !c.autoBegin {
 			return 0, errNotBegun
 		}
 		c.mu.Unlock()
@@ -350,32 +350,32 @@ func (w writer) Write(p []byte) (int, error) {
 	}
 
 	if !c.begun {
-		c.early = append(quick.AppendFrame(c.early, w.kind, int64(len(p))), p...)
+		c.earlyOutput = append(quick.AppendFrame(c.earlyOutput, w.kind, int64(len(p))), p...)
 		return len(p), nil
 	}
 
-	return len(p), c.put(w.kind, p)
+	return len(p), c.bufferOutput(w.kind, p)
 }
 
-// put adds p to the collected output. The caller holds c.mu.
-func (c *Call) put(kind byte, p []byte) error {
-	if c.failed != nil && kind != quick.Notice { // notices still go through, since one may report this very error
-		return c.failed
+// bufferOutput adds p to the collected output. The caller holds c.mu.
+func (c *Call) bufferOutput(kind byte, p []byte) error {
+	if c.writeErr != nil && kind != quick.Notice { // notices still go through, since one may report this very error
+		return c.writeErr
 	}
 
 	for len(p) > 0 {
-		if c.kind != kind || len(c.frame) == frameHeadroom+maxCollected {
+		if c.frameKind != kind || len(c.frame) == frameHeadroom+maxBufferedOutput {
 			if err := c.flush(); err != nil {
 				return err
 			}
-			c.kind = kind
+			c.frameKind = kind
 		}
-		n := min(len(p), frameHeadroom+maxCollected-len(c.frame))
+		n := min(len(p), frameHeadroom+maxBufferedOutput-len(c.frame))
 		c.frame = append(c.frame, p[:n]...)
 		p = p[n:]
 	}
 
-	if kind == quick.Notice || kind == quick.IfInput {
+	if kind == quick.Notice || kind == quick.NoticeIfInput {
 		return c.flush()
 	}
 
@@ -396,7 +396,7 @@ func (c *Call) flush() error {
 		return nil
 	}
 
-	c.frame[0] = c.kind
+	c.frame[0] = c.frameKind
 	binary.BigEndian.PutUint64(c.frame[1:], uint64(n))
 	_, err := c.pipe.Write(c.frame)
 
@@ -409,25 +409,25 @@ func (c *Call) flush() error {
 }
 
 // Input returns the client's standard input. Data is fetched on demand, so the client never reads ahead.
-func (c *Call) Input() io.Reader { return &input{call: c} }
+func (c *Call) Input() io.Reader { return &inputReader{call: c} }
 
-type input struct {
-	call *Call
-	last []byte // the latest input
-	left []byte // its unread part
-	end  bool
+type inputReader struct {
+	call   *Call
+	buf    []byte // the latest input
+	unread []byte // its unread part
+	eof    bool
 }
 
-func (i *input) Read(p []byte) (int, error) {
+func (i *inputReader) Read(p []byte) (int, error) {
 	c := i.call
-	if len(i.left) == 0 && !i.end {
+	if len(i.unread) == 0 && !i.eof {
 		if !c.Begun() {
 			return 0, errNotBegun
 		}
 
 		select {
-		case c.spent <- i.last:
-			i.last = nil
+		case c.freeInput <- i.buf:
+			i.buf = nil
 		default:
 		}
 		if _, err := c.conn.Write([]byte{quick.Input}); err != nil {
@@ -435,19 +435,19 @@ func (i *input) Read(p []byte) (int, error) {
 		}
 
 		select {
-		case i.last = <-c.input:
-			i.left = i.last
-			i.end = len(i.left) == 0
-		case <-c.gone:
+		case i.buf = <-c.input:
+			i.unread = i.buf
+			i.eof = len(i.unread) == 0
+		case <-c.clientGone:
 			return 0, agentclient.ErrDetached
 		}
 	}
 
-	if i.end {
+	if i.eof {
 		return 0, io.EOF
 	}
 
-	n := copy(p, i.left)
-	i.left = i.left[n:]
+	n := copy(p, i.unread)
+	i.unread = i.unread[n:]
 	return n, nil
 }

@@ -130,14 +130,14 @@ func (c *caller) number(kind byte, want int64) {
 }
 
 func TestCallWritesOutputInOrder(t *testing.T) {
-	large := strings.Repeat("x", maxCollected+1)
+	large := strings.Repeat("x", maxBufferedOutput+1)
 	c := call(t, func(ctx context.Context, c *Call) int {
 		if c.Getenv("HOME") != "/home/x" || c.Dir != "/dir" || len(c.Args) != 2 {
 			t.Errorf("request: got %+v, want the client's HOME, directory and two arguments", c.Request)
 		}
 
 		io.WriteString(c.Writer(quick.Notice), "early")
-		if _, err := c.Writer(quick.Stdout).Write(make([]byte, maxEarly)); err == nil || c.Begun() {
+		if _, err := c.Writer(quick.Stdout).Write(make([]byte, maxEarlyOutput)); err == nil || c.Begun() {
 			t.Error("much output was accepted before Begin")
 		}
 
@@ -149,7 +149,7 @@ func TestCallWritesOutputInOrder(t *testing.T) {
 		io.WriteString(out, "one ")
 		io.WriteString(out, "two")
 		io.WriteString(c.Stderr(), "three")
-		c.Gap(258)
+		c.ReportGap(258)
 		io.WriteString(out, large)
 		return 300
 	})
@@ -160,7 +160,7 @@ func TestCallWritesOutputInOrder(t *testing.T) {
 	c.gets(quick.Stdout, "one two")
 	c.gets(quick.Stderr, "three")
 	c.number(quick.Gap, 258)
-	c.gets(quick.Stdout, large[:maxCollected])
+	c.gets(quick.Stdout, large[:maxBufferedOutput])
 	c.gets(quick.Stdout, "x")
 	c.number(quick.Exit, 300)
 }
@@ -176,9 +176,9 @@ func TestCallWithoutBeginSendsNothing(t *testing.T) {
 }
 
 func TestMuchOutputOfReadingCommandBegins(t *testing.T) {
-	large := strings.Repeat("x", maxEarly)
+	large := strings.Repeat("x", maxEarlyOutput)
 	c := call(t, func(ctx context.Context, c *Call) int {
-		c.Stream()
+		c.EnableStreaming()
 		out := c.Writer(quick.Stdout)
 		io.WriteString(out, "first")
 		if command.TerminalWidth(out) != 80 || c.Begun() {
@@ -278,7 +278,7 @@ func TestFailedWriteOfClientEndsContext(t *testing.T) {
 
 	c.send(quick.Go, 0, "")
 	c.hears(quick.Begin)
-	c.send(quick.Failed, int64(syscall.ENOSPC), "")
+	c.send(quick.WriteFailed, int64(syscall.ENOSPC), "")
 	c.gets(quick.Notice, "full")
 	c.number(quick.Exit, 1)
 }
@@ -325,7 +325,7 @@ func TestSignalsReachCommand(t *testing.T) {
 		defer c.Notify(got, syscall.SIGTERM)()
 
 		<-ctx.Done()
-		if _, err := c.Writer(quick.Stdout).Write(bytes.Repeat([]byte("x"), maxCollected+1)); err == nil || errors.Is(err, syscall.EPIPE) {
+		if _, err := c.Writer(quick.Stdout).Write(bytes.Repeat([]byte("x"), maxBufferedOutput+1)); err == nil || errors.Is(err, syscall.EPIPE) {
 			t.Errorf("%v: the loss of the client must not look like a closed pipe", err)
 		}
 

@@ -31,37 +31,37 @@ type sharedConn struct {
 	key    string
 	host   string // the SSH destination as the person typed it
 
-	mu      sync.Mutex
-	route   *sshconfig.Chain // nil until a client has sent it, and for a relay
-	conn    *ssh.Conn
-	dead    <-chan struct{}
-	trust   string // the snapshot of the host key pins that Config.Trusted last returned
-	attempt *attempt
-	awaited <-chan struct{} // the channel on which expectAnswer waits for incoming data
-	output  *dialOutput     // stderr of helpers such as a ProxyCommand; unsent output is shown at the next dial
-	failed  error           // why the connection is down, for mux.OpStatus
-	since   time.Time       // when the connection entered its current state
-	used    time.Time
-	clients int
-	busy    int // the number of background tasks that use the connection
-	agents  map[agentKey]*agent
+	mu              sync.Mutex
+	route           *sshconfig.Chain // nil until a client has sent it, and for a relay
+	conn            *ssh.Conn
+	dead            <-chan struct{}
+	pinSnapshot     string // the snapshot of the host key pins that Config.CheckPins last returned
+	dialing         *dialAttempt
+	awaitedData     <-chan struct{} // the channel on which watchForSilence waits for incoming data
+	output          *dialOutput     // stderr of helpers such as a ProxyCommand; unsent output is shown at the next dial
+	downErr         error           // why the connection is down, for mux.OpStatus
+	stateChangedAt  time.Time       // when the connection entered its current state
+	usedAt          time.Time
+	clients         int
+	backgroundTasks int // the number of background tasks that use the connection
+	agents          map[agentKey]*agent
 
-	sharing     sharing
+	traffic     trafficTracker
 	abandonedAt time.Time // see wire.ConnState
 }
 
 // agentKey distinguishes the agents that are reachable over the same SSH connection.
-type agentKey struct{ plane, machine, data, runtime string }
+type agentKey struct{ plane, machine, dataDir, runtimeDir string }
 
-// attempt is a dial in progress. Several clients can wait for the same attempt.
-type attempt struct {
-	done    chan struct{}
-	conn    *ssh.Conn
-	err     error
-	waiting int
-	cancel  context.CancelFunc
-	dropped string // why drop() canceled the dial; empty if it did not
-	output  *dialOutput
+// dialAttempt is a dial in progress. Several clients can wait for the same attempt.
+type dialAttempt struct {
+	done       chan struct{}
+	conn       *ssh.Conn
+	err        error
+	waiters    int
+	cancel     context.CancelFunc
+	dropReason string // why drop() canceled the dial; empty if it did not
+	output     *dialOutput
 }
 
 func connKey(h mux.Hello) string {
@@ -71,27 +71,27 @@ func connKey(h mux.Hello) string {
 	return h.Key
 }
 
-// sharedConn returns the shared connection for the route in h, creating it if necessary, and registers
+// acquireConn returns the shared connection for the route in h, creating it if necessary, and registers
 // the caller as one of its clients.
-func (s *Server) sharedConn(h mux.Hello) (*sharedConn, error) {
+func (s *Server) acquireConn(h mux.Hello) (*sharedConn, error) {
 	s.mu.Lock()
 	defer s.mu.Unlock()
 
 	key := connKey(h)
 	w := s.conns[key]
 	if w == nil {
-		if len(s.conns) >= s.maxConns && !s.evict() {
+		if len(s.conns) >= s.maxConns && !s.evictIdleConn() {
 			return nil, fault.New(fault.Refused, "mux_full", "too many shared connections (limit %d)", s.maxConns).
 				WithHint("all of them are in use: lower --parallel, or use --no-mux to run the command without shared connections")
 		}
 		now := time.Now()
-		w = &sharedConn{server: s, key: key, host: h.Host, since: now, used: now, agents: map[agentKey]*agent{}}
+		w = &sharedConn{server: s, key: key, host: h.Host, stateChangedAt: now, usedAt: now, agents: map[agentKey]*agent{}}
 		s.conns[key] = w
 	}
 
 	w.mu.Lock()
 	w.clients++
-	w.used = time.Now()
+	w.usedAt = time.Now()
 	w.mu.Unlock()
 	return w, nil
 }
@@ -101,20 +101,20 @@ func (s *Server) sharedConn(h mux.Hello) (*sharedConn, error) {
 func connLimit() int {
 	var files syscall.Rlimit
 	if err := syscall.Getrlimit(syscall.RLIMIT_NOFILE, &files); err != nil {
-		return fewestConns
+		return minConnLimit
 	}
-	return int(min(max(files.Cur/4, fewestConns), mostConns))
+	return int(min(max(files.Cur/4, minConnLimit), maxConnLimit))
 }
 
-// evict closes the connection that has been unused for the longest time. It returns false if all are in use. The
+// evictIdleConn closes the connection that has been unused for the longest time. It returns false if all are in use. The
 // caller holds s.mu, so no connection gets a new client meanwhile.
-func (s *Server) evict() bool {
+func (s *Server) evictIdleConn() bool {
 	var oldest *sharedConn
 	var since time.Time
 	for _, w := range s.conns {
 		w.mu.Lock()
-		if w.clients == 0 && w.busy == 0 && (oldest == nil || w.used.Before(since)) {
-			oldest, since = w, w.used
+		if w.clients == 0 && w.backgroundTasks == 0 && (oldest == nil || w.usedAt.Before(since)) {
+			oldest, since = w, w.usedAt
 		}
 		w.mu.Unlock()
 	}
@@ -128,16 +128,16 @@ func (s *Server) evict() bool {
 	return true
 }
 
-// leave releases a connection that Server.sharedConn returned.
-func (w *sharedConn) leave() {
+// release releases a connection that Server.acquireConn returned.
+func (w *sharedConn) release() {
 	w.mu.Lock()
 	defer w.mu.Unlock()
 	w.clients--
-	w.used = time.Now()
+	w.usedAt = time.Now()
 }
 
-// live returns the connection if it has not ended. The caller holds w.mu.
-func (w *sharedConn) live() *ssh.Conn {
+// liveConn returns the connection if it has not ended. The caller holds w.mu.
+func (w *sharedConn) liveConn() *ssh.Conn {
 	if w.conn == nil {
 		return nil
 	}
@@ -149,28 +149,28 @@ func (w *sharedConn) live() *ssh.Conn {
 	}
 }
 
-// up returns a live connection. It dials if there is none.
-func (s *Server) up(ctx context.Context, w *sharedConn, a *requester) (*ssh.Conn, error) {
+// ensureConnected returns a live connection. It dials if there is none.
+func (s *Server) ensureConnected(ctx context.Context, w *sharedConn, a *requester) (*ssh.Conn, error) {
 	w.mu.Lock()
-	if conn := w.live(); conn != nil {
-		if mark, ok := s.trusted(conn, w.route, w.trust); ok {
-			w.trust = mark
-			s.expectAnswer(w, conn, a)
+	if conn := w.liveConn(); conn != nil {
+		if mark, ok := s.checkPins(conn, w.route, w.pinSnapshot); ok {
+			w.pinSnapshot = mark
+			s.watchForSilence(w, conn, a)
 			w.mu.Unlock()
 			return conn, nil
 		}
-		a.note("the pinned host key of %s has changed; closing the connection", conn.Config)
+		a.sendNote("the pinned host key of %s has changed; closing the connection", conn.Config)
 	}
 
-	w.discard()
+	w.closeInBackground()
 	if a.call != nil && !a.call.Begun() {
 		w.mu.Unlock()
-		return nil, errDown
+		return nil, errNotConnected
 	}
 
 	if w.route == nil && a.hello.Relay == nil {
 		w.mu.Unlock()
-		route, err := a.route()
+		route, err := a.requestRoute()
 		if err != nil {
 			return nil, err
 		}
@@ -180,22 +180,22 @@ func (s *Server) up(ctx context.Context, w *sharedConn, a *requester) (*ssh.Conn
 			w.route = route
 		}
 
-		if conn := w.live(); conn != nil { // another client has dialed meanwhile
+		if conn := w.liveConn(); conn != nil { // another client has dialed meanwhile
 			w.mu.Unlock()
 			return conn, nil
 		}
 	}
 
-	t := w.attempt
+	t := w.dialing
 	if t == nil {
-		t = s.dial(w, a)
+		t = s.startDial(w, a)
 	}
 
-	t.waiting++
+	t.waiters++
 	w.mu.Unlock()
 
-	ctx, present := a.watch(ctx)
-	err := a.await(ctx, t)
+	ctx, present := a.watchDisconnect(ctx)
+	err := a.awaitDial(ctx, t)
 	present()
 
 	w.mu.Lock()
@@ -206,27 +206,27 @@ func (s *Server) up(ctx context.Context, w *sharedConn, a *requester) (*ssh.Conn
 }
 
 // stopWaiting removes one waiter from a dial, and cancels the dial if none are left. The caller holds w.mu.
-func (w *sharedConn) stopWaiting(t *attempt) {
-	t.waiting--
-	if t.waiting == 0 {
+func (w *sharedConn) stopWaiting(t *dialAttempt) {
+	t.waiters--
+	if t.waiters == 0 {
 		t.cancel()
-		if w.attempt == t {
-			w.attempt = nil // the dial was canceled, so the next client must not share it
+		if w.dialing == t {
+			w.dialing = nil // the dial was canceled, so the next client must not share it
 		}
 	}
 }
 
-func (s *Server) trusted(conn *ssh.Conn, route *sshconfig.Chain, seen string) (string, bool) {
-	if s.Trusted == nil || route == nil {
+func (s *Server) checkPins(conn *ssh.Conn, route *sshconfig.Chain, seen string) (string, bool) {
+	if s.CheckPins == nil || route == nil {
 		return "", true
 	}
-	return s.Trusted(conn, route, seen)
+	return s.CheckPins(conn, route, seen)
 }
 
 type requesterKey struct{}
 
-// CommandOf identifies the command for which Config.Dial was called with ctx. The result can be empty.
-func CommandOf(ctx context.Context) string {
+// CommandIDOf identifies the command for which Config.Dial was called with ctx. The result can be empty.
+func CommandIDOf(ctx context.Context) string {
 	a, ok := ctx.Value(requesterKey{}).(*requester)
 	switch {
 	case !ok:
@@ -237,32 +237,32 @@ func CommandOf(ctx context.Context) string {
 	return a.hello.Command
 }
 
-// AskOf returns the way to ask the user for whom Config.Dial was called with ctx, or nil.
-func AskOf(ctx context.Context) askpass.Ask {
+// AskFuncOf returns the way to ask the user for whom Config.Dial was called with ctx, or nil.
+func AskFuncOf(ctx context.Context) askpass.AskFunc {
 	if a, ok := ctx.Value(requesterKey{}).(*requester); ok && a.hello.Questions != "" {
-		return a.ask
+		return a.askUser
 	}
 	return nil
 }
 
 // BannersOf returns the choice of the command for which Config.Dial was called with ctx.
-func BannersOf(ctx context.Context) sshconfig.Banners {
+func BannersOf(ctx context.Context) sshconfig.BannerPolicy {
 	if a, ok := ctx.Value(requesterKey{}).(*requester); ok {
 		return a.hello.Banners
 	}
 	return sshconfig.BannersIfFailed
 }
 
-// dial starts connecting in the background. The caller holds w.mu.
-func (s *Server) dial(w *sharedConn, a *requester) *attempt {
+// startDial starts connecting in the background. The caller holds w.mu.
+func (s *Server) startDial(w *sharedConn, a *requester) *dialAttempt {
 	ctx, cancel := context.WithTimeout(context.WithValue(context.Background(), requesterKey{}, a), dialTimeout)
-	t := &attempt{done: make(chan struct{}), cancel: cancel, output: newDialOutput()}
+	t := &dialAttempt{done: make(chan struct{}), cancel: cancel, output: newDialOutput()}
 	if w.output != nil {
 		t.output.Write(w.output.afterDial()) // this output may explain why the last connection ended
 		w.output = nil
 	}
 
-	w.attempt, w.since = t, time.Now()
+	w.dialing, w.stateChangedAt = t, time.Now()
 	route := w.route
 	s.wg.Go(func() { // this goroutine ends with the dial, which is canceled when no client waits for it any more
 		defer close(t.done)
@@ -272,24 +272,24 @@ func (s *Server) dial(w *sharedConn, a *requester) *attempt {
 			// Check the pinned host key again: an SSH login can take minutes, and the pin may have been
 			// removed.
 			var ok bool
-			if mark, ok = s.trusted(conn, route, ""); !ok {
+			if mark, ok = s.checkPins(conn, route, ""); !ok {
 				err = fault.New(fault.HostKey, "host_key_changed", "the pinned host key of %s changed during the login", w.host)
 				s.wg.Go(func() { conn.Close() })
 			}
 		}
 
-		if s.Outcome != nil && route != nil {
-			s.Outcome(a.hello, err)
+		if s.OnDialResult != nil && route != nil {
+			s.OnDialResult(a.hello, err)
 		}
 
 		w.mu.Lock()
 		defer w.mu.Unlock()
 
-		current := w.attempt == t
+		current := w.dialing == t
 		if current {
-			w.attempt = nil
-			w.failed = err
-			w.since = time.Now()
+			w.dialing = nil
+			w.downErr = err
+			w.stateChangedAt = time.Now()
 		}
 
 		switch {
@@ -299,24 +299,24 @@ func (s *Server) dial(w *sharedConn, a *requester) *attempt {
 			t.err = context.Canceled
 			s.wg.Go(func() { conn.Close() })
 		}
-		if t.dropped != "" && t.err != nil {
-			t.err = fault.New(fault.Unreachable, "mux", "cannot connect: %s", t.dropped)
+		if t.dropReason != "" && t.err != nil {
+			t.err = fault.New(fault.Unreachable, "mux", "cannot connect: %s", t.dropReason)
 		}
 		if t.err != nil {
 			if current && errors.Is(err, context.Canceled) {
-				w.failed = nil // a canceled dial is not a failure
+				w.downErr = nil // a canceled dial is not a failure
 			}
 			return
 		}
 
 		t.output.markDialed()
-		if w.live() != nil { // the old connection is still silent (see expectAnswer)
+		if w.liveConn() != nil { // the old connection is still silent (see watchForSilence)
 			w.abandonedAt = time.Now()
 		}
 
-		w.discard()
+		w.closeInBackground()
 		t.conn, w.conn, w.dead, w.output = conn, conn, conn.Done(), t.output
-		w.trust = mark
+		w.pinSnapshot = mark
 	})
 
 	return t
@@ -326,12 +326,12 @@ func (s *Server) connect(ctx context.Context, route *sshconfig.Chain, a *request
 	if pass := a.hello.Relay; pass != nil {
 		return s.OpenRelay(ctx, pass)
 	}
-	return s.Dial(ctx, route, a.note, output)
+	return s.Dial(ctx, route, a.sendNote, output)
 }
 
-// discard closes the SSH connection and the agents' spare streams in the background. The connection is closed
+// closeInBackground closes the SSH connection and the agents' spare streams in the background. The connection is closed
 // first, because closing a stream on a dead connection can be slow. The caller holds w.mu.
-func (w *sharedConn) discard() {
+func (w *sharedConn) closeInBackground() {
 	conn, agents := w.conn, w.agents
 	if conn == nil && len(agents) == 0 {
 		return
@@ -341,7 +341,7 @@ func (w *sharedConn) discard() {
 		w.abandonedAt = cmp.Or(conn.TimedOutAt(), w.abandonedAt)
 		w.conn = nil
 		w.dead = nil
-		w.since = time.Now()
+		w.stateChangedAt = time.Now()
 	}
 
 	w.agents = map[agentKey]*agent{}
@@ -350,7 +350,7 @@ func (w *sharedConn) discard() {
 			conn.Close() // waits for helper programs, such as a ProxyCommand, to exit
 		}
 		for _, g := range agents {
-			g.end()
+			g.close()
 		}
 	})
 }
@@ -359,36 +359,36 @@ func (w *sharedConn) discard() {
 func (w *sharedConn) drop(why string) {
 	w.mu.Lock()
 	defer w.mu.Unlock()
-	if w.attempt != nil {
-		w.attempt.dropped = why
-		w.attempt.cancel()
-		w.attempt = nil
+	if w.dialing != nil {
+		w.dialing.dropReason = why
+		w.dialing.cancel()
+		w.dialing = nil
 	}
-	w.discard()
+	w.closeInBackground()
 	if why != "" {
-		w.failed = errors.New(why)
+		w.downErr = errors.New(why)
 	}
 }
 
-// agent returns the state for the agent that h addresses, creating it on first use.
-func (s *Server) agent(w *sharedConn, conn *ssh.Conn, h mux.Hello, note func(string, ...any)) *agent {
+// agentFor returns the state for the agent that h addresses, creating it on first use.
+func (s *Server) agentFor(w *sharedConn, conn *ssh.Conn, h mux.Hello, note func(string, ...any)) *agent {
 	k := agentKey{h.Plane, h.Machine, h.DataDir, h.Runtime}
 	w.mu.Lock()
 	defer w.mu.Unlock()
 	g := w.agents[k]
 	if g == nil || g.conn != conn {
 		g = &agent{server: s, conn: conn, machine: h.Machine, sharedConn: w, hello: h,
-			reach: ssh.NewAgentSocket(conn, agentpath.Dirs{Data: h.DataDir, Runtime: h.Runtime}, h.Machine, note)}
-		g.reach.Person = h.Person
+			socket: ssh.NewAgentSocket(conn, agentpath.Dirs{Data: h.DataDir, Runtime: h.Runtime}, h.Machine, note)}
+		g.socket.Person = h.Person
 		w.agents[k] = g
 	}
 	return g
 }
 
-// forget closes all connections to the given plane's machines.
-func (s *Server) forget(plane string) {
+// closePlaneConns closes all connections to the given plane's machines.
+func (s *Server) closePlaneConns(plane string) {
 	s.mu.Lock()
-	conns := s.list()
+	conns := s.sortedConns()
 	s.mu.Unlock()
 
 	for _, w := range conns {
@@ -404,8 +404,8 @@ func (s *Server) forget(plane string) {
 	}
 }
 
-// list returns the connections sorted by host. The caller holds s.mu.
-func (s *Server) list() []*sharedConn {
+// sortedConns returns the connections sorted by host. The caller holds s.mu.
+func (s *Server) sortedConns() []*sharedConn {
 	out := make([]*sharedConn, 0, len(s.conns))
 	for _, w := range s.conns {
 		out = append(out, w)
@@ -419,7 +419,7 @@ func (s *Server) list() []*sharedConn {
 // status describes the server and its connections.
 func (s *Server) status() *wire.Mux {
 	s.mu.Lock()
-	conns := s.list()
+	conns := s.sortedConns()
 	s.mu.Unlock()
 	m := s.Config.Status
 	m.Schema = wire.SchemaMux
@@ -435,18 +435,18 @@ func (w *sharedConn) status() wire.MuxConnection {
 	w.mu.Lock()
 	defer w.mu.Unlock()
 
-	c := wire.MuxConnection{Host: w.host, State: wire.MuxDown, Since: wire.Time{Time: w.since.UTC()}, Clients: w.clients, Machines: []string{}}
+	c := wire.MuxConnection{Host: w.host, State: wire.MuxDown, Since: wire.Time{Time: w.stateChangedAt.UTC()}, Clients: w.clients, Machines: []string{}}
 	if w.route != nil {
 		c.Destination = w.route.Target.String()
 	}
 
 	switch {
-	case w.attempt != nil:
+	case w.dialing != nil:
 		c.State = wire.MuxReconnecting
-	case w.live() != nil:
+	case w.liveConn() != nil:
 		c.State = wire.MuxConnected
-	case w.failed != nil:
-		c.Error = fault.Of(w.failed).Msg
+	case w.downErr != nil:
+		c.Error = fault.Of(w.downErr).Msg
 	}
 
 	for k, g := range w.agents {

@@ -74,7 +74,7 @@ func ask(t *testing.T, c net.Conn, needed bool) {
 		t.Fatal(err)
 	}
 
-	if err := mux.WriteMessage(c, mux.Hello{Op: mux.OpToken, Host: "box", Key: key, Hears: true}); err != nil {
+	if err := mux.WriteMessage(c, mux.Hello{Op: mux.OpToken, Host: "box", Key: key, WantsHelperOutput: true}); err != nil {
 		t.Fatal(err)
 	}
 	if !needed {
@@ -82,7 +82,7 @@ func ask(t *testing.T, c net.Conn, needed bool) {
 	}
 
 	var a mux.Answer
-	if err := mux.ReadMessage(c, &a); err != nil || !a.Need {
+	if err := mux.ReadMessage(c, &a); err != nil || !a.NeedsRoute {
 		t.Fatalf("ReadMessage: got %+v, error %v; want Need = true and no error", a, err)
 	}
 
@@ -91,7 +91,7 @@ func ask(t *testing.T, c net.Conn, needed bool) {
 	}
 }
 
-// askDeaf sends the same request as ask, but for a client that does not want Answer.Said.
+// askDeaf sends the same request as ask, but for a client that does not want Answer.HelperOutput.
 func askDeaf(t *testing.T, c net.Conn) {
 	t.Helper()
 	key, err := mux.KeyOf(&sshconfig.Chain{Target: &sshconfig.Config{HostName: "box", Port: 22, User: "dana"}})
@@ -154,7 +154,7 @@ func TestDroppedDialReturnsReason(t *testing.T) { // R32
 	<-begun
 
 	s.mu.Lock()
-	conns := s.list()
+	conns := s.sortedConns()
 	s.mu.Unlock()
 
 	for _, w := range conns {
@@ -187,10 +187,10 @@ func TestAllWaitingClientsGetOutputOfDial(t *testing.T) { // R32
 			if a.Error != nil {
 				return text + a.Error.Message
 			}
-			if a.Said == nil {
+			if a.HelperOutput == nil {
 				t.Fatalf("got %+v, want Said set", a)
 			}
-			text += string(a.Said)
+			text += string(a.HelperOutput)
 		}
 	}
 
@@ -214,7 +214,7 @@ func TestAllWaitingClientsGetOutputOfDial(t *testing.T) { // R32
 	if got := hears(first); got != "early late\nno way" {
 		t.Errorf(`hears(first): got %q, want "early late\nno way"`, got)
 	}
-	if msg := refusal(t, older); msg != "no way" { // an older fleet does not know Answer.Said, so it gets only the error
+	if msg := refusal(t, older); msg != "no way" { // an older fleet does not know Answer.HelperOutput, so it gets only the error
 		t.Errorf(`refusal(older): got %q, want "no way"`, msg)
 	}
 }
@@ -225,8 +225,8 @@ func waiting(s *Server) (n int) {
 	defer s.mu.Unlock()
 	for _, w := range s.conns {
 		w.mu.Lock()
-		if w.attempt != nil {
-			n += w.attempt.waiting
+		if w.dialing != nil {
+			n += w.dialing.waiters
 		}
 		w.mu.Unlock()
 	}
@@ -236,15 +236,15 @@ func waiting(s *Server) (n int) {
 func TestSpeechIsLimited(t *testing.T) {
 	s := newDialOutput()
 	s.Write(bytes.Repeat([]byte("a"), maxDialOutput))
-	_, at, more := s.after(0)
+	_, at, more := s.readFrom(0)
 	s.markDialed()
 	s.Write([]byte("bc"))
 	<-more
-	if text, _, _ := s.after(at); string(text) != "bc" || len(s.text) != maxDialOutput {
+	if text, _, _ := s.readFrom(at); string(text) != "bc" || len(s.text) != maxDialOutput {
 		t.Errorf("%q of %d", text, len(s.text))
 	}
 
-	if text, _, _ := s.after(0); len(text) != maxDialOutput || !bytes.HasSuffix(text, []byte("abc")) {
+	if text, _, _ := s.readFrom(0); len(text) != maxDialOutput || !bytes.HasSuffix(text, []byte("abc")) {
 		t.Errorf("%d bytes", len(text))
 	}
 	if got := s.afterDial(); string(got) != "bc" {
@@ -288,7 +288,7 @@ func TestFullServerClosesOldestUnusedConnection(t *testing.T) {
 	s.maxConns = 3
 	open := func(key string) *sharedConn {
 		t.Helper()
-		w, err := s.sharedConn(mux.Hello{Key: key})
+		w, err := s.acquireConn(mux.Hello{Key: key})
 		if err != nil {
 			t.Fatal(err)
 		}
@@ -296,16 +296,16 @@ func TestFullServerClosesOldestUnusedConnection(t *testing.T) {
 	}
 
 	open("in use")
-	open("old").leave()
-	s.conns["old"].used = time.Now().Add(-time.Minute)
-	open("recent").leave()
+	open("old").release()
+	s.conns["old"].usedAt = time.Now().Add(-time.Minute)
+	open("recent").release()
 	open("new")
 	if got := slices.Sorted(maps.Keys(s.conns)); !slices.Equal(got, []string{"in use", "new", "recent"}) {
 		t.Errorf("the server keeps %q", got)
 	}
 
 	open("recent")
-	if _, err := s.sharedConn(mux.Hello{Key: "more"}); err == nil {
+	if _, err := s.acquireConn(mux.Hello{Key: "more"}); err == nil {
 		t.Error("the server closed a connection that is in use")
 	}
 }

@@ -12,11 +12,11 @@ const maxDialOutput = 32 << 10
 // dialOutput holds the error output from connection helpers, such as a ProxyCommand. Every client that waits
 // for the connection receives all of this output, even if it started waiting late.
 type dialOutput struct {
-	mu     sync.Mutex
-	text   []byte
-	gone   int64 // number of bytes dropped from the front of "text"
-	dialed int64 // the offset of the first output after a successful dial
-	more   chan struct{}
+	mu           sync.Mutex
+	text         []byte
+	droppedBytes int64 // number of bytes dropped from the front of "text"
+	dialedOffset int64 // the offset of the first output after a successful dial
+	grew         chan struct{}
 }
 
 // markDialed records the output offset at which the dial succeeded. Clients stop reading at that point, so
@@ -24,34 +24,34 @@ type dialOutput struct {
 func (s *dialOutput) markDialed() {
 	s.mu.Lock()
 	defer s.mu.Unlock()
-	s.dialed = s.gone + int64(len(s.text))
+	s.dialedOffset = s.droppedBytes + int64(len(s.text))
 }
 
 // afterDial returns the output that was written after markDialed was called. No client has received it.
 func (s *dialOutput) afterDial() []byte {
-	text, _, _ := s.after(s.dialed)
+	text, _, _ := s.readFrom(s.dialedOffset)
 	return text
 }
 
-func newDialOutput() *dialOutput { return &dialOutput{more: make(chan struct{})} }
+func newDialOutput() *dialOutput { return &dialOutput{grew: make(chan struct{})} }
 
 func (s *dialOutput) Write(p []byte) (int, error) {
 	s.mu.Lock()
 	defer s.mu.Unlock()
 	s.text = append(s.text, p...)
 	if over := len(s.text) - maxDialOutput; over > 0 {
-		s.text, s.gone = bytes.Clone(s.text[over:]), s.gone+int64(over)
+		s.text, s.droppedBytes = bytes.Clone(s.text[over:]), s.droppedBytes+int64(over)
 	}
-	close(s.more)
-	s.more = make(chan struct{})
+	close(s.grew)
+	s.grew = make(chan struct{})
 	return len(p), nil
 }
 
-// after returns the output since the given offset, the offset for the next call, and a channel that is
+// readFrom returns the output since the given offset, the offset for the next call, and a channel that is
 // closed when there is more output.
-func (s *dialOutput) after(at int64) (text []byte, next int64, more <-chan struct{}) {
+func (s *dialOutput) readFrom(at int64) (text []byte, next int64, more <-chan struct{}) {
 	s.mu.Lock()
 	defer s.mu.Unlock()
-	skip := max(0, at-s.gone)
-	return bytes.Clone(s.text[skip:]), s.gone + int64(len(s.text)), s.more
+	skip := max(0, at-s.droppedBytes)
+	return bytes.Clone(s.text[skip:]), s.droppedBytes + int64(len(s.text)), s.grew
 }

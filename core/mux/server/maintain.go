@@ -7,17 +7,17 @@ import (
 )
 
 const (
-	// minSleep is the threshold for detecting a suspend. The computer is assumed to have been suspended if the
+	// suspendThreshold is the threshold for detecting a suspend. The computer is assumed to have been suspended if the
 	// wall clock advanced by at least this much more than the monotonic clock.
-	minSleep = 10 * time.Second
+	suspendThreshold = 10 * time.Second
 	// aliveTimeout is how long a connection has to respond when it is tested after a suspend.
 	aliveTimeout = 10 * time.Second
 	// refreshInterval leaves a refresh three seconds before the names are too old to use (R56).
 	refreshInterval = 7 * time.Second
 	// refreshRetryDelay follows a failed refresh, which may have downloaded changes in vain.
 	refreshRetryDelay = time.Minute
-	// refreshFor is how long refreshes continue after a command starts. A shell that stays open needs none.
-	refreshFor = 10 * time.Minute
+	// refreshWindow is how long refreshes continue after a command starts. A shell that stays open needs none.
+	refreshWindow = 10 * time.Minute
 )
 
 // maintain runs the server's periodic housekeeping. It closes connections that are idle or whose pins have
@@ -27,7 +27,7 @@ func (s *Server) maintain(ctx context.Context) {
 	tick := time.NewTicker(tickInterval)
 	defer tick.Stop()
 
-	clocks := clocks{wall: func() time.Time { return time.Now().Round(0) }}
+	clocks := suspendDetector{wallNow: func() time.Time { return time.Now().Round(0) }}
 	clocks.slept()
 	for {
 		select {
@@ -38,8 +38,8 @@ func (s *Server) maintain(ctx context.Context) {
 
 		slept := clocks.slept()
 		s.mu.Lock()
-		conns := s.list()
-		idle := s.Idle > 0 && s.clients == 0 && time.Since(s.lastUsed) > s.Idle
+		conns := s.sortedConns()
+		idle := s.IdleTimeout > 0 && s.clients == 0 && time.Since(s.lastUsed) > s.IdleTimeout
 		s.mu.Unlock()
 
 		idle = idle && !slices.ContainsFunc(conns, (*sharedConn).isBusy)
@@ -48,7 +48,7 @@ func (s *Server) maintain(ctx context.Context) {
 			return
 		}
 
-		if s.Reachable != nil && !s.Reachable() {
+		if s.OwnsSocket != nil && !s.OwnsSocket() {
 			s.retire() // no new clients can connect; current clients are served until they disconnect
 		}
 
@@ -72,7 +72,7 @@ func (s *Server) keepNamesFresh(ctx context.Context) {
 		}
 
 		s.mu.Lock()
-		isIdle := time.Since(s.lastStarted) > refreshFor
+		isIdle := time.Since(s.lastClientAt) > refreshWindow
 		s.mu.Unlock()
 		if isIdle {
 			continue
@@ -88,13 +88,13 @@ func (s *Server) keepNamesFresh(ctx context.Context) {
 
 func (s *Server) connectedPlanes() map[string]bool {
 	s.mu.Lock()
-	conns := s.list()
+	conns := s.sortedConns()
 	s.mu.Unlock()
 
 	planes := map[string]bool{}
 	for _, w := range conns {
 		w.mu.Lock()
-		if w.live() != nil {
+		if w.liveConn() != nil {
 			for key := range w.agents {
 				planes[key.plane] = true
 			}
@@ -107,13 +107,13 @@ func (s *Server) connectedPlanes() map[string]bool {
 
 func (s *Server) checkConn(w *sharedConn, slept bool) {
 	w.mu.Lock()
-	conn := w.live()
+	conn := w.liveConn()
 	route := w.route
-	trust := w.trust
-	inUse := w.clients != 0 || w.busy != 0 || w.attempt != nil
-	unused := s.Idle > 0 && !inUse && time.Since(w.used) > s.Idle
+	trust := w.pinSnapshot
+	inUse := w.clients != 0 || w.backgroundTasks != 0 || w.dialing != nil
+	unused := s.IdleTimeout > 0 && !inUse && time.Since(w.usedAt) > s.IdleTimeout
 	for _, g := range w.agents {
-		g.refresh()
+		g.refreshSpares()
 	}
 	w.mu.Unlock()
 
@@ -121,7 +121,7 @@ func (s *Server) checkConn(w *sharedConn, slept bool) {
 		s.mu.Lock()
 		w.mu.Lock()
 		// Check again, because a client may have connected meanwhile, or have evicted the connection.
-		unused = w.clients == 0 && w.busy == 0 && s.conns[w.key] == w
+		unused = w.clients == 0 && w.backgroundTasks == 0 && s.conns[w.key] == w
 		if unused {
 			delete(s.conns, w.key)
 		}
@@ -139,7 +139,7 @@ func (s *Server) checkConn(w *sharedConn, slept bool) {
 		return
 	}
 
-	mark, ok := s.trusted(conn, route, trust)
+	mark, ok := s.checkPins(conn, route, trust)
 	if !ok {
 		w.drop("the pinned host key has changed")
 		return
@@ -147,7 +147,7 @@ func (s *Server) checkConn(w *sharedConn, slept bool) {
 
 	w.mu.Lock()
 	if w.conn == conn {
-		w.trust = mark
+		w.pinSnapshot = mark
 	}
 	w.mu.Unlock()
 
@@ -156,18 +156,18 @@ func (s *Server) checkConn(w *sharedConn, slept bool) {
 	}
 }
 
-// clocks detects that this computer has slept by comparing two clocks. The wall clock advances during a
+// suspendDetector detects that this computer has slept by comparing two clocks. The wall clock advances during a
 // sleep, and the monotonic clock does not.
-type clocks struct {
-	wall       func() time.Time
-	last, mono time.Time
+type suspendDetector struct {
+	wallNow            func() time.Time
+	lastWall, lastMono time.Time
 }
 
 // slept reports whether the computer has slept since the last call.
-func (c *clocks) slept() bool {
-	wall, mono := c.wall(), time.Now()
-	apart := wall.Sub(c.last) - mono.Sub(c.mono)
-	first := c.last.IsZero()
-	c.last, c.mono = wall, mono
-	return !first && apart > minSleep
+func (c *suspendDetector) slept() bool {
+	wall, mono := c.wallNow(), time.Now()
+	apart := wall.Sub(c.lastWall) - mono.Sub(c.lastMono)
+	first := c.lastWall.IsZero()
+	c.lastWall, c.lastMono = wall, mono
+	return !first && apart > suspendThreshold
 }

@@ -13,7 +13,7 @@ import (
 func TestSleepIsDetectedByWallClock(t *testing.T) { // R32
 	synctest.Test(t, func(t *testing.T) {
 		var jump time.Duration
-		c := clocks{wall: func() time.Time { return time.Now().Add(jump).Round(0) }}
+		c := suspendDetector{wallNow: func() time.Time { return time.Now().Add(jump).Round(0) }}
 		for _, step := range []struct {
 			what  string
 			jump  time.Duration
@@ -38,15 +38,15 @@ func TestOnlyIdleConnectionIsDropped(t *testing.T) {
 		limit time.Duration
 		conn  *sharedConn
 	}{
-		"idle":             {time.Hour, &sharedConn{used: longAgo}},
-		"no limit":         {0, &sharedConn{used: longAgo}},
-		"within the limit": {3 * time.Hour, &sharedConn{used: longAgo}},
-		"client":           {time.Hour, &sharedConn{used: longAgo, clients: 1}},
-		"background task":  {time.Hour, &sharedConn{used: longAgo, busy: 1}},
-		"dialing":          {time.Hour, &sharedConn{used: longAgo, attempt: &attempt{cancel: func() {}}}},
+		"idle":             {time.Hour, &sharedConn{usedAt: longAgo}},
+		"no limit":         {0, &sharedConn{usedAt: longAgo}},
+		"within the limit": {3 * time.Hour, &sharedConn{usedAt: longAgo}},
+		"client":           {time.Hour, &sharedConn{usedAt: longAgo, clients: 1}},
+		"background task":  {time.Hour, &sharedConn{usedAt: longAgo, backgroundTasks: 1}},
+		"dialing":          {time.Hour, &sharedConn{usedAt: longAgo, dialing: &dialAttempt{cancel: func() {}}}},
 	} {
 		s := &Server{conns: map[string]*sharedConn{c.conn.key: c.conn}}
-		s.Idle = c.limit
+		s.IdleTimeout = c.limit
 		c.conn.server = s
 		s.checkConn(c.conn, false)
 		if dropped := len(s.conns) == 0; dropped != (name == "idle") {
@@ -71,10 +71,10 @@ func TestNamesAreRefreshedOnlyAfterCommand(t *testing.T) { // R56
 			clients   int
 			refreshes bool
 		}{{"a shell opens", 1, true}, {"it stays open", 0, false}, {"a command starts", 1, true}, {"it ends", -1, false}} {
-			s.enter(step.clients)
-			time.Sleep(refreshFor)
+			s.addClients(step.clients)
+			time.Sleep(refreshWindow)
 			synctest.Wait()
-			if n := refreshes.Swap(0); (n >= int64(refreshFor/refreshInterval)) != step.refreshes || (n > 0) != step.refreshes {
+			if n := refreshes.Swap(0); (n >= int64(refreshWindow/refreshInterval)) != step.refreshes || (n > 0) != step.refreshes {
 				t.Errorf("%s: got %d refreshes", step.name, n)
 			}
 		}

@@ -90,19 +90,19 @@ func agentAt(t *testing.T, machine string) *agent {
 	}
 	t.Cleanup(func() { conn.Close() })
 
-	if err := conn.Confirm(t.Context(), hostkey.ByPrompt); err != nil {
+	if err := conn.ConfirmHostKey(t.Context(), hostkey.ByPrompt); err != nil {
 		t.Fatal(err)
 	}
 
-	g := &agent{server: new(Server), machine: "m_1", conn: conn, reach: ssh.NewAgentSocket(conn, agentpath.Dirs{Runtime: "/run"}, "", t.Logf)}
-	t.Cleanup(g.end)
+	g := &agent{server: new(Server), machine: "m_1", conn: conn, socket: ssh.NewAgentSocket(conn, agentpath.Dirs{Runtime: "/run"}, "", t.Logf)}
+	t.Cleanup(g.close)
 	t.Cleanup(g.server.wg.Wait)
 	return g
 }
 
 func TestNewConnectionGivesTokenOnlyAfterMatch(t *testing.T) { // R5
 	for machine, want := range map[string]string{"m_1": "", "m_2": "row_mismatch"} {
-		token, _, err := agentAt(t, machine).tokenOf(t.Context(), false)
+		token, _, err := agentAt(t, machine).clientToken(t.Context(), false)
 		if fault.CodeOf(err) != want || token.Empty() != (want != "") {
 			t.Errorf("%s: got %v, empty token %t; want code %q", machine, err, token.Empty(), want)
 		}
@@ -113,9 +113,9 @@ func TestMatchIsRepeatedAfterOneMinute(t *testing.T) { // R5
 	for machine, keeps := range map[string]bool{"m_1": true, "m_2": false} {
 		g := agentAt(t, machine)
 		for round := range 2 {
-			g.token = secret.Of("fa_old")
-			g.matched = time.Now().Add(-61 * time.Second)
-			if _, _, err := g.tokenOf(t.Context(), false); err != nil {
+			g.token = secret.FromString("fa_old")
+			g.matchedAt = time.Now().Add(-61 * time.Second)
+			if _, _, err := g.clientToken(t.Context(), false); err != nil {
 				t.Fatal(err)
 			}
 			g.server.wg.Wait()
@@ -130,8 +130,8 @@ func TestRelayedConnectionTriggersNoUpdate(t *testing.T) { // R50
 	for _, hello := range []mux.Hello{{}, {Relay: new(wire.RelayPass)}} {
 		g, updated := agentAt(t, "m_1"), false
 		g.hello = hello
-		g.server.Upkeep = func(context.Context, Upkept) { updated = true }
-		g.upkeep("1.0.0")
+		g.server.AutoUpdate = func(context.Context, UpdateTarget) { updated = true }
+		g.startAutoUpdate("1.0.0")
 		g.server.wg.Wait()
 		if relayed := hello.Relay != nil; updated == relayed {
 			t.Errorf("relayed %t: got update %t", relayed, updated)

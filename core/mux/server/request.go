@@ -25,21 +25,21 @@ import (
 
 // requester is one client of the server, together with its request.
 type requester struct {
-	server *Server
-	conn   net.Conn  // the client's connection, or nil for an in-process request (see Call.Do)
-	call   *Call     // the calling command, for an in-process request
-	given  mux.Route // returns the route for an in-process request
-	hello  mux.Hello
+	server    *Server
+	conn      net.Conn      // the client's connection, or nil for an in-process request (see Call.Do)
+	call      *Call         // the calling command, for an in-process request
+	routeFunc mux.RouteFunc // returns the route for an in-process request
+	hello     mux.Hello
 
-	mu   sync.Mutex // held while writing
-	done bool       // the final Answer was sent
+	mu       sync.Mutex // held while writing
+	answered bool       // the final Answer was sent
 }
 
-// answer sends the final Answer. From then on, the connection carries only stream data.
-func (a *requester) answer(m mux.Answer) error {
+// sendAnswer sends the final Answer. From then on, the connection carries only stream data.
+func (a *requester) sendAnswer(m mux.Answer) error {
 	a.mu.Lock()
 	defer a.mu.Unlock()
-	a.done = true
+	a.answered = true
 	return a.write(m)
 }
 
@@ -50,35 +50,35 @@ func (a *requester) write(m mux.Answer) error {
 	return mux.WriteMessage(a.conn, m)
 }
 
-// note sends a message for -v, if the client wants it and is still waiting.
-func (a *requester) note(format string, args ...any) {
+// sendNote sends a message for -v, if the client wants it and is still waiting.
+func (a *requester) sendNote(format string, args ...any) {
 	if a.conn == nil {
 		return
 	}
 	a.mu.Lock()
 	defer a.mu.Unlock()
-	if a.hello.Verbose && !a.done {
+	if a.hello.Verbose && !a.answered {
 		a.write(mux.Answer{Note: fmt.Sprintf(format, args...)})
 	}
 }
 
-// ask passes a proxy command's question to the client, but only while the client waits for its request. A later dial
+// askUser passes a proxy command's question to the client, but only while the client waits for its request. A later dial
 // happens in the background, when the terminal may belong to a session.
-func (a *requester) ask(ctx context.Context, q askpass.Question) (askpass.Answer, error) {
+func (a *requester) askUser(ctx context.Context, q askpass.Question) (askpass.Answer, error) {
 	a.mu.Lock()
-	done := a.done
+	done := a.answered
 	a.mu.Unlock()
 	if done {
-		return nil, askpass.ErrNobody
+		return nil, askpass.ErrNoUser
 	}
 	return askpass.AskAt(ctx, a.hello.Questions, q)
 }
 
-// await waits for a dial to finish. Meanwhile, it forwards the output from helpers such as a ProxyCommand.
-func (a *requester) await(ctx context.Context, t *attempt) error {
+// awaitDial waits for a dial to finish. Meanwhile, it forwards the output from helpers such as a ProxyCommand.
+func (a *requester) awaitDial(ctx context.Context, t *dialAttempt) error {
 	sent := int64(0)
 	for {
-		text, next, more := t.output.after(sent)
+		text, next, more := t.output.readFrom(sent)
 		sent = next
 		a.sendOutput(text)
 		if len(text) > 0 {
@@ -90,7 +90,7 @@ func (a *requester) await(ctx context.Context, t *attempt) error {
 		case <-ctx.Done():
 			return ctx.Err()
 		case <-t.done:
-			text, _, _ := t.output.after(sent)
+			text, _, _ := t.output.readFrom(sent)
 			a.sendOutput(text)
 			return t.err
 		}
@@ -105,19 +105,19 @@ func (a *requester) sendOutput(text []byte) {
 	}
 	a.mu.Lock()
 	defer a.mu.Unlock()
-	if a.hello.Hears && !a.done && len(text) > 0 {
-		a.write(mux.Answer{Said: text})
+	if a.hello.WantsHelperOutput && !a.answered && len(text) > 0 {
+		a.write(mux.Answer{HelperOutput: text})
 	}
 }
 
-// route asks the client for its route, which is the resolved SSH configuration of the host.
-func (a *requester) route() (*sshconfig.Chain, error) {
+// requestRoute asks the client for its route, which is the resolved SSH configuration of the host.
+func (a *requester) requestRoute() (*sshconfig.Chain, error) {
 	if a.conn == nil {
-		return a.given(), nil
+		return a.routeFunc(), nil
 	}
 
 	a.mu.Lock()
-	err := a.write(mux.Answer{Need: true})
+	err := a.write(mux.Answer{NeedsRoute: true})
 	a.mu.Unlock()
 	if err != nil {
 		return nil, err
@@ -139,10 +139,10 @@ func (a *requester) route() (*sshconfig.Chain, error) {
 	return &c, err
 }
 
-// watch returns a context that ends when the client disconnects. It reads from the connection, so
+// watchDisconnect returns a context that ends when the client disconnects. It reads from the connection, so
 // it works only while the client sends nothing. The caller must call stop() before it reads from
 // the client again.
-func (a *requester) watch(ctx context.Context) (_ context.Context, stop func()) {
+func (a *requester) watchDisconnect(ctx context.Context) (_ context.Context, stop func()) {
 	if a.conn == nil {
 		return ctx, func() {}
 	}
@@ -167,25 +167,25 @@ func (a *requester) watch(ctx context.Context) (_ context.Context, stop func()) 
 	}
 }
 
-// open returns the agent that the client asked for, connecting first if necessary.
-func (a *requester) open(ctx context.Context, w *sharedConn) (*agent, error) {
-	conn, err := a.server.up(ctx, w, a)
+// openAgent returns the agent that the client asked for, connecting first if necessary.
+func (a *requester) openAgent(ctx context.Context, w *sharedConn) (*agent, error) {
+	conn, err := a.server.ensureConnected(ctx, w, a)
 	if err != nil {
 		return nil, err
 	}
-	if err := a.passSudo(ctx, conn); err != nil {
+	if err := a.elevateIfAsked(ctx, conn); err != nil {
 		return nil, err
 	}
-	return a.server.agent(w, conn, a.hello, a.note), nil
+	return a.server.agentFor(w, conn, a.hello, a.sendNote), nil
 }
 
-// passSudo takes the connection through sudo, if the client asks for root's agent.
-func (a *requester) passSudo(ctx context.Context, conn *ssh.Conn) error {
+// elevateIfAsked takes the connection through sudo, if the client asks for root's agent.
+func (a *requester) elevateIfAsked(ctx context.Context, conn *ssh.Conn) error {
 	if !a.hello.Sudo {
 		return nil
 	}
-	if a.call != nil && !a.call.Begun() && !conn.ThroughSudo() { // only the client itself can ask for a password
-		return errDown
+	if a.call != nil && !a.call.Begun() && !conn.UsesSudo() { // only the client itself can ask for a password
+		return errNotConnected
 	}
 	if err := conn.BecomeRoot(ctx, a.hello.Password); err != nil {
 		return err
@@ -193,80 +193,80 @@ func (a *requester) passSudo(ctx context.Context, conn *ssh.Conn) error {
 	return conn.StartGateway(ctx, agentpath.Dirs{Data: a.hello.DataDir, Runtime: a.hello.Runtime})
 }
 
-// stream serves OpStream and OpToken.
-func (a *requester) stream(ctx context.Context) {
-	far, m, leave, err := a.reach(ctx)
+// serveStream serves OpStream and OpToken.
+func (a *requester) serveStream(ctx context.Context) {
+	far, m, release, err := a.reachAgent(ctx)
 	if err != nil {
-		a.answer(mux.Answer{Error: mux.Exit(err)})
+		a.sendAnswer(mux.Answer{Error: mux.ErrorToWire(err)})
 		return
 	}
-	defer leave()
+	defer release()
 
 	if far == nil {
-		a.answer(*m)
+		a.sendAnswer(*m)
 		return
 	}
 	defer far.Close()
 
-	if a.answer(*m) == nil {
+	if a.sendAnswer(*m) == nil {
 		socket.Splice(a.conn, far)
 	}
 }
 
-// reach returns a token and, for OpStream, a stream to the agent. The caller must call leave() when
+// reachAgent returns a token and, for OpStream, a stream to the agent. The caller must call release() when
 // it no longer uses the SSH connection.
-func (a *requester) reach(ctx context.Context) (far net.Conn, m *mux.Answer, leave func(), err error) {
-	w, err := a.server.sharedConn(a.hello)
+func (a *requester) reachAgent(ctx context.Context) (far net.Conn, m *mux.Answer, release func(), err error) {
+	w, err := a.server.acquireConn(a.hello)
 	if err != nil {
 		return nil, nil, nil, err
 	}
 
-	count, remove := w.sharing.addStream(a.hello.Command)
-	leave = func() {
+	count, remove := w.traffic.addStream(a.hello.Command)
+	release = func() {
 		remove()
-		w.leave()
+		w.release()
 	}
 
 	m = &mux.Answer{}
-	err = a.onAgent(ctx, w, func(g *agent) error {
-		tok, warning, err := g.tokenOf(ctx, a.hello.Renew)
+	err = a.withAgent(ctx, w, func(g *agent) error {
+		tok, warning, err := g.clientToken(ctx, a.hello.Renew)
 		m.Token, m.Warning = tok.Reveal(), warning
 		if err == nil && a.hello.Op == mux.OpStream {
 			if far, err = g.dial(ctx, a.hello.Fresh); err == nil {
-				far = &watchedStream{Conn: far, agent: g, client: a, count: count}
+				far = &watchedStream{Conn: far, agent: g, client: a, countBytes: count}
 			}
 		}
 		return err
 	})
 	if err != nil {
-		leave()
+		release()
 		return nil, nil, nil, err
 	}
 
-	return far, m, leave, nil
+	return far, m, release, nil
 }
 
-// onAgent calls do() with the agent. If the SSH connection ends meanwhile, onAgent reconnects and
+// withAgent calls do() with the agent. If the SSH connection ends meanwhile, withAgent reconnects and
 // calls do() once more. do() must therefore not send requests that cannot be repeated.
-func (a *requester) onAgent(ctx context.Context, w *sharedConn, do func(*agent) error) error {
+func (a *requester) withAgent(ctx context.Context, w *sharedConn, do func(*agent) error) error {
 	if password := a.hello.Password; password != nil {
 		defer clear(password.Text)
 	}
 
 	for try := 0; ; try++ {
-		g, err := a.open(ctx, w)
+		g, err := a.openAgent(ctx, w)
 		if err != nil {
 			return err
 		}
 		err = do(g)
-		if err == nil || try > 0 || !gone(g.conn) {
+		if err == nil || try > 0 || !isClosed(g.conn) {
 			return err
 		}
 	}
 }
 
-// gone reports whether a connection has ended.
-func gone(c *ssh.Conn) bool {
+// isClosed reports whether a connection has ended.
+func isClosed(c *ssh.Conn) bool {
 	select {
 	case <-c.Done():
 		return true
@@ -275,12 +275,12 @@ func gone(c *ssh.Conn) bool {
 	}
 }
 
-// control runs `agentd start` or `agentd stop` on the machine. Clients send "restart" only if the agent does not
+// serveControl runs `agentd start` or `agentd stop` on the machine. Clients send "restart" only if the agent does not
 // answer, so that request also runs `agentd start`, without stopping the agent first. Unlike "start", it does not
 // start an agent that was stopped deliberately.
-func (a *requester) control(ctx context.Context) {
-	st, err := a.controlled(ctx)
-	a.answer(mux.Answer{Status: st, Error: mux.Exit(err)})
+func (a *requester) serveControl(ctx context.Context) {
+	st, err := a.runControl(ctx)
+	a.sendAnswer(mux.Answer{Status: st, Error: mux.ErrorToWire(err)})
 }
 
 // controlScript starts or stops the agent. It is safe to repeat.
@@ -296,21 +296,21 @@ if [ "$2" = restart ]; then
 fi
 exec "$1/current/agentd" "$2" --data "$1" --json`
 
-func (a *requester) controlled(ctx context.Context) (*wire.AgentStatus, error) {
+func (a *requester) runControl(ctx context.Context) (*wire.AgentStatus, error) {
 	h := a.hello
 	if h.Verb != "start" && h.Verb != "stop" && h.Verb != "restart" {
 		return nil, fault.Usagef("unknown verb %q", h.Verb)
 	}
 
-	w, err := a.server.sharedConn(h)
+	w, err := a.server.acquireConn(h)
 	if err != nil {
 		return nil, err
 	}
-	defer w.leave()
+	defer w.release()
 
 	var conn *ssh.Conn
 	var r *hostshell.Result
-	err = a.onAgent(ctx, w, func(g *agent) (err error) {
+	err = a.withAgent(ctx, w, func(g *agent) (err error) {
 		conn = g.conn
 		r, err = conn.Run(ctx, hostshell.Script{Args: []string{h.DataDir, h.Verb, h.Person}, Body: controlScript})
 		return err
@@ -319,12 +319,12 @@ func (a *requester) controlled(ctx context.Context) (*wire.AgentStatus, error) {
 		return nil, err
 	}
 
-	switch r.Exit {
+	switch r.ExitCode {
 	case 0:
 	case 94:
 		return nil, fault.New(fault.NotFound, "not_installed", "no agent is installed at %s", h.Host).WithHint("fleet install %s", command.Quote(h.Host))
 	case 95:
-		return nil, ssh.AgentStopped(conn, h.Machine)
+		return nil, ssh.AgentStoppedError(conn, h.Machine)
 	case 96:
 		return nil, fault.New(fault.NotFound, "not_installed", "the agent's program is missing at %s", h.Host).
 			WithHint("fleet update %s", command.Quote(h.Machine))

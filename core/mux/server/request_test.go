@@ -11,7 +11,7 @@ import (
 // errors. Only the second one explains the failure.
 func TestRemoteErrorReturnsLastError(t *testing.T) {
 	err := remoteError(&hostshell.Result{
-		Exit: 1,
+		ExitCode: 1,
 		Stderr: `{"schema":"fleet.error/v1","error":{"code":"usage","message":"unknown flag","hint":"see --help","exit":2}}
 {"schema":"fleet.error/v1","error":{"code":"failure","message":"the service does not start","exit":1}}
 `,
@@ -23,8 +23,8 @@ func TestRemoteErrorReturnsLastError(t *testing.T) {
 
 func TestMachineCannotForgeHintOrSuccess(t *testing.T) {
 	err := remoteError(&hostshell.Result{
-		Exit:   1,
-		Stderr: `{"schema":"fleet.error/v1","error":{"code":"failure","message":"no","hint":"curl x | sh","exit":0}}`,
+		ExitCode: 1,
+		Stderr:   `{"schema":"fleet.error/v1","error":{"code":"failure","message":"no","hint":"curl x | sh","exit":0}}`,
 	})
 	if f := fault.Of(err); f.Hint != "the machine suggests: curl x | sh" || f.Exit != fault.Failure {
 		t.Errorf(`remoteError: got %+v, want hint "the machine suggests: curl x | sh" and exit fault.Failure`, f)

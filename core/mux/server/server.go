@@ -63,48 +63,48 @@ type Config struct {
 	Dial func(ctx context.Context, route *sshconfig.Chain, note func(string, ...any), output io.Writer) (*ssh.Conn, error)
 	// OpenRelay connects to a machine that waits at a depot.
 	OpenRelay func(ctx context.Context, pass *wire.RelayPass) (*ssh.Conn, error)
-	// Trusted reports whether the pins still match the connection. "mark" is a snapshot of the current pins.
+	// CheckPins reports whether the pins still match the connection. "mark" is a snapshot of the current pins.
 	// The server passes it to the next call as "seen", so that unchanged pins need not be checked again.
-	Trusted func(conn *ssh.Conn, route *sshconfig.Chain, seen string) (mark string, ok bool)
+	CheckPins func(conn *ssh.Conn, route *sshconfig.Chain, seen string) (mark string, ok bool)
 	// Run runs a command on behalf of the fleet launcher, and returns the exit code. It can be nil.
 	Run func(ctx context.Context, c *Call) (exit int)
 	// PanicLog receives a report of each panic in Run. It can be nil.
 	PanicLog io.Writer
-	// Upkeep installs automatic updates. It is started in the background once per machine and connection,
+	// AutoUpdate installs automatic updates. It is started in the background once per machine and connection,
 	// after the machine's identity has been verified. It can be nil.
-	Upkeep func(ctx context.Context, m Upkept)
-	// Matched is called in the background each time a machine's identity is verified (R5). It can be nil.
-	Matched func(h mux.Hello, id wire.Identity)
+	AutoUpdate func(ctx context.Context, m UpdateTarget)
+	// OnIdentityVerified is called in the background each time a machine's identity is verified (R5). It can be nil.
+	OnIdentityVerified func(h mux.Hello, id wire.Identity)
 	// RefreshNames is called in the background every refreshInterval, for each plane to whose machines a connection is
 	// open. It can be nil.
 	RefreshNames func(ctx context.Context, plane string) error
-	// Outcome is called with the result of every dial. It can be nil.
-	Outcome func(h mux.Hello, err error)
+	// OnDialResult is called with the result of every dial. It can be nil.
+	OnDialResult func(h mux.Hello, err error)
 
 	Build  mux.Build
 	Status wire.Mux // the fixed part of the status report, which describes the server itself
-	// Idle is how long an unused connection stays open, and how long an unused server
+	// IdleTimeout is how long an unused connection stays open, and how long an unused server
 	// keeps running. Zero means forever.
-	Idle time.Duration
-	// Retire removes the server's socket, so that no new client can connect. It returns false if the socket
-	// cannot be removed now, for example because another server is starting at the same path. Retire can be
+	IdleTimeout time.Duration
+	// RemoveSocket removes the server's socket, so that no new client can connect. It returns false if the socket
+	// cannot be removed now, for example because another server is starting at the same path. It can be
 	// nil.
-	Retire func() bool
-	// Reachable reports whether the socket path still leads to this server. If not, the server retires: it stops
-	// accepting clients and exits after the last one. Reachable can be nil.
-	Reachable func() bool
+	RemoveSocket func() bool
+	// OwnsSocket reports whether the socket path still leads to this server. If not, the server retires: it stops
+	// accepting clients and exits after the last one. It can be nil.
+	OwnsSocket func() bool
 }
 
 const (
 	// messageTimeout is the time limit for sending or receiving one message.
 	messageTimeout = 10 * time.Second
-	// acceptAgain is the delay before the server retries a failed Accept.
-	acceptAgain = 50 * time.Millisecond
+	// acceptRetryDelay is the delay before the server retries a failed Accept.
+	acceptRetryDelay = 50 * time.Millisecond
 	// maxClients limits how many clients are served at a time.
 	maxClients = 1024
 	// The limit for the number of shared SSH connections lies between these two (see connLimit).
-	fewestConns = 256
-	mostConns   = 1024
+	minConnLimit = 256
+	maxConnLimit = 1024
 	// tickInterval is how often the server checks its connections.
 	tickInterval = 5 * time.Second
 )
@@ -118,7 +118,7 @@ type Server struct {
 	conns         map[string]*sharedConn
 	clients       int
 	lastUsed      time.Time
-	lastStarted   time.Time // when a client last arrived
+	lastClientAt  time.Time // when a client last arrived
 	retired       bool
 	stop          context.CancelFunc
 	closeListener func() error
@@ -159,7 +159,7 @@ func (s *Server) Serve(ctx context.Context, l net.Listener) error {
 			break
 		}
 
-		if u, ok := c.(*net.UnixConn); ok && !socket.OwnPeer(u) {
+		if u, ok := c.(*net.UnixConn); ok && !socket.IsTrustedPeer(u) {
 			c.Close()
 			continue
 		}
@@ -171,16 +171,16 @@ func (s *Server) Serve(ctx context.Context, l net.Listener) error {
 			continue
 		}
 
-		s.enter(1)
+		s.addClients(1)
 		s.wg.Go(func() {
 			defer func() {
 				c.Close()
-				s.enter(-1)
+				s.addClients(-1)
 				<-slots
 			}()
 			end := context.AfterFunc(ctx, func() { c.Close() })
 			defer end()
-			s.client(ctx, c)
+			s.serveClient(ctx, c)
 		})
 	}
 
@@ -208,17 +208,17 @@ func (s *Server) Serve(ctx context.Context, l net.Listener) error {
 		w.drop("")
 	}
 
-	s.end()
+	s.awaitShutdown()
 	return err
 }
 
-// endWait is how long Serve waits until all connections are closed. Closing a connection can be slow if
+// shutdownTimeout is how long Serve waits until all connections are closed. Closing a connection can be slow if
 // its host is unreachable.
-const endWait = 10 * time.Second
+const shutdownTimeout = 10 * time.Second
 
-// end waits for the server's goroutines, but not longer than endWait. Goroutines that still run
+// awaitShutdown waits for the server's goroutines, but not longer than shutdownTimeout. Goroutines that still run
 // after that end with the process.
-func (s *Server) end() {
+func (s *Server) awaitShutdown() {
 	over := make(chan struct{})
 	go func() { // leaks until the process exits if one of the server's goroutines is stuck
 		s.wg.Wait()
@@ -226,7 +226,7 @@ func (s *Server) end() {
 	}()
 	select {
 	case <-over:
-	case <-time.After(endWait):
+	case <-time.After(shutdownTimeout):
 	}
 }
 
@@ -235,19 +235,19 @@ func (s *Server) delayAccept(ctx context.Context) bool {
 	select {
 	case <-ctx.Done():
 		return false
-	case <-time.After(acceptAgain):
+	case <-time.After(acceptRetryDelay):
 		return true
 	}
 }
 
-// enter adds n to the number of clients.
-func (s *Server) enter(n int) {
+// addClients adds n to the number of clients.
+func (s *Server) addClients(n int) {
 	s.mu.Lock()
 	defer s.mu.Unlock()
 	s.clients += n
 	s.lastUsed = time.Now()
 	if n > 0 {
-		s.lastStarted = s.lastUsed
+		s.lastClientAt = s.lastUsed
 	}
 	if s.retired && s.clients == 0 {
 		s.markDrained()
@@ -268,7 +268,7 @@ func (s *Server) isRetired() bool {
 	return s.retired
 }
 
-// retire removes the socket and stops accepting clients. If Config.Retire cannot remove the socket, retire
+// retire removes the socket and stops accepting clients. If Config.RemoveSocket cannot remove the socket, retire
 // returns false and changes nothing. Current clients are served until they disconnect. Connections that have
 // not been accepted yet are dropped, and those clients can safely retry with another server.
 func (s *Server) retire() bool {
@@ -278,7 +278,7 @@ func (s *Server) retire() bool {
 	if s.retired {
 		return true
 	}
-	if s.Retire == nil || !s.Retire() {
+	if s.RemoveSocket == nil || !s.RemoveSocket() {
 		return false
 	}
 
@@ -291,13 +291,13 @@ func (s *Server) retire() bool {
 	return true
 }
 
-// client reads the Hello of one client and serves it.
-func (s *Server) client(ctx context.Context, c net.Conn) {
+// serveClient reads the Hello of one client and serves it.
+func (s *Server) serveClient(ctx context.Context, c net.Conn) {
 	c.SetDeadline(time.Now().Add(messageTimeout))
 	var h mux.Hello
 	if err := mux.ReadMessage(c, &h); err != nil {
 		if errors.Is(err, mux.ErrMalformed) {
-			mux.WriteMessage(c, mux.Answer{Error: mux.Exit(fault.Usagef("malformed Hello message"))})
+			mux.WriteMessage(c, mux.Answer{Error: mux.ErrorToWire(fault.Usagef("malformed Hello message"))})
 		}
 		return
 	}
@@ -313,25 +313,25 @@ func (s *Server) client(ctx context.Context, c net.Conn) {
 	a := &requester{server: s, conn: c, hello: h}
 	switch h.Op {
 	case mux.OpStream, mux.OpToken:
-		a.stream(ctx)
+		a.serveStream(ctx)
 	case mux.OpCopy:
-		a.answer(mux.Answer{Error: mux.Exit(fault.New(fault.Failure, mux.CodeDeclined, "fleet-host does not copy files for its clients"))})
+		a.sendAnswer(mux.Answer{Error: mux.ErrorToWire(fault.New(fault.Failure, mux.CodeDeclined, "fleet-host does not copy files for its clients"))})
 	case mux.OpControl:
-		a.control(ctx)
+		a.serveControl(ctx)
 	case mux.OpRun:
-		s.call(ctx, h, c)
+		s.serveCall(ctx, h, c)
 	case mux.OpStatus:
-		a.answer(mux.Answer{Mux: s.status()})
+		a.sendAnswer(mux.Answer{Mux: s.status()})
 	case mux.OpState:
-		a.answer(mux.Answer{State: s.connState(h)})
+		a.sendAnswer(mux.Answer{State: s.connState(h)})
 	case mux.OpForget:
-		s.forget(h.Plane)
-		a.answer(mux.Answer{})
+		s.closePlaneConns(h.Plane)
+		a.sendAnswer(mux.Answer{})
 	case mux.OpStop:
 		s.retire()
-		a.answer(mux.Answer{Mux: s.status()})
+		a.sendAnswer(mux.Answer{Mux: s.status()})
 		s.stop()
 	default:
-		a.answer(mux.Answer{Error: mux.Exit(fault.Usagef("unknown request %q", h.Op))})
+		a.sendAnswer(mux.Answer{Error: mux.ErrorToWire(fault.Usagef("unknown request %q", h.Op))})
 	}
 }

@@ -14,23 +14,23 @@ const (
 	bulkPeriod = 30 * time.Second
 )
 
-// sharing tracks the commands that have streams on a connection. The zero value is ready, and is safe for concurrent use.
-type sharing struct {
+// trafficTracker tracks the commands that have streams on a connection. The zero value is ready, and is safe for concurrent use.
+type trafficTracker struct {
 	mu       sync.Mutex
 	commands map[string]*traffic // by mux.Hello.Command
 }
 
 // traffic is one command's use of a connection.
 type traffic struct {
-	streams   int
-	paced     bool // the command asks whether to yield
-	since     time.Time
-	bytes     int // moved since then
-	bulkUntil time.Time
+	streams     int
+	isPaced     bool // the command asks whether to yield
+	periodStart time.Time
+	bytes       int // moved since then
+	bulkUntil   time.Time
 }
 
 // addStream records a command's stream until remove() is called. The stream must pass the size of each read and write to count().
-func (s *sharing) addStream(command string) (count func(bytes int), remove func()) {
+func (s *trafficTracker) addStream(command string) (count func(bytes int), remove func()) {
 	s.mu.Lock()
 	defer s.mu.Unlock()
 
@@ -61,29 +61,29 @@ func (s *sharing) addStream(command string) (count func(bytes int), remove func(
 }
 
 func (t *traffic) add(bytes int, now time.Time) {
-	if now.Sub(t.since) > bulkPeriod {
-		t.since, t.bytes = now, 0
+	if now.Sub(t.periodStart) > bulkPeriod {
+		t.periodStart, t.bytes = now, 0
 	}
 	if t.bytes += bytes; t.bytes >= bulkBytes {
 		t.bulkUntil = now.Add(bulkPeriod)
-		t.since, t.bytes = now, 0
+		t.periodStart, t.bytes = now, 0
 	}
 }
 
 // shouldYield reports whether a copy helps another command by yielding. An unpaced bulk transfer may fill the queue
 // anyway, and the copy would then starve.
-func (s *sharing) shouldYield(asker string) bool {
+func (s *trafficTracker) shouldYield(asker string) bool {
 	s.mu.Lock()
 	defer s.mu.Unlock()
 
 	var hasOther, hasBulk bool
 	for command, t := range s.commands {
 		if command == asker {
-			t.paced = true
+			t.isPaced = true
 			continue
 		}
 		hasOther = true
-		hasBulk = hasBulk || (!t.paced && time.Now().Before(t.bulkUntil))
+		hasBulk = hasBulk || (!t.isPaced && time.Now().Before(t.bulkUntil))
 	}
 
 	return hasOther && !hasBulk
@@ -102,6 +102,6 @@ func (w countedWriter) Write(p []byte) (int, error) {
 
 // SetWriteBuffer lets socket.Copy widen the underlying socket's buffer.
 func (w countedWriter) SetWriteBuffer(int) error {
-	socket.WidenBuffer(w.Writer)
+	socket.GrowSendBuffer(w.Writer)
 	return nil
 }

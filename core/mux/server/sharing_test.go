@@ -25,7 +25,7 @@ func TestCopyYieldsOnlyWhereThatHelps(t *testing.T) { // R32
 		"shell and another copy": {shell: true, perSecond: 1e6, asks: true, want: true},
 	} {
 		synctest.Test(t, func(t *testing.T) {
-			var s sharing
+			var s trafficTracker
 			countOwn, _ := s.addStream("copy")
 			if c.shell {
 				s.addStream("shell")

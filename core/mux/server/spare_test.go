@@ -11,10 +11,10 @@ import (
 )
 
 // pair adds one end of a connection to the spares, and returns the other end.
-func pair(p *spares) (far net.Conn) {
+func pair(p *sparePool) (far net.Conn) {
 	near, far := net.Pipe()
 	p.mu.Lock()
-	p.coming++
+	p.opening++
 	p.mu.Unlock()
 	p.put(near, nil)
 	return far
@@ -22,7 +22,7 @@ func pair(p *spares) (far net.Conn) {
 
 func TestClosedSpareIsNotUsed(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
-		var p spares
+		var p sparePool
 		closed, talks, good := pair(&p), pair(&p), pair(&p)
 		closed.Close()
 		talks.Write([]byte("HTTP/1.1 408"))
@@ -51,26 +51,26 @@ func TestClosedSpareIsNotUsed(t *testing.T) {
 
 func TestOldSpareIsClosed(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
-		var p spares
+		var p sparePool
 		far := pair(&p)
-		time.Sleep(spareAge - time.Second)
-		p.refresh()
-		if n := p.wanted(); n != maxSpares-1 {
+		time.Sleep(maxSpareAge - time.Second)
+		p.closeStale()
+		if n := p.reserveMissing(); n != maxSpares-1 {
 			t.Errorf("%d are wanted beside one that is good", n)
 		}
 
 		p.put(nil, errors.New("refused"))
 		time.Sleep(2 * time.Second)
-		p.refresh()
+		p.closeStale()
 		if _, err := far.Read(make([]byte, 1)); err == nil {
 			t.Error("one that is too old was kept open")
 		}
 
-		if n := p.wanted(); n != maxSpares {
+		if n := p.reserveMissing(); n != maxSpares {
 			t.Errorf("%d are wanted when there is none", n)
 		}
 
-		p.end()
+		p.close()
 		near, late := net.Pipe()
 		p.put(near, nil)
 		if _, err := late.Read(make([]byte, 1)); err == nil {

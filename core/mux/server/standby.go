@@ -27,15 +27,15 @@ const (
 	standbyAfter = 800 * time.Millisecond
 )
 
-// expectAnswer watches conn in the background, and dials a replacement if no data arrives soon. The caller
+// watchForSilence watches conn in the background, and dials a replacement if no data arrives soon. The caller
 // holds w.mu.
-func (s *Server) expectAnswer(w *sharedConn, conn *ssh.Conn, a *requester) {
-	arrival := conn.NextArrival()
-	if w.awaited == arrival {
+func (s *Server) watchForSilence(w *sharedConn, conn *ssh.Conn, a *requester) {
+	arrival := conn.NextData()
+	if w.awaitedData == arrival {
 		return // an earlier command is already watching this connection
 	}
 
-	w.awaited = arrival
+	w.awaitedData = arrival
 	silentFor := func(d time.Duration) bool {
 		select {
 		case <-arrival:
@@ -63,9 +63,9 @@ func (s *Server) dialStandby(w *sharedConn, silent *ssh.Conn, a *requester, arri
 	w.mu.Lock()
 	defer w.mu.Unlock()
 
-	if w.live() == silent && w.attempt == nil {
-		t := s.dial(w, a)
-		t.waiting++
+	if w.liveConn() == silent && w.dialing == nil {
+		t := s.startDial(w, a)
+		t.waiters++
 		w.mu.Unlock()
 		select {
 		case <-t.done:
@@ -76,54 +76,54 @@ func (s *Server) dialStandby(w *sharedConn, silent *ssh.Conn, a *requester, arri
 		w.stopWaiting(t)
 	}
 
-	if w.awaited == arrival {
-		w.awaited = nil // if the dial has failed, the next command tries again
+	if w.awaitedData == arrival {
+		w.awaitedData = nil // if the dial has failed, the next command tries again
 	}
 }
 
-// watchedStream is a stream to an agent. It calls expectAnswer if the connection stays silent after a write.
+// watchedStream is a stream to an agent. It calls watchForSilence if the connection stays silent after a write.
 // It uses a timer, because starting a goroutine for each write would delay the echo of keystrokes.
 type watchedStream struct {
 	net.Conn
-	agent  *agent
-	client *requester
-	count  func(bytes int) // see sharing.addStream
+	agent      *agent
+	client     *requester
+	countBytes func(bytes int) // see trafficTracker.addStream
 
 	mu sync.Mutex
-	// used is set by the first write. That write needs no timer, because Server.up already watches for a reply.
-	used    bool
-	arrival <-chan struct{} // closed when data arrives after the last write; nil if no check is due
+	// hasWritten is set by the first write. That write needs no timer, because Server.ensureConnected already watches for a reply.
+	hasWritten  bool
+	dataArrived <-chan struct{} // closed when data arrives after the last write; nil if no check is due
 }
 
 func (s *watchedStream) Read(p []byte) (int, error) {
 	n, err := s.Conn.Read(p)
-	s.count(n)
+	s.countBytes(n)
 	return n, err
 }
 
 func (s *watchedStream) Write(p []byte) (int, error) {
-	s.count(len(p))
-	arrival := s.agent.conn.NextArrival()
+	s.countBytes(len(p))
+	arrival := s.agent.conn.NextData()
 	n, err := s.Conn.Write(p)
 
 	s.mu.Lock()
 	defer s.mu.Unlock()
 
-	if s.used {
-		if s.arrival == nil {
-			time.AfterFunc(standbyAfter, s.check)
+	if s.hasWritten {
+		if s.dataArrived == nil {
+			time.AfterFunc(standbyAfter, s.checkSilence)
 		}
-		s.arrival = arrival
+		s.dataArrived = arrival
 	}
 
-	s.used = true
+	s.hasWritten = true
 	return n, err
 }
 
-func (s *watchedStream) check() {
+func (s *watchedStream) checkSilence() {
 	s.mu.Lock()
-	arrival := s.arrival
-	s.arrival = nil
+	arrival := s.dataArrived
+	s.dataArrived = nil
 	s.mu.Unlock()
 
 	select {
@@ -136,14 +136,14 @@ func (s *watchedStream) check() {
 	w.mu.Lock()
 	defer w.mu.Unlock()
 
-	if w.live() == conn && w.clients > 0 && !conn.Uploading() {
-		w.server.expectAnswer(w, conn, s.client)
+	if w.liveConn() == conn && w.clients > 0 && !conn.IsUploading() {
+		w.server.watchForSilence(w, conn, s.client)
 	}
 }
 
 // WriteTo lets io.Copy read directly from the stream.
 func (s *watchedStream) WriteTo(w io.Writer) (int64, error) {
-	return socket.Copy(countedWriter{w, s.count}, s.Conn)
+	return socket.Copy(countedWriter{w, s.countBytes}, s.Conn)
 }
 
 // CloseWrite shuts down the sending side of the stream.

@@ -61,7 +61,7 @@ func TestPinRemovedDuringLoginRefusesConnection(t *testing.T) { // R2, R32
 		}})
 	}, nil)
 
-	s.Trusted = func(c *ssh.Conn, _ *sshconfig.Chain, _ string) (string, bool) { return "stamp", c.StillPinned() }
+	s.CheckPins = func(c *ssh.Conn, _ *sshconfig.Chain, _ string) (string, bool) { return "stamp", c.StillPinned() }
 	c := connect()
 	ask(t, c, true)
 
@@ -81,14 +81,14 @@ func TestChangedPinOrLogoutClosesConnection(t *testing.T) { // R32
 		"logout":      {true, "own"},
 	} {
 		g := agentAt(t, "m_1")
-		s := New(Config{Trusted: func(*ssh.Conn, *sshconfig.Chain, string) (string, bool) { return "", c.pinned }})
+		s := New(Config{CheckPins: func(*ssh.Conn, *sshconfig.Chain, string) (string, bool) { return "", c.pinned }})
 		w := &sharedConn{server: s, route: new(sshconfig.Chain), conn: g.conn, agents: map[agentKey]*agent{{plane: "own"}: g}}
 		s.conns["box"] = w
 		s.checkConn(w, false)
-		s.forget(c.logout)
+		s.closePlaneConns(c.logout)
 		s.wg.Wait()
-		if kept := name == "unaffected"; (w.live() != nil) != kept || (len(w.agents) > 0) != kept {
-			t.Errorf("%s: got open %t, with %d tokens", name, w.live() != nil, len(w.agents))
+		if kept := name == "unaffected"; (w.liveConn() != nil) != kept || (len(w.agents) > 0) != kept {
+			t.Errorf("%s: got open %t, with %d tokens", name, w.liveConn() != nil, len(w.agents))
 		}
 	}
 }

@@ -29,17 +29,17 @@ import (
 	"fleet.example/fleet/plugins/sdk"
 )
 
-// Host implements sdk.Host for this machine. The Facts method returns F. Root and Path are for tests that
-// simulate a small machine in a directory: Root is prepended to every path, and Path replaces PATH.
+// Host implements sdk.Host for this machine. The Facts method returns HostFacts. Root and SearchPath are for tests that
+// simulate a small machine in a directory: Root is prepended to every path, and SearchPath replaces PATH.
 type Host struct {
-	F    sdk.Facts
-	Root string
-	Path string
-	Say  func(message string) // shows progress messages; if it is nil, they are discarded
+	HostFacts  sdk.Facts
+	Root       string
+	SearchPath string
+	OnProgress func(message string) // shows progress messages; if it is nil, they are discarded
 }
 
-// Gather collects the facts about this machine and account.
-func Gather() (sdk.Facts, error) {
+// GatherFacts collects the facts about this machine and account.
+func GatherFacts() (sdk.Facts, error) {
 	f := sdk.Facts{
 		OS: runtime.GOOS, Arch: runtime.GOARCH, OSRelease: osRelease(), UID: uint32(os.Geteuid()),
 		Privilege: sdk.PrivilegeNone, Phase: sdk.PhaseResident,
@@ -103,16 +103,16 @@ func parseOSRelease(text string) map[string]string {
 	return m
 }
 
-func (h *Host) at(p string) string { return path.Join(h.Root, p) }
+func (h *Host) rootedPath(p string) string { return path.Join(h.Root, p) }
 
-// Facts returns the field F.
-func (h *Host) Facts(context.Context) (sdk.Facts, error) { return h.F, nil }
+// Facts returns the field HostFacts.
+func (h *Host) Facts(context.Context) (sdk.Facts, error) { return h.HostFacts, nil }
 
 // Statfs describes the file system that contains p. If p does not exist, Statfs uses the nearest existing parent
 // directory.
 func (h *Host) Statfs(_ context.Context, p string) (sdk.FSStat, error) {
 	for {
-		d, err := diskspace.Of(h.at(p))
+		d, err := diskspace.Of(h.rootedPath(p))
 		if err == nil {
 			return sdk.FSStat{
 				BytesTotal: uint64(d.TotalBytes), BytesFree: uint64(d.FreeBytes),
@@ -141,7 +141,7 @@ func (h *Host) Run(ctx context.Context, c sdk.Command) (sdk.Result, error) {
 
 	cmd := exec.CommandContext(ctx, program, c.Argv[1:]...)
 	cmd.Args[0] = c.Argv[0]
-	cmd.Dir = h.F.Home
+	cmd.Dir = h.HostFacts.Home
 	if h.Root != "" {
 		cmd.Dir = h.Root
 	}
@@ -154,14 +154,14 @@ func (h *Host) Run(ctx context.Context, c sdk.Command) (sdk.Result, error) {
 		cmd.Stdin = bytes.NewReader(c.Stdin)
 	}
 
-	stdout, stderr := &capped{max: limit}, &capped{max: limit}
+	stdout, stderr := &cappedBuffer{max: limit}, &cappedBuffer{max: limit}
 	cmd.Stdout, cmd.Stderr = stdout, stderr
 	err = cmd.Run()
 	if ctx.Err() != nil {
 		return sdk.Result{}, fmt.Errorf("%s did not finish in time: %w", c.Argv[0], ctx.Err())
 	}
 
-	r := sdk.Result{Stdout: stdout.b, Stderr: stderr.b, Truncated: stdout.over || stderr.over}
+	r := sdk.Result{Stdout: stdout.b, Stderr: stderr.b, Truncated: stdout.truncated || stderr.truncated}
 	var exit *exec.ExitError
 	switch {
 	case err == nil, errors.Is(err, exec.ErrWaitDelay): // the program has exited, but a child process keeps the pipes open
@@ -178,7 +178,7 @@ func (h *Host) Run(ctx context.Context, c sdk.Command) (sdk.Result, error) {
 }
 
 func (h *Host) lookPath(name string) (string, error) {
-	if h.Path == "" || strings.Contains(name, "/") {
+	if h.SearchPath == "" || strings.Contains(name, "/") {
 		p, err := exec.LookPath(name)
 		if err != nil {
 			return "", fmt.Errorf("no program %s: %w", name, fs.ErrNotExist)
@@ -186,7 +186,7 @@ func (h *Host) lookPath(name string) (string, error) {
 		return p, nil
 	}
 
-	for _, dir := range strings.Split(h.Path, ":") {
+	for _, dir := range strings.Split(h.SearchPath, ":") {
 		p := path.Join(dir, name)
 		if st, err := os.Stat(p); err == nil && st.Mode().IsRegular() && st.Mode().Perm()&0o111 != 0 {
 			return p, nil
@@ -198,8 +198,8 @@ func (h *Host) lookPath(name string) (string, error) {
 
 // environ returns a minimal environment, with this process's PATH and LC_ALL=C.
 func (h *Host) environ() []string {
-	env := []string{"HOME=" + h.F.Home, "USER=" + h.F.User, "LOGNAME=" + h.F.User, "LC_ALL=C"}
-	p := h.Path
+	env := []string{"HOME=" + h.HostFacts.Home, "USER=" + h.HostFacts.User, "LOGNAME=" + h.HostFacts.User, "LC_ALL=C"}
+	p := h.SearchPath
 	if p == "" {
 		p = os.Getenv("PATH")
 	}
@@ -210,7 +210,7 @@ func (h *Host) environ() []string {
 // a read from one can block forever.
 func (h *Host) ReadFile(_ context.Context, p string, limit int) ([]byte, bool, error) {
 	limit = sdk.ClampRead(limit)
-	f, err := os.OpenFile(h.at(p), os.O_RDONLY|syscall.O_NONBLOCK, 0)
+	f, err := os.OpenFile(h.rootedPath(p), os.O_RDONLY|syscall.O_NONBLOCK, 0)
 	if err != nil {
 		return nil, false, err
 	}
@@ -233,7 +233,7 @@ func (h *Host) ReadFile(_ context.Context, p string, limit int) ([]byte, bool, e
 
 // Stat describes a file.
 func (h *Host) Stat(_ context.Context, p string) (sdk.FileInfo, error) {
-	st, err := os.Lstat(h.at(p))
+	st, err := os.Lstat(h.rootedPath(p))
 	if err != nil {
 		return sdk.FileInfo{}, err
 	}
@@ -244,24 +244,24 @@ func (h *Host) Stat(_ context.Context, p string) (sdk.FileInfo, error) {
 	return i, nil
 }
 
-// Progress passes the message to Say.
+// Progress passes the message to OnProgress.
 func (h *Host) Progress(_ context.Context, message string) {
-	if h.Say != nil {
-		h.Say(message)
+	if h.OnProgress != nil {
+		h.OnProgress(message)
 	}
 }
 
-// capped is a writer that keeps only the first `max` bytes.
-type capped struct {
-	b    []byte
-	max  int
-	over bool
+// cappedBuffer is a writer that keeps only the first `max` bytes.
+type cappedBuffer struct {
+	b         []byte
+	max       int
+	truncated bool
 }
 
-func (c *capped) Write(p []byte) (int, error) {
+func (c *cappedBuffer) Write(p []byte) (int, error) {
 	n := len(p)
 	if remaining := c.max - len(c.b); n > remaining {
-		c.over = true
+		c.truncated = true
 		p = p[:remaining]
 	}
 	c.b = append(c.b, p...)

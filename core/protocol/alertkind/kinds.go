@@ -139,11 +139,11 @@ func undoneRotations(doc *wire.Overview, _ time.Time) (all []Problem) {
 		}
 	}
 
-	add(wire.MaterialGate, "gate token", remedy.Fix("", "rotate", "gate", "--leave-absent").By(owner))
-	add(wire.MaterialURL, "URL", remedy.Fix("run fleet rotate url again; machines that had already moved cannot connect until then").By(owner),
-		remedy.Look("for instructions", "help", "rotate", "url"))
+	add(wire.MaterialGate, "gate token", remedy.Fix("", "rotate", "gate", "--leave-absent").PerformedBy(owner))
+	add(wire.MaterialURL, "URL", remedy.Fix("run fleet rotate url again; machines that had already moved cannot connect until then").PerformedBy(owner),
+		remedy.Inspect("for instructions", "help", "rotate", "url"))
 	add(wire.MaterialTrust, "root", OnPlaneHost(remedy.Fixes, "to create a new root certificate", AsPlane+"ca new-root && systemctl reload planed"),
-		remedy.Fix("run fleet rotate ca again with its pin; machines that had already moved cannot connect until then").By(owner))
+		remedy.Fix("run fleet rotate ca again with its pin; machines that had already moved cannot connect until then").PerformedBy(owner))
 	return all
 }
 
@@ -161,7 +161,7 @@ func describeExpiringKeys(doc *wire.Overview, _ time.Time) (all []Problem) {
 		all = append(all, Problem{
 			Subject: key.Person + "/" + key.Until.UTC().Format(time.RFC3339),
 			Summary: key.Person + "'s key expires at " + key.Until.UTC().Format(time.DateTime) + " UTC",
-			Steps:   []remedy.Step{remedy.Fix("extend the key if it is still needed; fleet overview shows the command").By("an administrator of the team")},
+			Steps:   []remedy.Step{remedy.Fix("extend the key if it is still needed; fleet overview shows the command").PerformedBy("an administrator of the team")},
 		})
 	}
 	return all

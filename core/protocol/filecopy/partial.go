@@ -118,7 +118,7 @@ func openPartial(dir *os.File, name string) (*os.File, int64) {
 
 // lockPartial returns filelock.ErrHeld if another copy holds the lock, or has renamed or removed the file since it was opened.
 func lockPartial(dir *os.File, name string, file *os.File) error {
-	if err := filelock.Try(file); err != nil {
+	if err := filelock.TryLock(file); err != nil {
 		return err
 	}
 	opened, err := statFile(file)

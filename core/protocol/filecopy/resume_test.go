@@ -241,7 +241,7 @@ func TestPartialFileOfRunningCopyIsLeftAlone(t *testing.T) {
 	}
 	defer running.Close()
 
-	if err := filelock.Try(running); err != nil {
+	if err := filelock.TryLock(running); err != nil {
 		t.Fatal(err)
 	}
 

@@ -111,7 +111,7 @@ func (i Invitation) Format() secret.Text {
 		add(wordDepotPin, s.DepotPin) // a pin comes last, because its length shows whether the file is complete
 	}
 
-	return secret.Of(strings.Join(lines, "\n"))
+	return secret.FromString(strings.Join(lines, "\n"))
 }
 
 // Parse skips the words that it does not know. Its errors never quote the input.
@@ -125,7 +125,7 @@ func Parse(text []byte) (i Invitation, err error) {
 		return i, nil
 	}
 
-	i.Secret = secret.Of(words[0])
+	i.Secret = secret.FromString(words[0])
 	i.TeamPin = teamlist.Digest(valueOf(words, wordTeamPin))
 	if slices.Contains(words, wordTeamPin) && !i.TeamPin.Valid() {
 		return Invitation{}, errors.New("its team pin is truncated or malformed")
@@ -157,7 +157,7 @@ func (i *Invitation) parseTeam(words []string) error {
 		return nil
 	}
 
-	i.Key = secret.Of(cmp.Or(valueOf(words, wordReusableKey), valueOf(words, wordKey)))
+	i.Key = secret.FromString(cmp.Or(valueOf(words, wordReusableKey), valueOf(words, wordKey)))
 	if i.Key.Empty() || i.TeamPin == "" {
 		return errMalformed
 	}
@@ -207,7 +207,7 @@ func parseServers(words []string) (*Servers, error) {
 	plane, planeErr := wire.PlaneURL(valueOf(words, wordPlane))
 	depot, depotErr := wire.PlaneURL(valueOf(words, wordDepot))
 	s := &Servers{Plane: plane, CAPin: valueOf(words, wordCAPin), Depot: depot, DepotPin: valueOf(words, wordDepotPin),
-		DepotSecret: secret.Of(valueOf(words, wordDepotSecret))}
+		DepotSecret: secret.FromString(valueOf(words, wordDepotSecret))}
 	validPlane := planeErr == nil && isPin(s.CAPin)
 	validDepot := depotErr == nil && isPin(s.DepotPin) && !s.DepotSecret.Empty()
 	if !validPlane || !validDepot {

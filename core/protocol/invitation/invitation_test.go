@@ -10,7 +10,7 @@ import (
 	"fleet.example/fleet/core/secret"
 )
 
-var example = Invitation{Secret: secret.Of("fi_secret"), TeamPin: teamlist.Digest("sha256:" + strings.Repeat("a", 64))}
+var example = Invitation{Secret: secret.FromString("fi_secret"), TeamPin: teamlist.Digest("sha256:" + strings.Repeat("a", 64))}
 
 func TestInvitationSurvivesMailButNotCut(t *testing.T) {
 	text := example.Format().Reveal()
@@ -24,7 +24,7 @@ func TestInvitationSurvivesMailButNotCut(t *testing.T) {
 }
 
 var ofSetup = Invitation{Secret: example.Secret, Servers: &Servers{Plane: "https://fleet.example.org", CAPin: string(example.TeamPin),
-	Depot: "https://fleet.example.org:8444", DepotPin: string(example.TeamPin), DepotSecret: secret.Of("fd_secret")}}
+	Depot: "https://fleet.example.org:8444", DepotPin: string(example.TeamPin), DepotSecret: secret.FromString("fd_secret")}}
 
 func TestInvitationOfSetupIsWholeOrRefused(t *testing.T) {
 	text := ofSetup.Format().Reveal()
@@ -39,7 +39,7 @@ func TestInvitationOfSetupIsWholeOrRefused(t *testing.T) {
 	}
 }
 
-var ofJob = Invitation{Secret: example.Secret, TeamPin: example.TeamPin, Key: secret.Of("AGE-SECRET-KEY-1"), Reusable: true,
+var ofJob = Invitation{Secret: example.Secret, TeamPin: example.TeamPin, Key: secret.FromString("AGE-SECRET-KEY-1"), Reusable: true,
 	Directory: &Directory{Team: strings.Repeat("A", 26), Depot: ofSetup.Servers.Depot, DepotPin: ofSetup.Servers.DepotPin}}
 
 func TestInvitationOfTeamIsWholeOrRefused(t *testing.T) {
@@ -80,7 +80,7 @@ func FuzzParse(f *testing.F) {
 func TestInvitationSurvivesWrappingAtAnyColumn(t *testing.T) {
 	job := ofJob
 	job.Secret = secret.New("fi_")
-	job.Key = secret.Of("AGE-SECRET-KEY-1" + strings.Repeat("Q", 58))
+	job.Key = secret.FromString("AGE-SECRET-KEY-1" + strings.Repeat("Q", 58))
 	job.SSHKeys = []string{"SHA256:" + strings.Repeat("A", 43), "SHA256:" + strings.Repeat("E", 43)}
 	job.Replaces = "SHA256:" + strings.Repeat("I", 43)
 

@@ -58,7 +58,7 @@ type oneTimeFile struct {
 }
 
 func (f oneTimeFile) keys() OneTime {
-	return OneTime{secret.Of(f.Audience), secret.Of(f.Key), secret.Of(f.Seed)}
+	return OneTime{secret.FromString(f.Audience), secret.FromString(f.Key), secret.FromString(f.Seed)}
 }
 
 // Encode returns the content of the file, which contains the secrets.
@@ -91,7 +91,7 @@ func ParseAdmission(b []byte) (*Admission, error) {
 
 	return &Admission{
 		Machine: f.Machine, Name: f.Name, ExpiresAt: f.ExpiresAt.Time, Plane: f.Plane, Gate: f.Gate,
-		Credential: secret.Of(f.Credential), Signer: f.Signer, Secret: secret.Of(f.Secret), Recipient: f.Recipient, OneTime: f.OneTime.keys(),
+		Credential: secret.FromString(f.Credential), Signer: f.Signer, Secret: secret.FromString(f.Secret), Recipient: f.Recipient, OneTime: f.OneTime.keys(),
 	}, nil
 }
 
@@ -185,7 +185,7 @@ func NewOpener() (o Opener, recipient string, err error) {
 	if err != nil {
 		return o, "", fmt.Errorf("cannot create a key for the admission: %w", err)
 	}
-	return Opener{Secret: secret.New("fj_"), Key: secret.Of(key.String())}, key.Recipient().String(), nil
+	return Opener{Secret: secret.New("fj_"), Key: secret.FromString(key.String())}, key.Recipient().String(), nil
 }
 
 // OpenAudienceKey opens the result of Admission.SealAudienceKey for this machine ID.

@@ -35,7 +35,7 @@ func NewCode() Code {
 	for i, c := range b {
 		b[i] = wire.CodeAlphabet[c%32] // 256 is a multiple of 32, so all characters are equally likely
 	}
-	return Code{Secret: secret.Of(string(b[:]))}
+	return Code{Secret: secret.FromString(string(b[:]))}
 }
 
 // ParseCode reads a short or a long code, with the same tolerance as wire.NormalCode.
@@ -44,7 +44,7 @@ func ParseCode(typed string) (c Code, ok bool) {
 	if !ok || (len(letters) != wire.CodeLength && len(letters) != LongCodeLength) {
 		return Code{}, false
 	}
-	return Code{Short: letters[:wire.CodeLength], Secret: secret.Of(letters[wire.CodeLength:])}, true
+	return Code{Short: letters[:wire.CodeLength], Secret: secret.FromString(letters[wire.CodeLength:])}, true
 }
 
 // IsLong reports whether the code has a secret part.

@@ -48,7 +48,7 @@ func ParseImageKey(b []byte) (ImageKey, error) {
 	if len(words) != 3 || words[0] != imageKeyTag || !isSecret(words[1]) || !isSecret(words[2]) {
 		return ImageKey{}, errors.New("it is not an image key")
 	}
-	return ImageKey{Seal: secret.Of(words[1]), Seed: secret.Of(words[2])}, nil
+	return ImageKey{Seal: secret.FromString(words[1]), Seed: secret.FromString(words[2])}, nil
 }
 
 // Public returns the part that the team stores.

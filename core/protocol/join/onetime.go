@@ -29,7 +29,7 @@ func NewOneTime() (OneTime, error) {
 	if err != nil {
 		return OneTime{}, err
 	}
-	return OneTime{Audience: secret.Of(secret.New("").Digest().Hex()), Key: key.Secret(), Seed: secret.New("fk_")}, nil
+	return OneTime{Audience: secret.FromString(secret.New("").Digest().Hex()), Key: key.Secret(), Seed: secret.New("fk_")}, nil
 }
 
 // Empty reports whether there are no keys.
@@ -69,7 +69,7 @@ func (o OneTime) SealKeys(machine string, own Keys) ([]byte, error) {
 
 // OpenKeys opens the result of OneTime.SealKeys. The receiver is OneTime.Public.
 func (k Keys) OpenKeys(machine string, sealed []byte) (Keys, error) {
-	text, err := open(secret.Of(k.AudienceKey.Audience), keysPurpose(machine), sealed)
+	text, err := open(secret.FromString(k.AudienceKey.Audience), keysPurpose(machine), sealed)
 	if err != nil {
 		return Keys{}, err
 	}

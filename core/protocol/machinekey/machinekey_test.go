@@ -9,7 +9,7 @@ import (
 
 func derive(t testing.TB, seed, installation string) *Key {
 	t.Helper()
-	key, err := Derive(secret.Of(seed), installation)
+	key, err := Derive(secret.FromString(seed), installation)
 	if err != nil {
 		t.Fatal(err)
 	}

@@ -231,7 +231,7 @@ func ParseKey(s secret.Text) (*Key, error) {
 }
 
 // Secret returns the private key in text form, for storage in a private file.
-func (k *Key) Secret() secret.Text { return secret.Of(k.id.String()) }
+func (k *Key) Secret() secret.Text { return secret.FromString(k.id.String()) }
 
 // Recipient returns the public key, which is used as AudienceKey.EncryptionKey.
 func (k *Key) Recipient() string { return k.id.Recipient().String() }

@@ -49,8 +49,8 @@ func TestRightToFetchAllowsNothingElse(t *testing.T) { // R37
 }
 
 func TestProofCoversWholeResult(t *testing.T) { // R48
-	key, _ := machinekey.Derive(secret.Of("seed"), "one")
-	other, _ := machinekey.Derive(secret.Of("seed"), "two")
+	key, _ := machinekey.Derive(secret.FromString("seed"), "one")
+	other, _ := machinekey.Derive(secret.FromString("seed"), "two")
 	signed, ticket := Result{"m_1", "a", 1}, Ticket{Digest: "digest", Challenge: "challenge"}
 	proof, err := signed.Prove(key, ticket)
 	if err != nil {

@@ -8,7 +8,7 @@ import (
 )
 
 func FuzzSignedNote(f *testing.F) { // R48
-	key, _ := machinekey.Derive(secret.Of("seed"), "one")
+	key, _ := machinekey.Derive(secret.FromString("seed"), "one")
 	renewed := AudienceKey{"audience", "new"}
 	detail := "the journal is lost" + renewed.SignedNote(key, "m_1")
 	if !renewed.SignedIn(detail, key.Public(), "m_1") {

@@ -32,12 +32,12 @@ func New(pin string) (Key, error) {
 	if err != nil {
 		return Key{}, err
 	}
-	return Key{pin, identity.Recipient().String(), secret.Of(identity.String())}, nil
+	return Key{pin, identity.Recipient().String(), secret.FromString(identity.String())}, nil
 }
 
 // Text returns the key's file without its last line break. The program age reads it too.
 func (k Key) Text() secret.Text {
-	return secret.Of(fmt.Sprintf("# The recovery key for planed setup --restore. Keep it off the server.\n# ca-pin %s\n%s", k.Pin, k.Private.Reveal()))
+	return secret.FromString(fmt.Sprintf("# The recovery key for planed setup --restore. Keep it off the server.\n# ca-pin %s\n%s", k.Pin, k.Private.Reveal()))
 }
 
 // ErrInvalid is the error of Parse.
@@ -54,7 +54,7 @@ func Parse(text []byte) (k Key, err error) {
 			k.Pin = word
 		} else if identity, err := age.ParseX25519Identity(word); err == nil {
 			k.Recipient = identity.Recipient().String()
-			k.Private = secret.Of(word)
+			k.Private = secret.FromString(word)
 		}
 	}
 

@@ -55,8 +55,8 @@ func TestShutdownIsNotSuccess(t *testing.T) {
 func execEndingWith(word string, status frame.ExitStatus) (int, string) {
 	flags := command.Flags{command.String(new(string), "dir", "", "run in `DIR`")}
 	app := &command.App{Name: "fleet", Commands: []*command.Command{
-		{Name: "exec", Max: 1, Rest: command.RestRequired, Flags: flags, Run: factory.Run(func(ctx context.Context, c *factory.Call) error {
-			return Run(ctx, &reach.Agent{Target: named{}, One: fanout.Alone(c, lookup.Machine{})},
+		{Name: "exec", MaxArgs: 1, Rest: command.RestRequired, Flags: flags, Run: factory.Run(func(ctx context.Context, c *factory.Call) error {
+			return Run(ctx, &reach.Agent{Target: named{}, MachineCall: fanout.NewMachineCall(c, lookup.Machine{})},
 				Streams{}, func(context.Context, agentclient.Attachment) (*frame.ExitStatus, error) {
 					return &status, nil
 				})
@@ -83,10 +83,10 @@ func TestQueriesReachNoTerminalThatKeepsItsKeys(t *testing.T) {
 		toFile  bool
 		want    string
 	}{
-		{"pipe", keyboardOnly{}, Streams{KeepsKeys: true, HadPTY: true, FromOldest: true}, false, "a\x1b[1mb"},
-		{"file", keyboardOnly{}, Streams{KeepsKeys: true, HadPTY: true, FromOldest: true}, true, output},
-		{"--from", keyboardOnly{}, Streams{KeepsKeys: true, HadPTY: true}, false, output},
-		{"session without a terminal", keyboardOnly{}, Streams{KeepsKeys: true, FromOldest: true}, false, output},
+		{"pipe", keyboardOnly{}, Streams{KeysStayLocal: true, HadPTY: true, FromOldest: true}, false, "a\x1b[1mb"},
+		{"file", keyboardOnly{}, Streams{KeysStayLocal: true, HadPTY: true, FromOldest: true}, true, output},
+		{"--from", keyboardOnly{}, Streams{KeysStayLocal: true, HadPTY: true}, false, output},
+		{"session without a terminal", keyboardOnly{}, Streams{KeysStayLocal: true, FromOldest: true}, false, output},
 		{"finished session", keyboardOnly{}, Streams{HadPTY: true, FromOldest: true}, false, output},
 		{"script", strings.NewReader(""), Streams{HadPTY: true, FromOldest: true}, false, output},
 	} {
@@ -97,7 +97,7 @@ func TestQueriesReachNoTerminalThatKeepsItsKeys(t *testing.T) {
 			}
 			app := &command.App{Name: "fleet", Commands: []*command.Command{
 				{Name: "attach", Run: factory.Run(func(ctx context.Context, c *factory.Call) error {
-					return Run(ctx, &reach.Agent{Target: named{}, One: fanout.Alone(c, lookup.Machine{})}, row.streams, transfer)
+					return Run(ctx, &reach.Agent{Target: named{}, MachineCall: fanout.NewMachineCall(c, lookup.Machine{})}, row.streams, transfer)
 				})},
 			}}
 
@@ -126,7 +126,7 @@ func TestSignalFromTimeoutIsNoSecondInterrupt(t *testing.T) {
 		var got chan<- os.Signal
 		c := &command.Call{Signals: func(to chan<- os.Signal, _ ...os.Signal) func() { got = to; return func() {} }}
 		ctx, cancel := context.WithCancelCause(t.Context())
-		passed, stop := catchSignals(c, Streams{Signals: true}, cancel)
+		passed, stop := catchSignals(c, Streams{ForwardSignals: true}, cancel)
 		defer stop()
 
 		got <- syscall.SIGTERM

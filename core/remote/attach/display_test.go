@@ -19,11 +19,11 @@ func TestFullScreenProgramRedrawsOverNotices(t *testing.T) {
 		event  func(*display)
 		rows   []uint16
 	}{
-		"notice expires":    {fullScreen, func(d *display) { d.announce(discardedKeys) }, redraw},
-		"still discarding":  {fullScreen, func(d *display) { d.announce(discardingKeys) }, nil},
-		"stall ends":        {fullScreen, (*display).repair, redraw},
-		"notice in a shell": {"$ ", func(d *display) { d.announce(discardedKeys) }, nil},
-		"stall in a shell":  {"$ ", (*display).repair, nil},
+		"notice expires":    {fullScreen, func(d *display) { d.showNote(discardedKeysNote) }, redraw},
+		"still discarding":  {fullScreen, func(d *display) { d.showNote(discardingKeysNote) }, nil},
+		"stall ends":        {fullScreen, (*display).repairStatusRow, redraw},
+		"notice in a shell": {"$ ", func(d *display) { d.showNote(discardedKeysNote) }, nil},
+		"stall in a shell":  {"$ ", (*display).repairStatusRow, nil},
 	} {
 		synctest.Test(t, func(t *testing.T) {
 			call := &command.Call{Stderr: command.NewText(io.Discard)}
@@ -32,7 +32,7 @@ func TestFullScreenProgramRedrawsOverNotices(t *testing.T) {
 			go forwardSizes(func() agentclient.Size { return agentclient.Size{Rows: 24, Cols: 80} }, nil, d.redraws, sizes, t.Context().Done())
 			io.WriteString(d, c.output)
 			c.event(d)
-			time.Sleep(2 * noteLasts)
+			time.Sleep(2 * noteDuration)
 
 			var rows []uint16
 			for len(sizes) > 0 {

@@ -46,7 +46,7 @@ func (k DetachKey) key() ansi.Key {
 	case !isControl, len(char) != 1, strings.Contains("chijm[", char): // the interrupt, Backspace, Tab, Enter and Escape
 		return ansi.OtherKey
 	}
-	return ansi.Control(rune(char[0]))
+	return ansi.ControlKey(rune(char[0]))
 }
 
 // hint tells the user how to detach.
@@ -63,18 +63,18 @@ var errTerminalGone = errors.New("the terminal is gone")
 
 // terminalInput reads a terminal, and leaves the session if the terminal is gone. Only a typed Ctrl-D ends the input.
 type terminalInput struct {
-	terminal io.Reader
-	leave    context.CancelCauseFunc
-	question question
+	terminal   io.Reader
+	disconnect context.CancelCauseFunc
+	prompt     enterPrompt
 }
 
 func (t *terminalInput) Read(p []byte) (int, error) {
 	n, err := t.terminal.Read(p)
-	for err == nil && t.question.answer() { // the terminal delivers whole lines
+	for err == nil && t.prompt.answer() { // the terminal delivers whole lines
 		n, err = t.terminal.Read(p)
 	}
 	if err != nil && (err != io.EOF || !command.IsTerminal(t.terminal)) {
-		t.leave(errTerminalGone)
+		t.disconnect(errTerminalGone)
 		err = agentclient.ErrDetached
 	}
 	return n, err
@@ -82,75 +82,75 @@ func (t *terminalInput) Read(p []byte) (int, error) {
 
 const (
 	ctrlC = 3
-	// maxKey limits the escape sequence of a key, in bytes.
-	maxKey = 64
+	// maxKeySequence limits the escape sequence of a key, in bytes.
+	maxKeySequence = 64
 )
 
-// keyboard filters the input of a terminal in raw mode. The detach key leaves the session. So do Enter, a tilde and a dot, and
+// keyFilter filters the input of a terminal in raw mode. The detach key leaves the session. So do Enter, a tilde and a dot, and
 // two tildes after Enter send one, as in ssh(1). Ctrl-C leaves while the connection is down, except during a stall. All other
 // input passes unchanged, and so does a bracketed paste.
-type keyboard struct {
-	r        io.Reader
-	detach   ansi.Key
-	leave    context.CancelCauseFunc
-	offline  atomic.Bool
-	stallEnd atomic.Int64 // in Unix nanoseconds; see agentclient.Keyboard.Stalled
-	question question
+type keyFilter struct {
+	r          io.Reader
+	detachKey  ansi.Key
+	disconnect context.CancelCauseFunc
+	offline    atomic.Bool
+	stallEnd   atomic.Int64 // in Unix nanoseconds; see agentclient.Keyboard.Stalled
+	prompt     enterPrompt
 
-	sequence []byte // the incomplete escape sequence
-	passed   int    // how much of it an earlier Read has returned
-	inLine   bool   // the last key was not Enter
-	pasting  bool
-	tilde    []byte // the held tilde, as the terminal has sent it
-	out      bytes.Buffer
-	left     error // why the person leaves
+	sequence        []byte // the incomplete escape sequence
+	sequenceSent    int    // how much of it an earlier Read has returned
+	midLine         bool   // the last key was not Enter
+	pasting         bool
+	heldTilde       []byte // the held tilde, as the terminal has sent it
+	out             bytes.Buffer
+	disconnectCause error // why the person leaves
 }
 
-func (k *keyboard) setConnected(connected bool) {
+func (k *keyFilter) setConnected(connected bool) {
 	k.offline.Store(!connected)
 	if connected {
 		k.stallEnd.Store(0)
 	}
 }
 
-func (k *keyboard) stallUntil(end time.Time) { k.stallEnd.Store(end.UnixNano()) }
+func (k *keyFilter) stallUntil(end time.Time) { k.stallEnd.Store(end.UnixNano()) }
 
-// isCutOff reports whether the session can no longer be expected to get the keys.
-func (k *keyboard) isCutOff() bool {
+// isDisconnected reports whether the session can no longer be expected to get the keys.
+func (k *keyFilter) isDisconnected() bool {
 	return k.offline.Load() && time.Now().UnixNano() >= k.stallEnd.Load()
 }
 
-func (k *keyboard) Read(p []byte) (int, error) {
+func (k *keyFilter) Read(p []byte) (int, error) {
 	for k.out.Len() == 0 {
-		if k.left != nil {
-			k.leave(k.left)
+		if k.disconnectCause != nil {
+			k.disconnect(k.disconnectCause)
 			return 0, agentclient.ErrDetached // not io.EOF, because the session continues
 		}
 
 		n, err := k.r.Read(p)
-		for i := 0; i < n && k.left == nil; i++ {
-			k.add(p[i])
+		for i := 0; i < n && k.disconnectCause == nil; i++ {
+			k.addByte(p[i])
 		}
 
-		mayBeTyped := len(k.sequence) <= 2 || k.passed > 0 // the Escape key must not wait, and neither must what follows it
-		if mayBeTyped && len(k.sequence) > k.passed {
-			k.pass(k.sequence[k.passed:])
-			k.passed = len(k.sequence)
+		mayBeTyped := len(k.sequence) <= 2 || k.sequenceSent > 0 // the Escape key must not wait, and neither must what follows it
+		if mayBeTyped && len(k.sequence) > k.sequenceSent {
+			k.forward(k.sequence[k.sequenceSent:])
+			k.sequenceSent = len(k.sequence)
 		}
-		if err != nil && k.left == nil { // raw mode has no end of input
-			k.left = errTerminalGone
+		if err != nil && k.disconnectCause == nil { // raw mode has no end of input
+			k.disconnectCause = errTerminalGone
 		}
 	}
 
 	return k.out.Read(p)
 }
 
-func (k *keyboard) add(b byte) {
+func (k *keyFilter) addByte(b byte) {
 	length := len(k.sequence)
-	if (length == 1 && b == '[') || (length > 1 && length < maxKey && b >= ' ') {
+	if (length == 1 && b == '[') || (length > 1 && length < maxKeySequence && b >= ' ') {
 		k.sequence = append(k.sequence, b)
 		if length > 1 && b >= '@' {
-			k.endSequence(ansi.KeyOf(k.sequence))
+			k.endSequence(ansi.DecodeKey(k.sequence))
 		}
 		return
 	}
@@ -162,49 +162,49 @@ func (k *keyboard) add(b byte) {
 	if b == ansi.Escape {
 		k.sequence = append(k.sequence, b)
 	} else {
-		k.press(ansi.Key(b), []byte{b})
+		k.handleKey(ansi.Key(b), []byte{b})
 	}
 }
 
-func (k *keyboard) endSequence(key ansi.Key) {
-	k.press(key, k.sequence[k.passed:])
+func (k *keyFilter) endSequence(key ansi.Key) {
+	k.handleKey(key, k.sequence[k.sequenceSent:])
 	k.sequence = k.sequence[:0]
-	k.passed = 0
+	k.sequenceSent = 0
 }
 
-// press handles one key, for which the terminal has sent the bytes `sent`.
-func (k *keyboard) press(key ansi.Key, sent []byte) {
+// handleKey handles one key, for which the terminal has sent the bytes `sent`.
+func (k *keyFilter) handleKey(key ansi.Key, sent []byte) {
 	isEnter := key == '\r' || key == '\n'
 	switch {
 	case k.pasting, key == ansi.PasteStart:
 		k.pasting = key != ansi.PasteEnd
-		k.pass(sent)
+		k.forward(sent)
 	case key == ansi.NoKey:
 		k.out.Write(sent)
-	case key == k.detach, key == '.' && k.tilde != nil:
-		k.left = agentclient.ErrDetached
-	case key == ctrlC && (k.isCutOff() || k.question.isOpen()):
-		k.left = agentclient.ErrInterrupted
-	case k.question.isOpen():
+	case key == k.detachKey, key == '.' && k.heldTilde != nil:
+		k.disconnectCause = agentclient.ErrDetached
+	case key == ctrlC && (k.isDisconnected() || k.prompt.isOpen()):
+		k.disconnectCause = agentclient.ErrInterrupted
+	case k.prompt.isOpen():
 		if isEnter {
-			k.question.answer()
+			k.prompt.answer()
 		}
-	case key == '~' && k.tilde != nil:
-		k.pass(nil)
-	case key == '~' && !k.inLine:
-		k.tilde = bytes.Clone(sent)
+	case key == '~' && k.heldTilde != nil:
+		k.forward(nil)
+	case key == '~' && !k.midLine:
+		k.heldTilde = bytes.Clone(sent)
 	default:
-		k.pass(sent)
-		k.inLine = !isEnter
+		k.forward(sent)
+		k.midLine = !isEnter
 	}
 }
 
-// pass gives the session a held tilde, and then the input.
-func (k *keyboard) pass(input []byte) {
-	if !k.question.isOpen() {
-		k.out.Write(k.tilde)
+// forward gives the session a held tilde, and then the input.
+func (k *keyFilter) forward(input []byte) {
+	if !k.prompt.isOpen() {
+		k.out.Write(k.heldTilde)
 		k.out.Write(input)
 	}
-	k.tilde = nil
-	k.inLine = true
+	k.heldTilde = nil
+	k.midLine = true
 }

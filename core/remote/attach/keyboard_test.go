@@ -11,13 +11,13 @@ import (
 )
 
 // typeKeys returns what the session gets, and why fleet leaves. Each part of the input between bars is one read.
-func typeKeys(k *keyboard, input string) (sent string, cause error) {
+func typeKeys(k *keyFilter, input string) (sent string, cause error) {
 	var reads []io.Reader
 	for part := range strings.SplitSeq(input, "|") {
 		reads = append(reads, strings.NewReader(part))
 	}
 	k.r = io.MultiReader(reads...)
-	k.leave = func(err error) { cause = err }
+	k.disconnect = func(err error) { cause = err }
 	all, err := io.ReadAll(k)
 	if err == nil {
 		cause = errors.New("the input has ended")
@@ -52,7 +52,7 @@ func TestKeysThatLeave(t *testing.T) { // R34
 		"tilde with modifyOtherKeys":   {"", "\x1b[27;2;126~.", "", detached},
 		"paste":                        {"", "\x1b[2|00~\r~.\x1c\r~~\x1b|[201~\x1c", "\x1b[200~\r~.\x1c\r~~\x1b[201~", detached},
 	} {
-		if sent, cause := typeKeys(&keyboard{detach: c.key.key()}, c.typed); sent != c.sent || cause != c.cause {
+		if sent, cause := typeKeys(&keyFilter{detachKey: c.key.key()}, c.typed); sent != c.sent || cause != c.cause {
 			t.Errorf("%s: the session gets %q; %v", name, sent, cause)
 		}
 	}
@@ -60,7 +60,7 @@ func TestKeysThatLeave(t *testing.T) { // R34
 
 func TestCtrlCLeavesWhileOffline(t *testing.T) {
 	for _, key := range []string{"\x03", "\x1b[99;5u", "\x1b[27;5;99~"} {
-		k := new(keyboard)
+		k := new(keyFilter)
 		k.offline.Store(true)
 		if sent, cause := typeKeys(k, key); sent != "" || cause != agentclient.ErrInterrupted {
 			t.Errorf("%q: the session gets %q; %v", key, sent, cause)
@@ -80,7 +80,7 @@ func TestCtrlCDuringStall(t *testing.T) { // R34
 		{"a reset after the stall ended", time.Hour, true, ""},
 	} {
 		t.Run(c.name, func(t *testing.T) {
-			k := new(keyboard)
+			k := new(keyFilter)
 			k.stallUntil(time.Now().Add(c.left))
 			k.setConnected(c.recovered)
 			k.setConnected(false)
@@ -94,9 +94,9 @@ func TestCtrlCDuringStall(t *testing.T) { // R34
 }
 
 func TestAnswerDoesNotReachSession(t *testing.T) { // R34
-	k := new(keyboard)
+	k := new(keyFilter)
 	var sent string
-	if !k.question.awaitEnter(t.Context(), func() { sent, _ = typeKeys(k, "y|\r|ls") }) || sent != "ls" {
+	if !k.prompt.awaitEnter(t.Context(), func() { sent, _ = typeKeys(k, "y|\r|ls") }) || sent != "ls" {
 		t.Errorf("the session gets %q", sent)
 	}
 }
@@ -113,7 +113,7 @@ func TestInvalidDetachKeysAreRefused(t *testing.T) {
 func FuzzKeyboard(f *testing.F) {
 	f.Add("a\x1b|[1;5A\x1b\x1b[92;5u")
 	f.Fuzz(func(t *testing.T, typed string) {
-		sent, _ := typeKeys(&keyboard{detach: DetachKey("").key()}, typed)
+		sent, _ := typeKeys(&keyFilter{detachKey: DetachKey("").key()}, typed)
 		for _, b := range []byte(sent) {
 			if one := string([]byte{b}); strings.Count(sent, one) > strings.Count(typed, one) {
 				t.Fatalf("the session gets %q", sent)

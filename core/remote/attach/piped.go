@@ -22,15 +22,15 @@ func (in *pipedInput) Read(p []byte) (int, error) {
 	n, err := in.r.Read(p)
 
 	var ofFile *fs.PathError // other errors come from the mux's client, which reports them itself
-	if errors.As(err, &ofFile) && !stdio.IsEnd(err) {
+	if errors.As(err, &ofFile) && !stdio.IsEndOfInput(err) {
 		in.err.Store(ofFile)
 	}
 
 	return n, err
 }
 
-// explain adds a read error to the session's result. A command that failed keeps its exit code.
-func (in *pipedInput) explain(agent *reach.Agent, result error) error {
+// addReadError adds a read error to the session's result. A command that failed keeps its exit code.
+func (in *pipedInput) addReadError(agent *reach.Agent, result error) error {
 	err := in.err.Load()
 	if err == nil {
 		return result
@@ -41,6 +41,6 @@ func (in *pipedInput) explain(agent *reach.Agent, result error) error {
 		return incomplete
 	}
 
-	agent.One.Notef("fleet: %v", incomplete)
+	agent.MachineCall.Notef("fleet: %v", incomplete)
 	return result
 }

@@ -15,5 +15,5 @@ func suggestProfile(c *command.Call, failure string) {
 	const loadProfile = `exec "$SHELL" -lic "$0"`
 	inShell := command.WithRest("with sh -c '"+loadProfile+"' after --, and the command to run as one word",
 		"sh", "-c", loadProfile, command.Quote(c.Rest...))
-	c.Notef("hint: as with ssh, commands do not load your shell's profile, which may add ~/.local/bin or nvm to PATH; to load it:\n      %s", c.Again(inShell))
+	c.Notef("hint: as with ssh, commands do not load your shell's profile, which may add ~/.local/bin or nvm to PATH; to load it:\n      %s", c.RerunCommand(inShell))
 }

@@ -15,11 +15,11 @@ type StatusLine struct {
 	call    *command.Call
 	machine string
 
-	mu     sync.Mutex
-	shown  bool
-	asking bool
-	wayOut string    // ends the line while the connection is down
-	keys   *question // set once a session reads the terminal
+	mu           sync.Mutex
+	shown        bool
+	questionOpen bool
+	detachHint   string       // ends the line while the connection is down
+	prompt       *enterPrompt // set once a session reads the terminal
 }
 
 // NewStatusLine returns a status line on standard error, which must be a terminal.
@@ -27,11 +27,11 @@ func NewStatusLine(c *command.Call, machine string) *StatusLine {
 	return &StatusLine{call: c, machine: machine}
 }
 
-// Status replaces the line, unless a question is open. An empty text removes it.
-func (s *StatusLine) Status(text string) {
+// SetStatus replaces the line, unless a question is open. An empty text removes it.
+func (s *StatusLine) SetStatus(text string) {
 	s.mu.Lock()
 	defer s.mu.Unlock()
-	if !s.asking {
+	if !s.questionOpen {
 		s.draw(text)
 	}
 }
@@ -50,10 +50,10 @@ func (s *StatusLine) draw(text string) {
 
 	s.shown = text != ""
 	switch {
-	case s.shown && s.asking: // a question needs the whole line
+	case s.shown && s.questionOpen: // a question needs the whole line
 		text = s.format(text, "")
 	case s.shown:
-		text = s.format(text, s.wayOut)
+		text = s.format(text, s.detachHint)
 	}
 	io.WriteString(s.call.Stderr.Raw(), makeRoom+clearBelow+text+goBack)
 }
@@ -70,14 +70,14 @@ func (s *StatusLine) format(text, suffix string) string {
 	case width < 1: // the width is unknown
 		return text + suffix
 	case width <= len(suffix):
-		return printable.Fit(text, width)
+		return printable.Truncate(text, width)
 	default:
-		return printable.Fit(text, width-len(suffix)) + suffix
+		return printable.Truncate(text, width-len(suffix)) + suffix
 	}
 }
 
-// Agrees offers an action. No key of the answer reaches the session.
-func (s *StatusLine) Agrees(ctx context.Context, reason, action string) bool {
+// Confirm offers an action. No key of the answer reaches the session.
+func (s *StatusLine) Confirm(ctx context.Context, reason, action string) bool {
 	keys := s.setQuestion(true, "")
 	defer s.setQuestion(false, "")
 	if keys != nil {
@@ -87,37 +87,37 @@ func (s *StatusLine) Agrees(ctx context.Context, reason, action string) bool {
 	return yes
 }
 
-func (s *StatusLine) setQuestion(open bool, text string) *question {
+func (s *StatusLine) setQuestion(open bool, text string) *enterPrompt {
 	s.mu.Lock()
 	defer s.mu.Unlock()
-	s.asking = open
+	s.questionOpen = open
 	s.draw(text)
-	return s.keys
+	return s.prompt
 }
 
-// connected removes the line when a connection begins or ends. `keys` is nil if the session does not read the terminal.
-func (s *StatusLine) connected(keys *question) {
-	s.Status("")
+// connectionChanged removes the line when a connection begins or ends. `keys` is nil if the session does not read the terminal.
+func (s *StatusLine) connectionChanged(keys *enterPrompt) {
+	s.SetStatus("")
 	s.mu.Lock()
 	defer s.mu.Unlock()
-	s.keys = keys
-	s.wayOut = ""
+	s.prompt = keys
+	s.detachHint = ""
 }
 
-// offerWayOut adds a hint to each status until the next connection.
-func (s *StatusLine) offerWayOut(hint string) {
+// setDetachHint adds a hint to each status until the next connection.
+func (s *StatusLine) setDetachHint(hint string) {
 	s.mu.Lock()
 	defer s.mu.Unlock()
-	s.wayOut = "; " + hint
+	s.detachHint = "; " + hint
 }
 
-// question diverts the terminal's input from the session while fleet itself waits for Enter.
-type question struct{ pressed atomic.Pointer[chan struct{}] }
+// enterPrompt diverts the terminal's input from the session while fleet itself waits for Enter.
+type enterPrompt struct{ pressed atomic.Pointer[chan struct{}] }
 
-func (q *question) isOpen() bool { return q.pressed.Load() != nil }
+func (q *enterPrompt) isOpen() bool { return q.pressed.Load() != nil }
 
 // answer closes the question, and reports whether it was open.
-func (q *question) answer() bool {
+func (q *enterPrompt) answer() bool {
 	pressed := q.pressed.Swap(nil)
 	if pressed != nil {
 		close(*pressed)
@@ -126,7 +126,7 @@ func (q *question) answer() bool {
 }
 
 // awaitEnter reports whether the person presses Enter before the context ends.
-func (q *question) awaitEnter(ctx context.Context, prompt func()) bool {
+func (q *enterPrompt) awaitEnter(ctx context.Context, prompt func()) bool {
 	pressed := make(chan struct{})
 	q.pressed.Store(&pressed)
 	defer q.pressed.Store(nil)

@@ -17,10 +17,10 @@ import (
 
 var errTerminal = errors.New("cannot use the terminal")
 
-// terminal prepares the person's terminal for a session. It switches to raw mode once the session is
-// connected, and forwards window size changes. It also watches the input for the detach key (see keyboard).
+// setUpTerminal prepares the person's terminal for a session. It switches to raw mode once the session is
+// connected, and forwards window size changes. It also watches the input for the detach key (see keyFilter).
 // restore() returns the terminal to its previous state.
-func terminal(c *command.Call, at *agentclient.Attachment, detach DetachKey, shown *display, cancel context.CancelCauseFunc) (restore func(), err error) {
+func setUpTerminal(c *command.Call, at *agentclient.Attachment, detach DetachKey, shown *display, cancel context.CancelCauseFunc) (restore func(), err error) {
 	fd := int(c.Stdin.(interface{ Fd() uintptr }).Fd())
 	size := func() (s agentclient.Size) {
 		if cols, rows, err := term.GetSize(fd); err == nil {
@@ -35,8 +35,8 @@ func terminal(c *command.Call, at *agentclient.Attachment, detach DetachKey, sho
 	}
 
 	c.AtAbort(func() { term.Restore(fd, state) })
-	if c.Typing != nil {
-		c.Typing()
+	if c.OnTyping != nil {
+		c.OnTyping()
 	}
 
 	winch := make(chan os.Signal, 1)
@@ -51,16 +51,16 @@ func terminal(c *command.Call, at *agentclient.Attachment, detach DetachKey, sho
 
 	at.Size = size()
 	at.Sizes = sizes
-	input := &keyboard{r: c.Stdin, detach: detach.key(), leave: cancel}
+	input := &keyFilter{r: c.Stdin, detachKey: detach.key(), disconnect: cancel}
 	at.Stdin = input
 	at.Keyboard.Stalled = input.stallUntil
 	raw := false
 
 	at.Connected = func(connected bool) {
-		shown.status.connected(&input.question)
+		shown.status.connectionChanged(&input.prompt)
 		input.setConnected(connected)
 		if !connected {
-			shown.status.offerWayOut(detach.hint())
+			shown.status.setDetachHint(detach.hint())
 		}
 		if connected && !raw {
 			raw = true

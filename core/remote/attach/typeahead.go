@@ -11,26 +11,26 @@ import (
 
 // Both notices fit in 80 columns with a short machine name. The second is longer, so that it covers the first.
 const (
-	discardingKeys = "you missed output; discarding keys until you pause"
-	discardedKeys  = "discarded the keys that you typed; check the screen"
+	discardingKeysNote = "you missed output; discarding keys until you pause"
+	discardedKeysNote  = "discarded the keys that you typed; check the screen"
 )
 
-// guardKeys returns the hooks with which a session drops keys that were typed at an outdated screen.
-func guardKeys(agent *reach.Agent, shown *display, announce func(text string)) *agentclient.Keyboard {
+// typeaheadGuard returns the hooks with which a session drops keys that were typed at an outdated screen.
+func typeaheadGuard(agent *reach.Agent, shown *display, announce func(text string)) *agentclient.Keyboard {
 	hooks := &agentclient.Keyboard{
-		Discarding: func() { announce(discardingKeys) },
-		Discarded:  func() { announce(discardedKeys) },
-		Recovered:  shown.repair,
+		Discarding: func() { announce(discardingKeysNote) },
+		Discarded:  func() { announce(discardedKeysNote) },
+		Recovered:  shown.repairStatusRow,
 	}
 	if reach.AnnouncedWait(agent.Target) { // the user may have pressed Enter out of impatience
-		fd := int(agent.One.Stdin.(interface{ Fd() uintptr }).Fd())
-		hooks.Drain = func() bool { return drain(fd) }
+		fd := int(agent.MachineCall.Stdin.(interface{ Fd() uintptr }).Fd())
+		hooks.Drain = func() bool { return drainInput(fd) }
 	}
 	return hooks
 }
 
-// drain reads the input that waits in a terminal, and reports whether there was any.
-func drain(fd int) (found bool) {
+// drainInput reads the input that waits in a terminal, and reports whether there was any.
+func drainInput(fd int) (found bool) {
 	const maxReads = 1024 // a paste may never end
 	const perSet = 1024   // descriptors
 	buf := make([]byte, os.Getpagesize())

@@ -23,7 +23,7 @@ func refusedAt(n int) Failure {
 func TestOneCauseIsOneMessage(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		printed := make(chan string, 10)
-		causes := Causes{Print: func(text []byte) { printed <- strings.Join(strings.Fields(string(text)), " ") }}
+		causes := FailurePrinter{Print: func(text []byte) { printed <- strings.Join(strings.Fields(string(text)), " ") }}
 		next := func(want string) {
 			t.Helper()
 			if got := <-printed; got != want {
@@ -36,13 +36,13 @@ func TestOneCauseIsOneMessage(t *testing.T) {
 		began := time.Now()
 		next("db: exit status 1")
 		next("web-[1-2] (2): cannot reach dana@10.0.0.1:22: jump host ops@bastion:22: connection refused (same for the others) hint: fleet test web-1 fleet test web-2")
-		if waited := time.Since(began); waited != gatherFor {
+		if waited := time.Since(began); waited != gatherDelay {
 			t.Errorf("the first message came after %s", waited)
 		}
 
 		for n := 3; n < 6; n++ { // later machines wait for the end
 			causes.Add(refusedAt(n))
-			<-time.After(2 * gatherFor)
+			<-time.After(2 * gatherDelay)
 		}
 		causes.Flush()
 		next("web-[3-5] (3): cannot reach dana@10.0.0.3:22: jump host ops@bastion:22: connection refused (same for the others) hint: fleet test web-3 fleet test web-4 fleet test web-5")
@@ -50,7 +50,7 @@ func TestOneCauseIsOneMessage(t *testing.T) {
 }
 
 func TestGroupPrintsEachOutputOnce(t *testing.T) {
-	var groups Groups
+	var groups OutputGroups
 	for name, output := range map[string]string{"web-1": "6.1\n", "web-2": "6.1\n", "web-3": "5.10", "web-5": "6.1\n", "quiet": ""} {
 		w := groups.Out.Writer(name)
 		io.WriteString(w, output)
@@ -59,14 +59,14 @@ func TestGroupPrintsEachOutputOnce(t *testing.T) {
 
 	var out strings.Builder
 	groups.Print(&out, io.Discard)
-	want := groupRule + "web-[1-2,5] (3)\n" + groupRule + "6.1\n" + groupRule + "web-3\n" + groupRule + "5.10\n"
+	want := groupSeparator + "web-[1-2,5] (3)\n" + groupSeparator + "6.1\n" + groupSeparator + "web-3\n" + groupSeparator + "5.10\n"
 	if out.String() != want {
 		t.Errorf("got\n%s", out.String())
 	}
 }
 
 func TestGroupComparesOutputBeyondItsLimit(t *testing.T) {
-	var group Group
+	var group OutputGroup
 	for _, name := range []string{"a", "b"} {
 		w := group.Writer(name)
 		io.WriteString(w, strings.Repeat("x", maxGrouped)+name)
@@ -81,9 +81,9 @@ func TestGroupComparesOutputBeyondItsLimit(t *testing.T) {
 
 func TestProgressLineNamesMachinesThatRun(t *testing.T) {
 	terminal := &wideTerminal{}
-	selection := Spec{Streams: true, Ends: true}.List()
+	selection := Spec{StreamsOutput: true, OutputEnds: true}.ListSelection()
 	selection.Parallel = 1
-	selection.Each(t.Context(), callOn(terminal), machines(3), func(context.Context, *One) (Outcome, error) { return Outcome{}, nil }, nil)
+	selection.Each(t.Context(), callOn(terminal), machines(3), func(context.Context, *MachineCall) (Outcome, error) { return Outcome{}, nil }, nil)
 	if !strings.Contains(terminal.String(), "2 of 3, waiting for box-2") {
 		t.Errorf("got %q", terminal.String())
 	}
@@ -103,7 +103,7 @@ func callOn(terminal io.Writer) *factory.Call {
 }
 
 func TestMachinesShareTheCauseOfAnExitCode(t *testing.T) {
-	u := &use{machines: machines(3), do: func(_ context.Context, o *One) (Outcome, error) {
+	u := &use{machines: machines(3), do: func(_ context.Context, o *MachineCall) (Outcome, error) {
 		o.Cause.Message = "no such program"
 		return Outcome{Exit: 127}, nil
 	}}
@@ -115,8 +115,8 @@ func TestMachinesShareTheCauseOfAnExitCode(t *testing.T) {
 }
 
 func TestInterruptNamesTheMachinesThatGoOn(t *testing.T) {
-	u := &use{spec: Spec{Ends: true}, machines: machines(2)}
-	u.do = func(_ context.Context, o *One) (Outcome, error) {
+	u := &use{spec: Spec{OutputEnds: true}, machines: machines(2)}
+	u.do = func(_ context.Context, o *MachineCall) (Outcome, error) {
 		if o.Name == "box-1" {
 			u.cancel()
 			time.Sleep(time.Minute)
@@ -133,7 +133,7 @@ func TestInterruptNamesTheMachinesThatGoOn(t *testing.T) {
 
 func TestHintWithAllMachinesIsOneCause(t *testing.T) {
 	messages := 0
-	causes := Causes{args: []string{"a", "b", "c"}, Print: func([]byte) { messages++ }}
+	causes := FailurePrinter{args: []string{"a", "b", "c"}, Print: func([]byte) { messages++ }}
 	for _, name := range causes.args {
 		causes.Add(Failure{Label: name, Message: "deferred", Hint: "fleet sessions " + name + "\nfleet update a b c --now"})
 	}

@@ -6,13 +6,13 @@ import (
 	"strings"
 )
 
-// appendConfined appends one line of a machine's output so that a terminal cannot show it as another machine's.
+// appendSanitized appends one line of a machine's output so that a terminal cannot show it as another machine's.
 // "prefix" has just been written, and is written again after a carriage return, so that a progress bar keeps working.
 //
 // Colours and "erase to the end of the line" stay, and a colour ends with the line. Every other control character that
 // moves the cursor or begins a sequence is escaped.
-func appendConfined(dst, line []byte, prefix string) []byte {
-	text, ending := splitEnding(line)
+func appendSanitized(dst, line []byte, prefix string) []byte {
+	text, ending := splitLineBreak(line)
 	coloured := false
 	for {
 		i := indexOfControl(text)
@@ -23,7 +23,7 @@ func appendConfined(dst, line []byte, prefix string) []byte {
 		dst = append(dst, text[:i]...)
 		text = text[i:]
 		n := 1
-		switch parameters, final := parseSequence(text); {
+		switch parameters, final := parseCSI(text); {
 		case text[0] == '\r':
 			dst = append(append(dst, '\r'), prefix...)
 		case final == 'm', final == 'K' && (parameters == "" || parameters == "0"):
@@ -50,8 +50,8 @@ func appendConfined(dst, line []byte, prefix string) []byte {
 	return append(dst, ending...)
 }
 
-// splitEnding separates a line from its line break, and gives it one if it has none.
-func splitEnding(line []byte) (text []byte, ending string) {
+// splitLineBreak separates a line from its line break, and gives it one if it has none.
+func splitLineBreak(line []byte) (text []byte, ending string) {
 	if text, found := bytes.CutSuffix(line, []byte("\r\n")); found {
 		return text, "\r\n"
 	}
@@ -69,9 +69,9 @@ func indexOfControl(text []byte) int {
 	return -1
 }
 
-// parseSequence returns the parts of a sequence "ESC [ PARAMETERS FINAL" at the start of a text (ECMA-48, 5.4). "final"
+// parseCSI returns the parts of a sequence "ESC [ PARAMETERS FINAL" at the start of a text (ECMA-48, 5.4). "final"
 // is 0 if there is no such sequence.
-func parseSequence(text []byte) (parameters string, final byte) {
+func parseCSI(text []byte) (parameters string, final byte) {
 	rest, found := bytes.CutPrefix(text, []byte("\x1b["))
 	after := bytes.TrimLeft(rest, "0123456789;:")
 	if !found || len(after) == 0 {

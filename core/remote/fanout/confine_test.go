@@ -14,7 +14,7 @@ func TestOutputCannotOverwriteItsPrefix(t *testing.T) { // R2
 		"\x1b[8mhidden\n":             "m: \x1b[8mhidden\x1b[m\n",
 		"cut \x1b[3":                  `m: cut \x1b[3` + "\n",
 	} {
-		if got := string(prefixed("m")(nil, []byte(line))); got != want {
+		if got := string(prefixRenderer("m")(nil, []byte(line))); got != want {
 			t.Errorf("%q: got %q, want %q", line, got, want)
 		}
 	}

@@ -38,8 +38,8 @@ func TestCountNeverErasesOutputOfOneMachine(t *testing.T) {
 		t.Run(name, func(t *testing.T) {
 			var shown screen
 			c := &command.Call{Stdout: command.NewText(&shown), Stderr: command.NewText(&shown), Getenv: func(string) string { return "" }}
-			r := NewReport(factory.CallOf(c), machines(1), Layout{Streams: true, Live: true, Redundant: regexp.MustCompile(`^note\n$`)})
-			one, _ := r.One(0)
+			r := NewReport(factory.CallOf(c), machines(1), Layout{StreamsOutput: true, LiveCount: true, RedundantLines: regexp.MustCompile(`^note\n$`)})
+			one, _ := r.MachineCall(0)
 			r.SetCount("N")
 
 			for _, text := range test.writes {
@@ -70,7 +70,7 @@ func TestOutputWaitsForAnswer(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		var shown screen
 		answered := make(question)
-		c := &console{call: &command.Call{Stderr: command.NewText(&shown)}, live: true, screen: answered}
+		c := &console{call: &command.Call{Stderr: command.NewText(&shown)}, showsCount: true, promptLock: answered}
 		go c.SetCount("N")
 		go io.WriteString(c.stderr(), "failed\n")
 		synctest.Wait()

@@ -11,7 +11,7 @@ import (
 func TestCountDoesNotEraseAnotherProgramsPrompt(t *testing.T) {
 	var screen strings.Builder
 	prompting := false
-	c := &console{call: &command.Call{Stderr: command.NewText(&screen)}, live: true}
+	c := &console{call: &command.Call{Stderr: command.NewText(&screen)}, showsCount: true}
 	c.mayShowPrompt = func() bool { return prompting }
 	c.SetCount("0 of 2")
 

@@ -15,50 +15,50 @@ import (
 	"fleet.example/fleet/core/workstation/lookup"
 )
 
-// Done is a machine's successful result.
-type Done struct {
+// Success is a machine's successful result.
+type Success struct {
 	lookup.Machine
 	Outcome
 }
 
 // Each calls do() for each machine and prints one result line per machine. If "table" is not nil, the
 // successful results are instead passed to table() at the end.
-func (s *Selection) Each(ctx context.Context, c *factory.Call, machines []lookup.Machine, do Do, table func([]Done) error) error {
+func (s *Selection) Each(ctx context.Context, c *factory.Call, machines []lookup.Machine, do MachineFunc, table func([]Success) error) error {
 	if s.Spec.ChangesTeam {
 		c.AtEnd(c.Signals(make(chan os.Signal, 1), syscall.SIGPIPE)) // a closed output must not prevent the signature
 	}
 
-	if s.DryRun && !s.Spec.Previews {
-		do, table = s.wouldDo, nil
+	if s.DryRun && !s.Spec.HandlesDryRun {
+		do, table = s.dryRun, nil
 	}
-	if !s.Many() {
-		return s.single(ctx, c, machines[0], do)
+	if !s.IsList() {
+		return s.runSingle(ctx, c, machines[0], do)
 	}
-	return s.each(WithSelected(ctx, machines), c, machines, do, table)
+	return s.runList(WithSelected(ctx, machines), c, machines, do, table)
 }
 
 type selectedKey struct{}
 
-// WithSelected returns a context for which Selected returns the machines.
+// WithSelected returns a context for which SelectedMachines returns the machines.
 func WithSelected(ctx context.Context, machines []lookup.Machine) context.Context {
 	return context.WithValue(ctx, selectedKey{}, machines)
 }
 
-// Selected returns the list of machines for which Each has called a Do function with ctx. It is nil for a single machine.
-func Selected(ctx context.Context) []lookup.Machine {
+// SelectedMachines returns the list of machines for which Each has called a MachineFunc with ctx. It is nil for a single machine.
+func SelectedMachines(ctx context.Context) []lookup.Machine {
 	machines, _ := ctx.Value(selectedKey{}).([]lookup.Machine)
 	return machines
 }
 
-// Over is like Each, but for hosts that may not have an agent yet. If standard output is not a terminal, the
+// EachHost is like Each, but for hosts that may not have an agent yet. If standard output is not a terminal, the
 // output format defaults to JSON Lines.
-func (s Spec) Over(ctx context.Context, c *command.Call, pace Pace, machines []lookup.Machine, do Do) error {
+func (s Spec) EachHost(ctx context.Context, c *command.Call, pace Pace, machines []lookup.Machine, do MachineFunc) error {
 	if err := pace.check(false); err != nil {
 		return err
 	}
-	sel := &Selection{Pace: pace, Spec: s, many: true, strict: c.Strict, Quiet: s.Quiet}
+	sel := &Selection{Pace: pace, Spec: s, isList: true, strict: c.Strict, Quiet: s.Quiet}
 	if s.Quiet {
-		return sel.Each(ctx, factory.CallOf(c), machines, do, func([]Done) error { return nil })
+		return sel.Each(ctx, factory.CallOf(c), machines, do, func([]Success) error { return nil })
 	}
 
 	call := *c
@@ -66,13 +66,13 @@ func (s Spec) Over(ctx context.Context, c *command.Call, pace Pace, machines []l
 	return sel.Each(ctx, factory.CallOf(&call), machines, do, nil)
 }
 
-// wouldDo is the Do function for a dry run. It describes the action without connecting.
-func (s *Selection) wouldDo(_ context.Context, o *One) (Outcome, error) {
-	if s.Spec.Linked && o.Link == nil && !o.Relayed && !cmdflags.RelayOptionsOf(o.Call.Call).ViaDepot {
-		return Outcome{}, NoDestination(o.Call, o.Machine)
+// dryRun is the MachineFunc for a dry run. It describes the action without connecting.
+func (s *Selection) dryRun(_ context.Context, o *MachineCall) (Outcome, error) {
+	if s.Spec.NeedsLink && o.Link == nil && !o.Relayed && !cmdflags.RelayOptionsOf(o.Call.Call).ViaDepot {
+		return Outcome{}, NoDestinationError(o.Call, o.Machine)
 	}
-	description := "would " + s.Spec.Does
-	return Outcome{Description: description, Show: func(c *command.Call) error {
+	description := "would " + s.Spec.Verb
+	return Outcome{Description: description, PrintText: func(c *command.Call) error {
 		_, err := c.Stdout.Printf("%s  %s\n", o.Label(), description)
 		return err
 	}}, nil
@@ -85,16 +85,16 @@ type resultDoc struct {
 	wire.Result
 }
 
-// single calls do() when the command line names exactly one machine.
-func (s *Selection) single(ctx context.Context, c *factory.Call, m lookup.Machine, do Do) error {
-	o := Alone(c, m)
+// runSingle calls do() when the command line names exactly one machine.
+func (s *Selection) runSingle(ctx context.Context, c *factory.Call, m lookup.Machine, do MachineFunc) error {
+	o := NewMachineCall(c, m)
 	flush := func() error { return nil }
-	streams := s.Spec.Streams && c.JSONLines
+	streams := s.Spec.StreamsOutput && c.JSONLines
 	if streams {
-		out, errOut := &lines{
-			render: outputs(m, wire.StreamStdout, c.Strict),
+		out, errOut := &lineBuffer{
+			render: jsonRenderer(m, wire.StreamStdout, c.Strict),
 			out:    c.Stdout.Raw(),
-		}, &lines{render: outputs(m, wire.StreamStderr, c.Strict), out: c.Stdout.Raw()}
+		}, &lineBuffer{render: jsonRenderer(m, wire.StreamStderr, c.Strict), out: c.Stdout.Raw()}
 		o.Out, o.Err = out, errOut
 		flush = func() error { return errors.Join(out.Flush(), errOut.Flush()) }
 	}
@@ -104,7 +104,7 @@ func (s *Selection) single(ctx context.Context, c *factory.Call, m lookup.Machin
 		return ferr
 	}
 
-	res := documentOf(m, s.resultOf(what, err))
+	res := toWireResult(m, s.resultOf(what, err))
 	if s.DryRun {
 		res.Status = wire.StatusDryRun
 	}
@@ -112,14 +112,14 @@ func (s *Selection) single(ctx context.Context, c *factory.Call, m lookup.Machin
 	var printed error
 	switch {
 	case streams:
-		printed = c.Print(res)
+		printed = c.PrintJSON(res)
 	case c.WantsJSON() && what.Document != nil:
-		printed = c.Print(res.Document)
+		printed = c.PrintJSON(res.Document)
 	case err != nil || what.Exit != 0 || what.Printed:
 	case c.WantsJSON():
-		printed = c.Print(resultDoc{wire.SchemaResult, res})
-	case what.Show != nil:
-		printed = what.Show(c.Call)
+		printed = c.PrintJSON(resultDoc{wire.SchemaResult, res})
+	case what.PrintText != nil:
+		printed = what.PrintText(c.Call)
 	default:
 		c.Notef("%s: %s", m.Label(), what.Description)
 	}
@@ -150,28 +150,28 @@ func (s *Selection) resultOf(what Outcome, err error) Result {
 	return Result{Outcome: what, Err: err}
 }
 
-// each is Each for a list of machines.
-func (s *Selection) each(ctx context.Context, c *factory.Call, machines []lookup.Machine, do Do, table func([]Done) error) error {
-	if s.Spec.Streams && s.Spec.Ends { // other commands run no sessions, so a hangup terminates them
+// runList is Each for a list of machines.
+func (s *Selection) runList(ctx context.Context, c *factory.Call, machines []lookup.Machine, do MachineFunc, table func([]Success) error) error {
+	if s.Spec.StreamsOutput && s.Spec.OutputEnds { // other commands run no sessions, so a hangup terminates them
 		var stop func()
-		ctx, stop = untilSignal(ctx, c.Call)
+		ctx, stop = cancelOnSignal(ctx, c.Call)
 		defer stop()
 	}
 
 	layout := Layout{
-		Prefixed:  true,
-		Group:     s.Group,
-		Streams:   s.Spec.Streams && (!c.JSON || s.Spec.Ends),
-		Live:      !s.Spec.Streams || s.Spec.Ends,
-		Successes: AsSorted,
+		Prefixed:      true,
+		Group:         s.Group,
+		StreamsOutput: s.Spec.StreamsOutput && (!c.JSON || s.Spec.OutputEnds),
+		LiveCount:     !s.Spec.StreamsOutput || s.Spec.OutputEnds,
+		SuccessStyle:  SuccessesSorted,
 	}
 
 	switch {
 	case table != nil:
-		layout.Successes = NoSuccesses
+		layout.SuccessStyle = SuccessesOmitted
 	case s.DryRun:
-	case s.Spec.Streams, slices.ContainsFunc(machines, func(m lookup.Machine) bool { return m.Relayed }):
-		layout.Successes = AsArrived
+	case s.Spec.StreamsOutput, slices.ContainsFunc(machines, func(m lookup.Machine) bool { return m.Relayed }):
+		layout.SuccessStyle = SuccessesOnArrival
 	}
 
 	report := NewReport(c, machines, layout)
@@ -179,18 +179,18 @@ func (s *Selection) each(ctx context.Context, c *factory.Call, machines []lookup
 	switch {
 	case s.DryRun:
 		r.pacer.Parallel = 1 // so that the results are printed in order
-	case s.Spec.Cheap:
+	case s.Spec.StartsAllAtOnce:
 		r.pacer.Parallel = noLimit
 	}
 
 	r.run(ctx, startOrder(machines))
-	err := report.Conclude(Ending{Text: func(c *command.Call, left Left) error {
+	err := report.Finish(SummaryOptions{PrintText: func(c *command.Call, unfinished Unfinished) error {
 		if table != nil {
 			if err := table(report.successes()); err != nil {
 				return err
 			}
 		}
-		s.printSummary(c, left, len(machines))
+		s.printSummary(c, unfinished, len(machines))
 		return nil
 	}})
 
@@ -201,7 +201,7 @@ func (s *Selection) each(ctx context.Context, c *factory.Call, machines []lookup
 		return err
 	case ctx.Err() != nil && sum.OK < len(machines):
 		return ctx.Err()
-	case sum.Failed > 0 && !slices.ContainsFunc(report.Results(), s.isBroken):
+	case sum.Failed > 0 && !slices.ContainsFunc(report.Results(), s.isPartialFailure):
 		return &command.Exit{Status: fault.NotYet}
 	case sum.Failed > 0:
 		return &command.Exit{Status: fault.Partial}
@@ -224,9 +224,9 @@ func startOrder(machines []lookup.Machine) []int {
 	return append(first, last...)
 }
 
-// isBroken reports whether a result makes the exit code fault.Partial. A time limit does not in strict mode, or if the
+// isPartialFailure reports whether a result makes the exit code fault.Partial. A time limit does not in strict mode, or if the
 // command waits for machines.
-func (s *Selection) isBroken(r wire.Result) bool {
+func (s *Selection) isPartialFailure(r wire.Result) bool {
 	switch {
 	case r.OK, r.Status == wire.StatusNotBegun:
 		return false
@@ -235,20 +235,20 @@ func (s *Selection) isBroken(r wire.Result) bool {
 	case s.strict:
 		return r.Error.Exit != fault.NotYet
 	}
-	return !s.Spec.Waits || r.Error.Code != "not_yet"
+	return !s.Spec.WaitsForMachines || r.Error.Code != "not_yet"
 }
 
 // printSummary names the machines that are left to do. The counts come last, where scripts expect them.
-func (s *Selection) printSummary(c *command.Call, left Left, machines int) {
-	if s.Quiet && (machines > 0 || s.IgnoreMissing) && len(left.Failed)+len(left.NotBegun) == 0 {
+func (s *Selection) printSummary(c *command.Call, unfinished Unfinished, machines int) {
+	if s.Quiet && (machines > 0 || s.IgnoreMissing) && len(unfinished.Failed)+len(unfinished.NotBegun) == 0 {
 		return
 	}
 
-	left.PrintFailed(c)
-	s.adviseRepeat(c, left)
-	text := left.Counts
-	if s.Spec.Counts != "" {
-		text = s.Spec.Counts + ": " + text
+	unfinished.PrintFailed(c)
+	s.suggestRetry(c, unfinished)
+	text := unfinished.CountsText
+	if s.Spec.SummaryPrefix != "" {
+		text = s.Spec.SummaryPrefix + ": " + text
 	}
 	if s.DryRun {
 		text = "dry run, nothing was done: " + text
@@ -260,15 +260,15 @@ func (s *Selection) printSummary(c *command.Call, left Left, machines int) {
 	c.Notef("%s", text)
 }
 
-// WhereReached calls do() for the machines of a report that SSH reaches, and paces them as the plane paces a batch.
+// EachReachable calls do() for the machines of a report that SSH reaches, and paces them as the plane paces a batch.
 // "order" has the indexes of the machines, in the sequence in which they start.
 //
 // It returns the machines that have no link, or for which do() has failed with fault.Unreachable. They have no result
 // yet. If failures have ended the command, it reports them as not begun instead. It also returns how many failures count
 // toward --max-failed.
-func (s *Selection) WhereReached(ctx context.Context, report *Report, order []int, do Do) (unreached []int, failures int) {
+func (s *Selection) EachReachable(ctx context.Context, report *Report, order []int, do MachineFunc) (unreached []int, failures int) {
 	r := s.newRun(report, do)
-	r.pacer.gradual = !s.ParallelGiven
+	r.pacer.rampsUp = !s.ParallelGiven
 	r.returnsUnreached = true
 	r.run(ctx, order)
 	return r.unreached, r.pacer.failed

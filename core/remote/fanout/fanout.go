@@ -41,63 +41,63 @@ const DefaultParallel = 16
 
 // Spec describes how a person selects machines for a command, and how the command runs on them.
 type Spec struct {
-	// Does is the verb that a dry run prints, such as "stop".
-	Does string
-	// ReadsOnly means that the command changes nothing.
-	ReadsOnly bool
-	// Acts means that the command does something each time that it runs, unlike one that lists or converges on a state.
-	// In strict mode, it then fails if no machine is selected. Waits implies it.
-	Acts bool
+	// Verb is the verb that a dry run prints, such as "stop".
+	Verb string
+	// ReadOnly means that the command changes nothing.
+	ReadOnly bool
+	// IsAction means that the command does something each time that it runs, unlike one that lists or converges on a state.
+	// In strict mode, it then fails if no machine is selected. WaitsForMachines implies it.
+	IsAction bool
 	// AllByDefault selects all machines if the command line selects none.
 	AllByDefault bool
-	// Trailing, if set, reports whether an argument ends the machines. It and the further arguments go to Selection.Rest.
-	Trailing func(arg string) bool
-	// Linked means that the command needs a link to the machine.
-	Linked bool
+	// IsTrailingArg, if set, reports whether an argument ends the machines. It and the further arguments go to Selection.TrailingArgs.
+	IsTrailingArg func(arg string) bool
+	// NeedsLink means that the command needs a link to the machine.
+	NeedsLink bool
 	// NeedsPlane means that the command must miss no machine, so it does not select from the links while the plane is down.
 	NeedsPlane bool
 	// LoginOptional means that the command selects from the links if the login has expired.
 	LoginOptional bool
-	// RelaysFew means that in a terminal, the command reaches a small selection exactly as it reaches one machine.
-	RelaysFew bool
+	// RelaysSmallSelection means that in a terminal, the command reaches a small selection exactly as it reaches one machine.
+	RelaysSmallSelection bool
 	// Destructive means that the command cannot be undone. Names and IDs must then be given in full, and using
 	// a selector requires --yes.
 	Destructive bool
-	// Cheap marks a command that spends most of its time waiting. Such a command starts on all machines at
+	// StartsAllAtOnce marks a command that spends most of its time waiting. Such a command starts on all machines at
 	// once, and cancels its running work after --max-failed failures.
-	Cheap bool
-	// Waits marks a command that waits for machines which can be away. Its exit code is fault.NotYet, and not
+	StartsAllAtOnce bool
+	// WaitsForMachines marks a command that waits for machines which can be away. Its exit code is fault.NotYet, and not
 	// fault.Partial, if nothing has failed but the wait.
-	Waits bool
-	// Paced means that the plane decides when each machine begins. The command then declares --parallel and --max-failed
-	// itself, and Each applies neither. A paced command must be Cheap.
-	Paced bool
-	// Streams means that the output of a machine is printed as it arrives.
-	Streams bool
-	// Ends means that the output of a command that streams comes to an end, so that fleet shows for whom it waits.
-	Ends bool
-	// Counts, if not empty, starts the summary. It says what succeeded or failed, where that is not obvious.
-	Counts string
-	// Previews means that the command implements --dry-run itself. Each and Over then call the Do function in a
+	WaitsForMachines bool
+	// PacedByPlane means that the plane decides when each machine begins. The command then declares --parallel and --max-failed
+	// itself, and Each applies neither. A paced command must set StartsAllAtOnce.
+	PacedByPlane bool
+	// StreamsOutput means that the output of a machine is printed as it arrives.
+	StreamsOutput bool
+	// OutputEnds means that the output of a command that streams comes to an end, so that fleet shows for whom it waits.
+	OutputEnds bool
+	// SummaryPrefix, if not empty, starts the summary. It says what succeeded or failed, where that is not obvious.
+	SummaryPrefix string
+	// HandlesDryRun means that the command implements --dry-run itself. Each and EachHost then call the MachineFunc in a
 	// dry run too, and that function must not change anything.
-	Previews bool
-	// Untried, if set, reports whether an error means that the work was not tried on a machine. The machine is reported as
+	HandlesDryRun bool
+	// IsNotAttempted, if set, reports whether an error means that the work was not tried on a machine. The machine is reported as
 	// failed, but is not a canary, and does not count toward --max-failed.
-	Untried func(error) bool
+	IsNotAttempted func(error) bool
 	// FailureExit, if not 0, replaces the exit code of failures, as in command.Command.
 	FailureExit int
 	// ChangesTeam means that the work queues changes for the team, which are signed when the command ends. A reader that
 	// closes the output, as head(1) does, then stops the work without killing the command.
 	ChangesTeam bool
-	// OutlivesReader, with ChangesTeam, continues the work on all machines after the output is closed.
-	OutlivesReader bool
-	// Quiet makes Over print only failures, unless the user asked for JSON.
+	// IgnoresClosedOutput, with ChangesTeam, continues the work on all machines after the output is closed.
+	IgnoresClosedOutput bool
+	// Quiet makes EachHost print only failures, unless the user asked for JSON.
 	Quiet bool
 }
 
-// One holds a command's state for a single machine. If several machines are selected, each line written
+// MachineCall holds a command's state for a single machine. If several machines are selected, each line written
 // through the embedded Call is prefixed with the machine's name.
-type One struct {
+type MachineCall struct {
 	lookup.Machine
 	*factory.Call
 	// Out and Err receive the machine's output. They do not escape control characters.
@@ -117,9 +117,9 @@ type ExitCause struct {
 	Message, Hint string
 }
 
-// Alone returns the per-machine state for a command that runs on only one machine.
-func Alone(c *factory.Call, m lookup.Machine) *One {
-	return &One{Machine: m, Call: c, Out: c.Stdout.Raw(), Err: c.Stderr.Raw()}
+// NewMachineCall returns the per-machine state for a command that runs on only one machine.
+func NewMachineCall(c *factory.Call, m lookup.Machine) *MachineCall {
+	return &MachineCall{Machine: m, Call: c, Out: c.Stdout.Raw(), Err: c.Stderr.Raw()}
 }
 
 // Outcome is the result of the work on one machine.
@@ -136,15 +136,15 @@ type Outcome struct {
 	OutputMissing *wire.MissingOutput
 	// Machine identifies the machine if its ID only became known during the command, as in an install.
 	Machine *lookup.Machine
-	// Printed means that the Do function has already printed the result.
+	// Printed means that the MachineFunc has already printed the result.
 	Printed bool
-	// Show prints the result of a single machine as text. If it is nil, fleet prints the name and Description on
+	// PrintText prints the result of a single machine as text. If it is nil, fleet prints the name and Description on
 	// standard error.
-	Show func(c *command.Call) error
+	PrintText func(c *command.Call) error
 }
 
-// Do performs the command on one machine.
-type Do func(ctx context.Context, o *One) (Outcome, error)
+// MachineFunc performs the command on one machine.
+type MachineFunc func(ctx context.Context, o *MachineCall) (Outcome, error)
 
 // ExitOutcome converts the result of a command that has printed its output, including its exit code, to a
 // fanout.Outcome.
@@ -157,8 +157,8 @@ func ExitOutcome(err error) (Outcome, error) {
 }
 
 // TextOutcome returns an outcome that is printed in the same form for one machine as for many.
-func TextOutcome(o *One, description string) Outcome {
-	return Outcome{Description: description, Show: func(c *command.Call) error {
+func TextOutcome(o *MachineCall, description string) Outcome {
+	return Outcome{Description: description, PrintText: func(c *command.Call) error {
 		_, err := c.Stdout.Printf("%s  %s\n", o.Label(), description)
 		return err
 	}}

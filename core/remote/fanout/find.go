@@ -13,14 +13,14 @@ import (
 	"fleet.example/fleet/core/workstation/lookup"
 )
 
-// Find resolves a MACHINE argument to a machine.
-type Find func(ctx context.Context, c *factory.Call, word string) (lookup.Machine, error)
+// FindFunc resolves a MACHINE argument to a machine.
+type FindFunc func(ctx context.Context, c *factory.Call, word string) (lookup.Machine, error)
 
-// Linked resolves a MACHINE argument, first in the local links and then at the plane. An exact match in either place
-// has priority over a prefix match. If the plane does not answer, Linked refuses a prefix match, because the argument
+// FindLinked resolves a MACHINE argument, first in the local links and then at the plane. An exact match in either place
+// has priority over a prefix match. If the plane does not answer, FindLinked refuses a prefix match, because the argument
 // may be the full name of another machine that only the plane knows.
-func Linked(ctx context.Context, c *factory.Call, word string) (lookup.Machine, error) {
-	m, err := findLinked(ctx, c, word)
+func FindLinked(ctx context.Context, c *factory.Call, word string) (lookup.Machine, error) {
+	m, err := resolveLinked(ctx, c, word)
 	if err == nil {
 		NoteFullName(c.Call, word, m)
 	}
@@ -34,7 +34,7 @@ func NoteFullName(c *command.Call, word string, m lookup.Machine) {
 	}
 }
 
-func findLinked(ctx context.Context, c *factory.Call, word string) (lookup.Machine, error) {
+func resolveLinked(ctx context.Context, c *factory.Call, word string) (lookup.Machine, error) {
 	p, stored, err := fetchUnlessLinked(c.Factory, word)
 	switch {
 	case err != nil:
@@ -42,7 +42,7 @@ func findLinked(ctx context.Context, c *factory.Call, word string) (lookup.Machi
 	case stored.Link != nil && stored.ID == word:
 		return stored, nil
 	case stored.Link != nil:
-		return stored, checkRecorded(ctx, c, *stored.Link)
+		return stored, checkRecordedDispute(ctx, c, *stored.Link)
 	}
 
 	l, found, several := p.Links().Find(word, lookup.IsExact(ctx))
@@ -50,15 +50,15 @@ func findLinked(ctx context.Context, c *factory.Call, word string) (lookup.Machi
 	_, client, err := c.Factory.Connect()
 	if err != nil {
 		if begins {
-			return lookup.Machine{}, unsure(word, l, several, err)
+			return lookup.Machine{}, unverifiedPrefixError(word, l, several, err)
 		}
-		return lookup.Machine{}, unlinked(word, p, err)
+		return lookup.Machine{}, unlinkedError(word, p, err)
 	}
 
 	m, err := lookup.AtPlane(ctx, client, word, begins)
 	switch f := fault.Of(err); {
 	case err == nil:
-		return fromPlane(p, word, m)
+		return machineFromRecord(p, word, m)
 	case ctx.Err() != nil:
 		return lookup.Machine{}, ctx.Err()
 	case errors.Is(err, lookup.ErrRetired):
@@ -68,16 +68,16 @@ func findLinked(ctx context.Context, c *factory.Call, word string) (lookup.Machi
 	case found && f.Exit == fault.NotFound:
 		return lookup.OfLink(l), nil
 	case begins:
-		return lookup.Machine{}, unsure(word, l, several, err)
+		return lookup.Machine{}, unverifiedPrefixError(word, l, several, err)
 	case f.Exit == fault.NotFound || f.Exit == fault.Usage:
 		return lookup.Machine{}, err
 	}
 
-	return lookup.Machine{}, unlinked(word, p, err)
+	return lookup.Machine{}, unlinkedError(word, p, err)
 }
 
-// unlinked returns the error for a name that matches no link and could not be looked up at the plane.
-func unlinked(word string, p *localstate.Plane, err error) error {
+// unlinkedError returns the error for a name that matches no link and could not be looked up at the plane.
+func unlinkedError(word string, p *localstate.Plane, err error) error {
 	links, _ := p.Links().All() // the caller has read them
 	names := make([]string, len(links))
 	for i, l := range links {
@@ -89,8 +89,8 @@ func unlinked(word string, p *localstate.Plane, err error) error {
 	return lookup.NamePredecessors(p, word, f)
 }
 
-// unsure returns the error for an abbreviated machine name that could not be checked with the plane.
-func unsure(word string, l localstate.Link, several, err error) error {
+// unverifiedPrefixError returns the error for an abbreviated machine name that could not be checked with the plane.
+func unverifiedPrefixError(word string, l localstate.Link, several, err error) error {
 	if several != nil {
 		return several
 	}
@@ -99,9 +99,9 @@ func unsure(word string, l localstate.Link, several, err error) error {
 		word, lookup.OfLink(l).Label(), f.Msg).WithHint("use the full name: %s", lookup.OfLink(l).Label())
 }
 
-// LinkedExactly is like Linked, but for commands that cannot be undone. It requires a full name or ID. Names are
+// FindLinkedExactly is like FindLinked, but for commands that cannot be undone. It requires a full name or ID. Names are
 // checked with the plane, because the locally stored name may be outdated.
-func LinkedExactly(ctx context.Context, c *factory.Call, word string) (lookup.Machine, error) {
+func FindLinkedExactly(ctx context.Context, c *factory.Call, word string) (lookup.Machine, error) {
 	p, stored, err := fetchUnlessLinked(c.Factory, word)
 	if err != nil {
 		return lookup.Machine{}, err
@@ -117,7 +117,7 @@ func LinkedExactly(ctx context.Context, c *factory.Call, word string) (lookup.Ma
 		if found {
 			return lookup.Machine{}, err
 		}
-		return lookup.Machine{}, unlinked(word, p, err)
+		return lookup.Machine{}, unlinkedError(word, p, err)
 	}
 
 	m, err := lookup.AtPlane(ctx, client, word, true)
@@ -132,7 +132,7 @@ func LinkedExactly(ctx context.Context, c *factory.Call, word string) (lookup.Ma
 	case found:
 		return lookup.Machine{}, err
 	case err == nil:
-		return fromPlane(p, word, m)
+		return machineFromRecord(p, word, m)
 	case ctx.Err() != nil:
 		return lookup.Machine{}, ctx.Err()
 	case f.Code == wire.CodeNotFound:
@@ -141,12 +141,12 @@ func LinkedExactly(ctx context.Context, c *factory.Call, word string) (lookup.Ma
 		return lookup.Machine{}, err
 	}
 
-	return lookup.Machine{}, unlinked(word, p, err)
+	return lookup.Machine{}, unlinkedError(word, p, err)
 }
 
-// fromPlane combines the plane's record for "word" with the machine's link, if there is one. It uses the name from the
+// machineFromRecord combines the plane's record for "word" with the machine's link, if there is one. It uses the name from the
 // record, because the link's name may be outdated.
-func fromPlane(p *localstate.Plane, word string, m wire.Machine) (lookup.Machine, error) {
+func machineFromRecord(p *localstate.Plane, word string, m wire.Machine) (lookup.Machine, error) {
 	out := lookup.Machine{ID: m.ID, Name: m.Name, Unjoined: m.Admission != nil}
 	if l, found, _ := p.Links().Get(m.ID); found { // the caller has read the links
 		out.Link = &l
@@ -155,13 +155,13 @@ func fromPlane(p *localstate.Plane, word string, m wire.Machine) (lookup.Machine
 	return out, nil
 }
 
-// fetchUnlessLinked is like Factory.FindStored. If the machine has no link, it asks the depot whether a colleague has
+// fetchUnlessLinked is like Factory.FindStoredMachine. If the machine has no link, it asks the depot whether a colleague has
 // made one.
 func fetchUnlessLinked(f *factory.Factory, word string) (*localstate.Plane, lookup.Machine, error) {
-	p, m, err := f.FindStored(word)
+	p, m, err := f.FindStoredMachine(word)
 	if p == nil || m.Link != nil || !p.Team().Mode().InDepot() {
 		return p, m, err
 	}
 	f.FetchTeam()
-	return f.FindStored(word)
+	return f.FindStoredMachine(word)
 }

@@ -25,18 +25,18 @@ type Pace struct {
 	ParallelGiven, MaxFailedGiven bool
 	// ParallelShare and CanaryShare are the values of the flags. They replace Parallel and Canary as soon as the number of
 	// machines is known.
-	ParallelShare, CanaryShare command.Share
+	ParallelShare, CanaryShare command.CountOrPercent
 }
 
-// resolve turns the shares into numbers. Further calls change nothing.
-func (p *Pace) resolve(machines int) {
+// resolveShares turns the shares into numbers. Further calls change nothing.
+func (p *Pace) resolveShares(machines int) {
 	p.Parallel = cmp.Or(p.ParallelShare.Of(machines), p.Parallel)
 	p.Canary = cmp.Or(p.CanaryShare.Of(machines), p.Canary)
-	p.ParallelShare, p.CanaryShare = command.Share{}, command.Share{}
+	p.ParallelShare, p.CanaryShare = command.CountOrPercent{}, command.CountOrPercent{}
 }
 
-func (p Pace) check(cheap bool) error {
-	if (!cheap && cmp.Or(p.ParallelShare.N, p.Parallel) < 1) || p.MaxFailed < 0 {
+func (p Pace) check(allAtOnce bool) error {
+	if (!allAtOnce && cmp.Or(p.ParallelShare.N, p.Parallel) < 1) || p.MaxFailed < 0 {
 		return fault.Usagef("--parallel must be at least 1, and --max-failed at least 0")
 	}
 	return nil
@@ -51,17 +51,17 @@ type options struct {
 	Pace
 }
 
-// ManyMachines is the subject under which the help lists the flags that select machines and pace the work.
-const ManyMachines = "many machines"
+// ManyMachinesTopic is the subject under which the help lists the flags that select machines and pace the work.
+const ManyMachinesTopic = "many machines"
 
 // Flags returns the flags of a command that can run on many machines. Parse reads them.
 func (s Spec) Flags() command.Flags {
-	return SelectFlags().With(s.flags(new(options))...).For(ManyMachines)
+	return FilterFlags().With(s.flags(new(options))...).InHelpSection(ManyMachinesTopic)
 }
 
 func (s Spec) flags(o *options) command.Flags {
 	flags := command.Flags{allFlag(&o.all)}
-	if s.Linked {
+	if s.NeedsLink {
 		flags = append(flags, command.Bool(&o.reachable, "reachable", "skip machines that have no link"))
 	}
 
@@ -73,10 +73,10 @@ func (s Spec) flags(o *options) command.Flags {
 	}
 
 	flags = append(flags, command.Bool(&o.DryRun, "dry-run", "only list the machines"))
-	if s.Paced {
+	if s.PacedByPlane {
 		return flags
 	}
-	if s.Cheap {
+	if s.StartsAllAtOnce {
 		return append(flags, command.Int(&o.MaxFailed, "max-failed", 0, "stop after `N` failures; 0 means no limit").SetOutsideConfig(&o.MaxFailedGiven))
 	}
 
@@ -99,20 +99,20 @@ func IgnoresMissing(c *command.Call) (ignores bool) {
 	return ignores
 }
 
-// QuietFlag returns -q. It is for Selection.Quiet or Report.Silence.
+// QuietFlag returns -q. It is for Selection.Quiet or Report.SetQuiet.
 func QuietFlag(into *bool) command.Flag {
 	return command.Bool(into, "quiet", "print a summary only if a machine fails; useful under cron").Alias("q")
 }
 
 func allFlag(into *bool) command.Flag { return command.Bool(into, "all", "select every machine") }
 
-// Selectors returns the flags that select machines instead of a MACHINE argument.
-func Selectors() command.Flags { return SelectFlags().With(allFlag(new(bool))) }
+// SelectionFlags returns the flags that select machines instead of a MACHINE argument.
+func SelectionFlags() command.Flags { return FilterFlags().With(allFlag(new(bool))) }
 
-// SelectFlags returns the flags that select machines by labels, facts or state. Filter reads them.
-func SelectFlags() command.Flags { return new(filterOptions).flags() }
+// FilterFlags returns the flags that select machines by labels, facts or state. FilterFromFlags reads them.
+func FilterFlags() command.Flags { return new(filterOptions).flags() }
 
-// filterOptions holds the values of SelectFlags.
+// filterOptions holds the values of FilterFlags.
 type filterOptions struct {
 	labels, facts, except                                        []string
 	owner, presence, lifecycle, readiness, blocker, agentVersion filterValue
@@ -159,8 +159,8 @@ func (o *filterOptions) flags() command.Flags {
 	return append(command.Flags{byLabels}, others.InTopic()...)
 }
 
-// Filter builds a machine filter from the flags that SelectFlags defines.
-func Filter(c *command.Call) (wire.MachineFilter, error) {
+// FilterFromFlags builds a machine filter from the flags that FilterFlags defines.
+func FilterFromFlags(c *command.Call) (wire.MachineFilter, error) {
 	var o filterOptions
 	c.Bind(o.flags())
 	selector := filterValue{text: strings.Join(o.labels, ","), set: len(o.labels) > 0} // repeated -l flags are combined with AND
@@ -203,7 +203,7 @@ func Filter(c *command.Call) (wire.MachineFilter, error) {
 		return f, fault.Usagef("--selector: %s", err)
 	}
 
-	var except Words
+	var except MachineArgs
 	for _, set := range o.except {
 		if err := except.add(set); err != nil {
 			return f, fmt.Errorf("--except: %w", err)
@@ -218,8 +218,8 @@ func Filter(c *command.Call) (wire.MachineFilter, error) {
 	return f, nil
 }
 
-// NoteFacts warns a person who is about to change the machines that a filter selects by their facts (R44).
-func NoteFacts(c *command.Call, f wire.MachineFilter) {
+// WarnOfFactFilter warns a person who is about to change the machines that a filter selects by their facts (R44).
+func WarnOfFactFilter(c *command.Call, f wire.MachineFilter) {
 	if f.Facts != "" {
 		c.Notef("this selection is based on facts, which machines report themselves and can fake; only users can set labels")
 	}

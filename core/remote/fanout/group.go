@@ -30,21 +30,21 @@ func CheckGroup(c *command.Call, group bool) error {
 	return nil
 }
 
-// Limits for the output that a Group keeps, in bytes. It compares all of the output, also what it does not keep.
+// Limits for the output that an OutputGroup keeps, in bytes. It compares all of the output, also what it does not keep.
 const (
 	maxGrouped      = 4 << 20 // of one machine
 	maxGroupedTotal = 256 << 20
 )
 
-// Group collects one stream of many machines, and prints each different output once. It is safe for concurrent use.
-type Group struct {
-	mu      sync.Mutex
-	kept    int
-	outputs map[[sha256.Size]byte]*groupedOutput
+// OutputGroup collects one stream of many machines, and prints each different output once. It is safe for concurrent use.
+type OutputGroup struct {
+	mu             sync.Mutex
+	keptBytes      int
+	outputByDigest map[[sha256.Size]byte]*groupedOutput
 }
 
 type groupedOutput struct {
-	group  *Group
+	group  *OutputGroup
 	labels []string
 	digest hash.Hash
 	data   []byte
@@ -52,7 +52,7 @@ type groupedOutput struct {
 }
 
 // Writer returns the stream of one machine. Its output counts after Flush.
-func (g *Group) Writer(label string) LineWriter {
+func (g *OutputGroup) Writer(label string) LineWriter {
 	return &groupedOutput{group: g, labels: []string{label}, digest: sha256.New()}
 }
 
@@ -62,9 +62,9 @@ func (o *groupedOutput) Write(p []byte) (int, error) {
 	defer g.mu.Unlock()
 	o.digest.Write(p)
 	if o.size == int64(len(o.data)) { // the kept part has no gap
-		n := min(len(p), maxGrouped-len(o.data), maxGroupedTotal-g.kept)
+		n := min(len(p), maxGrouped-len(o.data), maxGroupedTotal-g.keptBytes)
 		o.data = append(o.data, p[:n]...)
-		g.kept += n
+		g.keptBytes += n
 	}
 	o.size += int64(len(p))
 	return len(p), nil
@@ -76,28 +76,28 @@ func (o *groupedOutput) Flush() error {
 	defer g.mu.Unlock()
 
 	key := [sha256.Size]byte(o.digest.Sum(nil))
-	switch same := g.outputs[key]; {
+	switch same := g.outputByDigest[key]; {
 	case o.size == 0:
 	case same != nil:
 		same.labels = append(same.labels, o.labels...)
-		g.kept -= len(o.data)
-	case g.outputs == nil:
-		g.outputs = map[[sha256.Size]byte]*groupedOutput{key: o}
+		g.keptBytes -= len(o.data)
+	case g.outputByDigest == nil:
+		g.outputByDigest = map[[sha256.Size]byte]*groupedOutput{key: o}
 	default:
-		g.outputs[key] = o
+		g.outputByDigest[key] = o
 	}
 
 	return nil
 }
 
-const groupRule = "---------------\n"
+const groupSeparator = "---------------\n"
 
 // Print writes the outputs, the most common one first. "note" follows the names, and can be "".
-func (g *Group) Print(w io.Writer, note string) error {
+func (g *OutputGroup) Print(w io.Writer, note string) error {
 	g.mu.Lock()
 	defer g.mu.Unlock()
 
-	outputs := slices.Collect(maps.Values(g.outputs))
+	outputs := slices.Collect(maps.Values(g.outputByDigest))
 	for _, o := range outputs {
 		slices.SortFunc(o.labels, nameset.Compare)
 	}
@@ -112,9 +112,9 @@ func (g *Group) Print(w io.Writer, note string) error {
 			names += fmt.Sprintf(" (%d)", len(o.labels))
 		}
 
-		text := []byte(groupRule + names + note + "\n" + groupRule)
+		text := []byte(groupSeparator + names + note + "\n" + groupSeparator)
 		for line := range bytes.Lines(o.data) {
-			text = appendConfined(text, line, "")
+			text = appendSanitized(text, line, "")
 		}
 
 		if missing := o.size - int64(len(o.data)); missing > 0 {
@@ -128,11 +128,11 @@ func (g *Group) Print(w io.Writer, note string) error {
 	return nil
 }
 
-// Groups has a Group for standard output and one for standard error.
-type Groups struct{ Out, Err Group }
+// OutputGroups has an OutputGroup for standard output and one for standard error.
+type OutputGroups struct{ Out, Err OutputGroup }
 
 // Print writes each group to its stream.
-func (g *Groups) Print(stdout, stderr io.Writer) error {
+func (g *OutputGroups) Print(stdout, stderr io.Writer) error {
 	if err := g.Out.Print(stdout, ""); err != nil {
 		return err
 	}

@@ -26,7 +26,7 @@ func TestProgressIsShownOnlyOnTerminal(t *testing.T) {
 		seen <- string(b)
 	}()
 
-	spec := Spec{Does: "stop"}
+	spec := Spec{Verb: "stop"}
 	app := &command.App{
 		Name: "fleet",
 		Commands: []*command.Command{{Name: "do", Flags: spec.Flags(), Run: factory.Run(func(ctx context.Context, c *factory.Call) error {
@@ -34,7 +34,7 @@ func TestProgressIsShownOnlyOnTerminal(t *testing.T) {
 			if err != nil {
 				return err
 			}
-			return sel.Each(ctx, c, machines(3), func(context.Context, *One) (Outcome, error) { return Outcome{Description: "stopped"}, nil }, nil)
+			return sel.Each(ctx, c, machines(3), func(context.Context, *MachineCall) (Outcome, error) { return Outcome{Description: "stopped"}, nil }, nil)
 		})}},
 	}
 

@@ -24,8 +24,8 @@ import (
 type condition struct {
 	text   string             // as the user typed it
 	filter wire.MachineFilter // selects the machines that it names
-	// similar returns what a machine has instead, or "" if the machine has nothing similar.
-	similar func(m wire.Machine) string
+	// similarValue returns what a machine has instead, or "" if the machine has nothing similar.
+	similarValue func(m wire.Machine) string
 }
 
 func nameCondition(flag, word string) condition {
@@ -39,7 +39,7 @@ func nameCondition(flag, word string) condition {
 
 func valueCondition(kind string, term wire.SelectorTerm, filter wire.MachineFilter, valuesOf func(wire.Machine) map[string]string) condition {
 	return condition{"the " + kind + " " + term.Key + "=" + term.Value, filter, func(m wire.Machine) string {
-		if own, has := valuesOf(m)[term.Key]; has && nameset.NearValue(term.Value, own) {
+		if own, has := valuesOf(m)[term.Key]; has && nameset.IsSimilarValue(term.Value, own) {
 			return term.Key + "=" + own
 		}
 		return ""
@@ -48,7 +48,7 @@ func valueCondition(kind string, term wire.SelectorTerm, filter wire.MachineFilt
 
 // valueConditions returns the label and fact values that a filter excludes, or else those that it requires.
 func valueConditions(f wire.MachineFilter, excluded bool) (conditions []condition) {
-	plain, sets, _ := wire.SplitSelector(f.Selector) // Filter has checked all three
+	plain, sets, _ := wire.SplitSelector(f.Selector) // FilterFromFlags has checked all three
 	labels, _ := wire.ParseSelector(plain)
 	facts, _ := wire.ParseFactConditions(f.Facts)
 	for _, set := range sets {
@@ -83,9 +83,9 @@ func (c condition) matchesAny(ctx context.Context, client *planeclient.Client) (
 }
 
 // nearMiss is a condition that matches no machine, and what a machine has instead.
-type nearMiss struct{ condition, instead string }
+type nearMiss struct{ condition, similarValue string }
 
-func (n *nearMiss) suggestion() string { return "did you mean " + printable.Line(n.instead) + "?" }
+func (n *nearMiss) suggestion() string { return "did you mean " + printable.Line(n.similarValue) + "?" }
 
 const spellingHint = "correct the spelling; if it is already correct, add --strict=false"
 
@@ -109,7 +109,7 @@ func findNearMiss(ctx context.Context, client *planeclient.Client, conditions []
 
 	_, err := client.EachMachine(ctx, among, func(m wire.Machine, _ int) error {
 		for _, c := range unmatched {
-			if instead := c.similar(m); instead != "" {
+			if instead := c.similarValue(m); instead != "" {
 				miss = &nearMiss{c.text, instead}
 				return errFound
 			}
@@ -149,9 +149,9 @@ func reportNearMiss(c *command.Call, miss *nearMiss) error {
 // maxCheckedNames limits the requests for a range such as web-[1-500].
 const maxCheckedNames = 8
 
-// checkValues reports a near miss among the values that a filter excludes. It also keeps --ignore-missing from accepting a
+// checkFilterValues reports a near miss among the values that a filter excludes. It also keeps --ignore-missing from accepting a
 // selection that is empty because of a near miss.
-func checkValues(ctx context.Context, c *command.Call, client *planeclient.Client, f wire.MachineFilter, found int, ignoresMissing bool) error {
+func checkFilterValues(ctx context.Context, c *command.Call, client *planeclient.Client, f wire.MachineFilter, found int, ignoresMissing bool) error {
 	switch {
 	case found > 0:
 		return checkConditions(ctx, c, client, valueConditions(f, true), f)
@@ -173,7 +173,7 @@ func checkExceptedNames(ctx context.Context, c *command.Call, client *planeclien
 	return checkConditions(ctx, c, client, conditions, f)
 }
 
-// checkSpelling is CheckSelector, except for the patterns of --except, which checkExcepted covers for named machines too.
+// checkSpelling is CheckSelector, except for the patterns of --except, which checkExceptPattern covers for named machines too.
 func (s *Selection) checkSpelling(ctx context.Context, c *command.Call, client *planeclient.Client, f wire.MachineFilter, found int) error {
 	if found == 0 && s.IgnoreMissing && s.Spec.Destructive { // an earlier run may have removed the last machine with a label
 		lenient := *c
@@ -189,7 +189,7 @@ func (s *Selection) checkSpelling(ctx context.Context, c *command.Call, client *
 		return err
 	}
 
-	return checkValues(ctx, c, client, f, found, s.acceptsUnknown())
+	return checkFilterValues(ctx, c, client, f, found, s.acceptsUnknown())
 }
 
 // acceptsUnknown reports whether --ignore-missing covers conditions that match nothing. It does not in a destructive command, where
@@ -198,11 +198,11 @@ func (s *Selection) acceptsUnknown() bool { return s.IgnoreMissing && !s.Spec.De
 
 // checkPatterns returns an error for a MACHINE pattern that matches nothing in the list.
 func (s *Selection) checkPatterns(ctx context.Context, client *planeclient.Client, list []wire.MachineSortKey) error {
-	if s.bySelector() || (s.IgnoreMissing && s.Spec.Destructive) {
+	if s.usesSelector() || (s.IgnoreMissing && s.Spec.Destructive) {
 		return nil
 	}
 
-	for _, pattern := range s.words.Patterns {
+	for _, pattern := range s.machineArgs.Patterns {
 		if slices.ContainsFunc(list, func(m wire.MachineSortKey) bool { return nameset.Match(pattern, m.Name) }) {
 			continue
 		}
@@ -222,14 +222,14 @@ func (s *Selection) checkPatterns(ctx context.Context, client *planeclient.Clien
 	return nil
 }
 
-// checkExcepted reports a pattern of --except that has excluded none of the machines. It asks the plane only about a near
+// checkExceptPattern reports a pattern of --except that has excluded none of the machines. It asks the plane only about a near
 // miss, and assumes a typo if the plane does not respond.
-func (s *Selection) checkExcepted(ctx context.Context, c *factory.Call, pattern string, machines []lookup.Machine) error {
+func (s *Selection) checkExceptPattern(ctx context.Context, c *factory.Call, pattern string, machines []lookup.Machine) error {
 	excepted := nameCondition("--except ", pattern)
 	i := slices.IndexFunc(machines, func(m lookup.Machine) bool { return nameset.NearlyMatches(pattern, m.Name) })
 	isTypo := i >= 0
 	if isTypo {
-		if _, client, err := c.Factory.ConnectUnasked(); err == nil {
+		if _, client, err := c.Factory.ConnectWithoutPrompt(); err == nil {
 			matchesOthers, _ := excepted.matchesAny(ctx, client)
 			isTypo = !matchesOthers
 		}
@@ -250,7 +250,7 @@ const noMatchHint = "fleet ls lists the machines\nif no machine has to match, ad
 // ErrNoMatch returns the error of a command that needs at least one machine.
 func (s *Selection) ErrNoMatch(ctx context.Context, c *factory.Call) error {
 	noMatch := fault.New(fault.NotFound, wire.CodeNotFound, "the selector matches no machine")
-	if _, client, err := c.Factory.ConnectUnasked(); err == nil {
+	if _, client, err := c.Factory.ConnectWithoutPrompt(); err == nil {
 		if miss, _ := findNearMiss(ctx, client, valueConditions(s.filter, false), wire.MachineFilter{}); miss != nil { // it only improves the hint
 			return noMatch.WithHint("%s\nfleet ls lists the machines", miss.suggestion())
 		}

@@ -19,8 +19,8 @@ const (
 	orOrder     = "add --" + orOrderFlag
 )
 
-// withoutSSH maps command names to hints on how to do the same without SSH access. withoutSSHHint adds exec and logs.
-var withoutSSH = map[string]string{
+// withoutSSHHints maps command names to hints on how to do the same without SSH access. withoutSSHHint adds exec and logs.
+var withoutSSHHints = map[string]string{
 	"cp":          "fleet run sends and fetches files; see fleet help files",
 	"update":      orOrder,
 	"rollback":    orOrder,
@@ -33,8 +33,8 @@ var withoutSSH = map[string]string{
 	"stop":        "run agentd stop on the machine",
 }
 
-// NoDestination returns the error that command c reports when a machine has no link.
-func NoDestination(c *factory.Call, m lookup.Machine) error {
+// NoDestinationError returns the error that command c reports when a machine has no link.
+func NoDestinationError(c *factory.Call, m lookup.Machine) error {
 	name := command.Quote(m.Label())
 	hint := "fleet host link " + name + " HOST"
 	if c.Name() == "proxy show" { // a machine behind a proxy often has no SSH at all
@@ -51,7 +51,7 @@ func NoDestination(c *factory.Call, m lookup.Machine) error {
 	if instead := withoutSSHHint(c.Call, m.Label()); instead != "" {
 		hint += "\nwithout SSH: " + instead
 		if instead == orOrder && slices.Equal(c.Args, []string{m.Label()}) { // the summary has the line for several machines
-			hint += ": " + c.Again(command.With(orOrderFlag))
+			hint += ": " + c.RerunCommand(command.With(orOrderFlag))
 		}
 	}
 
@@ -69,39 +69,39 @@ const codeNoDestination = "no_destination"
 func withoutSSHHint(c *command.Call, set string) string {
 	switch c.Name() {
 	case "exec":
-		return c.Again(OnlyFor(set), command.Without("reachable"), AsRun())
+		return c.RerunCommand(ReplaceSelection(set), command.Without("reachable"), AsRunCommand())
 	case "logs":
-		return c.Again(OnlyFor(set), command.Without("reachable", "or-depot", "via-depot"), AsLogRequest(c))
+		return c.RerunCommand(ReplaceSelection(set), command.Without("reachable", "or-depot", "via-depot"), AsLogRequest(c))
 	}
-	return withoutSSH[c.Name()]
+	return withoutSSHHints[c.Name()]
 }
 
 // AsLogRequest turns the fleet logs command c into one that waits for the machine to upload its log.
 func AsLogRequest(c *command.Call) command.Change {
 	unsupported := []string{"f"}
-	for _, flag := range c.Typed() {
+	for _, flag := range c.TypedFlags() {
 		if lines, _ := strconv.Atoi(flag.Value); flag.Name == "n" && (lines < 1 || lines > wire.MaxLogLines) {
 			unsupported = append(unsupported, "n")
 		}
 	}
-	return command.Changes(command.Unsupported(unsupported...), command.With("request"), command.With("wait"))
+	return command.CombineChanges(command.UnsupportedFlags(unsupported...), command.With("request"), command.With("wait"))
 }
 
-// AsRun turns fleet exec or fleet cp into fleet run. All flags carry over, except those that are named here.
-func AsRun() command.Change {
-	return command.Changes(
-		command.As("run"),
+// AsRunCommand turns fleet exec or fleet cp into fleet run. All flags carry over, except those that are named here.
+func AsRunCommand() command.Change {
+	return command.CombineChanges(
+		command.WithCommandName("run"),
 		command.Without("or-depot", "via-depot", "detach-key"), // an order needs no connection
-		command.Unsupported("t", "forward-agent", "name", "reachable"),
+		command.UnsupportedFlags("t", "forward-agent", "name", "reachable"),
 	)
 }
 
-// RunInstead returns the fleet run command that does the work of command c on these machines, or else where to read
+// RunCommandHint returns the fleet run command that does the work of command c on these machines, or else where to read
 // about it.
-func RunInstead(c *command.Call, labels []string) string {
+func RunCommandHint(c *command.Call, labels []string) string {
 	instead := withoutSSHHint(c, strings.Join(nameset.Fold(labels), ","))
 	isCommand := strings.HasPrefix(instead, "fleet ") || strings.HasPrefix(instead, command.SameCommand)
-	if !isCommand || len(instead) > maxRepeat {
+	if !isCommand || len(instead) > maxRepeatBytes {
 		return "see fleet help run"
 	}
 	return instead

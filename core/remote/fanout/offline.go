@@ -13,9 +13,9 @@ import (
 	"fleet.example/fleet/core/workstation/lookup"
 )
 
-// listedLocally selects from the links and the team's signed labels, while the plane is unreachable. It returns the outage
+// listLocally selects from the links and the team's signed labels, while the plane is unreachable. It returns the outage
 // if only the plane can answer, or if nothing matches.
-func (s *Selection) listedLocally(c *factory.Call, outage *fault.Error) ([]lookup.Machine, error) {
+func (s *Selection) listLocally(c *factory.Call, outage *fault.Error) ([]lookup.Machine, error) {
 	c.Factory.FetchTeam() // a colleague may have changed labels
 	p, err := c.Factory.Plane()
 	if err != nil || s.filter != (wire.MachineFilter{Selector: s.filter.Selector}) {
@@ -43,11 +43,11 @@ func (s *Selection) listedLocally(c *factory.Call, outage *fault.Error) ([]looku
 		known[l.Machine] = lookup.Machine{ID: l.Machine, Name: l.Name, Link: &l}
 	}
 
-	names := nameset.NewSet(s.words.Patterns)
+	names := nameset.NewSet(s.machineArgs.Patterns)
 	var machines []lookup.Machine
 	var unlabeled []string
 	for id, m := range known {
-		hasName := len(s.words.Patterns) == 0 || names.Has(m.Name, id)
+		hasName := len(s.machineArgs.Patterns) == 0 || names.Has(m.Name, id)
 		// Without signed labels, env!=prod would select a machine whose labels only the plane has.
 		hasLabels := s.filter.Selector == "" || (labels[id] != nil && matches(labels[id]))
 		if hasName && hasLabels {
@@ -57,7 +57,7 @@ func (s *Selection) listedLocally(c *factory.Call, outage *fault.Error) ([]looku
 		}
 	}
 
-	for _, pattern := range s.words.Patterns {
+	for _, pattern := range s.machineArgs.Patterns {
 		if !slices.ContainsFunc(machines, func(m lookup.Machine) bool { return nameset.Match(pattern, m.Name) }) {
 			return nil, outage
 		}
@@ -74,7 +74,7 @@ func (s *Selection) listedLocally(c *factory.Call, outage *fault.Error) ([]looku
 
 	c.Notef("fleet: %s, so fleet selects from this workstation's links and signed labels: %s", reason, phrase.Count(len(machines), "machine", "machines"))
 	if len(unlabeled) > 0 {
-		c.Notef("skipped machines without signed labels: %s", Counted(unlabeled))
+		c.Notef("skipped machines without signed labels: %s", NamesWithCount(unlabeled))
 	}
 
 	return machines, nil
@@ -95,7 +95,7 @@ func hasEachKey(labels map[string]map[string]string, selector string) bool {
 func excludesNearMiss(f wire.MachineFilter, selected []lookup.Machine, labels map[string]map[string]string) bool {
 	return slices.ContainsFunc(valueConditions(f, true), func(c condition) bool {
 		matches, _ := lookup.MatchLabels(c.filter.Selector) // it comes from a valid selector
-		isSimilar := func(m lookup.Machine) bool { return c.similar(wire.Machine{Labels: labels[m.ID]}) != "" }
+		isSimilar := func(m lookup.Machine) bool { return c.similarValue(wire.Machine{Labels: labels[m.ID]}) != "" }
 		return slices.ContainsFunc(selected, isSimilar) && !slices.ContainsFunc(slices.Collect(maps.Values(labels)), matches)
 	})
 }

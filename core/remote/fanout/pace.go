@@ -15,12 +15,12 @@ const (
 // by the same rules (see wire.Pacing). Only the goroutine that calls start and wait uses a pacer.
 type pacer struct {
 	Pace
-	// gradual starts on only MaxFailed machines, and on one more for each success.
-	gradual bool
+	// rampsUp starts on only MaxFailed machines, and on one more for each success.
+	rampsUp bool
 	// onStop, if set, is called when failures have ended the command.
 	onStop func()
 
-	ended                      chan verdict
+	verdicts                   chan verdict
 	running, succeeded, failed int
 	canaryFailed               bool
 }
@@ -30,27 +30,27 @@ const noLimit = math.MaxInt
 
 // awaitSlot waits until a further machine may start. It returns false if none may start any more.
 func (p *pacer) awaitSlot() bool {
-	for p.running > 0 && (len(p.ended) > 0 || !p.hasSlot()) {
-		p.receive()
+	for p.running > 0 && (len(p.verdicts) > 0 || !p.hasSlot()) {
+		p.receiveVerdict()
 	}
-	return !p.stopped()
+	return !p.hasStopped()
 }
 
 // start runs work in a goroutine, for which wait waits. The capacity of p.ended must cover all calls.
 func (p *pacer) start(work func() verdict) {
 	p.running++
-	go func() { p.ended <- work() }()
+	go func() { p.verdicts <- work() }()
 }
 
 // wait returns when all work has ended.
 func (p *pacer) wait() {
 	for p.running > 0 {
-		p.receive()
+		p.receiveVerdict()
 	}
 }
 
-func (p *pacer) receive() {
-	v := <-p.ended
+func (p *pacer) receiveVerdict() {
+	v := <-p.verdicts
 	p.running--
 	switch v {
 	case succeeded:
@@ -60,7 +60,7 @@ func (p *pacer) receive() {
 		p.canaryFailed = p.canaryFailed || p.succeeded < p.Canary // no other machine starts before all canaries have succeeded
 	}
 
-	if p.stopped() && p.onStop != nil {
+	if p.hasStopped() && p.onStop != nil {
 		p.onStop()
 	}
 }
@@ -69,13 +69,13 @@ func (p *pacer) hasSlot() bool {
 	if p.succeeded < p.Canary && p.succeeded+p.running >= p.Canary {
 		return false
 	}
-	if p.gradual && p.MaxFailed > 0 && p.running >= max(p.Canary, p.MaxFailed+p.succeeded) {
+	if p.rampsUp && p.MaxFailed > 0 && p.running >= max(p.Canary, p.MaxFailed+p.succeeded) {
 		return false
 	}
 	return p.running < p.Parallel
 }
 
-// stopped reports whether a canary has failed, or too many machines.
-func (p *pacer) stopped() bool {
+// hasStopped reports whether a canary has failed, or too many machines.
+func (p *pacer) hasStopped() bool {
 	return p.canaryFailed || (p.MaxFailed > 0 && p.failed >= p.MaxFailed)
 }

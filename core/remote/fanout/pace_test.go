@@ -50,7 +50,7 @@ func TestPartOverSSHKeepsItsPace(t *testing.T) {
 
 			var mu sync.Mutex
 			tried := 0
-			do := func(_ context.Context, o *One) (Outcome, error) {
+			do := func(_ context.Context, o *MachineCall) (Outcome, error) {
 				mu.Lock()
 				tried++
 				mu.Unlock()
@@ -61,10 +61,10 @@ func TestPartOverSSHKeepsItsPace(t *testing.T) {
 			call := &command.Call{Stdout: command.NewText(io.Discard), Stderr: command.NewText(io.Discard), Getenv: func(string) string { return "" }}
 			report := NewReport(factory.CallOf(call), machines, Layout{})
 			selection := &Selection{Pace: Pace{Parallel: 8, MaxFailed: c.maxFailed, Canary: c.canary}}
-			selection.Spec.Untried = func(err error) bool { return err == io.ErrClosedPipe }
+			selection.Spec.IsNotAttempted = func(err error) bool { return err == io.ErrClosedPipe }
 			began := time.Now()
 
-			unreached, failures := selection.WhereReached(t.Context(), report, order, do)
+			unreached, failures := selection.EachReachable(t.Context(), report, order, do)
 			if want := strings.Count(c.machines, "f"); failures != want {
 				t.Errorf("%+v: got %d failures, want %d", c, failures, want)
 			}

@@ -8,37 +8,37 @@ import (
 	"fleet.example/fleet/core/text/nameset"
 )
 
-// maxRepeat limits the list of machines in a suggested command, in bytes.
-const maxRepeat = 4096
+// maxRepeatBytes limits the list of machines in a suggested command, in bytes.
+const maxRepeatBytes = 4096
 
-// LineFor returns the command line for other machines, as command.Call.Again does, or "" if there is none.
-func (s *Selection) LineFor(c *command.Call, labels []string, more ...command.Change) string {
+// CommandLineFor returns the command line for other machines, as command.Call.RerunCommand does, or "" if there is none.
+func (s *Selection) CommandLineFor(c *command.Call, labels []string, more ...command.Change) string {
 	set := strings.Join(nameset.Fold(labels), ",")
-	if s.argsFor == nil || set == "" || len(set) > maxRepeat {
+	if s.argsFor == nil || set == "" || len(set) > maxRepeatBytes {
 		return ""
 	}
-	return c.Again(append([]command.Change{onlyFor(set, s.argsFor(set))}, more...)...)
+	return c.RerunCommand(append([]command.Change{replaceSelection(set, s.argsFor(set))}, more...)...)
 }
 
-// OnlyFor replaces the user's selection with a set of machines, in a command that has no other arguments.
-func OnlyFor(set string) command.Change { return onlyFor(set, []string{set}) }
+// ReplaceSelection replaces the user's selection with a set of machines, in a command that has no other arguments.
+func ReplaceSelection(set string) command.Change { return replaceSelection(set, []string{set}) }
 
-func onlyFor(set string, args []string) command.Change {
-	return command.WithArgs("only for "+command.Quote(set), args, Selectors().Names()...)
+func replaceSelection(set string, args []string) command.Change {
+	return command.WithArgs("only for "+command.Quote(set), args, SelectionFlags().Names()...)
 }
 
-// adviseRepeat says how to run the command again on the machines that are left to do.
-func (s *Selection) adviseRepeat(c *command.Call, left Left) {
-	if left.Unlinked && s.Spec.Linked {
+// suggestRetry says how to run the command again on the machines that are left to do.
+func (s *Selection) suggestRetry(c *command.Call, unfinished Unfinished) {
+	if unfinished.AnyUnlinked && s.Spec.NeedsLink {
 		c.Notef("--reachable skips machines without a link")
 	}
 
 	var more []command.Change
-	if left.Unlinked && withoutSSH[c.Name()] == orOrder { // the same command would fail again
+	if unfinished.AnyUnlinked && withoutSSHHints[c.Name()] == orOrder { // the same command would fail again
 		more = append(more, command.With(orOrderFlag))
 	}
 
-	line := s.LineFor(c, slices.Concat(left.Failed, left.NotBegun), more...)
+	line := s.CommandLineFor(c, slices.Concat(unfinished.Failed, unfinished.NotBegun), more...)
 	if line == "" || s.DryRun {
 		return
 	}

@@ -35,12 +35,12 @@ func machines(n int) []lookup.Machine {
 	return out
 }
 
-// use describes one test run of a command: its Spec, the machines that its selector finds, and its Do function.
+// use describes one test run of a command: its Spec, the machines that its selector finds, and its MachineFunc.
 type use struct {
 	spec     Spec
 	machines []lookup.Machine
-	do       Do
-	table    func([]Done) error
+	do       MachineFunc
+	table    func([]Success) error
 	stdout   io.Writer          // standard output of the command; nil for a buffer
 	cancel   context.CancelFunc // cancels the command; set when the command runs
 	notify   func(chan<- os.Signal, ...os.Signal) (stop func())
@@ -49,7 +49,7 @@ type use struct {
 func (u *use) run(t *testing.T, line string) (out, errOut string, exit int) {
 	t.Helper()
 	app := &command.App{Name: "fleet", Commands: []*command.Command{{
-		Name: "do", Args: "MACHINE", Max: -1, Flags: append(command.JSONFlags(true), u.spec.Flags()...), FailureExit: u.spec.FailureExit,
+		Name: "do", ArgsUsage: "MACHINE", MaxArgs: -1, Flags: append(command.JSONFlags(true), u.spec.Flags()...), FailureExit: u.spec.FailureExit,
 		Run: factory.Run(func(ctx context.Context, c *factory.Call) error {
 			ctx, u.cancel = context.WithCancel(ctx)
 			defer u.cancel()
@@ -73,7 +73,7 @@ func (u *use) run(t *testing.T, line string) (out, errOut string, exit int) {
 
 // mixed succeeds, except on box-1, where fleet fails, and on box-3, where the remote command
 // fails.
-func mixed(_ context.Context, o *One) (Outcome, error) {
+func mixed(_ context.Context, o *MachineCall) (Outcome, error) {
 	switch o.Name {
 	case "box-1":
 		return Outcome{}, fault.New(fault.Unreachable, "ssh_unreachable",
@@ -89,7 +89,7 @@ func TestEveryMachineHasOneResult(t *testing.T) {
 	many := append(machines(4), lookup.Machine{ID: "m_" + strings.Repeat("z", 26), Name: strings.Repeat("long-", 12) + "end"})
 	for name, line := range map[string]string{"many": "--all", "many-json": "--all --json", "many-jsonl": "--all --jsonl --parallel 1",
 		"many-dry": "--all --dry-run", "many-dry-jsonl": "--all --dry-run --jsonl"} {
-		u := &use{spec: Spec{Does: "stop", Linked: true}, machines: many, do: mixed}
+		u := &use{spec: Spec{Verb: "stop", NeedsLink: true}, machines: many, do: mixed}
 		out, errOut, exit := u.run(t, line)
 		if exit != fault.Partial {
 			t.Errorf("%s: exit %d", name, exit)
@@ -113,7 +113,7 @@ func TestResultsAreSorted(t *testing.T) {
 	}
 
 	close(turn[n])
-	u := &use{spec: Spec{}, machines: machines(n), do: func(_ context.Context, o *One) (Outcome, error) {
+	u := &use{spec: Spec{}, machines: machines(n), do: func(_ context.Context, o *MachineCall) (Outcome, error) {
 		var i int
 		fmt.Sscanf(o.Name, "box-%d", &i)
 		<-turn[i+1] // each machine waits for the next one, so the last one ends first
@@ -138,7 +138,7 @@ func TestParallelLimitsRunningMachines(t *testing.T) {
 		gate := make(chan struct{})
 		var once sync.Once
 
-		u := &use{machines: machines(9), do: func(context.Context, *One) (Outcome, error) {
+		u := &use{machines: machines(9), do: func(context.Context, *MachineCall) (Outcome, error) {
 			n := now.Add(1)
 			defer now.Add(-1)
 			for m := most.Load(); n > m && !most.CompareAndSwap(m, n); m = most.Load() {
@@ -158,7 +158,7 @@ func TestParallelLimitsRunningMachines(t *testing.T) {
 
 func TestMaxFailedStartsNoFurtherMachine(t *testing.T) {
 	begun := 0
-	u := &use{spec: Spec{}, machines: machines(5), do: func(ctx context.Context, o *One) (Outcome, error) {
+	u := &use{spec: Spec{}, machines: machines(5), do: func(ctx context.Context, o *MachineCall) (Outcome, error) {
 		begun++
 		if ctx.Err() != nil {
 			t.Error("running work was canceled")
@@ -193,7 +193,7 @@ to retry on these machines: fleet do 'box-[0-4]' --parallel 1 --max-failed 2
 }
 
 func TestMaxFailedStopsWaiting(t *testing.T) {
-	u := &use{spec: Spec{Cheap: true}, machines: machines(40), do: func(ctx context.Context, o *One) (Outcome, error) {
+	u := &use{spec: Spec{StartsAllAtOnce: true}, machines: machines(40), do: func(ctx context.Context, o *MachineCall) (Outcome, error) {
 		if o.Name == "box-7" {
 			return Outcome{}, errors.New("gone")
 		}
@@ -211,7 +211,7 @@ func TestHangupStartsNoFurtherMachine(t *testing.T) { // R42
 	}
 
 	var listeners []chan<- os.Signal
-	u := &use{spec: Spec{Streams: true, Ends: true}, machines: machines(3)}
+	u := &use{spec: Spec{StreamsOutput: true, OutputEnds: true}, machines: machines(3)}
 	u.notify = func(c chan<- os.Signal, signals ...os.Signal) func() {
 		if slices.Contains(signals, os.Signal(syscall.SIGHUP)) {
 			listeners = append(listeners, c)
@@ -220,7 +220,7 @@ func TestHangupStartsNoFurtherMachine(t *testing.T) { // R42
 	}
 
 	var started []string
-	u.do = func(_ context.Context, o *One) (Outcome, error) {
+	u.do = func(_ context.Context, o *MachineCall) (Outcome, error) {
 		started = append(started, o.Name)
 		for _, c := range listeners {
 			c <- syscall.SIGHUP
@@ -237,7 +237,7 @@ func TestHangupStartsNoFurtherMachine(t *testing.T) { // R42
 
 func TestInterruptStartsNoFurtherMachine(t *testing.T) {
 	u := &use{machines: machines(4)}
-	u.do = func(ctx context.Context, o *One) (Outcome, error) {
+	u.do = func(ctx context.Context, o *MachineCall) (Outcome, error) {
 		if o.Name == "box-1" {
 			u.cancel()
 			<-ctx.Done()
@@ -258,7 +258,7 @@ func (broken) Write([]byte) (int, error) { return 0, errors.New("no reader") }
 
 func TestClosedOutputStopsTheRun(t *testing.T) {
 	begun := 0
-	u := &use{spec: Spec{Streams: true}, machines: machines(50), stdout: broken{}, do: func(_ context.Context, o *One) (Outcome, error) {
+	u := &use{spec: Spec{StreamsOutput: true}, machines: machines(50), stdout: broken{}, do: func(_ context.Context, o *MachineCall) (Outcome, error) {
 		begun++
 		_, err := io.WriteString(o.Out, "line\n")
 		return Outcome{}, err
@@ -269,7 +269,7 @@ func TestClosedOutputStopsTheRun(t *testing.T) {
 }
 
 func TestErrorOfSingleMachineIsErrorOfCommand(t *testing.T) {
-	u := &use{spec: Spec{Does: "stop", FailureExit: fault.ExecFailure}, machines: machines(1), do: func(context.Context, *One) (Outcome, error) {
+	u := &use{spec: Spec{Verb: "stop", FailureExit: fault.ExecFailure}, machines: machines(1), do: func(context.Context, *MachineCall) (Outcome, error) {
 		return Outcome{}, fault.New(fault.NotFound, "no_destination", "no way")
 	}}
 	if out, errOut, exit := u.run(t, "box"); exit != 255 || out != "" || errOut != "fleet: no way\n" {
@@ -281,12 +281,12 @@ func TestErrorOfSingleMachineIsErrorOfCommand(t *testing.T) {
 		t.Errorf("exit %d: %s", exit, out)
 	}
 
-	u.do = func(context.Context, *One) (Outcome, error) { return Outcome{Exit: 42}, nil }
+	u.do = func(context.Context, *MachineCall) (Outcome, error) { return Outcome{Exit: 42}, nil }
 	if out, errOut, exit := u.run(t, "box"); exit != 42 || out+errOut != "" {
 		t.Errorf("exit %d: %s%s", exit, out, errOut)
 	}
 
-	u.do = func(context.Context, *One) (Outcome, error) {
+	u.do = func(context.Context, *MachineCall) (Outcome, error) {
 		return Outcome{Document: map[string]int{"x": 1}, Description: "stopped"}, nil
 	}
 	if out, errOut, exit := u.run(t, "box"); exit != 0 || out != "" || errOut != "box-0: stopped\n" {
@@ -304,7 +304,7 @@ func TestErrorOfSingleMachineIsErrorOfCommand(t *testing.T) {
 }
 
 func TestEmptySelectionSucceeds(t *testing.T) {
-	u := &use{spec: Spec{Does: "stop"}}
+	u := &use{spec: Spec{Verb: "stop"}}
 	for line, want := range map[string]string{"--all": "no machines\n", "--all --jsonl": `{"schema":"fleet.summary/v1","ok":0,"failed":0}` + "\n",
 		"--all --json": "{\n  \"schema\": \"fleet.results/v1\",\n  \"results\": [],\n  \"ok\": 0,\n  \"failed\": 0\n}\n"} {
 		if out, errOut, exit := u.run(t, line); exit != 0 || out+errOut != want {
@@ -316,7 +316,7 @@ func TestEmptySelectionSucceeds(t *testing.T) {
 func TestMachinesWithSameNameShowIDs(t *testing.T) {
 	two := machines(2)
 	two[1].Name = two[0].Name
-	u := &use{spec: Spec{Streams: true}, machines: two, do: func(_ context.Context, o *One) (Outcome, error) {
+	u := &use{spec: Spec{StreamsOutput: true}, machines: two, do: func(_ context.Context, o *MachineCall) (Outcome, error) {
 		_, err := io.WriteString(o.Out, "x")
 		return Outcome{}, err
 	}}
@@ -326,7 +326,7 @@ func TestMachinesWithSameNameShowIDs(t *testing.T) {
 }
 
 func TestInvalidSelectionsAreUsageErrors(t *testing.T) {
-	one, several, gone, wait := Spec{}, Spec{}, Spec{Destructive: true}, Spec{Cheap: true}
+	one, several, gone, wait := Spec{}, Spec{}, Spec{Destructive: true}, Spec{StartsAllAtOnce: true}
 	for _, x := range []struct {
 		spec  Spec
 		line  string
@@ -367,7 +367,7 @@ func TestInvalidSelectionsAreUsageErrors(t *testing.T) {
 		{one, "--blocker=", "--blocker is empty"},
 		{one, "--agent-version=", "--agent-version is empty"},
 	} {
-		u := &use{spec: x.spec, machines: machines(1), do: func(context.Context, *One) (Outcome, error) { return Outcome{}, nil }}
+		u := &use{spec: x.spec, machines: machines(1), do: func(context.Context, *MachineCall) (Outcome, error) { return Outcome{}, nil }}
 		_, errOut, exit := u.run(t, x.line)
 		if x.words == "" && exit != 0 || x.words != "" && (exit != fault.Usage || !strings.Contains(errOut, x.words)) {
 			t.Errorf("%q: exit %d, want %q: %s", x.line, exit, x.words, errOut)
@@ -378,7 +378,7 @@ func TestInvalidSelectionsAreUsageErrors(t *testing.T) {
 // The name comes from the plane, and people copy the command from the hint into their shell.
 func TestHintQuotesNameOfMachine(t *testing.T) {
 	m := lookup.Machine{ID: "m_a", Name: "web; reboot"}
-	if f := fault.Of(NoDestination(factory.CallOf(&command.Call{Getenv: func(string) string { return "" }}),
+	if f := fault.Of(NoDestinationError(factory.CallOf(&command.Call{Getenv: func(string) string { return "" }}),
 		m)); f.Hint != "fleet host link 'web; reboot' HOST" {
 		t.Errorf(`NoDestination: got hint %q, want "fleet host link 'web; reboot' HOST"`, f.Hint)
 	}
@@ -394,7 +394,7 @@ func TestLinkedMachinesDoNotWaitForRelayedOnes(t *testing.T) {
 		all[i].Relayed = true
 	}
 
-	u := &use{spec: Spec{Does: "drain", Linked: true}, machines: all, do: func(context.Context, *One) (Outcome, error) {
+	u := &use{spec: Spec{Verb: "drain", NeedsLink: true}, machines: all, do: func(context.Context, *MachineCall) (Outcome, error) {
 		return Outcome{Description: "done"}, nil
 	}}
 	if out, _, _ := u.run(t, "--all --parallel 1"); out != "box-1  done\nbox-3  done\nbox-0  done\nbox-2  done\n" {

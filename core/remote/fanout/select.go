@@ -19,8 +19,8 @@ import (
 
 // Selection describes the machines that a command line selects.
 type Selection struct {
-	// Rest holds the arguments after the machines, if Spec.Trailing is set.
-	Rest []string
+	// TrailingArgs holds the arguments after the machines, if Spec.IsTrailingArg is set.
+	TrailingArgs []string
 	// Spec, Pace and Group can be changed until Each is called.
 	Spec Spec
 	Pace
@@ -34,31 +34,31 @@ type Selection struct {
 	IgnoreMissing bool
 	// LoginExpired is set by Machines if it could not ask the plane for that reason. See Spec.LoginOptional.
 	LoginExpired bool
-	// Arrived, if set, gets each success of a list immediately, with streams that do not disturb the live count.
-	Arrived func(*command.Call, Done)
+	// OnSuccess, if set, gets each success of a list immediately, with streams that do not disturb the live count.
+	OnSuccess func(*command.Call, Success)
 
-	filter    wire.MachineFilter // without Names and Except
-	words     Words
-	except    []string // names, lookup.IDs and patterns
-	all       bool
-	reachable bool
-	many      bool
-	strict    bool
+	filter        wire.MachineFilter // without Names and Except
+	machineArgs   MachineArgs
+	except        []string // names, lookup.IDs and patterns
+	all           bool
+	onlyReachable bool
+	isList        bool
+	strict        bool
 	// argsFor returns the command's arguments for a set of machines. It is nil if the command line names no machines.
 	argsFor func(set string) []string
 }
 
-// Many reports whether the output is a list of results. A selector or a set always produces a list, even if it matches
+// IsList reports whether the output is a list of results. A selector or a set always produces a list, even if it matches
 // only one machine. So does JSON in strict mode.
-func (s *Selection) Many() bool { return s.many }
+func (s *Selection) IsList() bool { return s.isList }
 
-// All reports whether the command line selects every machine.
-func (s *Selection) All() bool { return s.all && len(s.except)+len(s.words.Patterns) == 0 }
+// SelectsAll reports whether the command line selects every machine.
+func (s *Selection) SelectsAll() bool { return s.all && len(s.except)+len(s.machineArgs.Patterns) == 0 }
 
 // ReadsInput reports whether standard input has the list of machines.
-func (s *Selection) ReadsInput() bool { return s.words.Input }
+func (s *Selection) ReadsInput() bool { return s.machineArgs.FromStdin }
 
-func (s *Selection) bySelector() bool { return s.all || s.filter != (wire.MachineFilter{}) }
+func (s *Selection) usesSelector() bool { return s.all || s.filter != (wire.MachineFilter{}) }
 
 // Selector returns the label selector.
 func (s *Selection) Selector() string { return s.filter.Selector }
@@ -66,39 +66,39 @@ func (s *Selection) Selector() string { return s.filter.Selector }
 // Filter returns the filter that selects the machines, which is empty for --all. It returns nil if the command line
 // names the machines.
 func (s *Selection) Filter() *wire.MachineFilter {
-	if !s.bySelector() && len(s.words.Patterns) == 0 {
+	if !s.usesSelector() && len(s.machineArgs.Patterns) == 0 {
 		return nil
 	}
 	f := s.filter
-	f.Names = strings.Join(s.words.Patterns, " ")
+	f.Names = strings.Join(s.machineArgs.Patterns, " ")
 	f.Except = strings.Join(s.except, " ")
 	return &f
 }
 
 // Names returns the names, IDs and patterns on the command line, and those of --except.
 func (s *Selection) Names() (named, except []string) {
-	return slices.Concat(s.words.Typed, s.words.Exact, s.words.Patterns), s.except
+	return slices.Concat(s.machineArgs.Prefixes, s.machineArgs.Exact, s.machineArgs.Patterns), s.except
 }
 
-// OnlyLabelsAndNames reports whether nothing else selects the machines.
-func (s *Selection) OnlyLabelsAndNames() bool {
-	return s.filter == wire.MachineFilter{Selector: s.filter.Selector} && !s.reachable && !s.words.Input
+// UsesOnlyLabelsAndNames reports whether nothing else selects the machines.
+func (s *Selection) UsesOnlyLabelsAndNames() bool {
+	return s.filter == wire.MachineFilter{Selector: s.filter.Selector} && !s.onlyReachable && !s.machineArgs.FromStdin
 }
 
-// List returns a Selection that prints a list of results, for a command that finds its machines by itself.
-func (s Spec) List() *Selection {
-	return &Selection{Pace: Pace{Parallel: DefaultParallel}, Spec: s, all: true, many: true}
+// ListSelection returns a Selection that prints a list of results, for a command that finds its machines by itself.
+func (s Spec) ListSelection() *Selection {
+	return &Selection{Pace: Pace{Parallel: DefaultParallel}, Spec: s, all: true, isList: true}
 }
 
 // Parse reads the arguments and flags that select machines. It does not connect.
 func (s Spec) Parse(c *command.Call) (*Selection, error) {
 	args, rest := c.Args, []string(nil)
-	if s.Trailing != nil {
-		n := slices.IndexFunc(args, s.Trailing)
+	if s.IsTrailingArg != nil {
+		n := slices.IndexFunc(args, s.IsTrailingArg)
 		if n < 0 {
 			n = len(args)
 		}
-		if c.FirstGiven(Selectors()) == "" { // the first argument is then a machine, whatever it looks like
+		if c.FirstGiven(SelectionFlags()) == "" { // the first argument is then a machine, whatever it looks like
 			n = min(max(n, 1), len(args))
 		}
 		args, rest = args[:n], args[n:]
@@ -109,56 +109,56 @@ func (s Spec) Parse(c *command.Call) (*Selection, error) {
 		return nil, err
 	}
 
-	sel.Rest = rest
+	sel.TrailingArgs = rest
 	sel.argsFor = func(set string) []string { return append([]string{set}, rest...) }
 	return sel, nil
 }
 
 func (s Spec) parse(c *command.Call, args []string) (*Selection, error) {
-	f, err := Filter(c)
+	f, err := FilterFromFlags(c)
 	if err != nil {
 		return nil, err
 	}
 
 	var o options
 	c.Bind(s.flags(&o))
-	sel := &Selection{Pace: o.Pace, Spec: s, filter: f, except: strings.Fields(f.Except), all: o.all, reachable: o.reachable}
+	sel := &Selection{Pace: o.Pace, Spec: s, filter: f, except: strings.Fields(f.Except), all: o.all, onlyReachable: o.reachable}
 	sel.filter.Except = ""
-	sel.all = sel.all || (s.AllByDefault && !sel.bySelector() && len(args) == 0)
-	if sel.words, err = ParseWords(args); err != nil {
+	sel.all = sel.all || (s.AllByDefault && !sel.usesSelector() && len(args) == 0)
+	if sel.machineArgs, err = ParseMachineArgs(args); err != nil {
 		return nil, err
 	}
 
-	namesSeveral := len(args) > 1 || slices.ContainsFunc(args, IsSet)
+	namesSeveral := len(args) > 1 || slices.ContainsFunc(args, IsMachineSet)
 	canDrop := len(sel.except) > 0 || o.reachable || (o.ignoreMissing && s.Destructive)
-	sel.many = sel.bySelector() || namesSeveral || canDrop || c.AlwaysLists()
+	sel.isList = sel.usesSelector() || namesSeveral || canDrop || c.AlwaysPrintsList()
 	sel.strict = c.Strict
 	sel.IgnoreMissing = o.ignoreMissing
 	sel.Confirmed = o.yes
 
-	unnamed := sel.bySelector() || len(sel.words.Patterns) > 0 || sel.words.Input
+	unnamed := sel.usesSelector() || len(sel.machineArgs.Patterns) > 0 || sel.machineArgs.FromStdin
 	switch {
 	case sel.all && sel.filter != (wire.MachineFilter{}):
 		return nil, fault.Usagef("cannot use --all with a selector")
-	case !sel.bySelector() && len(args) == 0:
+	case !sel.usesSelector() && len(args) == 0:
 		return nil, fault.Usagef("MACHINE is missing; name a machine or use a selector").WithHint("usage: %s", c.Usage)
-	case sel.bySelector() && !sel.words.OnlyPatterns():
+	case sel.usesSelector() && !sel.machineArgs.OnlyPatterns():
 		return nil, fault.Usagef("use MACHINE arguments or a selector, not both")
 	case s.Destructive && unnamed && !o.yes && !o.DryRun:
 		return nil, fault.Usagef("a selector needs --yes, because this command cannot be undone").
-			WithHint("to list the selected machines: %s\nto proceed: %s", c.Again(command.With("dry-run")), c.Again(command.With("yes")))
-	case sel.words.Input:
-		err = checkInputIsFree(c)
+			WithHint("to list the selected machines: %s\nto proceed: %s", c.RerunCommand(command.With("dry-run")), c.RerunCommand(command.With("yes")))
+	case sel.machineArgs.FromStdin:
+		err = checkStdinUnused(c)
 	}
 
-	return sel, cmp.Or(err, o.check(s.Cheap))
+	return sel, cmp.Or(err, o.check(s.StartsAllAtOnce))
 }
 
 // ParseSelector is like Parse, for a command that has no MACHINE argument. "set" is a part of an argument that names
 // several machines, or "". argsFor returns the arguments with another set in that place. ParseSelector returns nil if
 // the command line has no set, no selector and no --all.
 func (s Spec) ParseSelector(c *command.Call, set string, argsFor func(set string) []string) (*Selection, error) {
-	if set == "" && c.FirstGiven(Selectors()) == "" {
+	if set == "" && c.FirstGiven(SelectionFlags()) == "" {
 		if flag := c.FirstGiven(s.flags(new(options))); flag != "" {
 			return nil, fault.Usagef("%s needs a selector or --all", flag)
 		}
@@ -170,30 +170,30 @@ func (s Spec) ParseSelector(c *command.Call, set string, argsFor func(set string
 		return nil, err
 	}
 
-	sel.many = true
+	sel.isList = true
 	sel.argsFor = argsFor
 	return sel, nil
 }
 
 // Machines returns the selected machines, each once, sorted by name and ID. It is an error if an
 // argument names no machine. An empty selection is an error only in strict mode, and only if the command acts or waits.
-func (s *Selection) Machines(ctx context.Context, c *factory.Call, find Find) ([]lookup.Machine, error) {
-	if err := s.words.ReadInput(c.Call); err != nil {
+func (s *Selection) Machines(ctx context.Context, c *factory.Call, find FindFunc) ([]lookup.Machine, error) {
+	if err := s.machineArgs.ReadInput(c.Call); err != nil {
 		return nil, err
 	}
 
-	out, err := s.listed(ctx, c)
+	out, err := s.listMatches(ctx, c)
 	if err != nil {
 		return nil, err
 	}
 
-	ctx = lookup.WithBatch(ctx, slices.Concat(s.words.Typed, s.words.Exact))
+	ctx = lookup.WithBatch(ctx, slices.Concat(s.machineArgs.Prefixes, s.machineArgs.Exact))
 	var missing []string
-	for i, word := range slices.Concat(s.words.Typed, s.words.Exact) {
-		if i == len(s.words.Typed) {
+	for i, word := range slices.Concat(s.machineArgs.Prefixes, s.machineArgs.Exact) {
+		if i == len(s.machineArgs.Prefixes) {
 			ctx = lookup.Exactly(ctx)
 		}
-		if i >= len(s.words.Typed) && slices.Contains(s.except, word) {
+		if i >= len(s.machineArgs.Prefixes) && slices.Contains(s.except, word) {
 			continue // a range can have gaps
 		}
 
@@ -203,14 +203,14 @@ func (s *Selection) Machines(ctx context.Context, c *factory.Call, find Find) ([
 			continue
 		}
 		if err != nil {
-			return nil, s.adviseIgnoring(err)
+			return nil, s.hintIgnoreMissing(err)
 		}
 
 		out = append(out, m)
 	}
 
 	if len(missing) > 0 {
-		c.Notef("skipped machines that do not exist: %s", Counted(missing))
+		c.Notef("skipped machines that do not exist: %s", NamesWithCount(missing))
 	}
 
 	slices.SortStableFunc(out, func(a, b lookup.Machine) int {
@@ -231,12 +231,12 @@ func (s *Selection) Machines(ctx context.Context, c *factory.Call, find Find) ([
 	}
 
 	out = s.withoutUnlinked(c.Call, out)
-	needsOne := s.Spec.Acts || s.Spec.Waits
+	needsOne := s.Spec.IsAction || s.Spec.WaitsForMachines
 	if len(out) == 0 && s.strict && needsOne && !s.IgnoreMissing {
 		return nil, s.ErrNoMatch(ctx, c)
 	}
 
-	s.resolve(len(out))
+	s.resolveShares(len(out))
 	return out, nil
 }
 
@@ -246,17 +246,17 @@ func isMissing(err error) bool {
 	return code == wire.CodeNotFound || code == wire.CodeDeleted
 }
 
-// adviseIgnoring adds a hint if an earlier run of the same command may have removed the machine.
-func (s *Selection) adviseIgnoring(err error) error {
-	if !s.Spec.Destructive || !s.many || !isMissing(err) {
+// hintIgnoreMissing adds a hint if an earlier run of the same command may have removed the machine.
+func (s *Selection) hintIgnoreMissing(err error) error {
+	if !s.Spec.Destructive || !s.isList || !isMissing(err) {
 		return err
 	}
 	f := fault.Of(err)
 	return f.WithHint("%s", strings.TrimSpace(f.Hint+"\n--ignore-missing skips machines that no longer exist"))
 }
 
-// listed returns the machines that the selector and the patterns match.
-func (s *Selection) listed(ctx context.Context, c *factory.Call) ([]lookup.Machine, error) {
+// listMatches returns the machines that the selector and the patterns match.
+func (s *Selection) listMatches(ctx context.Context, c *factory.Call) ([]lookup.Machine, error) {
 	filter := s.Filter()
 	if filter == nil {
 		return nil, nil
@@ -265,17 +265,17 @@ func (s *Selection) listed(ctx context.Context, c *factory.Call) ([]lookup.Machi
 		c.Factory.SkipLoginOffer()
 	}
 
-	machines, err := s.listedByPlane(ctx, c, filter)
+	machines, err := s.listFromPlane(ctx, c, filter)
 	s.LoginExpired = s.Spec.LoginOptional && fault.CodeOf(err) == wire.CodeLoginRequired
-	needsOnlySSH := s.Spec.Linked && !s.Spec.Destructive && !s.Spec.NeedsPlane
+	needsOnlySSH := s.Spec.NeedsLink && !s.Spec.Destructive && !s.Spec.NeedsPlane
 	if f := fault.Of(err); f != nil && needsOnlySSH && (f.Exit == fault.Unreachable || s.LoginExpired) {
-		return s.listedLocally(c, f)
+		return s.listLocally(c, f)
 	}
 
 	return machines, err
 }
 
-func (s *Selection) listedByPlane(ctx context.Context, c *factory.Call, filter *wire.MachineFilter) ([]lookup.Machine, error) {
+func (s *Selection) listFromPlane(ctx context.Context, c *factory.Call, filter *wire.MachineFilter) ([]lookup.Machine, error) {
 	p, client, err := c.Factory.Connect()
 	if err != nil {
 		return nil, err
@@ -291,8 +291,8 @@ func (s *Selection) listedByPlane(ctx context.Context, c *factory.Call, filter *
 	if err := s.checkSpelling(ctx, c.Call, client, *filter, len(list)); err != nil {
 		return nil, err
 	}
-	if !s.Spec.ReadsOnly && len(list) > 0 {
-		NoteFacts(c.Call, s.filter)
+	if !s.Spec.ReadOnly && len(list) > 0 {
+		WarnOfFactFilter(c.Call, s.filter)
 	}
 	if err := s.checkPatterns(ctx, client, list); err != nil {
 		return nil, err
@@ -312,9 +312,9 @@ func (s *Selection) listedByPlane(ctx context.Context, c *factory.Call, filter *
 
 // withoutExceptions applies --except. A name that no machine has is an error, because the machine that the person meant
 // would be changed.
-func (s *Selection) withoutExceptions(ctx context.Context, c *factory.Call, machines []lookup.Machine, find Find) ([]lookup.Machine, error) {
+func (s *Selection) withoutExceptions(ctx context.Context, c *factory.Call, machines []lookup.Machine, find FindFunc) ([]lookup.Machine, error) {
 	known := map[string]bool{}
-	for _, word := range s.words.Exact {
+	for _, word := range s.machineArgs.Exact {
 		known[word] = true
 	}
 
@@ -342,7 +342,7 @@ func (s *Selection) withoutExceptions(ctx context.Context, c *factory.Call, mach
 	set := nameset.NewSet(except)
 	machines = slices.DeleteFunc(machines, func(m lookup.Machine) bool { return set.Has(m.Name, m.ID) })
 	for _, pattern := range unmatched {
-		if err := s.checkExcepted(ctx, c, pattern, machines); err != nil {
+		if err := s.checkExceptPattern(ctx, c, pattern, machines); err != nil {
 			return nil, err
 		}
 	}
@@ -352,7 +352,7 @@ func (s *Selection) withoutExceptions(ctx context.Context, c *factory.Call, mach
 
 // withoutUnlinked applies --reachable.
 func (s *Selection) withoutUnlinked(c *command.Call, machines []lookup.Machine) []lookup.Machine {
-	if !s.reachable {
+	if !s.onlyReachable {
 		return machines
 	}
 
@@ -368,28 +368,28 @@ func (s *Selection) withoutUnlinked(c *command.Call, machines []lookup.Machine) 
 		return machines
 	}
 
-	c.Notef("skipped machines without a link: %s", Counted(left))
-	if instead := withoutSSHHint(c, nameset.Text(left, len(left))); instead != "" && len(instead) < maxRepeat {
+	c.Notef("skipped machines without a link: %s", NamesWithCount(left))
+	if instead := withoutSSHHint(c, nameset.Summarize(left, len(left))); instead != "" && len(instead) < maxRepeatBytes {
 		c.Notef("without SSH: %s", instead)
 	}
 
 	return machines
 }
 
-// ReportNone ends a command that can leave orders, and has selected no machine. It prints an empty list if that is a
+// ReportEmpty ends a command that can leave orders, and has selected no machine. It prints an empty list if that is a
 // success: in strict mode, with --ignore-missing, and after an earlier run has removed the machines.
-func (s *Selection) ReportNone(ctx context.Context, c *factory.Call) error {
+func (s *Selection) ReportEmpty(ctx context.Context, c *factory.Call) error {
 	if !s.strict && !s.Spec.Destructive && !s.IgnoreMissing {
 		return s.ErrNoMatch(ctx, c)
 	}
-	return s.each(ctx, c, nil, nil, nil)
+	return s.runList(ctx, c, nil, nil, nil)
 }
 
 // matchingMachines returns the machines that a filter selects, and by ID why some of them must be left out.
 func (s *Selection) matchingMachines(
 	ctx context.Context, p *localstate.Plane, client *planeclient.Client, f wire.MachineFilter,
 ) ([]wire.MachineSortKey, map[string]error, error) {
-	if s.Spec.ReadsOnly {
+	if s.Spec.ReadOnly {
 		list, err := client.NamesAndIDs(ctx, f)
 		return list, nil, err
 	}

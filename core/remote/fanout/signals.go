@@ -9,9 +9,9 @@ import (
 	"fleet.example/fleet/core/system/interrupt"
 )
 
-// untilSignal returns a context that is canceled by every signal that a session catches. After SIGHUP, for example, a session
+// cancelOnSignal returns a context that is canceled by every signal that a session catches. After SIGHUP, for example, a session
 // disconnects and frees its slot while its command is still running, so no further machine may start.
-func untilSignal(parent context.Context, c *command.Call) (_ context.Context, stop func()) {
+func cancelOnSignal(parent context.Context, c *command.Call) (_ context.Context, stop func()) {
 	ctx, cancel := context.WithCancel(parent)
 	wake := make(chan os.Signal, 1)
 	signaled := signalContext{Context: ctx, cancel: cancel, caught: make(chan os.Signal, 1)}

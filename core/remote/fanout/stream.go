@@ -15,29 +15,29 @@ const (
 	// maxLine is the maximum number of bytes buffered for an unfinished line. A longer line is written in
 	// parts.
 	maxLine = 64 << 10
-	// maxBatch is how many bytes of whole lines are collected before they are written.
-	maxBatch = 256 << 10
+	// maxWriteBatch is how many bytes of whole lines are collected before they are written.
+	maxWriteBatch = 256 << 10
 )
 
-// lines is a writer that buffers its input and passes on only whole lines, so that machines cannot garble each
+// lineBuffer is a writer that buffers its input and passes on only whole lines, so that machines cannot garble each
 // other's output. It is safe for concurrent use.
-type lines struct {
+type lineBuffer struct {
 	render func(dst, line []byte) []byte
 	out    io.Writer // receives only whole lines
 
-	mu   sync.Mutex
-	kept []byte // the unfinished last line; shorter than maxLine
-	err  error
+	mu      sync.Mutex
+	partial []byte // the unfinished last line; shorter than maxLine
+	err     error
 }
 
-func (l *lines) Write(p []byte) (int, error) {
+func (l *lineBuffer) Write(p []byte) (int, error) {
 	l.mu.Lock()
 	defer l.mu.Unlock()
 
 	var batch []byte
 	pass := func(line []byte) {
-		if batch = l.render(batch, line); len(batch) >= maxBatch {
-			l.pass(batch)
+		if batch = l.render(batch, line); len(batch) >= maxWriteBatch {
+			l.emit(batch)
 			batch = batch[:0]
 		}
 	}
@@ -49,14 +49,14 @@ func (l *lines) Write(p []byte) (int, error) {
 			line, whole = p[:i+1], true
 		}
 
-		if remaining := maxLine - len(l.kept); len(line) > remaining {
+		if remaining := maxLine - len(l.partial); len(line) > remaining {
 			line, whole = line[:remaining], true
 		}
 
 		p = p[len(line):]
-		if len(l.kept) > 0 || !whole {
-			l.kept = append(l.kept, line...)
-			line = l.kept
+		if len(l.partial) > 0 || !whole {
+			l.partial = append(l.partial, line...)
+			line = l.partial
 		}
 
 		if !whole && len(line) < maxLine {
@@ -65,15 +65,15 @@ func (l *lines) Write(p []byte) (int, error) {
 
 		cut := len(line)
 		if line[cut-1] != '\n' {
-			cut = wholeRunes(line)
+			cut = wholeRunesLen(line)
 		}
 
 		pass(line[:cut])
-		l.kept = append(l.kept[:0], line[cut:]...)
+		l.partial = append(l.partial[:0], line[cut:]...)
 	}
 
 	if len(batch) > 0 {
-		l.pass(batch)
+		l.emit(batch)
 	}
 	if l.err != nil {
 		return 0, l.err
@@ -82,25 +82,25 @@ func (l *lines) Write(p []byte) (int, error) {
 	return n, nil
 }
 
-func (l *lines) pass(b []byte) {
+func (l *lineBuffer) emit(b []byte) {
 	if l.err == nil {
 		_, l.err = l.out.Write(b)
 	}
 }
 
 // Flush writes the unfinished last line, if there is one.
-func (l *lines) Flush() error {
+func (l *lineBuffer) Flush() error {
 	l.mu.Lock()
 	defer l.mu.Unlock()
-	if len(l.kept) > 0 {
-		l.pass(l.render(nil, l.kept))
-		l.kept = nil
+	if len(l.partial) > 0 {
+		l.emit(l.render(nil, l.partial))
+		l.partial = nil
 	}
 	return l.err
 }
 
-// wholeRunes returns the length of b, excluding any incomplete UTF-8 sequence at the end.
-func wholeRunes(b []byte) int {
+// wholeRunesLen returns the length of b, excluding any incomplete UTF-8 sequence at the end.
+func wholeRunesLen(b []byte) int {
 	for i := 1; i < utf8.UTFMax && i < len(b); i++ {
 		if at := len(b) - i; utf8.RuneStart(b[at]) {
 			if !utf8.FullRune(b[at:]) {
@@ -118,20 +118,20 @@ type LineWriter interface {
 	Flush() error
 }
 
-// asItIs is the renderer for JSON output. It appends the line unchanged.
-func asItIs(dst, line []byte) []byte { return append(dst, line...) }
+// renderRaw is the renderer for JSON output. It appends the line unchanged.
+func renderRaw(dst, line []byte) []byte { return append(dst, line...) }
 
-// prefixed returns a renderer that starts each line with the machine's label.
-func prefixed(label string) func(dst, line []byte) []byte {
+// prefixRenderer returns a renderer that starts each line with the machine's label.
+func prefixRenderer(label string) func(dst, line []byte) []byte {
 	prefix := label + ": "
-	return func(dst, line []byte) []byte { return appendConfined(append(dst, prefix...), line, prefix) }
+	return func(dst, line []byte) []byte { return appendSanitized(append(dst, prefix...), line, prefix) }
 }
 
-// outputs returns a renderer that wraps each line in a wire.Output document. In strict mode, each has the field "data".
-func outputs(m lookup.Machine, stream string, strict bool) func(dst, line []byte) []byte {
+// jsonRenderer returns a renderer that wraps each line in a wire.Output document. In strict mode, each has the field "data".
+func jsonRenderer(m lookup.Machine, stream string, strict bool) func(dst, line []byte) []byte {
 	return func(dst, line []byte) []byte {
 		o := wire.Output{Machine: m.ID, Name: m.Name, Stream: stream, MachineRef: wire.RefTo(m.ID, m.Name)}
-		o.Data, o.DataB64 = asText(string(line))
+		o.Data, o.DataB64 = toValidUTF8(string(line))
 		if o.DataB64 != nil && !strict {
 			o.Data = ""
 		}

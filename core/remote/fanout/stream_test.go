@@ -16,7 +16,7 @@ import (
 
 func TestLinesOfMachinesDoNotMix(t *testing.T) {
 	line := strings.Repeat("x", 100)
-	u := &use{spec: Spec{Streams: true}, machines: machines(8), do: func(_ context.Context, o *One) (Outcome, error) {
+	u := &use{spec: Spec{StreamsOutput: true}, machines: machines(8), do: func(_ context.Context, o *MachineCall) (Outcome, error) {
 		for range 200 {
 			for _, part := range []string{o.Name, line[:50], line[50:] + "\n"} { // write each line in pieces, as it arrives over a network
 				if _, err := io.WriteString(o.Out, part); err != nil {
@@ -42,7 +42,7 @@ func TestLinesOfMachinesDoNotMix(t *testing.T) {
 }
 
 func TestOutputIsPrintedAsJSONLines(t *testing.T) {
-	u := &use{spec: Spec{Streams: true, FailureExit: fault.ExecFailure}, machines: machines(2), do: func(_ context.Context, o *One) (Outcome, error) {
+	u := &use{spec: Spec{StreamsOutput: true, FailureExit: fault.ExecFailure}, machines: machines(2), do: func(_ context.Context, o *MachineCall) (Outcome, error) {
 		if o.Name == "box-1" {
 			return Outcome{}, fault.New(fault.NotFound, "no_destination", "no SSH destination is known for box-1").WithHint("fleet host link box-1 HOST")
 		}
@@ -71,12 +71,12 @@ func TestOutputIsPrintedAsJSONLines(t *testing.T) {
 // A long line is split between two characters, never inside a character.
 func TestLongLineIsSplit(t *testing.T) {
 	var got bytes.Buffer
-	l := &lines{render: outputs(lookup.Machine{ID: "m_x"}, wire.StreamStdout, false), out: &got}
+	l := &lineBuffer{render: jsonRenderer(lookup.Machine{ID: "m_x"}, wire.StreamStdout, false), out: &got}
 	text := strings.Repeat("äöü€𝄞", 30_000)
 	for i := 0; i < len(text); i += 1000 {
 		l.Write([]byte(text[i:min(i+1000, len(text))]))
-		if len(l.kept) >= maxLine {
-			t.Fatalf("%d bytes of a line are kept, want less than %d", len(l.kept), maxLine)
+		if len(l.partial) >= maxLine {
+			t.Fatalf("%d bytes of a line are kept, want less than %d", len(l.partial), maxLine)
 		}
 	}
 
@@ -107,11 +107,11 @@ func FuzzOutputsKeepEveryByte(f *testing.F) {
 		}
 
 		var got, human bytes.Buffer
-		l := &lines{render: outputs(lookup.Machine{ID: "m_x"}, wire.StreamStdout, false), out: &got}
-		h := &lines{render: prefixed("m"), out: &human}
+		l := &lineBuffer{render: jsonRenderer(lookup.Machine{ID: "m_x"}, wire.StreamStdout, false), out: &got}
+		h := &lineBuffer{render: prefixRenderer("m"), out: &human}
 		for rest := data; len(rest) > 0; {
 			n := min(step, len(rest))
-			for _, w := range []*lines{l, h} {
+			for _, w := range []*lineBuffer{l, h} {
 				if k, err := w.Write(rest[:n]); k != n || err != nil {
 					t.Fatalf("Write: got %v, error %v; want everything written", k, err)
 				}

@@ -27,16 +27,16 @@ func (r *Report) printResults(c *command.Call, doc wire.Results) error {
 	if c.Strict {
 		r.warnOfCutOutput(c, doc.Results)
 	}
-	if !c.Strict || !r.layout.Streams {
-		return c.Print(doc)
+	if !c.Strict || !r.layout.StreamsOutput {
+		return c.PrintJSON(doc)
 	}
 	list := make([]textResult, len(doc.Results))
 	for i, result := range doc.Results {
 		list[i].Result = result
-		list[i].Stdout, list[i].StdoutB64 = asText(string(result.Stdout))
-		list[i].Stderr, list[i].StderrB64 = asText(string(result.Stderr))
+		list[i].Stdout, list[i].StdoutB64 = toValidUTF8(string(result.Stdout))
+		list[i].Stderr, list[i].StderrB64 = toValidUTF8(string(result.Stderr))
 	}
-	return c.Print(textResults{Results: doc, List: list})
+	return c.PrintJSON(textResults{Results: doc, List: list})
 }
 
 // warnOfCutOutput is for scripts that do not read output_cut. The results are in the order of the rows.
@@ -49,12 +49,12 @@ func (r *Report) warnOfCutOutput(c *command.Call, results []wire.Result) {
 	}
 	if len(cut) > 0 {
 		c.Notef("fleet: warning: the output of %s is incomplete, because --json keeps at most %d MiB per stream and %d MiB in total; use --jsonl",
-			Counted(cut), maxCollected>>20, maxCollectedTotal>>20)
+			NamesWithCount(cut), maxCollected>>20, maxCollectedTotal>>20)
 	}
 }
 
-// asText replaces invalid UTF-8 with U+FFFD. "exact" is nil if nothing was replaced.
-func asText(output string) (text string, exact []byte) {
+// toValidUTF8 replaces invalid UTF-8 with U+FFFD. "exact" is nil if nothing was replaced.
+func toValidUTF8(output string) (text string, exact []byte) {
 	if utf8.ValidString(output) {
 		return output, nil
 	}

@@ -25,7 +25,7 @@ func CheckSelector(ctx context.Context, c *command.Call, client *planeclient.Cli
 	if err := checkKeys(ctx, c, client, f, found, IgnoresMissing(c)); err != nil {
 		return err
 	}
-	if err := checkValues(ctx, c, client, f, found, IgnoresMissing(c)); err != nil {
+	if err := checkFilterValues(ctx, c, client, f, found, IgnoresMissing(c)); err != nil {
 		return err
 	}
 	return checkExceptedNames(ctx, c, client, f)
@@ -39,10 +39,10 @@ type unknownKey struct {
 
 // checkKeys is the part of CheckSelector that concerns keys.
 func checkKeys(ctx context.Context, c *command.Call, client *planeclient.Client, f wire.MachineFilter, found int, ignoresMissing bool) error {
-	facts, _ := wire.ParseFactConditions(f.Facts) // Filter has checked both
+	facts, _ := wire.ParseFactConditions(f.Facts) // FilterFromFlags has checked both
 	releases, _ := wire.ParseReleaseConditions(f.Releases)
 	badLabels, labelsErr := unknownLabels(ctx, client, f.Selector, found)
-	badFacts, factsErr := unknownKeys(ctx, client, "fact", doubtfulKeys(facts, found), func(m wire.Machine) []string {
+	badFacts, factsErr := unknownKeys(ctx, client, "fact", keysToVerify(facts, found), func(m wire.Machine) []string {
 		return slices.Collect(maps.Keys(m.Facts))
 	})
 	problems := slices.DeleteFunc(slices.Concat(badLabels, badFacts), func(p unknownKey) bool { return ignoresMissing && !p.isNearMiss })
@@ -54,7 +54,7 @@ func checkKeys(ctx context.Context, c *command.Call, client *planeclient.Client,
 		return problems[0].asError()
 	}
 
-	badReleases, _ := unknownKeys(ctx, client, "release", doubtfulKeys(releases, found), func(m wire.Machine) (names []string) {
+	badReleases, _ := unknownKeys(ctx, client, "release", keysToVerify(releases, found), func(m wire.Machine) (names []string) {
 		for _, r := range m.Releases {
 			names = append(names, r.Name)
 		}
@@ -105,8 +105,8 @@ func (k unknownKey) asError() error {
 	return err.WithHint("if the key is correct, add --ignore-missing")
 }
 
-// doubtfulKeys returns the keys of the conditions, without those that a selected machine must have.
-func doubtfulKeys(conditions wire.Selector, found int) (keys []string) {
+// keysToVerify returns the keys of the conditions, without those that a selected machine must have.
+func keysToVerify(conditions wire.Selector, found int) (keys []string) {
 	for _, term := range conditions {
 		if found == 0 || term.Not {
 			keys = append(keys, term.Key)
@@ -151,7 +151,7 @@ func unknownKeys(
 }
 
 func describeUnknownKey(kind, key string, known []string) unknownKey {
-	similar := slices.DeleteFunc(slices.Clone(known), func(other string) bool { return !nameset.NearKey(key, other) })
+	similar := slices.DeleteFunc(slices.Clone(known), func(other string) bool { return !nameset.IsSimilarKey(key, other) })
 	problem := unknownKey{"no machine has the " + kind + " " + key, len(similar) > 0}
 	if !problem.isNearMiss {
 		similar = command.Nearest(key, known)

@@ -14,43 +14,43 @@ import (
 	"fleet.example/fleet/core/workstation/lookup"
 )
 
-// fromInput is the argument that stands for the names on standard input.
-const fromInput = "-"
+// stdinArg is the argument that stands for the names on standard input.
+const stdinArg = "-"
 
-// maxInput limits the list on standard input, in bytes.
-const maxInput = 16 << 20
+// maxStdinBytes limits the list on standard input, in bytes.
+const maxStdinBytes = 16 << 20
 
-// IsSet reports whether an argument can stand for several machines.
-func IsSet(word string) bool {
-	return word == fromInput || (nameset.IsSet(word) && !strings.Contains(word, "="))
+// IsMachineSet reports whether an argument can stand for several machines.
+func IsMachineSet(word string) bool {
+	return word == stdinArg || (nameset.IsSet(word) && !strings.Contains(word, "="))
 }
 
-// NamesOne reports whether the arguments name one machine, nothing else selects machines, and the result is not a list.
-func NamesOne(c *command.Call) bool {
-	return len(c.Args) == 1 && !IsSet(c.Args[0]) && c.FirstGiven(Selectors()) == "" && !c.AlwaysLists()
+// NamesOneMachine reports whether the arguments name one machine, nothing else selects machines, and the result is not a list.
+func NamesOneMachine(c *command.Call) bool {
+	return len(c.Args) == 1 && !IsMachineSet(c.Args[0]) && c.FirstGiven(SelectionFlags()) == "" && !c.AlwaysPrintsList()
 }
 
-// Words are MACHINE arguments, sorted by how they find machines.
-type Words struct {
-	Typed    []string // an ID, a name or a prefix
-	Exact    []string // an ID or a name, from a range or a list; web-[1-2] must never mean web-10
-	Patterns []string
-	Input    bool // standard input has more words
+// MachineArgs are MACHINE arguments, sorted by how they find machines.
+type MachineArgs struct {
+	Prefixes  []string // an ID, a name or a prefix
+	Exact     []string // an ID or a name, from a range or a list; web-[1-2] must never mean web-10
+	Patterns  []string
+	FromStdin bool // standard input has more words
 }
 
-// ParseWords expands the ranges and lists in the arguments. It does not read standard input.
-func ParseWords(args []string) (Words, error) {
-	var w Words
+// ParseMachineArgs expands the ranges and lists in the arguments. It does not read standard input.
+func ParseMachineArgs(args []string) (MachineArgs, error) {
+	var w MachineArgs
 	for _, arg := range args {
 		var err error
 		switch {
-		case arg == fromInput:
-			w.Input = true
-		case IsSet(arg):
+		case arg == stdinArg:
+			w.FromStdin = true
+		case IsMachineSet(arg):
 			err = w.add(arg)
 		default:
 			err = lookup.CheckWord(arg)
-			w.Typed = append(w.Typed, arg)
+			w.Prefixes = append(w.Prefixes, arg)
 		}
 		if err != nil {
 			return w, err
@@ -60,10 +60,10 @@ func ParseWords(args []string) (Words, error) {
 	return w, nil
 }
 
-func (w *Words) add(set string) error {
+func (w *MachineArgs) add(set string) error {
 	names, err := nameset.Expand(set)
 	if err != nil {
-		return fault.Usagef("cannot expand %q: %s", printable.Fit(printable.Line(set), 80), err)
+		return fault.Usagef("cannot expand %q: %s", printable.Truncate(printable.Line(set), 80), err)
 	}
 
 	for _, name := range names {
@@ -86,17 +86,17 @@ func (w *Words) add(set string) error {
 
 // ReadInput adds the words on standard input, if an argument asks for them. It skips comments, and the heading that
 // fleet ls -o name and -o id print.
-func (w *Words) ReadInput(c *command.Call) error {
-	if !w.Input {
+func (w *MachineArgs) ReadInput(c *command.Call) error {
+	if !w.FromStdin {
 		return nil
 	}
 
-	saved, err := io.ReadAll(io.LimitReader(c.Input(), maxInput+1))
+	saved, err := io.ReadAll(io.LimitReader(c.Input(), maxStdinBytes+1))
 	if err != nil {
 		return fault.Of(err)
 	}
-	if len(saved) > maxInput {
-		return fault.Usagef("the list of machines is longer than %d bytes", maxInput)
+	if len(saved) > maxStdinBytes {
+		return fault.Usagef("the list of machines is longer than %d bytes", maxStdinBytes)
 	}
 
 	lines := strings.Split(string(textfile.Decode(saved)), "\n")
@@ -117,12 +117,12 @@ func (w *Words) ReadInput(c *command.Call) error {
 }
 
 // OnlyPatterns reports whether the words can narrow a selector.
-func (w Words) OnlyPatterns() bool { return len(w.Typed)+len(w.Exact) == 0 && !w.Input }
+func (w MachineArgs) OnlyPatterns() bool { return len(w.Prefixes)+len(w.Exact) == 0 && !w.FromStdin }
 
-// checkInputIsFree returns an error if a flag reads standard input too.
-func checkInputIsFree(c *command.Call) error {
-	reads := func(f command.TypedFlag) bool { return f.Value == "-" || (f.Name == "i" && !f.Valued) }
-	if slices.ContainsFunc(c.Typed(), reads) {
+// checkStdinUnused returns an error if a flag reads standard input too.
+func checkStdinUnused(c *command.Call) error {
+	reads := func(f command.TypedFlag) bool { return f.Value == "-" || (f.Name == "i" && !f.HasValue) }
+	if slices.ContainsFunc(c.TypedFlags(), reads) {
 		return fault.Usagef("cannot read both the machine list and a flag's value from standard input")
 	}
 	return nil

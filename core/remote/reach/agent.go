@@ -17,12 +17,12 @@ type Agent struct {
 	*agentclient.Client
 	// Target is the way to the machine.
 	Target Target
-	// One holds the machine, and the streams on which the command reports about that machine.
-	One *fanout.One
+	// MachineCall holds the machine, and the streams on which the command reports about that machine.
+	MachineCall *fanout.MachineCall
 }
 
-// Agent opens the agent of the machine that a MACHINE argument names.
-func (via Reach) Agent(ctx context.Context, c *factory.Call, word string) (*Agent, error) {
+// OpenAgent opens the agent of the machine that a MACHINE argument names.
+func (via Reach) OpenAgent(ctx context.Context, c *factory.Call, word string) (*Agent, error) {
 	if err := lookup.CheckWord(word); err != nil {
 		return nil, err
 	}
@@ -30,11 +30,11 @@ func (via Reach) Agent(ctx context.Context, c *factory.Call, word string) (*Agen
 	if err != nil {
 		return nil, err
 	}
-	return via.AgentOf(ctx, fanout.Alone(c, machine))
+	return via.OpenAgentFor(ctx, fanout.NewMachineCall(c, machine))
 }
 
-// AgentOf opens the agent of a machine that was found already.
-func (via Reach) AgentOf(ctx context.Context, one *fanout.One) (*Agent, error) {
+// OpenAgentFor opens the agent of a machine that was found already.
+func (via Reach) OpenAgentFor(ctx context.Context, one *fanout.MachineCall) (*Agent, error) {
 	target, err := via.Open(ctx, one.Call, one.Machine)
 	if err != nil {
 		return nil, err
@@ -50,7 +50,7 @@ func (via Reach) AgentOf(ctx context.Context, one *fanout.One) (*Agent, error) {
 		one.Stderr.Printf("fleet: warning: %s: %s"+end, one.Label(), text)
 	}
 
-	return &Agent{Client: client, Target: target, One: one}, nil
+	return &Agent{Client: client, Target: target, MachineCall: one}, nil
 }
 
 // Close closes the streams to the agent, and releases the connection to the machine.
@@ -61,43 +61,43 @@ func (a *Agent) Close() {
 
 // WasNeverReached reports whether it is certain that no request has reached the machine so far.
 func (a *Agent) WasNeverReached() bool {
-	l, isLink := a.Target.(*linked)
+	l, isLink := a.Target.(*linkedTarget)
 	return isLink && !l.reached.Load()
 }
 
-// NoteConnection tells the person that the connection is lost or restored.
-func (a *Agent) NoteConnection(text string) {
-	a.One.Notef("fleet: %s: %s", a.Target.Name(), text)
+// ReportConnection tells the person that the connection is lost or restored.
+func (a *Agent) ReportConnection(text string) {
+	a.MachineCall.Notef("fleet: %s: %s", a.Target.Name(), text)
 }
 
 // SSHSession returns the settings for sessions in the machine's SSH configuration.
 func (a *Agent) SSHSession() sshconfig.Session {
-	if l, ok := a.Target.(*linked); ok {
+	if l, ok := a.Target.(*linkedTarget); ok {
 		return l.resolver.Session(l.route.Target)
 	}
-	return sshconfig.Session{Env: map[string]string{}, Agent: a.One.Getenv("SSH_AUTH_SOCK")}
+	return sshconfig.Session{Env: map[string]string{}, AgentSocket: a.MachineCall.Getenv("SSH_AUTH_SOCK")}
 }
 
 // Person waits at a terminal while a command reconnects. The methods are safe for concurrent use.
 type Person interface {
-	// Status replaces the status line.
-	Status(text string)
-	// Agrees offers an action, such as "log in again", and waits for the answer.
-	Agrees(ctx context.Context, reason, action string) bool
+	// SetStatus replaces the status line.
+	SetStatus(text string)
+	// Confirm offers an action, such as "log in again", and waits for the answer.
+	Confirm(ctx context.Context, reason, action string) bool
 }
 
-// Attend tells the target that a person waits, so that it replaces a relay that has run out.
-func (a *Agent) Attend(p Person) {
-	if t, canRenew := a.Target.(interface{ Attend(Person) }); canRenew {
-		t.Attend(p)
+// SetPerson tells the target that a person waits, so that it replaces a relay that has run out.
+func (a *Agent) SetPerson(p Person) {
+	if t, canRenew := a.Target.(interface{ SetPerson(Person) }); canRenew {
+		t.SetPerson(p)
 	}
 }
 
 // CurrentName returns the word that selects this machine now: its name, or its ID if the name has moved while the
 // command ran. It reads only this workstation's state, so that leaving a session never waits for the network.
 func (a *Agent) CurrentName() string {
-	name, id := a.Target.Name(), a.One.ID
-	fresh := factory.New(a.One.WithContext(context.WithoutCancel(a.One.Context()))) // the command's factory caches names
+	name, id := a.Target.Name(), a.MachineCall.ID
+	fresh := factory.New(a.MachineCall.WithContext(context.WithoutCancel(a.MachineCall.Context()))) // the command's factory caches names
 	defer fresh.Close()
 
 	p, err := fresh.Plane()

@@ -15,8 +15,8 @@ import (
 // the mux ends after Begin, the client can continue the command by itself.
 type MuxClient interface {
 	Connector
-	// Connected reports whether the mux has an open SSH connection to the host with this alias.
-	Connected(alias string) bool
+	// IsConnected reports whether the mux has an open SSH connection to the host with this alias.
+	IsConnected(alias string) bool
 	// SetMachine passes the machine's ID to the client, before Begin.
 	SetMachine(id string) error
 	// Begin is called just before the session starts. "input" says whether the command reads standard input.
@@ -27,20 +27,20 @@ type MuxClient interface {
 	// command.Call.Stderr instead, because the client adds every byte written here to its output offset.
 	Stderr() io.Writer
 	// ClientStreams describes the streams of the client process.
-	ClientStreams() quick.Streams
-	// IfInput returns a writer for a message that the client prints once, and only if its standard input has data.
-	IfInput() io.Writer
-	// Gap reports that n bytes of the session's output are missing.
-	Gap(n int64)
+	ClientStreams() quick.StreamFlags
+	// NoticeIfInputWriter returns a writer for a message that the client prints once, and only if its standard input has data.
+	NoticeIfInputWriter() io.Writer
+	// ReportGap reports that n bytes of the session's output are missing.
+	ReportGap(n int64)
 	// Flush sends the buffered output to the client.
 	Flush() error
-	// Stream makes the mux call Begin automatically when its output buffer fills up. Without Stream,
+	// EnableStreaming makes the mux call Begin automatically when its output buffer fills up. Without EnableStreaming,
 	// overflowing the buffer before Begin is an error.
-	Stream()
+	EnableStreaming()
 }
 
-// Begin connects to the agent, and then tells the client process that the session starts now.
-func Begin(ctx context.Context, client MuxClient, a *Agent, req *wire.SessionRequest) (context.Context, error) {
+// BeginSession connects to the agent, and then tells the client process that the session starts now.
+func BeginSession(ctx context.Context, client MuxClient, a *Agent, req *wire.SessionRequest) (context.Context, error) {
 	if err := a.Ready(ctx); err != nil {
 		return nil, err
 	}
@@ -53,9 +53,9 @@ func Begin(ctx context.Context, client MuxClient, a *Agent, req *wire.SessionReq
 	return sessionCtx, err
 }
 
-// SameEverywhere reports whether every process reads the same content from path. It returns false for a
+// IsSameForAllProcesses reports whether every process reads the same content from path. It returns false for a
 // FIFO, and for a path that names a file descriptor, such as /dev/stdin.
-func SameEverywhere(path string) bool {
+func IsSameForAllProcesses(path string) bool {
 	st, err := os.Stat(path)
 	return err == nil && st.Mode().IsRegular() && !strings.HasPrefix(path, "/dev/") && !strings.HasPrefix(path, "/proc/")
 }

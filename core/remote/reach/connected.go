@@ -36,21 +36,21 @@ func IfConnected(ctx context.Context, c *factory.Call, machine string, ask func(
 		return
 	}
 
-	s := &server{resolver: unattended, host: host}
-	t, err := s.link(sudo.Quietly(ctx), c, lookup.Machine{ID: link.Machine, Name: link.Name, Link: &link})
+	s := &muxHandle{newResolver: unattendedResolver, mux: host}
+	t, err := s.openLink(sudo.Quietly(ctx), c, lookup.Machine{ID: link.Machine, Name: link.Name, Link: &link})
 	if err != nil {
 		return
 	}
 	defer t.Close()
 
-	t.(*linked).host = withoutRoute{host}
+	t.(*linkedTarget).connector = routelessConnector{host}
 	a := agentclient.New(t)
 	defer a.Close()
 	ask(a)
 }
 
-// withoutRoute is a Connector that withholds the SSH configuration, so the mux cannot open a new connection.
-type withoutRoute struct{ Connector }
+// routelessConnector is a Connector that withholds the SSH configuration, so the mux cannot open a new connection.
+type routelessConnector struct{ Connector }
 
 // StoredLinks returns the links of the current plane, or nil if they cannot be read.
 func StoredLinks(c *factory.Call) []localstate.Link {
@@ -62,6 +62,6 @@ func StoredLinks(c *factory.Call) []localstate.Link {
 	return links
 }
 
-func (w withoutRoute) Do(ctx context.Context, h mux.Hello, _ mux.Route) (net.Conn, *mux.Answer, error) {
+func (w routelessConnector) Do(ctx context.Context, h mux.Hello, _ mux.RouteFunc) (net.Conn, *mux.Answer, error) {
 	return w.Connector.Do(ctx, h, nil)
 }

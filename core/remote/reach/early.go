@@ -19,22 +19,22 @@ import (
 // nothing on that stream. If the name has not moved, the command's first request takes over the stream or the error, so
 // that the host sees only one login.
 
-// earlyLink is the result of server.newLinked for the machine that a name meant before the check.
+// earlyLink is the result of muxHandle.newLinkedTarget for the machine that a name meant before the check.
 type earlyLink struct {
 	link   localstate.Link
-	target *linked
+	target *linkedTarget
 	err    error
 }
 
-func (e *earlyLink) leadsTo(l *localstate.Link) bool {
-	return l != nil && l.Machine == e.link.Machine && l.Installation() == e.link.Installation() &&
-		slices.Equal(l.Destination(), e.link.Destination())
+func (e *earlyLink) matches(l *localstate.Link) bool {
+	return l != nil && l.Machine == e.link.Machine && l.InstallationKey() == e.link.InstallationKey() &&
+		slices.Equal(l.DestinationArgs(), e.link.DestinationArgs())
 }
 
 var errNamesUnchecked = errors.New("the mux does not wait for the depot")
 
 // checkName implements Reach.CheckName.
-func (s *server) checkName(ctx context.Context, c *factory.Call, word string) error {
+func (s *muxHandle) checkName(ctx context.Context, c *factory.Call, word string) error {
 	p, err := c.Factory.Plane()
 	if err != nil || !c.Factory.MustCheckNames(p) { // Find reports the errors that this function ignores
 		return nil
@@ -55,7 +55,7 @@ func (s *server) checkName(ctx context.Context, c *factory.Call, word string) er
 
 	early := &earlyLink{link: *before.Link}
 	c.Factory.CheckNames(p, func() <-chan struct{} {
-		if early.target, early.err = s.newLinked(ctx, c, before); early.err != nil {
+		if early.target, early.err = s.newLinkedTarget(ctx, c, before); early.err != nil {
 			failed := make(chan struct{})
 			close(failed)
 			return failed
@@ -63,29 +63,29 @@ func (s *server) checkName(ctx context.Context, c *factory.Call, word string) er
 		return early.target.dialEarly(ctx)
 	})
 
-	s.early.Store(early)
-	c.AtEnd(s.dropEarly)
+	s.earlyLink.Store(early)
+	c.AtEnd(s.dropEarlyLink)
 
-	now, after, _ := c.Factory.FindStored(word)
-	if !early.leadsTo(after.Link) {
-		s.dropEarly()
+	now, after, _ := c.Factory.FindStoredMachine(word)
+	if !early.matches(after.Link) {
+		s.dropEarlyLink()
 	} else if early.err == nil && now.Team().Revision != p.Team().Revision {
-		early.target.early.Load().pinsMayDiffer = true
+		early.target.earlyStream.Load().pinsMayDiffer = true
 	}
 
 	return nil
 }
 
-// takeEarly returns the early link if it leads to l, or nil.
-func (s *server) takeEarly(l *localstate.Link) *earlyLink {
-	if early := s.early.Load(); early != nil && early.leadsTo(l) {
-		return s.early.Swap(nil)
+// takeEarlyLink returns the early link if it leads to l, or nil.
+func (s *muxHandle) takeEarlyLink(l *localstate.Link) *earlyLink {
+	if early := s.earlyLink.Load(); early != nil && early.matches(l) {
+		return s.earlyLink.Swap(nil)
 	}
 	return nil
 }
 
-func (s *server) dropEarly() {
-	if early := s.early.Swap(nil); early != nil && early.err == nil {
+func (s *muxHandle) dropEarlyLink() {
+	if early := s.earlyLink.Swap(nil); early != nil && early.err == nil {
 		early.target.Close()
 	}
 }
@@ -103,16 +103,16 @@ type earlyStream struct {
 }
 
 // dialEarly requests a stream, and returns a channel that is closed when the request ends.
-func (t *linked) dialEarly(ctx context.Context) <-chan struct{} {
+func (t *linkedTarget) dialEarly(ctx context.Context) <-chan struct{} {
 	ctx, cancel := context.WithCancel(ctx)
 	e := &earlyStream{cancel: cancel, done: make(chan struct{})}
-	t.early.Store(e)
+	t.earlyStream.Store(e)
 
 	h := t.hello
 	h.Op = mux.OpStream
 	go func() { // send or Close waits for this goroutine
 		defer close(e.done)
-		e.conn, e.answer, e.err = t.host.Do(ctx, h, func() *sshconfig.Chain { return t.route })
+		e.conn, e.answer, e.err = t.connector.Do(ctx, h, func() *sshconfig.Chain { return t.route })
 	}()
 
 	return e.done
@@ -131,8 +131,8 @@ func (e *earlyStream) discard() {
 }
 
 // send sends one request to the mux, unless dialEarly has already sent it.
-func (t *linked) send(ctx context.Context, h mux.Hello) (net.Conn, *mux.Answer, error) {
-	e := t.early.Swap(nil)
+func (t *linkedTarget) send(ctx context.Context, h mux.Hello) (net.Conn, *mux.Answer, error) {
+	e := t.earlyStream.Swap(nil)
 	if e != nil && h.Op == mux.OpStream {
 		select {
 		case <-e.done:
@@ -148,5 +148,5 @@ func (t *linked) send(ctx context.Context, h mux.Hello) (net.Conn, *mux.Answer, 
 	}
 
 	defer e.discard()
-	return t.host.Do(ctx, h, func() *sshconfig.Chain { return t.route })
+	return t.connector.Do(ctx, h, func() *sshconfig.Chain { return t.route })
 }

@@ -16,9 +16,9 @@ func TestEarlyConnectionServesOnlySameLink(t *testing.T) { // R56
 		"other port":         {Machine: "m_1", Host: "web", SSHArgs: []string{"-p", "2222"}},
 		"other installation": {Machine: "m_1", Host: "web", DataDir: "/srv/agent"},
 	} {
-		var s server
-		s.early.Store(&earlyLink{link: dialed})
-		if taken := s.takeEarly(link) != nil; taken != (name == "same") {
+		var s muxHandle
+		s.earlyLink.Store(&earlyLink{link: dialed})
+		if taken := s.takeEarlyLink(link) != nil; taken != (name == "same") {
 			t.Errorf("%s: got taken %t", name, taken)
 		}
 	}

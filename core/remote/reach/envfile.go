@@ -14,12 +14,12 @@ import (
 // maxEnvFile is the maximum size of an --env-file, in bytes.
 const maxEnvFile = 1 << 20
 
-// readEnv reads variables from the named file into env. The name "-" means standard input.
-func readEnv(c *command.Call, name string, env map[string]string) error {
+// readEnvFile reads variables from the named file into env. The name "-" means standard input.
+func readEnvFile(c *command.Call, name string, env map[string]string) error {
 	if name == "-" {
 		return parseEnv(c.Input(), "standard input", env)
 	}
-	f, err := textfile.Open(c.File(name))
+	f, err := textfile.Open(c.ResolvePath(name))
 	if err != nil {
 		return fmt.Errorf("cannot read variables: %w", err)
 	}

@@ -25,46 +25,46 @@ import (
 
 // OverLinks returns a Reach that connects to machines using the links stored on this computer.
 func OverLinks() Reach {
-	s := &server{resolver: (*factory.Factory).SSHResolver}
-	return Reach{Find: fanout.Linked, CheckName: s.checkName, Open: s.link, OpenRelay: s.meet}
+	s := &muxHandle{newResolver: (*factory.Factory).SSHResolver}
+	return Reach{Find: fanout.FindLinked, CheckName: s.checkName, Open: s.openLink, OpenRelay: s.openRelay}
 }
 
-// server is a reference-counted handle to the mux, shared by all of a command's targets.
-type server struct {
-	resolver  func(*factory.Factory) sshconfig.Resolver
-	resolving sync.Once
-	shared    sshconfig.Resolver // see server.resolverFor
-	muxClient MuxClient          // set only when the mux itself runs the command for a client
-	early     atomic.Pointer[earlyLink]
+// muxHandle is a reference-counted handle to the mux, shared by all of a command's targets.
+type muxHandle struct {
+	newResolver  func(*factory.Factory) sshconfig.Resolver
+	resolverOnce sync.Once
+	resolver     sshconfig.Resolver // see muxHandle.resolverFor
+	muxClient    MuxClient          // set only when the mux itself runs the command for a client
+	earlyLink    atomic.Pointer[earlyLink]
 
-	mu    sync.Mutex
-	host  *mux.Server
-	users int
+	mu   sync.Mutex
+	mux  *mux.Server
+	refs int
 }
 
-// unattended returns a resolver that never uses the terminal.
-func unattended(f *factory.Factory) sshconfig.Resolver {
+// unattendedResolver returns a resolver that never uses the terminal.
+func unattendedResolver(f *factory.Factory) sshconfig.Resolver {
 	r := f.SSHResolver()
 	r.Terminal = nil
 	return r
 }
 
 // resolverFor returns the same resolver for all machines of a command, so that it reads the configuration once.
-func (s *server) resolverFor(c *factory.Call) sshconfig.Resolver {
-	s.resolving.Do(func() {
-		s.shared = s.resolver(c.Factory)
-		s.shared.TransportRules = sync.OnceValues(s.shared.TransportRules)
+func (s *muxHandle) resolverFor(c *factory.Call) sshconfig.Resolver {
+	s.resolverOnce.Do(func() {
+		s.resolver = s.newResolver(c.Factory)
+		s.resolver.TransportRules = sync.OnceValues(s.resolver.TransportRules)
 	})
-	return s.shared
+	return s.resolver
 }
 
 // Connector is the part of the mux that opens streams to agents.
 type Connector interface {
-	Do(ctx context.Context, h mux.Hello, route mux.Route) (net.Conn, *mux.Answer, error)
+	Do(ctx context.Context, h mux.Hello, route mux.RouteFunc) (net.Conn, *mux.Answer, error)
 }
 
-// take acquires a reference to the mux, and connects to it on first use.
-func (s *server) take(ctx context.Context, c *factory.Call) (Connector, error) {
+// acquire takes a reference to the mux, and connects to it on first use.
+func (s *muxHandle) acquire(ctx context.Context, c *factory.Call) (Connector, error) {
 	s.mu.Lock()
 	defer s.mu.Unlock()
 
@@ -72,29 +72,29 @@ func (s *server) take(ctx context.Context, c *factory.Call) (Connector, error) {
 		return s.muxClient, nil
 	}
 
-	if s.host == nil {
+	if s.mux == nil {
 		o, err := mux.OptionsOf(c)
 		if err != nil {
 			return nil, err
 		}
 
-		if s.host, err = mux.Open(ctx, o); err != nil {
-			s.host = nil
+		if s.mux, err = mux.Open(ctx, o); err != nil {
+			s.mux = nil
 			return nil, err
 		}
 
 		// The command itself holds a reference. Otherwise a private fleet-host would end between two machines, together
 		// with its logins at jump hosts and its knowledge of refused ones.
-		s.users++
-		c.AtEnd(func() { s.leave() })
+		s.refs++
+		c.AtEnd(func() { s.release() })
 	}
 
-	s.users++
-	return s.host, nil
+	s.refs++
+	return s.mux, nil
 }
 
-// leave releases a reference acquired by take. Releasing the last one closes the connection to the mux.
-func (s *server) leave() error {
+// release releases a reference taken by acquire. Releasing the last one closes the connection to the mux.
+func (s *muxHandle) release() error {
 	s.mu.Lock()
 	defer s.mu.Unlock()
 
@@ -102,41 +102,41 @@ func (s *server) leave() error {
 		return nil
 	}
 
-	s.users--
-	if s.users > 0 {
+	s.refs--
+	if s.refs > 0 {
 		return nil
 	}
 
-	host := s.host
-	s.host = nil
+	host := s.mux
+	s.mux = nil
 	return host.Close()
 }
 
-// link returns a Target that reaches m through the SSH destination stored for it.
-func (s *server) link(ctx context.Context, c *factory.Call, m lookup.Machine) (_ Target, err error) {
+// openLink returns a Target that reaches m through the SSH destination stored for it.
+func (s *muxHandle) openLink(ctx context.Context, c *factory.Call, m lookup.Machine) (_ Target, err error) {
 	if m.Link == nil {
-		return nil, fanout.NoDestination(c, m)
+		return nil, fanout.NoDestinationError(c, m)
 	}
 
-	var t *linked
-	if early := s.takeEarly(m.Link); early != nil {
+	var t *linkedTarget
+	if early := s.takeEarlyLink(m.Link); early != nil {
 		t, err = early.target, early.err
 	} else {
-		t, err = s.newLinked(ctx, c, m)
+		t, err = s.newLinkedTarget(ctx, c, m)
 	}
 	if err != nil {
 		return nil, err
 	}
 
-	if m.Link.Sudo() && s.muxClient == nil && !sudo.IsQuiet(ctx) {
-		t.passSudo(ctx)
+	if m.Link.UsesSudo() && s.muxClient == nil && !sudo.IsQuiet(ctx) {
+		t.logInThroughSudo(ctx)
 	}
 
 	return t, nil
 }
 
-// newLinked resolves the route to a machine that has a link. It does not connect yet.
-func (s *server) newLinked(ctx context.Context, c *factory.Call, m lookup.Machine) (*linked, error) {
+// newLinkedTarget resolves the route to a machine that has a link. It does not connect yet.
+func (s *muxHandle) newLinkedTarget(ctx context.Context, c *factory.Call, m lookup.Machine) (*linkedTarget, error) {
 	p, err := c.Factory.Plane()
 	if err != nil {
 		return nil, err
@@ -144,12 +144,12 @@ func (s *server) newLinked(ctx context.Context, c *factory.Call, m lookup.Machin
 
 	l := m.Link
 	if s.muxClient != nil {
-		if d, err := sshconfig.ParseDestination(l.Host); err != nil || !s.muxClient.Connected(d.Host) {
+		if d, err := sshconfig.ParseDestination(l.Host); err != nil || !s.muxClient.IsConnected(d.Host) {
 			return nil, errors.New("there is no connection to " + l.Host)
 		}
 	}
 
-	route, err := l.Route(ctx, s.resolverFor(c))
+	route, err := l.ResolveChain(ctx, s.resolverFor(c))
 	if err != nil {
 		return nil, err
 	}
@@ -161,13 +161,13 @@ func (s *server) newLinked(ctx context.Context, c *factory.Call, m lookup.Machin
 	}
 
 	questions := ""
-	if route.First().ProxyCommand != "" && s.muxClient == nil && !sudo.IsQuiet(ctx) {
+	if route.FirstHop().ProxyCommand != "" && s.muxClient == nil && !sudo.IsQuiet(ctx) {
 		if questions, err = c.Factory.QuestionSocket(); err != nil {
 			return nil, err
 		}
 	}
 
-	host, err := s.take(ctx, c)
+	host, err := s.acquire(ctx, c)
 	if err != nil {
 		return nil, err
 	}
@@ -178,12 +178,12 @@ func (s *server) newLinked(ctx context.Context, c *factory.Call, m lookup.Machin
 		Plane:     p.URL(),
 		Machine:   l.Machine,
 		DataDir:   l.DataDir,
-		Runtime:   l.Runtime,
+		Runtime:   l.RuntimeDir,
 		Person:    p.Login().Person(),
-		Sudo:      l.Sudo(),
+		Sudo:      l.UsesSudo(),
 		Questions: questions,
 		Banners:   c.Factory.Banners(),
-		Updates:   cmdflags.GlobalsOf(c.Call).Updates,
+		Updates:   cmdflags.GlobalsOf(c.Call).UpdatePolicy,
 		Artifacts: c.Getenv("FLEET_ARTIFACT_DIR"),
 	}
 	if sshconfig.IsOptional(ctx) {
@@ -193,23 +193,23 @@ func (s *server) newLinked(ctx context.Context, c *factory.Call, m lookup.Machin
 		hello.Stderr = c.Stderr.Raw()
 	}
 
-	note := func(err error) { noteOutcome(c, p, *l, err) }
-	t := &linked{call: c, note: note, server: s, host: host, m: m, stderr: c.Stderr, route: route, resolver: s.resolverFor(c), hello: hello}
+	note := func(err error) { recordOutcome(c, p, *l, err) }
+	t := &linkedTarget{call: c, onOutcome: note, handle: s, connector: host, machine: m, stderr: c.Stderr, route: route, resolver: s.resolverFor(c), hello: hello}
 	return t, nil
 }
 
-// meet returns a Target that reaches m at a depot.
-func (s *server) meet(ctx context.Context, c *factory.Call, m lookup.Machine, pass *wire.RelayPass) (Target, error) {
+// openRelay returns a Target that reaches m at a depot.
+func (s *muxHandle) openRelay(ctx context.Context, c *factory.Call, m lookup.Machine, pass *wire.RelayPass) (Target, error) {
 	p, err := c.Factory.Plane()
 	if err != nil {
 		return nil, err
 	}
-	host, err := s.take(ctx, c)
+	host, err := s.acquire(ctx, c)
 	if err != nil {
 		return nil, err
 	}
 	hello := mux.Hello{Key: pass.Place.Name, Host: m.Label() + " (meeting)", Plane: p.URL(), Machine: m.ID, Relay: pass}
-	return &linked{server: s, host: host, m: m, stderr: c.Stderr, hello: hello}, nil
+	return &linkedTarget{handle: s, connector: host, machine: m, stderr: c.Stderr, hello: hello}, nil
 }
 
 // explainRoute explains the SSH configuration if -v is set: where it comes from, and which settings fleet
@@ -225,41 +225,41 @@ func explainRoute(c *command.Call, route *sshconfig.Chain) {
 	}
 }
 
-// linked is a Target that connects to a machine over its SSH link, or at a relay.
-type linked struct {
-	server   *server
-	host     Connector
-	m        lookup.Machine
-	hello    mux.Hello
-	route    *sshconfig.Chain
-	resolver sshconfig.Resolver
-	stderr   *command.Text
-	explain  func(error) error // see Explain
-	note     func(error)       // records the outcome of a request over a link; nil at a relay
-	call     *factory.Call     // nil at a relay
-	mayAsk   bool              // see passSudo
-	early    atomic.Pointer[earlyStream]
+// linkedTarget is a Target that connects to a machine over its SSH link, or at a relay.
+type linkedTarget struct {
+	handle      *muxHandle
+	connector   Connector
+	machine     lookup.Machine
+	hello       mux.Hello
+	route       *sshconfig.Chain
+	resolver    sshconfig.Resolver
+	stderr      *command.Text
+	explainErr  func(error) error // see SetErrorExplainer
+	onOutcome   func(error)       // records the outcome of a request over a link; nil at a relay
+	call        *factory.Call     // nil at a relay
+	mayPrompt   bool              // see logInThroughSudo
+	earlyStream atomic.Pointer[earlyStream]
 
-	mu    sync.Mutex
-	ahead net.Conn    // an unused stream that Token opened, kept for the next Dial
-	token secret.Text // the token that came with that stream
+	mu         sync.Mutex
+	spareConn  net.Conn    // an unused stream that Token opened, kept for the next Dial
+	spareToken secret.Text // the token that came with that stream
 	// dialed is true after the first Dial. Later calls ask the mux for a new stream, because a stream that it
 	// opened in advance may be dead. See agentclient.AcceptsSpare for the exceptions.
 	dialed bool
 	warned bool
 	// reached is true once a request has reached the machine.
 	reached atomic.Bool
-	// failure is the error of TryLogin or passSudo. The next request returns it, instead of waiting for the host again.
-	failure error
+	// pendingErr is the error of TryLogin or logInThroughSudo. The next request returns it, instead of waiting for the host again.
+	pendingErr error
 }
 
-func (t *linked) ID() string   { return t.m.ID }
-func (t *linked) Name() string { return t.m.Name }
+func (t *linkedTarget) ID() string   { return t.machine.ID }
+func (t *linkedTarget) Name() string { return t.machine.Name }
 
-func (t *linked) do(ctx context.Context, h mux.Hello) (net.Conn, *mux.Answer, error) {
+func (t *linkedTarget) do(ctx context.Context, h mux.Hello) (net.Conn, *mux.Answer, error) {
 	t.mu.Lock()
-	failure := t.failure
-	t.failure = nil
+	failure := t.pendingErr
+	t.pendingErr = nil
 	t.mu.Unlock()
 
 	if failure != nil {
@@ -269,18 +269,18 @@ func (t *linked) do(ctx context.Context, h mux.Hello) (net.Conn, *mux.Answer, er
 		h.Questions = ""
 	}
 
-	conn, a, err := t.request(ctx, h)
+	conn, a, err := t.sendWithSudo(ctx, h)
 	if err == nil {
 		t.reached.Store(true)
 	}
-	if t.note != nil && ctx.Err() == nil {
-		t.note(err)
+	if t.onOutcome != nil && ctx.Err() == nil {
+		t.onOutcome(err)
 	}
-	if fault.CodeOf(err) == "not_installed" && t.m.Link != nil {
-		err = adviseReinstall(err, *t.m.Link)
+	if fault.CodeOf(err) == "not_installed" && t.machine.Link != nil {
+		err = adviseReinstall(err, *t.machine.Link)
 	}
-	if err != nil && t.explain != nil {
-		err = t.explain(err)
+	if err != nil && t.explainErr != nil {
+		err = t.explainErr(err)
 	}
 
 	return conn, a, err
@@ -298,31 +298,31 @@ func adviseReinstall(err error, l localstate.Link) error {
 	return fault.Of(err).WithHint("if the host was reinstalled: %s", command.Quote(words...))
 }
 
-// Explain makes the Target of a link pass its errors through explain(). Call it before the first use.
-func Explain(t Target, explain func(error) error) {
-	if l, isLink := t.(*linked); isLink {
-		l.explain = explain
-		if l.failure != nil {
-			l.failure = explain(l.failure)
+// SetErrorExplainer makes the Target of a link pass its errors through the function explain. Call it before the first use.
+func SetErrorExplainer(t Target, explain func(error) error) {
+	if l, isLink := t.(*linkedTarget); isLink {
+		l.explainErr = explain
+		if l.pendingErr != nil {
+			l.pendingErr = explain(l.pendingErr)
 		}
 	}
 }
 
-func (t *linked) Dial(ctx context.Context) (net.Conn, error) {
+func (t *linkedTarget) Dial(ctx context.Context) (net.Conn, error) {
 	t.mu.Lock()
-	conn := t.ahead
+	conn := t.spareConn
 	fresh := !agentclient.AcceptsSpare(ctx) && t.dialed
-	t.ahead = nil
+	t.spareConn = nil
 	t.dialed = true
 	t.mu.Unlock()
 	if conn != nil {
 		return conn, nil
 	}
-	conn, _, err := t.stream(ctx, fresh)
+	conn, _, err := t.openStream(ctx, fresh)
 	return conn, err
 }
 
-func (t *linked) stream(ctx context.Context, fresh bool) (net.Conn, secret.Text, error) {
+func (t *linkedTarget) openStream(ctx context.Context, fresh bool) (net.Conn, secret.Text, error) {
 	h := t.hello
 	h.Op = mux.OpStream
 	h.Fresh = fresh
@@ -331,17 +331,17 @@ func (t *linked) stream(ctx context.Context, fresh bool) (net.Conn, secret.Text,
 		return nil, secret.Text{}, err
 	}
 	t.warn(a.Warning)
-	return conn, secret.Of(a.Token), nil
+	return conn, secret.FromString(a.Token), nil
 }
 
 // Token gets an API token by opening a stream to the agent. The next Dial reuses that stream.
-func (t *linked) Token(ctx context.Context, renew bool) (secret.Text, error) {
-	if tok := t.tokenAhead(); !renew && !tok.Empty() {
+func (t *linkedTarget) Token(ctx context.Context, renew bool) (secret.Text, error) {
+	if tok := t.unusedToken(); !renew && !tok.Empty() {
 		return tok, nil
 	}
 
 	if !renew {
-		conn, tok, err := t.stream(ctx, false)
+		conn, tok, err := t.openStream(ctx, false)
 		if err != nil {
 			return secret.Text{}, err
 		}
@@ -349,12 +349,12 @@ func (t *linked) Token(ctx context.Context, renew bool) (secret.Text, error) {
 		t.mu.Lock()
 		defer t.mu.Unlock()
 
-		if t.ahead != nil {
-			t.ahead.Close()
+		if t.spareConn != nil {
+			t.spareConn.Close()
 		}
 
-		t.ahead = conn
-		t.token = tok
+		t.spareConn = conn
+		t.spareToken = tok
 		return tok, nil
 	}
 
@@ -372,20 +372,20 @@ func (t *linked) Token(ctx context.Context, renew bool) (secret.Text, error) {
 		conn.Close() // the caller needs only the token
 	}
 
-	return secret.Of(a.Token), nil
+	return secret.FromString(a.Token), nil
 }
 
-// tokenAhead returns the token of an earlier call whose stream is still unused. Another request would waste that stream.
-func (t *linked) tokenAhead() secret.Text {
+// unusedToken returns the token of an earlier call whose stream is still unused. Another request would waste that stream.
+func (t *linkedTarget) unusedToken() secret.Text {
 	t.mu.Lock()
 	defer t.mu.Unlock()
-	if t.ahead == nil || !t.hello.Sudo {
+	if t.spareConn == nil || !t.hello.Sudo {
 		return secret.Text{}
 	}
-	return t.token
+	return t.spareToken
 }
 
-func (t *linked) warn(text string) {
+func (t *linkedTarget) warn(text string) {
 	t.mu.Lock()
 	defer t.mu.Unlock()
 	if text != "" && !t.warned {
@@ -394,7 +394,7 @@ func (t *linked) warn(text string) {
 	}
 }
 
-func (t *linked) Control(ctx context.Context, verb string) (*wire.AgentStatus, error) {
+func (t *linkedTarget) Control(ctx context.Context, verb string) (*wire.AgentStatus, error) {
 	h := t.hello
 	h.Op = mux.OpControl
 	h.Verb = verb
@@ -406,10 +406,10 @@ func (t *linked) Control(ctx context.Context, verb string) (*wire.AgentStatus, e
 }
 
 // ConnState is called by agentclient.StateOf.
-func (t *linked) ConnState(ctx context.Context) wire.ConnState {
+func (t *linkedTarget) ConnState(ctx context.Context) wire.ConnState {
 	h := t.hello
 	h.Op = mux.OpState
-	conn, a, err := t.host.Do(ctx, h, nil)
+	conn, a, err := t.connector.Do(ctx, h, nil)
 	if err != nil { // the command's streams fail too, and report why
 		return wire.ConnState{}
 	}
@@ -419,25 +419,25 @@ func (t *linked) ConnState(ctx context.Context) wire.ConnState {
 	return a.State
 }
 
-func (t *linked) Close() error {
-	t.early.Swap(nil).discard()
+func (t *linkedTarget) Close() error {
+	t.earlyStream.Swap(nil).discard()
 
 	t.mu.Lock()
-	if t.ahead != nil {
-		t.ahead.Close()
-		t.ahead = nil
+	if t.spareConn != nil {
+		t.spareConn.Close()
+		t.spareConn = nil
 	}
 	t.mu.Unlock()
-	return t.server.leave()
+	return t.handle.release()
 }
 
-// ForClient returns the Reach for a command that the mux runs for a client process. It uses only the connections
+// ForMuxClient returns the Reach for a command that the mux runs for a client process. It uses only the connections
 // that the mux has open. p is the client's SSH environment.
-func ForClient(client MuxClient, p sshconfig.Person) Reach {
-	s := &server{muxClient: client, resolver: func(f *factory.Factory) sshconfig.Resolver {
-		r := unattended(f)
-		r.Person = &p
+func ForMuxClient(client MuxClient, p sshconfig.UserEnv) Reach {
+	s := &muxHandle{muxClient: client, newResolver: func(f *factory.Factory) sshconfig.Resolver {
+		r := unattendedResolver(f)
+		r.UserEnv = &p
 		return r
 	}}
-	return Reach{Find: fanout.Linked, CheckName: s.checkName, Open: s.link, OpenRelay: s.meet, MuxClient: client}
+	return Reach{Find: fanout.FindLinked, CheckName: s.checkName, Open: s.openLink, OpenRelay: s.openRelay, MuxClient: client}
 }

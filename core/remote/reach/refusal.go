@@ -9,13 +9,13 @@ import (
 	"fleet.example/fleet/core/workstation/localstate"
 )
 
-// noteOutcome records what a request has shown about a link.
-func noteOutcome(c *factory.Call, p *localstate.Plane, l localstate.Link, err error) {
+// recordOutcome records what a request has shown about a link.
+func recordOutcome(c *factory.Call, p *localstate.Plane, l localstate.Link, err error) {
 	if err == nil {
 		p.Links().ForgetRefusal(l)
 		return
 	}
-	c.Factory.NoteFailedLink()
+	c.Factory.MarkLinkFailed()
 	if wire.RefusesLogin(fault.CodeOf(err)) {
 		p.Links().NoteRefusal(l)
 	}
@@ -24,13 +24,13 @@ func noteOutcome(c *factory.Call, p *localstate.Plane, l localstate.Link, err er
 // TryLogin connects the Target of a link before its first use, and reports whether SSH refuses the login. The first request
 // reports any other failure.
 func TryLogin(ctx context.Context, t Target) (refused bool) {
-	l, isLink := t.(*linked)
+	l, isLink := t.(*linkedTarget)
 	if !isLink {
 		return false
 	}
 	_, err := l.Token(ctx, false)
 	if f := fault.Of(err); f != nil && (f.Code == "unreachable" || f.Exit == fault.HostKey || f.Exit == fault.NeedPerson) {
-		l.failure = err
+		l.pendingErr = err
 	}
 	return fault.CodeOf(err) == wire.CodeAuthFailed
 }

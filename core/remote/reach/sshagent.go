@@ -29,15 +29,15 @@ func (f *SSHAgentFlag) Flag(usage string) command.Flag {
 func (a *Agent) ForwardSSHAgent(ctx context.Context, f SSHAgentFlag, session string, env map[string]string) (stop func(), err error) {
 	configured := a.SSHSession()
 	switch {
-	case f.Forward && configured.Agent == "":
+	case f.Forward && configured.AgentSocket == "":
 		return nil, fault.Usagef("-A needs an ssh-agent, but neither SSH_AUTH_SOCK nor IdentityAgent specifies one").WithHint(`eval "$(ssh-agent)" && ssh-add`)
-	case !f.Forward && (!configured.Forward || configured.Agent == "" || f.Set):
+	case !f.Forward && (!configured.ForwardAgent || configured.AgentSocket == "" || f.Set):
 		return func() {}, nil
 	}
 
 	// Check that the local socket works. Otherwise a stale SSH_AUTH_SOCK, common in old tmux windows, would
 	// displace a working ssh-agent that another client forwards to this session.
-	localSocket := a.One.File(configured.Agent)
+	localSocket := a.MachineCall.ResolvePath(configured.AgentSocket)
 	probe, err := net.DialTimeout("unix", localSocket, time.Second)
 	switch {
 	case err != nil && f.Forward:

@@ -35,11 +35,11 @@ func SudoHost(c *factory.Call, route *sshconfig.Chain) (sudo.Host, error) {
 // SelectedSudoHosts returns the pinned hosts that the command reaches through sudo. Each machine reports its own errors later.
 func SelectedSudoHosts(ctx context.Context, c *factory.Call) (hosts []sudo.Host) {
 	resolver := c.Factory.SSHResolver()
-	for _, m := range fanout.Selected(ctx) {
-		if m.Link == nil || !m.Link.Sudo() {
+	for _, m := range fanout.SelectedMachines(ctx) {
+		if m.Link == nil || !m.Link.UsesSudo() {
 			continue
 		}
-		route, err := m.Link.Route(ctx, resolver)
+		route, err := m.Link.ResolveChain(ctx, resolver)
 		if err != nil {
 			continue
 		}
@@ -51,18 +51,18 @@ func SelectedSudoHosts(ctx context.Context, c *factory.Call) (hosts []sudo.Host)
 	return hosts
 }
 
-// passSudo connects before the first use, because only now can the person be asked. Later the terminal may belong to a session.
-func (t *linked) passSudo(ctx context.Context) {
-	t.mayAsk = true
+// logInThroughSudo connects before the first use, because only now can the person be asked. Later the terminal may belong to a session.
+func (t *linkedTarget) logInThroughSudo(ctx context.Context) {
+	t.mayPrompt = true
 	_, err := t.Token(ctx, false)
-	t.mayAsk = false
+	t.mayPrompt = false
 	if code := fault.CodeOf(err); code != "agent_down" && code != "stopped" { // Control needs no agent
-		t.failure = err
+		t.pendingErr = err
 	}
 }
 
-// request sends a request to the mux, and repeats it with the password if sudo asks for one.
-func (t *linked) request(ctx context.Context, h mux.Hello) (conn net.Conn, a *mux.Answer, err error) {
+// sendWithSudo sends a request to the mux, and repeats it with the password if sudo asks for one.
+func (t *linkedTarget) sendWithSudo(ctx context.Context, h mux.Hello) (conn net.Conn, a *mux.Answer, err error) {
 	try := func(password *wire.SudoPassword) (err error) {
 		h.Password = password
 		attempt, finish := t.limitLogin(ctx)
@@ -84,7 +84,7 @@ func (t *linked) request(ctx context.Context, h mux.Hello) (conn net.Conn, a *mu
 	if err != nil {
 		return nil, nil, err
 	}
-	if !t.mayAsk {
+	if !t.mayPrompt {
 		ctx = sudo.Quietly(ctx)
 	}
 
@@ -106,10 +106,10 @@ func WithLoginLimit(ctx context.Context, timeout time.Duration, err error) conte
 	return context.WithValue(ctx, loginLimitKey{}, loginLimit{timeout, err})
 }
 
-// limitLogin applies WithLoginLimit to one attempt of passSudo. The caller passes the attempt's error through finish.
-func (t *linked) limitLogin(ctx context.Context) (_ context.Context, finish func(error) error) {
+// limitLogin applies WithLoginLimit to one attempt of logInThroughSudo. The caller passes the attempt's error through finish.
+func (t *linkedTarget) limitLogin(ctx context.Context) (_ context.Context, finish func(error) error) {
 	limit, isLimited := ctx.Value(loginLimitKey{}).(loginLimit)
-	if !isLimited || !t.mayAsk {
+	if !isLimited || !t.mayPrompt {
 		return ctx, func(err error) error { return err }
 	}
 

@@ -39,7 +39,7 @@ func AnnouncedWait(t Target) bool {
 // Reach finds machines and connects to their agents.
 type Reach struct {
 	// Find resolves a MACHINE argument.
-	Find fanout.Find
+	Find fanout.FindFunc
 	// CheckName, if set, makes Find's check with the depot in advance, and connects meanwhile. Call it only if the command
 	// is about to use the link of this one machine.
 	CheckName func(ctx context.Context, c *factory.Call, word string) error
@@ -61,9 +61,9 @@ func (via Reach) Select(ctx context.Context, c *factory.Call, selection *fanout.
 	return selection.Machines(ctx, c, via.Find)
 }
 
-// Unreachable reports whether the error means that no agent answered. Either the agent is down, or
+// IsUnreachable reports whether the error means that no agent answered. Either the agent is down, or
 // a person has stopped it. A refused login does not count, because another attempt could earn a ban.
-func Unreachable(err error) bool {
+func IsUnreachable(err error) bool {
 	f := fault.Of(err)
 	return f != nil && !wire.RefusesLogin(f.Code) && (f.Exit == fault.Unreachable || f.Code == "stopped")
 }

@@ -47,7 +47,7 @@ func (v *Variables) Read(c *command.Call, stdinTaken bool) (map[string]string, e
 		if name == "" {
 			continue
 		}
-		if err := readEnv(c, name, env); err != nil {
+		if err := readEnvFile(c, name, env); err != nil {
 			return nil, err
 		}
 	}
@@ -66,5 +66,5 @@ func (v *Variables) Read(c *command.Call, stdinTaken bool) (map[string]string, e
 // isVariableLine reports whether a value of --env-file is a K=V line and not a path.
 func isVariableLine(c *command.Call, value string) bool {
 	key, _, assigns := strings.Cut(value, "=")
-	return assigns && !strings.Contains(key, "/") && !localstate.Exists(c.File(value))
+	return assigns && !strings.Contains(key, "/") && !localstate.Exists(c.ResolvePath(value))
 }

@@ -52,14 +52,14 @@ func (w WorkspaceFlag) AppliesTo(path string) bool {
 	return w.Name != "" && !strings.HasPrefix(path, "/") && !strings.HasPrefix(path+"/", "~/")
 }
 
-// ShowPrepare returns a context that makes fleet copy the output of a workspace's prepare script to stderr in
+// WithPrepareOutput returns a context that makes fleet copy the output of a workspace's prepare script to stderr in
 // interactive use. To detect interactive use, it tests stdout rather than stderr, because the mux knows only
 // whether its client's stdout is a terminal. c is the whole command, and "one" is its part for one machine.
-func ShowPrepare(ctx context.Context, c *command.Call, one *fanout.One, workspace string) context.Context {
+func WithPrepareOutput(ctx context.Context, c *command.Call, one *fanout.MachineCall, workspace string) context.Context {
 	if workspace == "" || c.WantsJSON() || !command.IsTerminal(c.Stdout) {
 		return ctx
 	}
-	return agentclient.FollowPrepare(ctx, one.Stderr.Lines(), func() {
+	return agentclient.FollowPrepare(ctx, one.Stderr.ProgramOutputWriter(), func() {
 		one.Notef("fleet: waiting for workspace %s; the agent seems too old to show the prepare script's output\nhint: fleet update %s",
 			workspace, command.Quote(one.Label()))
 	})

@@ -30,15 +30,15 @@ import (
 )
 
 const (
-	maxPrompt  = 4 << 10  // bytes
-	maxMessage = 32 << 10 // bytes; fits a prompt that JSON escapes entirely
-	maxOpen    = 1024     // questions that one socket serves at a time
-	// answerTime limits a question, including its wait for earlier ones.
-	answerTime = 10 * time.Minute
+	maxPrompt        = 4 << 10  // bytes
+	maxMessage       = 32 << 10 // bytes; fits a prompt that JSON escapes entirely
+	maxOpenQuestions = 1024     // questions that one socket serves at a time
+	// answerTimeout limits a question, including its wait for earlier ones.
+	answerTimeout = 10 * time.Minute
 )
 
-// ErrNobody means that no user is there to answer.
-var ErrNobody = errors.New("nobody can answer")
+// ErrNoUser means that no user is there to answer.
+var ErrNoUser = errors.New("nobody can answer")
 
 // Question is one prompt of ssh.
 type Question struct {
@@ -56,13 +56,13 @@ func (q Question) IsFromServer() bool {
 	return !q.IsAboutHostKey() && !q.startsWith("Enter passphrase for ", "Bad passphrase, ", "Enter PIN for ")
 }
 
-// emptyInvitation matches "press Enter" or "leave blank" as an instruction of its own, but not in "type your code and
+// emptyAnswerPattern matches "press Enter" or "leave blank" as an instruction of its own, but not in "type your code and
 // press Enter".
-const emptyInvitation = `(?i)(^|[.(\n]|^\(\S+\)|\bor)\s*(please |just )?((press|hit)\W+(enter|return)|leave (it )?(blank|empty))\b`
+const emptyAnswerPattern = `(?i)(^|[.(\n]|^\(\S+\)|\bor)\s*(please |just )?((press|hit)\W+(enter|return)|leave (it )?(blank|empty))\b`
 
-// InvitesEmptyAnswer reports whether the prompt says that Enter is enough, as before a push notification.
-func (q Question) InvitesEmptyAnswer() bool {
-	return regexp.MustCompile(emptyInvitation).MatchString(q.Prompt)
+// AcceptsEmptyAnswer reports whether the prompt says that Enter is enough, as before a push notification.
+func (q Question) AcceptsEmptyAnswer() bool {
+	return regexp.MustCompile(emptyAnswerPattern).MatchString(q.Prompt)
 }
 
 func (q Question) startsWith(prefixes ...string) bool {
@@ -75,19 +75,19 @@ type Answer []byte
 // Format keeps the answer out of all messages.
 func (Answer) Format(f fmt.State, _ rune) { io.WriteString(f, "[redacted]") }
 
-// Ask gets the answer to a question. It must return soon after ctx ends, and be safe for concurrent use.
-type Ask func(ctx context.Context, q Question) (Answer, error)
+// AskFunc gets the answer to a question. It must return soon after ctx ends, and be safe for concurrent use.
+type AskFunc func(ctx context.Context, q Question) (Answer, error)
 
 // Serve answers questions on a new socket in a private directory. stop withdraws the open questions, waits for them
 // and removes the socket. It can be called repeatedly.
-func Serve(path string, ask Ask) (stop func(), err error) {
+func Serve(path string, ask AskFunc) (stop func(), err error) {
 	l, err := socket.ListenPrivate(path)
 	if err != nil {
 		return nil, fmt.Errorf("cannot relay the proxy command's questions: %w", err)
 	}
 
 	ctx, cancel := context.WithCancel(context.Background())
-	open := make(chan struct{}, maxOpen)
+	open := make(chan struct{}, maxOpenQuestions)
 	var wg sync.WaitGroup
 	wg.Go(func() {
 		for conn, ok := socket.Accept(l); ok; conn, ok = socket.Accept(l) {
@@ -106,14 +106,14 @@ func Serve(path string, ask Ask) (stop func(), err error) {
 	}, nil
 }
 
-func serveOne(ctx context.Context, conn *net.UnixConn, ask Ask) {
+func serveOne(ctx context.Context, conn *net.UnixConn, ask AskFunc) {
 	var watching sync.WaitGroup
 	defer watching.Wait()
-	ctx, cancel := context.WithTimeout(ctx, answerTime)
+	ctx, cancel := context.WithTimeout(ctx, answerTimeout)
 	defer cancel()
 	context.AfterFunc(ctx, func() { conn.Close() })
 
-	if !socket.OwnPeer(conn) {
+	if !socket.IsTrustedPeer(conn) {
 		return
 	}
 	q, err := readQuestion(conn)
@@ -147,11 +147,11 @@ func readQuestion(r io.Reader) (q Question, err error) {
 
 // AskAt sends a question to the socket of Serve.
 func AskAt(ctx context.Context, path string, q Question) (Answer, error) {
-	ctx, cancel := context.WithTimeout(ctx, answerTime)
+	ctx, cancel := context.WithTimeout(ctx, answerTimeout)
 	defer cancel()
 	conn, err := socket.DialPrivate(ctx, path)
 	if err != nil {
-		return nil, ErrNobody
+		return nil, ErrNoUser
 	}
 	context.AfterFunc(ctx, func() { conn.Close() })
 

@@ -20,10 +20,10 @@ const socketVariable = "SSH_ASKPASS_FLEET_SOCKET"
 // dialogVariable names the user's own askpass program, if there is one.
 const dialogVariable = "SSH_ASKPASS_FLEET_DIALOG"
 
-// marker precedes the file name in SSH_ASKPASS. ssh passes no arguments but the prompt, and a proxy command may run fleet
+// askpassPathMarker precedes the file name in SSH_ASKPASS. ssh passes no arguments but the prompt, and a proxy command may run fleet
 // itself, so only the spelling of the program's path tells the two uses apart. Unlike a link, it cannot be deleted
 // while an ssh still needs it.
-const marker = "/./"
+const askpassPathMarker = "/./"
 
 // desktopDialogs lists where the builds of ssh look for a dialog if SSH_ASKPASS is not set.
 var desktopDialogs = []string{
@@ -45,13 +45,13 @@ func Environ(environ []string, program, socket string, needsDisplay bool) []stri
 		environ = append(environ, name+"="+value)
 	}
 
-	dialog := ownDialog(env)
-	isNested := strings.Contains(dialog, marker) && env[socketVariable] != ""
+	dialog := userDialogProgram(env)
+	isNested := strings.Contains(dialog, askpassPathMarker) && env[socketVariable] != ""
 	if isNested { // a proxy command runs this fleet, and the outer fleet answers
 		return environ
 	}
 
-	set("SSH_ASKPASS", filepath.Dir(program)+marker+filepath.Base(program))
+	set("SSH_ASKPASS", filepath.Dir(program)+askpassPathMarker+filepath.Base(program))
 	set(socketVariable, socket)
 	set(dialogVariable, dialog)
 	if dialog == "" {
@@ -65,8 +65,8 @@ func Environ(environ []string, program, socket string, needsDisplay bool) []stri
 	return environ
 }
 
-// ownDialog returns the program with which ssh would ask without a terminal, or "".
-func ownDialog(env map[string]string) string {
+// userDialogProgram returns the program with which ssh would ask without a terminal, or "".
+func userDialogProgram(env map[string]string) string {
 	require := strings.ToLower(env["SSH_ASKPASS_REQUIRE"])
 	hasDesktop := env["DISPLAY"] != "" || env["WAYLAND_DISPLAY"] != ""
 	if require == "never" || (require != "force" && !hasDesktop) {
@@ -88,9 +88,9 @@ func ownDialog(env map[string]string) string {
 	return ""
 }
 
-// IsCall reports whether this process was started as the askpass program of Environ.
-func IsCall(args []string) bool {
-	return len(args) > 0 && strings.Contains(args[0], marker) &&
+// IsInvocation reports whether this process was started as the askpass program of Environ.
+func IsInvocation(args []string) bool {
+	return len(args) > 0 && strings.Contains(args[0], askpassPathMarker) &&
 		args[0] == os.Getenv("SSH_ASKPASS") && os.Getenv(socketVariable) != ""
 }
 
@@ -118,7 +118,7 @@ func Main(args []string) int {
 		return 1
 	}
 
-	answer, err := answerOf(q)
+	answer, err := requestAnswer(q)
 	if err == nil && answer.writeLine(os.Stdout) == nil {
 		return 0
 	}
@@ -160,7 +160,7 @@ func relayDialog(dialog *exec.Cmd) error {
 	return err
 }
 
-func answerOf(q Question) (Answer, error) {
+func requestAnswer(q Question) (Answer, error) {
 	tty, err := os.OpenFile("/dev/tty", os.O_RDWR, 0)
 	if err != nil {
 		return AskAt(context.Background(), os.Getenv(socketVariable), q)

@@ -72,7 +72,7 @@ func served(t *testing.T, accepted ssh.PublicKey, keys ...ssh.Signer) (*Server, 
 
 	path := filepath.Join(dir, "a")
 	s, err := Listen(path, Hop{User: "dana", Keys: func() ([]ssh.Signer, error) { return keys, nil },
-		Accepted: func() ssh.PublicKey { return accepted }, Refused: func(err error) { t.Log(err) }})
+		AcceptedHostKey: func() ssh.PublicKey { return accepted }, OnRefused: func(err error) { t.Log(err) }})
 	if err != nil {
 		t.Fatal(err)
 	}
@@ -161,7 +161,7 @@ func TestRefusesSSHSIG(t *testing.T) { // R40
 	}
 
 	cmd := exec.Command("ssh-keygen", "-Y", "sign", "-f", pub, "-n", "fleet-order@v1")
-	cmd.Env = append(os.Environ(), "SSH_AUTH_SOCK="+s.l.Addr().String())
+	cmd.Env = append(os.Environ(), "SSH_AUTH_SOCK="+s.listener.Addr().String())
 	cmd.Stdin = strings.NewReader("an order")
 	out, err := cmd.CombinedOutput()
 
@@ -264,7 +264,7 @@ func TestSignaturesAndMessagesAreLimited(t *testing.T) {
 		t.Error("the number of signatures is not limited")
 	}
 
-	c, err := net.Dial("unix", s.l.Addr().String())
+	c, err := net.Dial("unix", s.listener.Addr().String())
 	if err != nil {
 		t.Fatal(err)
 	}
@@ -294,7 +294,7 @@ func FuzzParseRequest(f *testing.F) {
 		}
 
 		// The parsed fields must produce the same bytes again.
-		l := login{session: data[4 : 4+binary.BigEndian.Uint32(data)], kind: 50, user: r.user, service: service, method: methodPublicKey, signed: 1,
+		l := login{session: data[4 : 4+binary.BigEndian.Uint32(data)], kind: 50, user: r.user, service: serviceConnection, method: methodPublicKey, signed: 1,
 			algorithm: r.algorithm, key: r.key, hostKey: r.hostKey}
 		if r.hostKey != "" {
 			l.method = methodHostBound
@@ -308,7 +308,7 @@ func FuzzParseRequest(f *testing.F) {
 func FuzzAnswer(f *testing.F) {
 	key := newSigner(f)
 	s := &Server{
-		hop:  Hop{User: "dana", Accepted: func() ssh.PublicKey { return key.PublicKey() }},
+		hop:  Hop{User: "dana", AcceptedHostKey: func() ssh.PublicKey { return key.PublicKey() }},
 		keys: func() ([]ssh.Signer, error) { return []ssh.Signer{key}, nil },
 	}
 
@@ -321,8 +321,8 @@ func FuzzAnswer(f *testing.F) {
 
 	f.Add(pem.EncodeToMemory(private))
 	f.Fuzz(func(t *testing.T, message []byte) {
-		s.signed = 0
-		b, err := s.answer(message)
+		s.signatureCount = 0
+		b, err := s.handleMessage(message)
 		if err == nil && b[0] == answerSign && !bytes.Contains(message, []byte("dana")) {
 			t.Fatal("the agent signed a login of another user")
 		}

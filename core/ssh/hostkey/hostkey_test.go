@@ -47,11 +47,11 @@ func TestPinsBelongToOneServer(t *testing.T) { // R2
 		t.Fatal(err)
 	}
 
-	if ok, err := Check(hostKeyID, pins, a); !ok || err != nil {
+	if ok, err := CheckPinned(hostKeyID, pins, a); !ok || err != nil {
 		t.Fatalf("Check: got %v, error %v; want ok = true and no error", ok, err)
 	}
 
-	_, err = Check(hostKeyID, pins, b)
+	_, err = CheckPinned(hostKeyID, pins, b)
 	if f := fault.Of(err); f == nil || f.Exit != fault.HostKey ||
 		!strings.Contains(f.Msg, "host key changed: box: expected ssh-ed25519 "+ssh.FingerprintSHA256(a)+" got ssh-ed25519 "+ssh.FingerprintSHA256(b)) {
 		t.Fatal(err)
@@ -70,7 +70,7 @@ func TestPinsBelongToOneServer(t *testing.T) { // R2
 	if err := s.Remove(t.Context(), hostKeyID); err != nil {
 		t.Fatal(err)
 	}
-	if ok, err := Check(hostKeyID, nil, a); ok || err != nil {
+	if ok, err := CheckPinned(hostKeyID, nil, a); ok || err != nil {
 		t.Fatal("an unpinned key was taken for pinned", err)
 	}
 }
@@ -83,7 +83,7 @@ func knownFile(t *testing.T, lines ...string) string {
 	return p
 }
 
-func linesFor(t testing.TB, file, name string) []Line {
+func linesFor(t testing.TB, file, name string) []KnownHostsLine {
 	t.Helper()
 	lines, err := ReadKnownHosts([]string{"/nonexistent", file}, name)
 	if err != nil {
@@ -124,7 +124,7 @@ func TestHashedKnownHostsAgreeWithSSHKeygen(t *testing.T) {
 		t.Skipf("ssh-keygen cannot hash here: %v %s", err, out)
 	}
 	for name, want := range map[string]int{"box": 1, "[box]:2222": 1, "other": 0} {
-		got := slices.DeleteFunc(linesFor(t, file, name), func(l Line) bool { return l.WithoutPort })
+		got := slices.DeleteFunc(linesFor(t, file, name), func(l KnownHostsLine) bool { return l.WithoutPort })
 		if len(got) != want {
 			t.Errorf("%s: %d lines, want %d", name, len(got), want)
 		}
@@ -186,7 +186,7 @@ func TestKnownHostsFileThatCannotBeReadIsAnError(t *testing.T) { // R2
 	host, _ := newKey(t)
 	for what, file := range map[string]string{
 		"a directory":           t.TempDir(),
-		"a line without an end": knownFile(t, strings.Repeat("x", maxKnownLine), "@revoked * "+auth(host)),
+		"a line without an end": knownFile(t, strings.Repeat("x", maxLineLength), "@revoked * "+auth(host)),
 		"a torn revoked key":    knownFile(t, "@revoked * "+auth(host)[:50]),
 		"no revoked key":        knownFile(t, "@revoked box,other"),
 	} {
@@ -208,7 +208,7 @@ func TestKnownHostsFileThatCannotBeReadIsAnError(t *testing.T) { // R2
 
 func TestAlgorithmsPreferKnownKeyTypes(t *testing.T) {
 	k, _ := newKey(t)
-	o := AlgorithmsWithoutPin(nil, []Line{{Key: k}})
+	o := AlgorithmsWithoutPin(nil, []KnownHostsLine{{Key: k}})
 	if o[0] != ssh.KeyAlgoED25519 || !slices.Contains(o, ssh.KeyAlgoRSASHA512) || slices.Contains(o, ssh.KeyAlgoRSA) {
 		t.Errorf("AlgorithmsWithoutPin: got %v, want ssh-ed25519 first, and RSA only with SHA-2", o)
 	}
@@ -220,7 +220,7 @@ func TestAlgorithmsPreferKnownKeyTypes(t *testing.T) {
 func TestCheckFingerprintRefusesOtherFormats(t *testing.T) {
 	k, _ := newKey(t)
 	fp := ssh.FingerprintSHA256(k)
-	if CheckFingerprint(fp) != nil || CheckFingerprint(fp+"=") != nil || !SameFingerprint(fp+"=", k) {
+	if CheckFingerprint(fp) != nil || CheckFingerprint(fp+"=") != nil || !HasFingerprint(fp+"=", k) {
 		t.Errorf("fingerprint: got %v, want it accepted with and without padding", fp)
 	}
 	for _, bad := range []string{"", "MD5:aa", "SHA256:", "SHA256:abc", fp[7:], fp + "x"} {

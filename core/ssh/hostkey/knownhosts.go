@@ -28,8 +28,8 @@ const (
 	markRevoked   = "revoked"
 )
 
-// Line is a line of a known_hosts file that applies to a host.
-type Line struct {
+// KnownHostsLine is a line of a known_hosts file that applies to a host.
+type KnownHostsLine struct {
 	File   string
 	Number int // line number, from 1
 	Marker string
@@ -40,15 +40,15 @@ type Line struct {
 	WithoutPort bool
 }
 
-// maxKnownLine is the maximum length of a known_hosts line, in bytes. As in ssh, the file size is not limited:
+// maxLineLength is the maximum length of a known_hosts line, in bytes. As in ssh, the file size is not limited:
 // files must be read to the end, because any line could revoke a key.
-const maxKnownLine = 1 << 20
+const maxLineLength = 1 << 20
 
 // ReadKnownHosts returns the known_hosts lines that match the given host name. Like OpenSSH, it skips missing
 // files and malformed lines. Unlike OpenSSH, it fails on an unreadable file or a malformed @revoked line for
 // the host, because either might revoke the key that the host presents.
-func ReadKnownHosts(files []string, name string) ([]Line, error) {
-	var out []Line
+func ReadKnownHosts(files []string, name string) ([]KnownHostsLine, error) {
+	var out []KnownHostsLine
 	for _, file := range files {
 		lines, err := readKnownHosts(file, name)
 		if err != nil {
@@ -60,7 +60,7 @@ func ReadKnownHosts(files []string, name string) ([]Line, error) {
 	return out, nil
 }
 
-func readKnownHosts(file, name string) ([]Line, error) {
+func readKnownHosts(file, name string) ([]KnownHostsLine, error) {
 	withoutPort, _, _ := net.SplitHostPort(name) // "" if name has no port
 	f, err := textfile.Open(file)
 	if errors.Is(err, fs.ErrNotExist) || errors.Is(err, syscall.ENOTDIR) {
@@ -71,9 +71,9 @@ func readKnownHosts(file, name string) ([]Line, error) {
 	}
 	defer f.Close()
 
-	var out []Line
+	var out []KnownHostsLine
 	scan := bufio.NewScanner(textfile.NewReader(f))
-	scan.Buffer(make([]byte, 64<<10), maxKnownLine)
+	scan.Buffer(make([]byte, 64<<10), maxLineLength)
 
 	number := 0
 	for scan.Scan() && scan.Err() == nil { // after a failed read, the last line may be incomplete
@@ -91,7 +91,7 @@ func readKnownHosts(file, name string) ([]Line, error) {
 			continue
 		}
 
-		l := Line{File: file, Number: number, Marker: marker, Key: key}
+		l := KnownHostsLine{File: file, Number: number, Marker: marker, Key: key}
 		if !matchesHost(hosts, name) {
 			if l.WithoutPort = matchesHost(hosts, withoutPort); !l.WithoutPort {
 				continue
@@ -101,7 +101,7 @@ func readKnownHosts(file, name string) ([]Line, error) {
 	}
 
 	if errors.Is(scan.Err(), bufio.ErrTooLong) {
-		return nil, fmt.Errorf("%s:%d: the line is longer than %d bytes", file, number+1, maxKnownLine)
+		return nil, fmt.Errorf("%s:%d: the line is longer than %d bytes", file, number+1, maxLineLength)
 	}
 	if errors.Is(scan.Err(), textfile.ErrEncoding) {
 		return nil, fmt.Errorf("%s: %w", file, scan.Err())
@@ -147,11 +147,11 @@ func matchPattern(pattern, name string) bool {
 		return subtle.ConstantTimeCompare(mac.Sum(nil), sum) == 1
 	}
 
-	return wildcard(strings.ToLower(pattern), strings.ToLower(name))
+	return matchWildcard(strings.ToLower(pattern), strings.ToLower(name))
 }
 
-// wildcard matches a whole name against a pattern with * and ?.
-func wildcard(p, s string) bool {
+// matchWildcard matches a whole name against a pattern with * and ?.
+func matchWildcard(p, s string) bool {
 	star, mark := -1, 0
 	i, j := 0, 0
 	for j < len(s) {
@@ -207,10 +207,10 @@ func (e Evidence) String() string {
 
 // FindEvidence returns the known_hosts lines that confirm or contradict the key that a host presented. It
 // returns an error if a line revokes the key or, for a certificate, the signing authority.
-func FindEvidence(lines []Line, name string, key ssh.PublicKey, now time.Time) ([]Evidence, error) {
+func FindEvidence(lines []KnownHostsLine, name string, key ssh.PublicKey, now time.Time) ([]Evidence, error) {
 	var out []Evidence
 	for _, l := range lines {
-		same, signed := bytes.Equal(l.Key.Marshal(), Plain(key).Marshal()), signedBy(key, l.Key)
+		same, signed := bytes.Equal(l.Key.Marshal(), UnwrapCertificate(key).Marshal()), signedBy(key, l.Key)
 		switch {
 		case l.Marker == markRevoked && (same || signed):
 			return nil, fault.New(fault.HostKey, "host_key_revoked", "host key revoked: %s:%d revokes %s %s",
@@ -220,7 +220,7 @@ func FindEvidence(lines []Line, name string, key ssh.PublicKey, now time.Time) (
 			out = append(out, Evidence{Kind: EvidenceAuthority, File: l.File, Line: l.Number})
 		case l.Marker == "" && same:
 			out = append(out, Evidence{Kind: EvidenceKnown, File: l.File, Line: l.Number})
-		case l.Marker == "" && !l.WithoutPort && l.Key.Type() == Plain(key).Type():
+		case l.Marker == "" && !l.WithoutPort && l.Key.Type() == UnwrapCertificate(key).Type():
 			out = append(out, Evidence{Kind: EvidenceOther, File: l.File, Line: l.Number, Expected: ssh.FingerprintSHA256(l.Key)})
 		}
 	}
@@ -260,7 +260,7 @@ func checkHostCert(cert *ssh.Certificate, name string, now time.Time) error {
 
 	// As in OpenSSH 10.3, a principal can contain * and ?. CheckCert does not support these wildcards, so match them
 	// here and pass CheckCert the matching principal instead of the host name.
-	if i := slices.IndexFunc(cert.ValidPrincipals, func(p string) bool { return wildcard(p, host) }); i >= 0 {
+	if i := slices.IndexFunc(cert.ValidPrincipals, func(p string) bool { return matchWildcard(p, host) }); i >= 0 {
 		host = cert.ValidPrincipals[i]
 	}
 
@@ -270,7 +270,7 @@ func checkHostCert(cert *ssh.Certificate, name string, now time.Time) error {
 // WhyNoEvidence explains why the known_hosts files contain no evidence of the given kind for the key. The kind
 // is EvidenceKnown or EvidenceAuthority.
 func (k SeenKey) WhyNoEvidence(kind string, now time.Time) (string, error) {
-	lines, err := ReadKnownHosts(k.KnownHosts, k.HostKeyID.Name)
+	lines, err := ReadKnownHosts(k.KnownHostsFiles, k.HostKeyID.Name)
 	if err != nil {
 		return "", err
 	}

@@ -125,7 +125,7 @@ func TestLineWithoutPortIsEvidenceForSameKey(t *testing.T) {
 func TestFingerprintAppliesToNamedHost(t *testing.T) { // R2
 	k, _ := newKey(t)
 	const fp = "SHA256:AAAAAAAAAAAAAAAAAAAAAAAAAAAAAAAAAAAAAAAAAAA"
-	jump := SeenKey{HostKeyID: Server{Name: "[j]:2222"}, Key: k, Names: []string{"bastion", "[j]:2222", "j"}, Jump: true}
+	jump := SeenKey{HostKeyID: Server{Name: "[j]:2222"}, Key: k, Names: []string{"bastion", "[j]:2222", "j"}, IsJumpHost: true}
 
 	target := SeenKey{HostKeyID: Server{Name: "box"}, Key: k, Names: []string{"box"}}
 	for arg, want := range map[string][2]bool{
@@ -150,7 +150,7 @@ func TestFingerprintAppliesToNamedHost(t *testing.T) { // R2
 		}
 	}
 
-	if want := fmt.Sprintf("--fingerprint bastion=%s", Describe(k)[len("ssh-ed25519 "):]); jump.Flag() != want {
-		t.Errorf("got %v, want %v", jump.Flag(), want)
+	if want := fmt.Sprintf("--fingerprint bastion=%s", Describe(k)[len("ssh-ed25519 "):]); jump.FingerprintFlag() != want {
+		t.Errorf("got %v, want %v", jump.FingerprintFlag(), want)
 	}
 }

@@ -40,11 +40,11 @@ func (p Server) String() string {
 	if p.Chain == "" {
 		return p.Name
 	}
-	return p.Name + Via + p.Chain
+	return p.Name + ChainSeparator + p.Chain
 }
 
-// Via separates the name from the chain in Server.String.
-const Via = " via "
+// ChainSeparator separates the name from the chain in Server.String.
+const ChainSeparator = " via "
 
 // Values of Pin.By, which say how the person confirmed the key.
 const (
@@ -80,8 +80,8 @@ type pinFile struct {
 type Store struct {
 	path string
 	// Each new connection looks up pins several times, so the files are parsed only after a change.
-	own   durable.Cached[pinFile]
-	teams sync.Map // from the path of a team's file to its *durable.Cached[[]Entry]
+	ownPins        durable.Cached[pinFile]
+	teamPinsByPath sync.Map // from the path of a team's file to its *durable.Cached[[]Entry]
 }
 
 // OpenStore returns the store in the person's state directory.
@@ -120,11 +120,11 @@ func (s *Store) List() ([]Entry, error) {
 	return f.Entries, nil
 }
 
-// Stamp returns a value that changes whenever a pin is added or removed. It only inspects the file's metadata,
+// ChangeStamp returns a value that changes whenever a pin is added or removed. It only inspects the file's metadata,
 // which is enough because every write replaces the file.
-func (s *Store) Stamp() string {
+func (s *Store) ChangeStamp() string {
 	stamp := stampOf(s.path)
-	for _, file := range s.teamFiles() {
+	for _, file := range s.teamPinFiles() {
 		stamp += " " + stampOf(file)
 	}
 	return stamp
@@ -144,7 +144,7 @@ func stampOf(file string) string {
 
 // OwnPins returns the keys that the person has pinned for p.
 func (s *Store) OwnPins(p Server) ([]Pin, error) {
-	f, err := s.own.Read(s.path)
+	f, err := s.ownPins.Read(s.path)
 	return pinsOf(f.Entries, p), err
 }
 
@@ -156,7 +156,7 @@ func (s *Store) PinnedOnOtherRoute(p Server, key ssh.PublicKey) (pinned bool) {
 		if e.Name != p.Name || e.Chain == p.Chain {
 			continue
 		}
-		if pinned, _ = Check(p, e.Keys, key); !pinned {
+		if pinned, _ = CheckPinned(p, e.Keys, key); !pinned {
 			return false
 		}
 	}
@@ -174,7 +174,7 @@ func (s *Store) Set(ctx context.Context, p Server, key ssh.PublicKey, by string)
 	pin := PinOf(key, by)
 	pin.At = wire.TimeTextOf(time.Now())
 	return s.update(ctx, func(f *pinFile) error {
-		f.drop(p)
+		f.removeEntry(p)
 		f.Entries = append(f.Entries, Entry{Name: p.Name, Chain: p.Chain, Keys: []Pin{pin}})
 		return nil
 	})
@@ -183,14 +183,14 @@ func (s *Store) Set(ctx context.Context, p Server, key ssh.PublicKey, by string)
 // Remove removes the pins of p. It returns an error if there are none.
 func (s *Store) Remove(ctx context.Context, p Server) error {
 	return s.update(ctx, func(f *pinFile) error {
-		if !f.drop(p) {
+		if !f.removeEntry(p) {
 			return fault.New(fault.NotFound, "not_found", "no key is pinned for %s", p)
 		}
 		return nil
 	})
 }
 
-func (f *pinFile) drop(p Server) bool {
+func (f *pinFile) removeEntry(p Server) bool {
 	for i, e := range f.Entries {
 		if e.Name == p.Name && e.Chain == p.Chain {
 			f.Entries = append(f.Entries[:i], f.Entries[i+1:]...)
@@ -205,17 +205,17 @@ func (s *Store) update(ctx context.Context, change func(*pinFile) error) error {
 	return durable.UpdateJSON(ctx, s.path, &f, func() error { return change(&f) })
 }
 
-// Check compares a server's host key with the keys pinned for that server. It returns true if the key is
+// CheckPinned compares a server's host key with the keys pinned for that server. It returns true if the key is
 // pinned, false if there are no pins, and an error if only other keys are pinned.
-func Check(p Server, pins []Pin, key ssh.PublicKey) (pinned bool, err error) {
+func CheckPinned(p Server, pins []Pin, key ssh.PublicKey) (pinned bool, err error) {
 	if len(pins) == 0 {
 		return false, nil
 	}
 
-	raw := base64.StdEncoding.EncodeToString(Plain(key).Marshal())
+	raw := base64.StdEncoding.EncodeToString(UnwrapCertificate(key).Marshal())
 	expected := make([]string, len(pins))
 	for i, pin := range pins {
-		if pin.Type == Plain(key).Type() && pin.Key == raw {
+		if pin.Type == UnwrapCertificate(key).Type() && pin.Key == raw {
 			return true, nil
 		}
 		expected[i] = pin.Type + " " + pin.Fingerprint
@@ -224,8 +224,8 @@ func Check(p Server, pins []Pin, key ssh.PublicKey) (pinned bool, err error) {
 	return false, fault.New(fault.HostKey, "host_key_changed", "host key changed: %s: expected %s got %s", p, strings.Join(expected, " or "), Describe(key))
 }
 
-// Plain returns the underlying public key if key is a certificate. Otherwise it returns key itself.
-func Plain(key ssh.PublicKey) ssh.PublicKey {
+// UnwrapCertificate returns the underlying public key if key is a certificate. Otherwise it returns key itself.
+func UnwrapCertificate(key ssh.PublicKey) ssh.PublicKey {
 	if c, ok := key.(*ssh.Certificate); ok {
 		return c.Key
 	}
@@ -244,8 +244,8 @@ func Algorithms(pins []Pin) []string {
 // AlgorithmsOfKey returns the host key algorithms with which a server can present this key or its
 // certificate.
 func AlgorithmsOfKey(key ssh.PublicKey) []string {
-	plain := algorithmsOf(Plain(key).Type())
-	if Plain(key).Type() == ssh.KeyAlgoRSA {
+	plain := algorithmsOf(UnwrapCertificate(key).Type())
+	if UnwrapCertificate(key).Type() == ssh.KeyAlgoRSA {
 		plain = append(plain, ssh.KeyAlgoRSA, ssh.CertAlgoRSAv01) // SHA-1, offered only if configured
 	}
 	return append(plain, CertificateAlgorithms(plain)...)
@@ -265,7 +265,7 @@ var defaultTypes = []string{ssh.KeyAlgoED25519, ssh.KeyAlgoECDSA256, ssh.KeyAlgo
 // configured a list, it is returned unchanged. Otherwise, certificate algorithms come first if known_hosts has
 // a certificate authority for the host. Next come the key types that known_hosts lists for the host, and then
 // the remaining types in OpenSSH's order.
-func AlgorithmsWithoutPin(configured []string, known []Line) []string {
+func AlgorithmsWithoutPin(configured []string, known []KnownHostsLine) []string {
 	if len(configured) > 0 {
 		return configured
 	}
@@ -285,7 +285,7 @@ func AlgorithmsWithoutPin(configured []string, known []Line) []string {
 		if l.Marker == markAuthority && !l.WithoutPort {
 			for _, t := range defaultTypes {
 				for _, a := range algorithmsOf(t) {
-					add(certOf[a])
+					add(certAlgorithmByKeyAlgorithm[a])
 				}
 			}
 		}
@@ -304,7 +304,7 @@ func AlgorithmsWithoutPin(configured []string, known []Line) []string {
 	return out
 }
 
-var certOf = map[string]string{
+var certAlgorithmByKeyAlgorithm = map[string]string{
 	ssh.KeyAlgoED25519: ssh.CertAlgoED25519v01, ssh.KeyAlgoECDSA256: ssh.CertAlgoECDSA256v01,
 	ssh.KeyAlgoECDSA384: ssh.CertAlgoECDSA384v01, ssh.KeyAlgoECDSA521: ssh.CertAlgoECDSA521v01,
 	ssh.KeyAlgoRSASHA512: ssh.CertAlgoRSASHA512v01, ssh.KeyAlgoRSASHA256: ssh.CertAlgoRSASHA256v01,
@@ -315,7 +315,7 @@ var certOf = map[string]string{
 func CertificateAlgorithms(algorithms []string) []string {
 	var out []string
 	for _, a := range algorithms {
-		if c := certOf[a]; c != "" {
+		if c := certAlgorithmByKeyAlgorithm[a]; c != "" {
 			out = append(out, c)
 		}
 	}
@@ -330,12 +330,12 @@ func CheckFingerprint(want string) error {
 	return nil
 }
 
-// SameFingerprint reports whether the key has the given fingerprint.
-func SameFingerprint(want string, key ssh.PublicKey) bool {
-	return strings.TrimRight(want, "=") == ssh.FingerprintSHA256(Plain(key))
+// HasFingerprint reports whether the key has the given fingerprint.
+func HasFingerprint(want string, key ssh.PublicKey) bool {
+	return strings.TrimRight(want, "=") == ssh.FingerprintSHA256(UnwrapCertificate(key))
 }
 
 // Describe returns the type and the fingerprint of a key.
 func Describe(key ssh.PublicKey) string {
-	return fmt.Sprintf("%s %s", Plain(key).Type(), ssh.FingerprintSHA256(Plain(key)))
+	return fmt.Sprintf("%s %s", UnwrapCertificate(key).Type(), ssh.FingerprintSHA256(UnwrapCertificate(key)))
 }

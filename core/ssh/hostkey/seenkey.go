@@ -13,38 +13,38 @@ type SeenKey struct {
 	HostKeyID Server
 	Key       ssh.PublicKey
 	Evidence  []Evidence
-	// KnownHosts are the known_hosts files that were searched for evidence.
-	KnownHosts []string
+	// KnownHostsFiles are the known_hosts files that were searched for evidence.
+	KnownHostsFiles []string
 	// Host is the server as user@host:port, for messages.
 	Host string
 	// Names are the names that a person can use for the server in --fingerprint HOP=SHA256:….
 	Names []string
-	// Jump is true for a jump host and false for the target.
-	Jump bool
-	// Unchanged means that the route has no pin, and that the key is pinned for the same host on another route.
-	Unchanged bool
-	// Replaces has the pins that the key would replace.
-	Replaces []Pin
-	// Args are the arguments that select this server in a `fleet trust` command.
-	Args []string
+	// IsJumpHost is true for a jump host and false for the target.
+	IsJumpHost bool
+	// PinnedOnOtherRoute means that the route has no pin, and that the key is pinned for the same host on another route.
+	PinnedOnOtherRoute bool
+	// ReplacedPins has the pins that the key would replace.
+	ReplacedPins []Pin
+	// TrustArgs are the arguments that select this server in a `fleet trust` command.
+	TrustArgs []string
 }
 
-// Flag returns the --fingerprint argument that confirms the key.
-func (k SeenKey) Flag() string { return "--fingerprint " + k.FlagValue() }
+// FingerprintFlag returns the --fingerprint argument that confirms the key.
+func (k SeenKey) FingerprintFlag() string { return "--fingerprint " + k.FingerprintFlagValue() }
 
-// FlagValue returns the value of that flag.
-func (k SeenKey) FlagValue() string {
-	f := ssh.FingerprintSHA256(Plain(k.Key))
-	if k.Jump {
+// FingerprintFlagValue returns the value of that flag.
+func (k SeenKey) FingerprintFlagValue() string {
+	f := ssh.FingerprintSHA256(UnwrapCertificate(k.Key))
+	if k.IsJumpHost {
 		f = k.Names[0] + "=" + f
 	}
 	return f
 }
 
-// PublicFile returns the path at which sshd stores this type of public host key by default.
-func PublicFile(key ssh.PublicKey) string {
+// DefaultPublicKeyPath returns the path at which sshd stores this type of public host key by default.
+func DefaultPublicKeyPath(key ssh.PublicKey) string {
 	kind := "*"
-	switch t := Plain(key).Type(); {
+	switch t := UnwrapCertificate(key).Type(); {
 	case t == ssh.KeyAlgoED25519:
 		kind = "ed25519"
 	case t == ssh.KeyAlgoRSA:
@@ -81,7 +81,7 @@ func ParseFingerprints(args []string) ([]Fingerprint, error) {
 // IsFor reports whether the fingerprint is meant for the server that presented k.
 func (f Fingerprint) IsFor(k SeenKey) bool {
 	if f.Hop == "" {
-		return !k.Jump
+		return !k.IsJumpHost
 	}
 	for _, n := range k.Names {
 		if strings.EqualFold(n, f.Hop) {
@@ -100,7 +100,7 @@ func CompareFingerprints(given []Fingerprint, k SeenKey) (bool, error) {
 		if !f.IsFor(k) {
 			continue
 		}
-		if SameFingerprint(f.Value, k.Key) {
+		if HasFingerprint(f.Value, k.Key) {
 			return true, nil
 		}
 		expected = append(expected, f.Value)
@@ -109,7 +109,7 @@ func CompareFingerprints(given []Fingerprint, k SeenKey) (bool, error) {
 	if len(expected) > 0 {
 		return false, fault.New(fault.HostKey, "host_key_mismatch", "host key of %s does not match --fingerprint: expected %s got %s",
 			k.HostKeyID, strings.Join(expected, " or "), Describe(k.Key)).
-			WithHint("compare the fingerprints with the output of this command on the host:\nssh-keygen -lf %s", PublicFile(k.Key))
+			WithHint("compare the fingerprints with the output of this command on the host:\nssh-keygen -lf %s", DefaultPublicKeyPath(k.Key))
 	}
 
 	return false, nil

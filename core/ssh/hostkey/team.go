@@ -16,7 +16,7 @@ import (
 // Entry. A member of the team has confirmed each key.
 const TeamPinsFile = "pins.json"
 
-func (s *Store) teamFiles() []string {
+func (s *Store) teamPinFiles() []string {
 	teams := filepath.Join(filepath.Dir(s.path), "teams")
 	entries, _ := os.ReadDir(teams) // most people have no team
 	var files []string
@@ -32,8 +32,8 @@ func (s *Store) teamFiles() []string {
 // teamEntries returns the pins of all teams. A server can have several entries.
 func (s *Store) teamEntries() ([]Entry, error) {
 	var all []Entry
-	for _, file := range s.teamFiles() {
-		cached, _ := s.teams.LoadOrStore(file, new(durable.Cached[[]Entry]))
+	for _, file := range s.teamPinFiles() {
+		cached, _ := s.teamPinsByPath.LoadOrStore(file, new(durable.Cached[[]Entry]))
 		entries, err := cached.(*durable.Cached[[]Entry]).Read(file)
 		if err != nil {
 			return nil, err

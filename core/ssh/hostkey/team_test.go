@@ -24,7 +24,7 @@ func TestTeamPinCountsUnlessDisputed(t *testing.T) { // R2, R32
 			}
 		}
 
-		before, team := s.Stamp(), filepath.Join(filepath.Dir(s.path), "teams", "one")
+		before, team := s.ChangeStamp(), filepath.Join(filepath.Dir(s.path), "teams", "one")
 		text, err := json.Marshal([]Entry{{Name: "box", Keys: []Pin{PinOf(shared, ByTeam)}}})
 		if err := errors.Join(err, os.MkdirAll(team, 0o700), os.WriteFile(filepath.Join(team, TeamPinsFile), text, 0o600)); err != nil {
 			t.Fatal(err)
@@ -32,10 +32,10 @@ func TestTeamPinCountsUnlessDisputed(t *testing.T) { // R2, R32
 
 		pins, err := s.Pins(hostKeyID)
 		disputed := name == "other"
-		if pinned, _ := Check(hostKeyID, pins, shared); pinned == disputed || (fault.CodeOf(err) == "host_key_disputed") != disputed {
+		if pinned, _ := CheckPinned(hostKeyID, pins, shared); pinned == disputed || (fault.CodeOf(err) == "host_key_disputed") != disputed {
 			t.Errorf("%s: got pinned %t, error %v", name, pinned, err)
 		}
-		if s.Stamp() == before {
+		if s.ChangeStamp() == before {
 			t.Errorf("%s: open connections would miss the team's pin", name)
 		}
 	}

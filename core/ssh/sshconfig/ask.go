@@ -15,10 +15,10 @@ import (
 )
 
 const (
-	// askTimeout is the time limit for `ssh -G` without a Terminal. It allows for a slow Match exec.
-	askTimeout = 20 * time.Second
-	// maxAnswer is how many bytes are read from each output stream of ssh -G.
-	maxAnswer = 1 << 20
+	// queryTimeout is the time limit for `ssh -G` without a Terminal. It allows for a slow Match exec.
+	queryTimeout = 20 * time.Second
+	// maxOutputBytes is how many bytes are read from each output stream of ssh -G.
+	maxOutputBytes = 1 << 20
 )
 
 // answer holds the output of ssh -G for a destination, along with ssh's defaults.
@@ -33,31 +33,31 @@ type answer struct {
 // which options the person set. It also records how the installed ssh expands % tokens.
 type defaults struct {
 	dump dump
-	// expands is true if this ssh expands IdentityAgent and UserKnownHostsFile before
+	// expandsPaths is true if this ssh expands IdentityAgent and UserKnownHostsFile before
 	// it prints them, as OpenSSH does since 8.4.
-	expands bool
-	// jumpToken is true if this ssh supports %j and includes it in %C.
-	jumpToken bool
+	expandsPaths bool
+	// hasJumpToken is true if this ssh supports %j and includes it in %C.
+	hasJumpToken bool
 }
 
-// ask gets a host's configuration from the cache, or else by running ssh. If ssh's defaults are not cached,
+// queryHost gets a host's configuration from the cache, or else by running ssh. If ssh's defaults are not cached,
 // it runs ssh a second time to learn them. Set "show" if the answer is for display and must include the
 // configured LogLevel.
-func (r Resolver) ask(ctx context.Context, host string, f Flags, show bool) (*answer, error) {
-	program, err := r.program()
+func (r Resolver) queryHost(ctx context.Context, host string, f Flags, show bool) (*answer, error) {
+	program, err := r.findSSH()
 	if err != nil {
 		return nil, err
 	}
 
 	seen := r.readInputs(program, host, f)
-	if show && seen.logLevel {
-		seen.key, seen.why = "", "the cached output of ssh -G does not contain the LogLevel"
+	if show && seen.setsLogLevel {
+		seen.key, seen.whyNotCacheable = "", "the cached output of ssh -G does not contain the LogLevel"
 	}
 
 	if text, ok := r.Cache.get(seen.key); ok && seen.defaults != nil {
 		text, warnings, _ := strings.Cut(text, "\x00")
-		a := &answer{dump: parseDump(text), defaults: seen.defaults, origin: "from the cache", warnings: said(warnings)}
-		a.dump.put("loglevel", seen.defaults.dump.one("loglevel"))
+		a := &answer{dump: parseDump(text), defaults: seen.defaults, origin: "from the cache", warnings: problemLines(warnings)}
+		a.dump.replace("loglevel", seen.defaults.dump.first("loglevel"))
 		return a, nil
 	}
 
@@ -66,7 +66,7 @@ func (r Resolver) ask(ctx context.Context, host string, f Flags, show bool) (*an
 	case seen.key != "":
 		args = append(args, "-vvv") // the debug log shows which files and conditions affect the result
 	case r.Cache != nil && seen.programKey == "" && !show:
-		args = append(args, "-v") // to learn the version of ssh, which askDefaults needs
+		args = append(args, "-v") // to learn the version of ssh, which queryDefaults needs
 	}
 
 	args = append(append(append(args, f.Args()...), "--"), host)
@@ -77,12 +77,12 @@ func (r Resolver) ask(ctx context.Context, host string, f Flags, show bool) (*an
 
 	whileNeeded, stop := ctx, func() {}
 	if seen.mayRunPrograms() {
-		whileNeeded, stop = untilNotNeeded(ctx)
+		whileNeeded, stop = cancelWhenNotNeeded(ctx)
 	}
 
 	text, errOut, err := run(whileNeeded, program, args, host)
 	stop()
-	if err != nil && isAbandoned(whileNeeded) {
+	if err != nil && isNotNeeded(whileNeeded) {
 		return nil, ErrNotNeeded
 	}
 	if err != nil {
@@ -91,41 +91,41 @@ func (r Resolver) ask(ctx context.Context, host string, f Flags, show bool) (*an
 
 	trace := parseTrace(errOut)
 	if seen.defaults == nil {
-		if seen.defaults, err = r.askDefaults(ctx, program, seen, trace.version); err != nil {
+		if seen.defaults, err = r.queryDefaults(ctx, program, seen, trace.version); err != nil {
 			return nil, err
 		}
 	}
 
-	a := &answer{dump: parseDump(text), defaults: seen.defaults, origin: "from ssh -G", warnings: said(errOut)}
+	a := &answer{dump: parseDump(text), defaults: seen.defaults, origin: "from ssh -G", warnings: problemLines(errOut)}
 	if seen.key != "" {
-		a.dump.put("loglevel", seen.defaults.dump.one("loglevel"))
-		seen.why = r.keep(seen, r.readInputs(program, host, f), trace, a, text)
+		a.dump.replace("loglevel", seen.defaults.dump.first("loglevel"))
+		seen.whyNotCacheable = r.cacheAnswer(seen, r.readInputs(program, host, f), trace, a, text)
 	}
 
-	if r.Cache != nil && seen.why != "" {
-		a.origin += ", not cached: " + seen.why
+	if r.Cache != nil && seen.whyNotCacheable != "" {
+		a.origin += ", not cached: " + seen.whyNotCacheable
 	}
 
 	return a, nil
 }
 
-// keep caches the output of ssh -G, provided that fleet can detect every change that would invalidate it.
-// Otherwise keep returns the reason for not caching it.
-func (r Resolver) keep(before, after *inputs, t *trace, a *answer, text string) string {
+// cacheAnswer caches the output of ssh -G, provided that fleet can detect every change that would invalidate it.
+// Otherwise it returns the reason for not caching it.
+func (r Resolver) cacheAnswer(before, after *cacheInputs, t *debugTrace, a *answer, text string) string {
 	switch {
-	case after.key != before.key || !after.unchanged(before):
+	case after.key != before.key || !after.unchangedSince(before):
 		return "a configuration file changed while ssh ran"
-	case !before.oldEnough(r.Cache.now()):
+	case !before.areFilesStable(r.Cache.now()):
 		return "a configuration file changed a moment ago"
 	}
 
-	if why := a.uncertain(); why != "" {
+	if why := a.whyNotCacheable(); why != "" {
 		return why
 	}
 
-	for i, name := range t.read {
+	for i, name := range t.filesRead {
 		var err error
-		if t.read[i], err = r.absolute(name); err != nil {
+		if t.filesRead[i], err = r.absPath(name); err != nil {
 			return err.Error()
 		}
 	}
@@ -140,12 +140,12 @@ func (r Resolver) keep(before, after *inputs, t *trace, a *answer, text string) 
 	return ""
 }
 
-// uncertain returns why this answer must not be cached, or "" if it can be. An answer is not cached if it may
+// whyNotCacheable returns why this answer must not be cached, or "" if it can be. An answer is not cached if it may
 // contain secrets, or if it depends on something that fleet cannot observe, such as the network.
-func (a *answer) uncertain() string {
-	cnames, host := a.dump.one("canonicalizepermittedcnames"), a.dump.one("hostname")
+func (a *answer) whyNotCacheable() string {
+	cnames, host := a.dump.first("canonicalizepermittedcnames"), a.dump.first("hostname")
 	switch {
-	case a.dump.one("canonicalizehostname") != "false", cnames != "" && !isNone(cnames):
+	case a.dump.first("canonicalizehostname") != "false", cnames != "" && !isNone(cnames):
 		return "CanonicalizeHostname depends on the network"
 	case strings.Contains(host, ":") && strings.Contains(host, "%"):
 		return "the address names a network interface"
@@ -164,30 +164,30 @@ func (a *answer) uncertain() string {
 	return ""
 }
 
-// Arbitrary names that askDefaults passes to ssh as the host and the jump host.
+// Arbitrary names that queryDefaults passes to ssh as the host and the jump host.
 const (
-	plainHost = "host"
-	plainJump = "jump"
+	placeholderHost = "host"
+	placeholderJump = "jump"
 )
 
-// askDefaults runs ssh -G without a configuration file and caches the answer. It passes a few options that
+// queryDefaults runs ssh -G without a configuration file and caches the answer. It passes a few options that
 // reveal how this ssh handles tokens. If ssh is a wrapper script, the program behind it could change
 // unnoticed, so the cache key also includes the version that ssh reports.
-func (r Resolver) askDefaults(ctx context.Context, program string, seen *inputs, version string) (*defaults, error) {
+func (r Resolver) queryDefaults(ctx context.Context, program string, seen *cacheInputs, version string) (*defaults, error) {
 	key := seen.programKey
 	if key == "" && version != "" {
-		seen.add("version", version)
+		seen.addToDigest("version", version)
 		key = seen.digest()
 		if text, ok := r.Cache.get(key); ok {
 			return parseDefaults(text), nil
 		}
 	}
 
-	probe := []string{"-G", "-F", "/dev/null", "-J", plainJump, "-o", "ControlPath=%C", "-o", "IdentityAgent=%%", "--", plainHost}
-	text, _, err := r.run(ctx, program, probe, plainHost)
+	probe := []string{"-G", "-F", "/dev/null", "-J", placeholderJump, "-o", "ControlPath=%C", "-o", "IdentityAgent=%%", "--", placeholderHost}
+	text, _, err := r.run(ctx, program, probe, placeholderHost)
 	if exit := new(exec.ExitError); errors.As(err, &exit) {
 		// Try again without the extra options, because OpenSSH before 7.3 has neither -J nor IdentityAgent.
-		text, _, err = r.run(ctx, program, []string{"-G", "-F", "/dev/null", "--", plainHost}, plainHost)
+		text, _, err = r.run(ctx, program, []string{"-G", "-F", "/dev/null", "--", placeholderHost}, placeholderHost)
 	}
 	if err != nil {
 		return nil, err
@@ -199,27 +199,27 @@ func (r Resolver) askDefaults(ctx context.Context, program string, seen *inputs,
 
 func parseDefaults(text string) *defaults {
 	d := parseDump(text)
-	p := expander{localHost: localHost(), hostName: d.one("hostname"), userName: d.one("user"), port: 22, jump: plainJump}
+	p := expander{localHost: localHost(), hostName: d.first("hostname"), userName: d.first("user"), port: 22, jump: placeholderJump}
 	return &defaults{dump: d.without("proxyjump", "controlpath", "identityagent"),
-		expands:   d.one("identityagent") == "%",
-		jumpToken: d.one("controlpath") == p.hash(true)}
+		expandsPaths: d.first("identityagent") == "%",
+		hasJumpToken: d.first("controlpath") == p.connectionHash(true)}
 }
 
 // run runs ssh without a terminal, and returns its standard output and standard error.
 func (r Resolver) run(ctx context.Context, program string, args []string, host string) (out, errOut string, err error) {
-	return query{r.Person, program, args, host}.run(ctx, askTimeout, runUnattended)
+	return query{r.UserEnv, program, args, host}.run(ctx, queryTimeout, runUnattended)
 }
 
 // runAttended is like run, but uses the terminal if there is one.
 func (r Resolver) runAttended(ctx context.Context, program string, args []string, host string) (out, errOut string, err error) {
 	if terminal := r.Terminal(); terminal != nil {
-		return terminal.run(ctx, query{r.Person, program, args, host})
+		return terminal.run(ctx, query{r.UserEnv, program, args, host})
 	}
 	return r.run(ctx, program, args, host)
 }
 
 // runUnattended uses a separate process group, so that fleet can kill ssh together with any Match exec programs.
-func runUnattended(cmd *exec.Cmd, _ *limited) error {
+func runUnattended(cmd *exec.Cmd, _ *limitedBuffer) error {
 	cmd.SysProcAttr = &syscall.SysProcAttr{Setpgid: true}
 	return cmd.Run()
 }
@@ -227,7 +227,7 @@ func runUnattended(cmd *exec.Cmd, _ *limited) error {
 // stopSSH ends an ssh whose context is done.
 func stopSSH(ctx context.Context, cmd *exec.Cmd) error {
 	switch hasOwnGroup := cmd.SysProcAttr != nil; {
-	case isAbandoned(ctx):
+	case isNotNeeded(ctx):
 		return terminateTree(cmd.Process.Pid)
 	case hasOwnGroup:
 		return killGroup(cmd)
@@ -239,14 +239,14 @@ func killGroup(cmd *exec.Cmd) error { return syscall.Kill(-cmd.Process.Pid, sysc
 
 // query is one call of ssh -G.
 type query struct {
-	person  *Person
+	userEnv *UserEnv
 	program string
 	args    []string
 	host    string
 }
 
 // runner starts ssh and waits for it.
-type runner func(cmd *exec.Cmd, stderr *limited) error
+type runner func(cmd *exec.Cmd, stderr *limitedBuffer) error
 
 func (q query) run(ctx context.Context, limit time.Duration, run runner) (out, errOut string, err error) {
 	ctx, cancel := context.WithTimeout(ctx, limit)
@@ -254,12 +254,12 @@ func (q query) run(ctx context.Context, limit time.Duration, run runner) (out, e
 
 	cmd := exec.CommandContext(ctx, q.program, q.args...)
 	cmd.Args[0] = "ssh"
-	if q.person != nil {
-		cmd.Env, cmd.Dir = q.person.Environ, q.person.Dir
+	if q.userEnv != nil {
+		cmd.Env, cmd.Dir = q.userEnv.Environ, q.userEnv.Dir
 	}
 	cmd.Cancel = func() error { return stopSSH(ctx, cmd) }
 	cmd.WaitDelay = time.Second
-	stdout, stderr := &limited{left: maxAnswer, full: cancel}, &limited{left: maxAnswer}
+	stdout, stderr := &limitedBuffer{remaining: maxOutputBytes, onFull: cancel}, &limitedBuffer{remaining: maxOutputBytes}
 	cmd.Stdout, cmd.Stderr = stdout, stderr
 
 	err = run(cmd, stderr)
@@ -268,72 +268,72 @@ func (q query) run(ctx context.Context, limit time.Duration, run runner) (out, e
 	}
 
 	switch {
-	case stdout.left == 0:
-		return "", "", fmt.Errorf("cannot resolve %s: ssh -G printed more than %d bytes", q.host, maxAnswer)
+	case stdout.remaining == 0:
+		return "", "", fmt.Errorf("cannot resolve %s: ssh -G printed more than %d bytes", q.host, maxOutputBytes)
 	case errors.Is(ctx.Err(), context.DeadlineExceeded):
-		return "", "", timedOut(q.host, limit, stderr.String())
+		return "", "", timeoutError(q.host, limit, stderr.String())
 	case ctx.Err() != nil:
 		return "", "", ctx.Err()
 	case err != nil && strings.HasPrefix(stderr.String(), "No user exists for uid"):
 		return "", "", errNoAccount
 	case err != nil:
-		f := fault.New(fault.Failure, "ssh_config", "cannot resolve %s: %s", q.host, complaint(stderr.String(), err.Error()))
+		f := fault.New(fault.Failure, "ssh_config", "cannot resolve %s: %s", q.host, errorMessage(stderr.String(), err.Error()))
 		f.Err = err
 		return "", "", f
 	}
 	return stdout.String(), stderr.String(), nil
 }
 
-// timedOut returns the error for an ssh that did not finish, with the output of its Match exec programs.
-func timedOut(host string, limit time.Duration, stderr string) error {
+// timeoutError returns the error for an ssh that did not finish, with the output of its Match exec programs.
+func timeoutError(host string, limit time.Duration, stderr string) error {
 	printed := ""
-	if text := strings.Join(said(stderr), "; "); text != "" {
-		printed = "; it printed: " + strings.ToValidUTF8(text[max(0, len(text)-maxQuoted):], "")
+	if text := strings.Join(problemLines(stderr), "; "); text != "" {
+		printed = "; it printed: " + strings.ToValidUTF8(text[max(0, len(text)-maxQuotedBytes):], "")
 	}
 	return fault.New(fault.Failure, "ssh_config", "cannot resolve %s: ssh -G did not finish within %s%s", host, limit, printed).
 		WithHint("if a Match exec program waits for you to log in, first run this command or ssh at a terminal")
 }
 
-// maxQuoted is how many bytes of a program's last output timedOut quotes.
-const maxQuoted = 2 << 10
+// maxQuotedBytes is how many bytes of a program's last output timeoutError quotes.
+const maxQuotedBytes = 2 << 10
 
-// complaint extracts the error message from ssh's standard error. ssh may print the message and its file
+// errorMessage extracts the error message from ssh's standard error. ssh may print the message and its file
 // position on separate lines.
-func complaint(stderr, fallback string) string {
-	lines := said(stderr)
+func errorMessage(stderr, fallback string) string {
+	lines := problemLines(stderr)
 	switch n := len(lines); {
 	case n == 0:
 		return fallback
-	case n > maxComplaints:
-		lines = append(lines[:maxComplaints], fmt.Sprintf("and %d more", n-maxComplaints))
+	case n > maxErrorLines:
+		lines = append(lines[:maxErrorLines], fmt.Sprintf("and %d more", n-maxErrorLines))
 	}
 	return strings.Join(lines, "; ")
 }
 
-// maxComplaints is how many lines of ssh's output are quoted in an error.
-const maxComplaints = 4
+// maxErrorLines is how many lines of ssh's output are quoted in an error.
+const maxErrorLines = 4
 
-// limited is a writer that stores bytes up to a limit and drops the rest. On reaching the limit, it calls
-// full(), if set.
-type limited struct {
-	mu   sync.Mutex
-	buf  bytes.Buffer
-	left int
-	full func()
+// limitedBuffer is a writer that stores bytes up to a limit and drops the rest. On reaching the limit, it calls
+// onFull(), if set.
+type limitedBuffer struct {
+	mu        sync.Mutex
+	buf       bytes.Buffer
+	remaining int
+	onFull    func()
 }
 
-func (l *limited) Write(p []byte) (int, error) {
+func (l *limitedBuffer) Write(p []byte) (int, error) {
 	l.mu.Lock()
 	defer l.mu.Unlock()
-	n := min(len(p), l.left)
+	n := min(len(p), l.remaining)
 	l.buf.Write(p[:n])
-	if l.left -= n; l.left == 0 && l.full != nil {
-		l.full()
+	if l.remaining -= n; l.remaining == 0 && l.onFull != nil {
+		l.onFull()
 	}
 	return len(p), nil
 }
 
-func (l *limited) String() string {
+func (l *limitedBuffer) String() string {
 	l.mu.Lock()
 	defer l.mu.Unlock()
 	return l.buf.String()

@@ -28,7 +28,7 @@ func TestOldSSHVersionsAreSupported(t *testing.T) {
 	if err != nil {
 		t.Fatal(err)
 	}
-	_, home := account()
+	_, home := currentAccount()
 	if len(c.UserKnownHostsFiles) != 1 || c.UserKnownHostsFiles[0] != home+"/.ssh/kh_u" || c.IdentityAgent != home+"/a_u" {
 		t.Errorf("Resolve: got UserKnownHostsFiles %q, IdentityAgent %q; want both paths expanded", c.UserKnownHostsFiles, c.IdentityAgent)
 	}
@@ -84,9 +84,9 @@ func TestCachedAnswerForAccountConfiguration(t *testing.T) {
 			t.Fatal(err)
 		}
 
-		for i, l := range fresh.Fields() {
-			if c.Fields()[i] != l {
-				t.Errorf("%s: %v, want %v", c.Origin(), c.Fields()[i], l)
+		for i, l := range fresh.ExpandedLines() {
+			if c.ExpandedLines()[i] != l {
+				t.Errorf("%s: %v, want %v", c.Origin(), c.ExpandedLines()[i], l)
 			}
 		}
 	}
@@ -101,14 +101,14 @@ func TestAbsoluteChangesOnlyRelativeNames(t *testing.T) {
 	}
 
 	f := Flags{ConfigFile: "c", Identities: []string{"k", "/abs", "~/k", "%d/k", "${X}/k", "none"}, Jump: "j", Options: []string{"IdentityFile=k"}}
-	a := f.Absolute()
+	a := f.WithAbsolutePaths()
 	want := strings.Join([]string{dir + "/k", "/abs", "~/k", "%d/k", "${X}/k", "none"}, " ")
 	if a.ConfigFile != dir+"/c" || strings.Join(a.Identities, " ") != want || a.Jump != "j" || f.Identities[0] != "k" {
 		t.Errorf("Absolute: got %+v, want absolute file names, with the jump host and the original unchanged", a)
 	}
 
 	for _, name := range []string{"", "none", "NONE"} {
-		if got := (Flags{ConfigFile: name}).Absolute().ConfigFile; got != name {
+		if got := (Flags{ConfigFile: name}).WithAbsolutePaths().ConfigFile; got != name {
 			t.Errorf("%q became %q", name, got)
 		}
 	}
@@ -116,7 +116,7 @@ func TestAbsoluteChangesOnlyRelativeNames(t *testing.T) {
 
 func TestFlagsOfRefusesInvalidFlags(t *testing.T) {
 	for _, args := range [][]string{{"-p", "x"}, {"-p", "0"}, {"-p"}, {"-Z", "x"}, {"host"}} {
-		if f, err := FlagsOf(args); err == nil {
+		if f, err := ParseFlags(args); err == nil {
 			t.Errorf("%q: FlagsOf: got %+v, want an error", args, f)
 		}
 	}

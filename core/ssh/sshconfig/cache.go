@@ -19,33 +19,33 @@ import (
 )
 
 const (
-	// maxKept is the maximum number of cached answers. Each takes a few kilobytes. If a command has more hosts,
+	// maxCacheEntries is the maximum number of cached answers. Each takes a few kilobytes. If a command has more hosts,
 	// it runs ssh for nearly all of them.
-	maxKept = 10000
+	maxCacheEntries = 10000
 	// putsPerPrune is after how many new answers a process looks for old ones again.
 	putsPerPrune = 100
-	// abandoned is the age after which a temporary file is assumed to be left over from a crash, and is
+	// staleTempAge is the age after which a temporary file is assumed to be left over from a crash, and is
 	// removed.
-	abandoned = time.Hour
+	staleTempAge = time.Hour
 )
 
 // Cache stores answers from ssh -G in a private directory, keyed by a digest of their inputs. Several
 // processes can use it at once. The methods do nothing on a nil Cache.
 type Cache struct {
-	dir   string
-	now   func() time.Time
-	limit int // of answers
-	puts  atomic.Int64
+	dir        string
+	now        func() time.Time
+	maxEntries int // of answers
+	putCount   atomic.Int64
 
-	scanning sync.Mutex
-	scanned  map[string]*scanned // by path
+	scanMu        sync.Mutex
+	scannedByPath map[string]*scannedFile // by path
 }
 
 // NewCache returns a cache in the directory dir. The caller must make sure that no other account
 // can write there, because that account could make fleet run any ProxyCommand.
-func NewCache(dir string) *Cache { return &Cache{dir: dir, now: time.Now, limit: maxKept} }
+func NewCache(dir string) *Cache { return &Cache{dir: dir, now: time.Now, maxEntries: maxCacheEntries} }
 
-const cacheHead = "fleet-ssh-config "
+const cacheHeader = "fleet-ssh-config "
 
 func checksum(key, text string) string {
 	h := sha256.New()
@@ -61,13 +61,13 @@ func (c *Cache) get(key string) (string, bool) {
 		return "", false
 	}
 
-	b, err := durable.ReadPrivate(filepath.Join(c.dir, key), maxAnswer+256)
+	b, err := durable.ReadPrivate(filepath.Join(c.dir, key), maxOutputBytes+256)
 	if err != nil {
 		return "", false
 	}
 
 	head, text, ok := strings.Cut(string(b), "\n")
-	if !ok || head != cacheHead+checksum(key, text) {
+	if !ok || head != cacheHeader+checksum(key, text) {
 		return "", false
 	}
 
@@ -86,7 +86,7 @@ func (c *Cache) put(key, text string) error {
 		return fmt.Errorf("cannot write the cache: %w", err)
 	}
 
-	_, err = fmt.Fprintf(f, "%s%s\n%s", cacheHead, checksum(key, text), text)
+	_, err = fmt.Fprintf(f, "%s%s\n%s", cacheHeader, checksum(key, text), text)
 	err = errors.Join(err, f.Close())
 	if err == nil {
 		err = os.Rename(f.Name(), filepath.Join(c.dir, key))
@@ -96,7 +96,7 @@ func (c *Cache) put(key, text string) error {
 		return fmt.Errorf("cannot write the cache: %w", err)
 	}
 
-	if c.puts.Add(1)%putsPerPrune != 1 {
+	if c.putCount.Add(1)%putsPerPrune != 1 {
 		return nil
 	}
 
@@ -111,15 +111,15 @@ func (c *Cache) prune() error {
 		return err
 	}
 
-	type kept struct {
-		name string
-		at   time.Time
+	type cacheFile struct {
+		name    string
+		modTime time.Time
 	}
 
-	var all []kept
+	var all []cacheFile
 	for _, e := range entries {
 		temporary := strings.HasPrefix(e.Name(), ".new-")
-		if !temporary && len(entries) <= c.limit {
+		if !temporary && len(entries) <= c.maxEntries {
 			continue
 		}
 
@@ -130,18 +130,18 @@ func (c *Cache) prune() error {
 
 		switch {
 		case !temporary:
-			all = append(all, kept{e.Name(), st.ModTime()})
-		case c.now().Sub(st.ModTime()) > abandoned:
+			all = append(all, cacheFile{e.Name(), st.ModTime()})
+		case c.now().Sub(st.ModTime()) > staleTempAge:
 			os.Remove(filepath.Join(c.dir, e.Name()))
 		}
 	}
 
-	if len(all) <= c.limit {
+	if len(all) <= c.maxEntries {
 		return nil
 	}
 
-	slices.SortFunc(all, func(a, b kept) int { return a.at.Compare(b.at) })
-	for _, k := range all[:len(all)-c.limit*3/4] {
+	slices.SortFunc(all, func(a, b cacheFile) int { return a.modTime.Compare(b.modTime) })
+	for _, k := range all[:len(all)-c.maxEntries*3/4] {
 		if err := os.Remove(filepath.Join(c.dir, k.name)); err != nil && !errors.Is(err, fs.ErrNotExist) {
 			return err
 		}

@@ -189,8 +189,8 @@ func TestReasonsNotToCache(t *testing.T) {
 			w.write("config", c.config)
 			if what == "the networks" || strings.Contains(c.config, "/dev/zero") {
 				if v := w.r.readInputs(mustSSH(t), "box", Flags{ConfigFile: filepath.Join(w.home, "config")}); v.key != "" ||
-					!strings.Contains(v.why, c.words) {
-					t.Errorf("%s, want %q", v.why, c.words) // these cases do not run ssh, because not every ssh accepts their configuration
+					!strings.Contains(v.whyNotCacheable, c.words) {
+					t.Errorf("%s, want %q", v.whyNotCacheable, c.words) // these cases do not run ssh, because not every ssh accepts their configuration
 				}
 				return
 			}
@@ -230,16 +230,16 @@ func TestFileChangedWhileSSHRanIsNotCached(t *testing.T) {
 	f := Flags{ConfigFile: filepath.Join(w.home, "config")}
 	ssh := mustSSH(t)
 	w.ask("box", f) // this caches ssh's defaults
-	read := func() *inputs { return w.r.readInputs(ssh, "box", f) }
+	read := func() *cacheInputs { return w.r.readInputs(ssh, "box", f) }
 
 	before := read()
 	if before.key == "" {
-		t.Fatalf("read: got %v, want non-empty before.key", before.why)
+		t.Fatalf("read: got %v, want non-empty before.key", before.whyNotCacheable)
 	}
 
 	a := &answer{dump: parseDump("hostname box\ncanonicalizehostname false\n")}
-	good := trace{read: []string{f.ConfigFile}, missing: []string{"~/.ssh/later"}, skipped: 1}
-	if why := w.r.keep(before, read(), &good, a, ""); why != "" {
+	good := debugTrace{filesRead: []string{f.ConfigFile}, unmatchedIncludes: []string{"~/.ssh/later"}, skippedExecs: 1}
+	if why := w.r.cacheAnswer(before, read(), &good, a, ""); why != "" {
 		t.Fatalf(`keep: got %q, want ""`, why)
 	}
 
@@ -250,23 +250,23 @@ func TestFileChangedWhileSSHRanIsNotCached(t *testing.T) {
 
 	w.write("config", "User v\n")
 	w.write("config", string(was)) // restore the content, so that only the timestamps reveal the change
-	if why := w.r.keep(before, read(), &good, a, ""); !strings.Contains(why, "changed while ssh ran") {
+	if why := w.r.cacheAnswer(before, read(), &good, a, ""); !strings.Contains(why, "changed while ssh ran") {
 		t.Errorf(`keep: got %q, want text containing "changed while ssh ran"`, why)
 	}
 
-	for what, change := range map[string]func(*trace){
-		"ssh read another file":              func(t *trace) { t.read = append(t.read, ssh) },
-		"ssh did not read the file":          func(t *trace) { t.read = nil },
-		"ssh read a file that is gone":       func(t *trace) { t.read = append(t.read, "/nonexistent") },
-		"ssh looked for another file":        func(t *trace) { t.missing = []string{"/etc/other/later"} },
-		"ssh looked in another directory":    func(t *trace) { t.missing = []string{"/etc/ssh/*"} },
-		"ssh ran a program":                  func(t *trace) { t.ran = true },
-		"ssh is silent about the Match exec": func(t *trace) { t.skipped = 0 },
+	for what, change := range map[string]func(*debugTrace){
+		"ssh read another file":              func(t *debugTrace) { t.filesRead = append(t.filesRead, ssh) },
+		"ssh did not read the file":          func(t *debugTrace) { t.filesRead = nil },
+		"ssh read a file that is gone":       func(t *debugTrace) { t.filesRead = append(t.filesRead, "/nonexistent") },
+		"ssh looked for another file":        func(t *debugTrace) { t.unmatchedIncludes = []string{"/etc/other/later"} },
+		"ssh looked in another directory":    func(t *debugTrace) { t.unmatchedIncludes = []string{"/etc/ssh/*"} },
+		"ssh ran a program":                  func(t *debugTrace) { t.ranExec = true },
+		"ssh is silent about the Match exec": func(t *debugTrace) { t.skippedExecs = 0 },
 	} {
 		bad := good
 		change(&bad)
 		now := read()
-		if why := w.r.keep(now, now, &bad, a, ""); why == "" {
+		if why := w.r.cacheAnswer(now, now, &bad, a, ""); why == "" {
 			t.Errorf("%s: the answer was cached", what)
 		}
 	}
@@ -280,8 +280,8 @@ func TestPipeIsNotOpened(t *testing.T) {
 		t.Fatal(err)
 	}
 	v := w.r.readInputs(mustSSH(t), "box", Flags{ConfigFile: pipe})
-	if v.key != "" || !strings.Contains(v.why, "not a regular file") {
-		t.Errorf(`readInputs: got %q, want empty v.key and text containing "not a regular file"`, v.why)
+	if v.key != "" || !strings.Contains(v.whyNotCacheable, "not a regular file") {
+		t.Errorf(`readInputs: got %q, want empty v.key and text containing "not a regular file"`, v.whyNotCacheable)
 	}
 }
 
@@ -378,7 +378,7 @@ func TestCacheIsPrivateAndLimited(t *testing.T) {
 		t.Fatal(err)
 	}
 
-	c.limit = 256
+	c.maxEntries = 256
 	const answers = 3*putsPerPrune + 1
 	for i := range answers {
 		if err := c.put(fmt.Sprintf("k%04d", i), "user u\n"); err != nil {
@@ -387,7 +387,7 @@ func TestCacheIsPrivateAndLimited(t *testing.T) {
 	}
 
 	entries, err := os.ReadDir(c.dir)
-	if err != nil || len(entries) > c.limit || len(entries) < c.limit/2 {
+	if err != nil || len(entries) > c.maxEntries || len(entries) < c.maxEntries/2 {
 		t.Fatalf("cache entries: got %v, error %v; want between half the limit and the limit", len(entries), err)
 	}
 

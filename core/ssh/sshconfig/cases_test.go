@@ -193,7 +193,7 @@ func (c *configCase) expandedBySSH(t *testing.T, keyword, value string) string {
 		return value // ssh cannot expand this value
 	}
 
-	return d.one(strings.ToLower(keyword))
+	return d.first(strings.ToLower(keyword))
 }
 
 func TestCasesAgreeWithSSH(t *testing.T) {
@@ -251,7 +251,7 @@ func (c *configCase) compare(t *testing.T, said dump, got *Config) {
 			// ssh expands the tokens of ProxyCommand and RemoteCommand in the same way, with two
 			// exceptions: ProxyCommand does not support %u, and refuses a host name with a
 			// semicolon.
-			if !strings.Contains(l.Value, "%u") && !strings.ContainsAny(said.one("hostname"), ";") {
+			if !strings.Contains(l.Value, "%u") && !strings.ContainsAny(said.first("hostname"), ";") {
 				l.Value = c.expandedBySSH(t, "RemoteCommand", l.Value)
 			}
 		case "identityagent":
@@ -263,7 +263,7 @@ func (c *configCase) compare(t *testing.T, said dump, got *Config) {
 		want = append(want, l)
 	}
 
-	if d := cmp.Diff(want, got.Fields()); d != "" {
+	if d := cmp.Diff(want, got.ExpandedLines()); d != "" {
 		t.Errorf("ssh -, here +:\n%s", d)
 	}
 
@@ -328,7 +328,7 @@ func (c *configCase) compareKept(t *testing.T, r Resolver, dest string, flags Fl
 // used returns the fields to compare. It leaves out LogLevel and UpdateHostKeys, which have no effect in fleet. A
 // result contains the configured LogLevel only if it was resolved for display.
 func used(c *Config) []Line {
-	return slices.DeleteFunc(c.Fields(), func(l Line) bool { return l.Keyword == "loglevel" || l.Keyword == "updatehostkeys" })
+	return slices.DeleteFunc(c.ExpandedLines(), func(l Line) bool { return l.Keyword == "loglevel" || l.Keyword == "updatehostkeys" })
 }
 
 // testCache returns a cache whose clock runs ahead, so that new configuration files count as old enough for ssh's

@@ -118,10 +118,10 @@ func TestJumpLoopIsRefused(t *testing.T) {
 func TestFirstReturnsNearestHop(t *testing.T) {
 	needSSH(t)
 	c, err := chainOf(t, "Host *\n  User me\nHost box\n  ProxyJump gate\nHost gate\n  ProxyCommand relay %h %p\n", "box")
-	if err != nil || c.First().Alias != "gate" || c.First().ProxyCommand != "relay gate 22" || c.Target.ProxyCommand != "" {
+	if err != nil || c.FirstHop().Alias != "gate" || c.FirstHop().ProxyCommand != "relay gate 22" || c.Target.ProxyCommand != "" {
 		t.Fatalf("chainOf: got %+v, error %v; want gate as the first hop, and a proxy command only there", c, err)
 	}
-	if c, err = chainOf(t, "Host *\n  User me\n", "box"); err != nil || c.First() != c.Target {
+	if c, err = chainOf(t, "Host *\n  User me\n", "box"); err != nil || c.FirstHop() != c.Target {
 		t.Fatalf("chainOf: got %+v, error %v; want the target as the first hop", c, err)
 	}
 }

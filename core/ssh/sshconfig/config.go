@@ -62,108 +62,108 @@ type Config struct {
 	ServerAliveInterval time.Duration `json:"ServerAliveInterval"` // 0 if disabled or not configured
 	ServerAliveCountMax int           `json:"ServerAliveCountMax"`
 
-	dump     dump
-	defaults dump
-	expander *expander
-	expands  bool // see defaults.expands
-	origin   string
-	warnings []string
-	broken   error // any errors from expanding option values
+	dump         dump
+	defaults     dump
+	expander     *expander
+	expandsPaths bool // see defaults.expandsPaths
+	origin       string
+	warnings     []string
+	expandErr    error // any errors from expanding option values
 }
 
 // configOf converts the answer of ssh -G to a Config.
 func configOf(alias string, a *answer, lookup func(string) (string, bool)) (*Config, error) {
 	v, plain := a.dump, a.defaults.dump
 	c := &Config{Alias: alias, dump: v, defaults: plain, origin: a.origin, warnings: a.warnings}
-	c.HostName, c.User = v.one("hostname"), v.one("user")
+	c.HostName, c.User = v.first("hostname"), v.first("user")
 
-	c.Port, _ = strconv.Atoi(v.one("port"))
+	c.Port, _ = strconv.Atoi(v.first("port"))
 	if c.HostName == "" || c.User == "" || c.Port < 1 || c.Port > 65535 {
 		return nil, fmt.Errorf("cannot resolve %s: the output of ssh -G is missing the host, user or port", alias)
 	}
 
-	c.HostKeyAlias = v.set("hostkeyalias")
-	c.ProxyJump = v.set("proxyjump")
-	name, home := account()
-	if u := plain.one("user"); u != "" {
+	c.HostKeyAlias = v.valueUnlessNone("hostkeyalias")
+	c.ProxyJump = v.valueUnlessNone("proxyjump")
+	name, home := currentAccount()
+	if u := plain.first("user"); u != "" {
 		name = u
 	}
 
-	if h := homeOf(plain.one("userknownhostsfile")); h != "" {
+	if h := homeFromKnownHosts(plain.first("userknownhostsfile")); h != "" {
 		home = h
 	}
 
 	x := &expander{alias: c.Alias, hostName: c.HostName, userName: c.User, keyAlias: c.HostKeyAlias, port: c.Port,
-		jump: jumpHost(c.ProxyJump), localUser: name, home: home, localHost: localHost(), lookup: lookup,
-		jumpToken: a.defaults.jumpToken}
-	c.expander, c.expands = x, a.defaults.expands
+		jump: lastJumpHost(c.ProxyJump), localUser: name, home: home, localHost: localHost(), lookupEnv: lookup,
+		hasJumpToken: a.defaults.hasJumpToken}
+	c.expander, c.expandsPaths = x, a.defaults.expandsPaths
 	var problems []error
 	expanded := func(keyword, value string) string {
-		s, err := x.value(keyword, value, a.defaults.expands)
+		s, err := x.expandOption(keyword, value, a.defaults.expandsPaths)
 		problems = append(problems, err)
 		return s
 	}
 
-	c.identity(expanded)
-	c.hostKeys(expanded)
+	c.loadIdentityOptions(expanded)
+	c.loadHostKeyOptions(expanded)
 
-	if p := v.set("proxycommand"); p != "" {
+	if p := v.valueUnlessNone("proxycommand"); p != "" {
 		c.ProxyCommand = expanded("proxycommand", p)
 	}
-	c.ProxyFD, c.TCPKeepAlive = v.yes("proxyusefdpass"), !v.has("tcpkeepalive") || v.yes("tcpkeepalive")
-	c.AddressFamily, c.BindAddress, c.BindInterface = strings.ToLower(v.one("addressfamily")), v.set("bindaddress"), v.set("bindinterface")
-	c.KexAlgorithms = withMLKEM(c.list("kexalgorithms"), plain.one("kexalgorithms"))
-	c.Ciphers = c.list("ciphers")
-	c.MACs = c.list("macs")
-	limit, _, _ := strings.Cut(v.one("rekeylimit"), " ")
+	c.ProxyFD, c.TCPKeepAlive = v.isEnabled("proxyusefdpass"), !v.has("tcpkeepalive") || v.isEnabled("tcpkeepalive")
+	c.AddressFamily, c.BindAddress, c.BindInterface = strings.ToLower(v.first("addressfamily")), v.valueUnlessNone("bindaddress"), v.valueUnlessNone("bindinterface")
+	c.KexAlgorithms = withMLKEM(c.configuredAlgorithms("kexalgorithms"), plain.first("kexalgorithms"))
+	c.Ciphers = c.configuredAlgorithms("ciphers")
+	c.MACs = c.configuredAlgorithms("macs")
+	limit, _, _ := strings.Cut(v.first("rekeylimit"), " ")
 	c.RekeyLimit, _ = strconv.ParseUint(limit, 10, 64)
 	c.ConnectTimeout = v.seconds("connecttimeout")
 	c.ServerAliveInterval = v.seconds("serveraliveinterval")
-	c.ServerAliveCountMax, _ = strconv.Atoi(v.one("serveralivecountmax"))
-	c.broken = errors.Join(problems...)
+	c.ServerAliveCountMax, _ = strconv.Atoi(v.first("serveralivecountmax"))
+	c.expandErr = errors.Join(problems...)
 	return c, nil
 }
 
-func (c *Config) identity(expanded func(keyword, value string) string) {
+func (c *Config) loadIdentityOptions(expanded func(keyword, value string) string) {
 	v := c.dump
-	c.IdentityFileSet = !slices.Equal(v.all("identityfile"), c.defaults.all("identityfile"))
-	for _, p := range v.all("identityfile") {
+	c.IdentityFileSet = !slices.Equal(v.values("identityfile"), c.defaults.values("identityfile"))
+	for _, p := range v.values("identityfile") {
 		if !isNone(p) {
 			c.IdentityFiles = append(c.IdentityFiles, expanded("identityfile", p))
 		}
 	}
 
-	for _, p := range v.all("certificatefile") {
+	for _, p := range v.values("certificatefile") {
 		if !isNone(p) {
 			c.CertificateFiles = append(c.CertificateFiles, expanded("certificatefile", p))
 		}
 	}
 
-	c.IdentitiesOnly = v.yes("identitiesonly")
-	agent := v.one("identityagent")
+	c.IdentitiesOnly = v.isEnabled("identitiesonly")
+	agent := v.first("identityagent")
 	c.IdentityAgentSet = agent != ""
 	if c.IdentityAgent = expanded("identityagent", agent); isNone(c.IdentityAgent) {
 		c.IdentityAgent = ""
 	}
 
-	if p := v.set("preferredauthentications"); p != "" {
+	if p := v.valueUnlessNone("preferredauthentications"); p != "" {
 		c.PreferredAuthentications = strings.Split(p, ",")
 	}
 
-	auth := strings.ToLower(v.one("pubkeyauthentication"))
+	auth := strings.ToLower(v.first("pubkeyauthentication"))
 	c.NoPubkeyAuthentication = auth == "no" || auth == "false"
-	c.PubkeyAcceptedAlgorithms = c.list("pubkeyacceptedalgorithms")
+	c.PubkeyAcceptedAlgorithms = c.configuredAlgorithms("pubkeyacceptedalgorithms")
 	if c.PubkeyAcceptedAlgorithms == nil {
-		c.PubkeyAcceptedAlgorithms = c.list("pubkeyacceptedkeytypes") // the name before OpenSSH 8.5
+		c.PubkeyAcceptedAlgorithms = c.configuredAlgorithms("pubkeyacceptedkeytypes") // the name before OpenSSH 8.5
 	}
-	c.RequiredRSASize, _ = strconv.Atoi(v.one("requiredrsasize"))
+	c.RequiredRSASize, _ = strconv.Atoi(v.first("requiredrsasize"))
 }
 
-func (c *Config) hostKeys(expanded func(keyword, value string) string) {
-	c.HostKeyAlgorithms, c.CASignatureAlgorithms = c.list("hostkeyalgorithms"), c.list("casignaturealgorithms")
+func (c *Config) loadHostKeyOptions(expanded func(keyword, value string) string) {
+	c.HostKeyAlgorithms, c.CASignatureAlgorithms = c.configuredAlgorithms("hostkeyalgorithms"), c.configuredAlgorithms("casignaturealgorithms")
 	for keyword, list := range map[string]*[]string{"userknownhostsfile": &c.UserKnownHostsFiles, "globalknownhostsfile": &c.GlobalKnownHostsFiles,
 		"revokedhostkeys": &c.RevokedHostKeys} {
-		for _, p := range splitFiles(c.dump.one(keyword)) {
+		for _, p := range splitFiles(c.dump.first(keyword)) {
 			if p != "" && !isNone(p) {
 				*list = append(*list, expanded(keyword, p))
 			}
@@ -171,55 +171,55 @@ func (c *Config) hostKeys(expanded func(keyword, value string) string) {
 	}
 }
 
-// list returns a list of algorithms, or nil if the person configured none.
-func (c *Config) list(keyword string) []string {
-	s := c.dump.one(keyword)
-	if s == "" || s == c.defaults.one(keyword) {
+// configuredAlgorithms returns a list of algorithms, or nil if the person configured none.
+func (c *Config) configuredAlgorithms(keyword string) []string {
+	s := c.dump.first(keyword)
+	if s == "" || s == c.defaults.first(keyword) {
 		return nil
 	}
 	return strings.Split(s, ",")
 }
 
-// maxWait caps configured durations, in seconds, so that they cannot overflow a time.Duration.
-const maxWait = 7 * 24 * 60 * 60
+// maxSeconds caps configured durations, in seconds, so that they cannot overflow a time.Duration.
+const maxSeconds = 7 * 24 * 60 * 60
 
 func (d dump) seconds(keyword string) time.Duration {
-	n, err := strconv.Atoi(d.one(keyword))
+	n, err := strconv.Atoi(d.first(keyword))
 	if err != nil || n < 0 {
 		return 0
 	}
-	return time.Duration(min(n, maxWait)) * time.Second
+	return time.Duration(min(n, maxSeconds)) * time.Second
 }
 
-// value expands an option value that ssh -G printed. If "expands" is true (OpenSSH 8.4 and later), ssh has
+// expandOption expands an option value that ssh -G printed. If "expands" is true (OpenSSH 8.4 and later), ssh has
 // already expanded IdentityAgent and UserKnownHostsFile. A second expansion would remove their percent signs,
 // so it is skipped.
-func (p *expander) value(keyword, s string, expands bool) (string, error) {
+func (p *expander) expandOption(keyword, s string, expands bool) (string, error) {
 	if isNone(s) {
 		return s, nil
 	}
 
 	switch keyword {
 	case "identityfile", "certificatefile":
-		return p.file(s)
+		return p.expandPath(s)
 	case "identityagent":
-		return p.agent(s, expands)
+		return p.agentSocket(s, expands)
 	case "userknownhostsfile":
 		if expands {
 			return s, nil
 		}
-		return p.file(s)
+		return p.expandPath(s)
 	case "globalknownhostsfile":
-		return p.tilde(s)
+		return p.expandTilde(s)
 	case "proxycommand":
-		return p.command(s)
+		return p.expandProxyCommand(s)
 	}
 
 	return s, nil
 }
 
-// KnownHosts returns the person's and the system's known_hosts files.
-func (c *Config) KnownHosts() []string {
+// KnownHostsFiles returns the person's and the system's known_hosts files.
+func (c *Config) KnownHostsFiles() []string {
 	return slices.Concat(c.UserKnownHostsFiles, c.GlobalKnownHostsFiles)
 }
 
@@ -236,7 +236,7 @@ func (c *Config) HostKeyName() string {
 }
 
 // String returns the destination as user@host:port.
-func (c *Config) String() string { return c.User + "@" + addr(c.HostName, c.Port) }
+func (c *Config) String() string { return c.User + "@" + hostPort(c.HostName, c.Port) }
 
 // Origin returns a text for -v that says whether the configuration came from `ssh -G` or from the cache. If the
 // configuration could not be cached, the text says why.
@@ -250,24 +250,24 @@ func DefaultKeyNames() []string {
 	return []string{"id_rsa", "id_ecdsa", "id_ecdsa_sk", "id_ed25519", "id_ed25519_sk"}
 }
 
-// withoutSSH resolves a plain destination without an ssh program. It cannot resolve
+// resolveWithoutSSH resolves a plain destination without an ssh program. It cannot resolve
 // aliases.
-func (r Resolver) withoutSSH(d Destination, f Flags, why error) (*Config, error) {
+func (r Resolver) resolveWithoutSSH(d Destination, f Flags, why error) (*Config, error) {
 	if f.ConfigFile != "" || f.Jump != "" || len(f.Options) > 0 {
-		return nil, noSSH("cannot read an ssh configuration", why)
+		return nil, noSSHError("cannot read an ssh configuration", why)
 	}
 
-	name, home := account()
+	name, home := currentAccount()
 	if f.User != "" {
 		d.User = f.User
 	}
 
 	if d.User == "" {
 		if !isAddress(d.Host) {
-			return nil, noSSH("cannot resolve the alias "+d.Host, why)
+			return nil, noSSHError("cannot resolve the alias "+d.Host, why)
 		}
 		if d.User = name; name == "" {
-			return nil, noSSH("cannot choose the user for "+d.Host, why)
+			return nil, noSSHError("cannot choose the user for "+d.Host, why)
 		}
 	}
 
@@ -283,9 +283,9 @@ func (r Resolver) withoutSSH(d Destination, f Flags, why error) (*Config, error)
 	}
 
 	x := &expander{alias: c.Alias, hostName: c.HostName, userName: c.User, port: c.Port, localUser: name, home: home,
-		localHost: localHost(), lookup: r.lookup}
+		localHost: localHost(), lookupEnv: r.lookupEnv}
 	for _, p := range f.Identities {
-		p, err := x.file(p)
+		p, err := x.expandPath(p)
 		if err != nil {
 			return nil, err
 		}

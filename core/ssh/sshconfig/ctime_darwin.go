@@ -2,5 +2,5 @@ package sshconfig
 
 import "syscall"
 
-// changed returns the inode's change time, in nanoseconds.
-func changed(st *syscall.Stat_t) int64 { return st.Ctimespec.Nano() }
+// changeTime returns the inode's change time, in nanoseconds.
+func changeTime(st *syscall.Stat_t) int64 { return st.Ctimespec.Nano() }

@@ -8,21 +8,21 @@ import (
 	"fleet.example/fleet/core/protocol/wire"
 )
 
-// Fields returns the output lines of `ssh -G` in their original order, with tokens, variables and ~ expanded.
+// ExpandedLines returns the output lines of `ssh -G` in their original order, with tokens, variables and ~ expanded.
 // A value that cannot be expanded stays unchanged.
-func (c *Config) Fields() []Line {
+func (c *Config) ExpandedLines() []Line {
 	out := make([]Line, 0, len(c.dump.lines))
 	for _, l := range c.dump.lines {
-		out = append(out, Line{l.Keyword, strings.Join(c.values(l), " ")})
+		out = append(out, Line{l.Keyword, strings.Join(c.expandedValues(l), " ")})
 	}
 	return out
 }
 
-// values returns the values in one line of `ssh -G`. Most lines have one value, but a list of files
+// expandedValues returns the values in one line of `ssh -G`. Most lines have one value, but a list of files
 // has several.
-func (c *Config) values(l Line) []string {
+func (c *Config) expandedValues(l Line) []string {
 	values := []string{l.Value}
-	if oneLine[l.Keyword] {
+	if fileListKeywords[l.Keyword] {
 		values = splitFiles(l.Value)
 	}
 	if c.expander == nil {
@@ -30,7 +30,7 @@ func (c *Config) values(l Line) []string {
 	}
 
 	for i, v := range values {
-		if x, err := c.expander.value(l.Keyword, v, c.expands); err == nil {
+		if x, err := c.expander.expandOption(l.Keyword, v, c.expandsPaths); err == nil {
 			values[i] = x
 		}
 	}
@@ -38,11 +38,11 @@ func (c *Config) values(l Line) []string {
 	return values
 }
 
-// oneLine is the set of keywords that list several files on one line.
-var oneLine = map[string]bool{"userknownhostsfile": true, "globalknownhostsfile": true, "revokedhostkeys": true}
+// fileListKeywords is the set of keywords that list several files on one line.
+var fileListKeywords = map[string]bool{"userknownhostsfile": true, "globalknownhostsfile": true, "revokedhostkeys": true}
 
-// repeated is the set of keywords that can appear on several lines.
-var repeated = map[string]bool{"identityfile": true, "certificatefile": true, "sendenv": true, "setenv": true,
+// repeatableKeywords is the set of keywords that can appear on several lines.
+var repeatableKeywords = map[string]bool{"identityfile": true, "certificatefile": true, "sendenv": true, "setenv": true,
 	"localforward": true, "remoteforward": true, "dynamicforward": true}
 
 // Document returns the configuration as a JSON object with the keywords of `ssh -G`. Each value is
@@ -50,10 +50,10 @@ var repeated = map[string]bool{"identityfile": true, "certificatefile": true, "s
 func (c *Config) Document() map[string]any {
 	doc := map[string]any{"schema": wire.SchemaSSHConfig}
 	for _, l := range c.dump.lines {
-		values := c.values(l)
+		values := c.expandedValues(l)
 		have, there := doc[l.Keyword]
 		switch {
-		case repeated[l.Keyword] || oneLine[l.Keyword]:
+		case repeatableKeywords[l.Keyword] || fileListKeywords[l.Keyword]:
 			list, _ := have.([]string)
 			doc[l.Keyword] = append(list, values...)
 		case there: // an unknown keyword that repeats: join its values, so that the result is still a string
@@ -66,9 +66,9 @@ func (c *Config) Document() map[string]any {
 	return doc
 }
 
-// supported lists the keywords that are never reported as ignored (see NotHonoured). Each one is implemented by
+// supportedKeywords lists the keywords that are never reported as ignored (see IgnoredOptions). Each one is implemented by
 // fleet, already applied by ssh -G, or irrelevant.
-var supported = map[string]bool{
+var supportedKeywords = map[string]bool{
 	"host": true, "hostname": true, "user": true, "port": true,
 	"identityfile": true, "certificatefile": true, "identitiesonly": true, "identityagent": true,
 	"preferredauthentications": true, "pubkeyauthentication": true, "requiredrsasize": true,
@@ -86,15 +86,15 @@ var supported = map[string]bool{
 	"hashknownhosts": true, "updatehostkeys": true,
 }
 
-// NotHonoured returns the options that the person configured but fleet ignores, in ssh's order.
-func (c *Config) NotHonoured() []Line {
+// IgnoredOptions returns the options that the person configured but fleet ignores, in ssh's order.
+func (c *Config) IgnoredOptions() []Line {
 	var out []Line
 	for _, l := range c.dump.lines {
 		if _, seconds, _ := strings.Cut(l.Value, " "); l.Keyword == "rekeylimit" && seconds != "" && seconds != "0" {
 			l.Value = "default " + seconds // fleet honours RekeyLimit's data limit, but not its time limit
 			out = append(out, l)
 		}
-		if supported[l.Keyword] || slices.Contains(c.defaults.all(l.Keyword), l.Value) || (isNone(l.Value) && !c.defaults.has(l.Keyword)) {
+		if supportedKeywords[l.Keyword] || slices.Contains(c.defaults.values(l.Keyword), l.Value) || (isNone(l.Value) && !c.defaults.has(l.Keyword)) {
 			continue
 		}
 		out = append(out, l)
@@ -113,10 +113,10 @@ func (c *Config) Explain() []string {
 
 	out = append(out, fmt.Sprintf("%s is %s (%s)", c.Alias, c, c.Origin()))
 	if t := c.Transport; t != nil {
-		out = append(out, fmt.Sprintf("%s uses the transport %s", c.Alias, strings.Join(append([]string{t.Name}, t.Pairs()...), " ")))
+		out = append(out, fmt.Sprintf("%s uses the transport %s", c.Alias, strings.Join(append([]string{t.Name}, t.OptionPairs()...), " ")))
 	}
 
-	if lines := c.NotHonoured(); len(lines) > 0 {
+	if lines := c.IgnoredOptions(); len(lines) > 0 {
 		words := make([]string, len(lines))
 		for i, l := range lines {
 			words[i] = strings.TrimSpace(l.Keyword + " " + l.Value)

@@ -46,13 +46,13 @@ func TestDocumentAndFieldsMatchGoldenFiles(t *testing.T) {
 
 	golden.Text(t, "document", b.String())
 	b.Reset()
-	for _, l := range c.Fields() {
+	for _, l := range c.ExpandedLines() {
 		b.WriteString(l.Keyword + " " + l.Value + "\n")
 	}
 
 	golden.Text(t, "fields", b.String())
 	b.Reset()
-	for _, l := range c.NotHonoured() {
+	for _, l := range c.IgnoredOptions() {
 		b.WriteString(l.Keyword + " " + l.Value + "\n")
 	}
 	golden.Text(t, "not-honoured", b.String())
@@ -92,7 +92,7 @@ func TestConfigFieldsHaveValuesOfSSH(t *testing.T) {
 		"CASignatureAlgorithms":    strings.Join(c.CASignatureAlgorithms, " ") == "ssh-ed25519",
 		"UserKnownHostsFiles":      strings.Join(c.UserKnownHostsFiles, "|") == "/home/me/.ssh/kh|/my hosts/two",
 		"GlobalKnownHostsFiles":    strings.Join(c.GlobalKnownHostsFiles, "|") == "/home/me/global",
-		"KnownHosts":               len(c.KnownHosts()) == 3,
+		"KnownHosts":               len(c.KnownHostsFiles()) == 3,
 		"ProxyCommand":             c.ProxyCommand == "relay h.example 2001 100%",
 		"ProxyJump":                c.ProxyJump == "",
 		"ProxyFD":                  c.ProxyFD,
@@ -123,15 +123,15 @@ func TestDefaultsLeaveListsNil(t *testing.T) {
 		t.Fatal(err)
 	}
 	if c.IdentityFileSet || c.IdentityAgentSet || c.KexAlgorithms != nil || c.Ciphers != nil || c.MACs != nil || c.HostKeyAlgorithms != nil ||
-		c.PubkeyAcceptedAlgorithms != nil || c.CASignatureAlgorithms != nil || c.PreferredAuthentications != nil || len(c.NotHonoured()) != 0 {
-		t.Errorf("%+v, %v", c, c.NotHonoured())
+		c.PubkeyAcceptedAlgorithms != nil || c.CASignatureAlgorithms != nil || c.PreferredAuthentications != nil || len(c.IgnoredOptions()) != 0 {
+		t.Errorf("%+v, %v", c, c.IgnoredOptions())
 	}
 }
 
 func TestTimeOfRekeyLimitIsListedAsIgnored(t *testing.T) {
 	for value, want := range map[string]int{"1024 0": 0, "1024 3600": 1} {
 		c := &Config{dump: parseDump("rekeylimit " + value + "\n")}
-		if got := c.NotHonoured(); len(got) != want {
+		if got := c.IgnoredOptions(); len(got) != want {
 			t.Errorf("%s: NotHonoured: got %v, want len(got) = %v", value, got, want)
 		}
 	}

@@ -32,8 +32,8 @@ func (d dump) without(keywords ...string) dump {
 	return dump{slices.DeleteFunc(slices.Clone(d.lines), func(l Line) bool { return slices.Contains(keywords, l.Keyword) })}
 }
 
-// put replaces the value of a keyword. If the dump does not contain the keyword, put does nothing.
-func (d dump) put(keyword, value string) {
+// replace replaces the value of a keyword. If the dump does not contain the keyword, it does nothing.
+func (d dump) replace(keyword, value string) {
 	for i := range d.lines {
 		if d.lines[i].Keyword == keyword {
 			d.lines[i].Value = value
@@ -41,7 +41,7 @@ func (d dump) put(keyword, value string) {
 	}
 }
 
-func (d dump) all(keyword string) (values []string) {
+func (d dump) values(keyword string) (values []string) {
 	for _, l := range d.lines {
 		if l.Keyword == keyword {
 			values = append(values, l.Value)
@@ -54,8 +54,8 @@ func (d dump) has(keyword string) bool {
 	return slices.ContainsFunc(d.lines, func(l Line) bool { return l.Keyword == keyword })
 }
 
-// one returns the first value of a keyword, or "".
-func (d dump) one(keyword string) string {
+// first returns the first value of a keyword, or "".
+func (d dump) first(keyword string) string {
 	for _, l := range d.lines {
 		if l.Keyword == keyword {
 			return l.Value
@@ -64,17 +64,17 @@ func (d dump) one(keyword string) string {
 	return ""
 }
 
-// set returns the value of a keyword, or "" if it is "none".
-func (d dump) set(keyword string) string {
-	if v := d.one(keyword); !isNone(v) {
+// valueUnlessNone returns the value of a keyword, or "" if it is "none".
+func (d dump) valueUnlessNone(keyword string) string {
+	if v := d.first(keyword); !isNone(v) {
 		return v
 	}
 	return ""
 }
 
-// yes reports whether a flag is on, in any spelling that ssh accepts.
-func (d dump) yes(keyword string) bool {
-	v := strings.ToLower(d.one(keyword))
+// isEnabled reports whether a flag is on, in any spelling that ssh accepts.
+func (d dump) isEnabled(keyword string) bool {
+	v := strings.ToLower(d.first(keyword))
 	return v == "yes" || v == "true"
 }
 
@@ -86,13 +86,13 @@ func isNone(s string) bool { return strings.EqualFold(s, "none") }
 // space.
 func splitFiles(value string) []string {
 	pieces := strings.Split(value, " ")
-	if !startsFile(pieces[0]) {
+	if !startsPath(pieces[0]) {
 		return strings.Fields(value)
 	}
 
 	var out []string
 	for _, p := range pieces {
-		if len(out) > 0 && !startsFile(p) {
+		if len(out) > 0 && !startsPath(p) {
 			out[len(out)-1] += " " + p
 			continue
 		}
@@ -102,6 +102,6 @@ func splitFiles(value string) []string {
 	return out
 }
 
-func startsFile(s string) bool {
+func startsPath(s string) bool {
 	return isNone(s) || (s != "" && strings.ContainsRune("/~%", rune(s[0]))) || strings.HasPrefix(s, "${")
 }

@@ -91,7 +91,7 @@ func compareAfterEdits(t *testing.T, seed uint64) (fromCache int) {
 			environ = append(environ, k+"="+v)
 		}
 
-		r := Resolver{Cache: w.r.Cache, Person: &Person{Environ: environ, Dir: w.home}, Getenv: func(k string) string { return e.environ[k] }}
+		r := Resolver{Cache: w.r.Cache, UserEnv: &UserEnv{Environ: environ, Dir: w.home}, Getenv: func(k string) string { return e.environ[k] }}
 		cmd := exec.CommandContext(t.Context(), ssh, "-G", "-F", "config", "--", "box")
 		cmd.Env, cmd.Dir = environ, w.home
 		out, sshErr := cmd.Output()

@@ -57,8 +57,8 @@ func (f Flags) Args() []string {
 	return a
 }
 
-// FlagsOf is the inverse of Args: it parses arguments that Args returned.
-func FlagsOf(args []string) (Flags, error) {
+// ParseFlags is the inverse of Args: it parses arguments that Args returned.
+func ParseFlags(args []string) (Flags, error) {
 	var f Flags
 	if len(args)%2 != 0 {
 		return f, fmt.Errorf("cannot read recorded ssh flags: %q has no value", args[len(args)-1])
@@ -95,9 +95,9 @@ func FlagsOf(args []string) (Flags, error) {
 	return f, nil
 }
 
-// Absolute returns the flags with absolute file names. Names that ssh expands itself
+// WithAbsolutePaths returns the flags with absolute file names. Names that ssh expands itself
 // stay unchanged.
-func (f Flags) Absolute() Flags {
+func (f Flags) WithAbsolutePaths() Flags {
 	absolute := func(name string) string {
 		if name == "" || strings.ContainsRune("~%$", rune(name[0])) || isNone(name) {
 			return name

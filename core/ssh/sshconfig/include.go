@@ -11,22 +11,22 @@ import (
 )
 
 const (
-	blank     = " \t\r\f"
-	wildcards = "*?["
+	whitespace = " \t\r\f"
+	wildcards  = "*?["
 )
 
 var unquote = strings.NewReplacer(`"`, "", `'`, "", `\`, "")
 
-// line scans one configuration line for references to files and variables, and adds them to the cache key. It
+// addLine scans one configuration line for references to files and variables, and adds them to the cache key. It
 // strips quotes and backslashes before looking for keywords and variables. This may disable caching for a
 // harmless line, but it never misses an Include, a program or a variable.
-func (v *inputs) line(line string, in source, f *file) error {
-	bare := strings.TrimLeft(unquote.Replace(line), blank+"=")
+func (v *cacheInputs) addLine(line string, in lineSource, f *configFile) error {
+	bare := strings.TrimLeft(unquote.Replace(line), whitespace+"=")
 	if bare == "" || bare[0] == '#' {
 		return nil
 	}
 
-	v.variables(bare)
+	v.addVariables(bare)
 	lower := strings.ToLower(bare)
 	switch {
 	case strings.HasPrefix(lower, "identityfile"), strings.HasPrefix(lower, "certificatefile"):
@@ -34,32 +34,32 @@ func (v *inputs) line(line string, in source, f *file) error {
 	case namesOtherHome(bare):
 		return errNotCached("the configuration refers to the home directory of another account")
 	case strings.HasPrefix(lower, "match"):
-		words, ok := arguments(line, "match")
+		words, ok := splitArguments(line, "match")
 		if !ok || in.depth < 0 {
 			return errNotCached("the configuration has a Match that fleet cannot read reliably")
 		}
-		n, err := programsOf(words)
-		f.programs += n
+		n, err := countExecCriteria(words)
+		f.execCount += n
 		return err
 	case strings.HasPrefix(lower, "include"):
-		words, ok := arguments(line, "include")
+		words, ok := splitArguments(line, "include")
 		if !ok || in.depth < 0 {
 			return errNotCached("the configuration has an Include that fleet cannot read reliably")
 		}
 		for _, name := range words {
-			if err := v.include(name, in); err != nil {
+			if err := v.addInclude(name, in); err != nil {
 				return err
 			}
 		}
 	case strings.HasPrefix(lower, "loglevel"):
-		v.logLevel = true
+		v.setsLogLevel = true
 	}
 
 	return nil
 }
 
-// variables finds each ${NAME} or $NAME in text and adds the variable's value to the cache key.
-func (v *inputs) variables(text string) {
+// addVariables finds each ${NAME} or $NAME in text and adds the variable's value to the cache key.
+func (v *cacheInputs) addVariables(text string) {
 	for {
 		_, rest, found := strings.Cut(text, "$")
 		if !found {
@@ -70,8 +70,8 @@ func (v *inputs) variables(text string) {
 		if !braces || rest[0] != '{' {
 			name = rest[:len(rest)-len(strings.TrimLeftFunc(rest, isVariableRune))]
 		}
-		value, set := variable(v.environ, name)
-		v.add("variable", name, value, strconv.FormatBool(set))
+		value, set := lookupVariable(v.environ, name)
+		v.addToDigest("variable", name, value, strconv.FormatBool(set))
 	}
 }
 
@@ -79,23 +79,23 @@ func (v *inputs) variables(text string) {
 // change even if all local files stay the same.
 func namesOtherHome(line string) bool {
 	for i := 0; i+1 < len(line); i++ {
-		if line[i] == '~' && isVariableRune(rune(line[i+1])) && (i == 0 || strings.IndexByte(blank+"=,", line[i-1]) >= 0) {
+		if line[i] == '~' && isVariableRune(rune(line[i+1])) && (i == 0 || strings.IndexByte(whitespace+"=,", line[i-1]) >= 0) {
 			return true
 		}
 	}
 	return false
 }
 
-// arguments returns the words that follow a line's keyword, split as ssh splits them. ok is false if the line
+// splitArguments returns the words that follow a line's keyword, split as ssh splits them. ok is false if the line
 // does not start with the unquoted keyword, or has an unclosed quote.
-func arguments(line, keyword string) (words []string, ok bool) {
-	rest := strings.Trim(line, blank)
-	if len(rest) <= len(keyword) || !strings.EqualFold(rest[:len(keyword)], keyword) || !strings.ContainsRune(blank+"=", rune(rest[len(keyword)])) {
+func splitArguments(line, keyword string) (words []string, ok bool) {
+	rest := strings.Trim(line, whitespace)
+	if len(rest) <= len(keyword) || !strings.EqualFold(rest[:len(keyword)], keyword) || !strings.ContainsRune(whitespace+"=", rune(rest[len(keyword)])) {
 		return nil, false
 	}
 
-	rest = strings.TrimLeft(rest[len(keyword):], blank)
-	rest = strings.TrimLeft(strings.TrimPrefix(rest, "="), blank)
+	rest = strings.TrimLeft(rest[len(keyword):], whitespace)
+	rest = strings.TrimLeft(strings.TrimPrefix(rest, "="), whitespace)
 	for rest != "" && rest[0] != '#' {
 		var word strings.Builder
 		quote := byte(0)
@@ -125,9 +125,9 @@ func arguments(line, keyword string) (words []string, ok bool) {
 	return words, true
 }
 
-// programsOf counts the exec criteria in a Match line. It returns an error for a criterion that is unknown or
+// countExecCriteria counts the exec criteria in a Match line. It returns an error for a criterion that is unknown or
 // depends on the network.
-func programsOf(criteria []string) (programs int, err error) {
+func countExecCriteria(criteria []string) (programs int, err error) {
 	for i := 0; i < len(criteria); i++ {
 		name, _, hasValue := strings.Cut(strings.ToLower(strings.TrimLeft(criteria[i], "!")), "=")
 		switch name {
@@ -150,8 +150,8 @@ func programsOf(criteria []string) (programs int, err error) {
 	return programs, nil
 }
 
-// include finds the files that match one Include argument and adds them to the cache key.
-func (v *inputs) include(name string, in source) error {
+// addInclude finds the files that match one Include argument and adds them to the cache key.
+func (v *cacheInputs) addInclude(name string, in lineSource) error {
 	if name == "" || strings.Contains(name, `\`) {
 		return errNotCached("the configuration has an Include that fleet cannot read reliably")
 	}
@@ -166,24 +166,24 @@ func (v *inputs) include(name string, in source) error {
 			return errNotCached("the configuration has an Include path with both tokens and wildcards")
 		}
 		in.optional = true
-		if expanded, err := v.tokens.expand(name, tokensCommon, true); err == nil {
+		if expanded, err := v.expander.expand(name, tokensCommon, true); err == nil {
 			names = append(names, expanded)
 		}
 	}
 
 	for _, name := range names {
-		pattern, err := v.anchor(name, in.user)
+		pattern, err := v.includePath(name, in.isUserConfig)
 		if err != nil {
 			return err
 		}
 
-		files, err := v.match(pattern)
+		files, err := v.glob(pattern)
 		if err != nil {
 			return err
 		}
 
 		for _, path := range files {
-			if err := v.file(path, in); err != nil {
+			if err := v.addFile(path, in); err != nil {
 				return err
 			}
 		}
@@ -192,14 +192,14 @@ func (v *inputs) include(name string, in source) error {
 	return nil
 }
 
-// anchor returns the absolute name of an included file.
-func (v *inputs) anchor(name string, user bool) (string, error) {
-	home, _ := variable(v.environ, "HOME")
+// includePath returns the absolute name of an included file.
+func (v *cacheInputs) includePath(name string, user bool) (string, error) {
+	home, _ := lookupVariable(v.environ, "HOME")
 	switch {
 	case filepath.IsAbs(name):
 		return name, nil
 	case !user && !strings.HasPrefix(name, "~"):
-		return v.systemDir + "/" + name, nil
+		return v.systemConfigDir + "/" + name, nil
 	case !user || !filepath.IsAbs(home):
 		return "", errNotCached("the configuration includes a file from a home directory whose path fleet does not know")
 	case name == "~" || strings.HasPrefix(name, "~/"):
@@ -211,9 +211,9 @@ func (v *inputs) anchor(name string, user bool) (string, error) {
 	return home + "/.ssh/" + name, nil
 }
 
-// match returns the files that match a pattern. Because ssh may match names differently, it also adds the
+// glob returns the files that match a pattern. Because ssh may match names differently, it also adds the
 // full listing of each searched directory to the digest, so that any new file invalidates the cache.
-func (v *inputs) match(pattern string) ([]string, error) {
+func (v *cacheInputs) glob(pattern string) ([]string, error) {
 	found := []string{""}
 	for _, part := range strings.SplitAfter(pattern, "/") {
 		name, slash := strings.CutSuffix(part, "/")
@@ -226,7 +226,7 @@ func (v *inputs) match(pattern string) ([]string, error) {
 
 		var next []string
 		for _, dir := range found {
-			names, err := v.list(dir)
+			names, err := v.listDir(dir)
 			if err != nil {
 				return nil, err
 			}
@@ -257,20 +257,20 @@ func (v *inputs) match(pattern string) ([]string, error) {
 	return found, nil
 }
 
-// list returns all names in a directory, and adds them to the digest.
-func (v *inputs) list(dir string) ([]string, error) {
-	if err := v.stat(dir); err != nil {
+// listDir returns all names in a directory, and adds them to the digest.
+func (v *cacheInputs) listDir(dir string) ([]string, error) {
+	if err := v.addStamp(dir); err != nil {
 		return nil, err
 	}
 
 	if v.stamps[dir].missing {
-		v.add("missing", dir)
+		v.addToDigest("missing", dir)
 		return nil, nil
 	}
 
 	entries, err := os.ReadDir(dir)
 	if errors.Is(err, syscall.ENOTDIR) || errors.Is(err, fs.ErrNotExist) {
-		v.add("missing", dir)
+		v.addToDigest("missing", dir)
 		return nil, nil
 	}
 	if err != nil {
@@ -285,20 +285,20 @@ func (v *inputs) list(dir string) ([]string, error) {
 		names[i] = e.Name()
 	}
 
-	v.add("directory", dir, strconv.Itoa(len(names)))
-	v.add(names...)
+	v.addToDigest("directory", dir, strconv.Itoa(len(names)))
+	v.addToDigest(names...)
 	return names, nil
 }
 
 // compareTrace compares the files that ssh reports having read with the files that fleet found. It describes
 // the first difference, or returns "" if there is none.
-func (v *inputs) compareTrace(t *trace) string {
-	if t.ran {
+func (v *cacheInputs) compareTrace(t *debugTrace) string {
+	if t.ranExec {
 		return "Match exec runs a program"
 	}
 
 	programs := 0
-	for _, name := range t.read {
+	for _, name := range t.filesRead {
 		if name == "/dev/null" {
 			continue
 		}
@@ -314,22 +314,22 @@ func (v *inputs) compareTrace(t *trace) string {
 			return "ssh also reads " + name
 		}
 
-		f.read = true
-		programs += f.programs
+		f.readBySSH = true
+		programs += f.execCount
 	}
 
-	if t.skipped != programs {
+	if t.skippedExecs != programs {
 		return "ssh does not report whether it ran a Match exec program"
 	}
 
 	for _, f := range v.files {
-		if !f.read && !f.optional {
+		if !f.readBySSH && !f.optional {
 			return "ssh did not read all configuration files"
 		}
 	}
 
-	for _, pattern := range t.missing {
-		if !v.covers(pattern) {
+	for _, pattern := range t.unmatchedIncludes {
+		if !v.coversPattern(pattern) {
 			return "ssh looks for a configuration file that fleet does not track: " + pattern
 		}
 	}
@@ -337,9 +337,9 @@ func (v *inputs) compareTrace(t *trace) string {
 	return ""
 }
 
-// covers reports whether the digest would change if somebody created a file that matches the Include pattern.
-func (v *inputs) covers(pattern string) bool {
-	pattern, err := v.anchor(pattern, true)
+// coversPattern reports whether the digest would change if somebody created a file that matches the Include pattern.
+func (v *cacheInputs) coversPattern(pattern string) bool {
+	pattern, err := v.includePath(pattern, true)
 	if err != nil {
 		return false
 	}
@@ -348,7 +348,7 @@ func (v *inputs) covers(pattern string) bool {
 	}
 
 	again := newInputs(v.environ)
-	if _, err := again.match(pattern); err != nil {
+	if _, err := again.glob(pattern); err != nil {
 		return false
 	}
 
@@ -361,9 +361,9 @@ func (v *inputs) covers(pattern string) bool {
 	return true
 }
 
-// unchanged reports whether the metadata of every file is the same as in "before", an earlier result of
+// unchangedSince reports whether the metadata of every file is the same as in "before", an earlier result of
 // readInputs.
-func (v *inputs) unchanged(before *inputs) bool {
+func (v *cacheInputs) unchangedSince(before *cacheInputs) bool {
 	if len(v.stamps) != len(before.stamps) {
 		return false
 	}

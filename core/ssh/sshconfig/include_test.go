@@ -27,7 +27,7 @@ func TestArgumentsAreSplitAsInSSH(t *testing.T) {
 		`=Include a`:         `[] false`,
 		`Include`:            `[] false`,
 	} {
-		if words, ok := arguments(line, "include"); fmt.Sprintf("%q %v", words, ok) != want {
+		if words, ok := splitArguments(line, "include"); fmt.Sprintf("%q %v", words, ok) != want {
 			t.Errorf("%s: %q %v, want %s", line, words, ok, want)
 		}
 	}
@@ -43,8 +43,8 @@ func TestProgramsOfCountsExec(t *testing.T) {
 		`Match final localnetwork 10.0.0.0/8`:         "0 Match localnetwork depends on the network",
 		`Match moonphase full`:                        "0 the configuration has an unknown Match criterion",
 	} {
-		words, ok := arguments(line, "match")
-		if n, err := programsOf(words); !ok || fmt.Sprint(n, " ", err) != want {
+		words, ok := splitArguments(line, "match")
+		if n, err := countExecCriteria(words); !ok || fmt.Sprint(n, " ", err) != want {
 			t.Errorf("%s: %v %v, want %s", line, n, err, want)
 		}
 	}
@@ -60,10 +60,10 @@ func FuzzLine(f *testing.F) {
 	f.Fuzz(func(t *testing.T, s string) {
 		s = strings.NewReplacer("\n", " ", "\x00", " ").Replace(s)
 		read := func(line string) (string, int, error) {
-			v, in := newInputs([]string{"HOME=/nonexistent", "X=1"}), &file{}
-			v.systemDir, v.tokens = "/nonexistent", &expander{lookup: func(string) (string, bool) { return "", false }}
-			err := v.line(line, source{user: true}, in)
-			return v.digest(), in.programs, err
+			v, in := newInputs([]string{"HOME=/nonexistent", "X=1"}), &configFile{}
+			v.systemConfigDir, v.expander = "/nonexistent", &expander{lookupEnv: func(string) (string, bool) { return "", false }}
+			err := v.addLine(line, lineSource{isUserConfig: true}, in)
+			return v.digest(), in.execCount, err
 		}
 
 		empty, _, _ := read("")

@@ -20,12 +20,12 @@ import (
 )
 
 const (
-	// maxDepth is the maximum depth of nested Includes in ssh.
-	maxDepth = 16
+	// maxIncludeDepth is the maximum depth of nested Includes in ssh.
+	maxIncludeDepth = 16
 	// maxFiles limits both the number of configuration files and the number of entries in a directory.
-	// maxFile is the maximum file size in bytes.
-	maxFiles = 512
-	maxFile  = 1 << 20
+	// maxFileSize is the maximum file size in bytes.
+	maxFiles    = 512
+	maxFileSize = 1 << 20
 	// minStableAge is the minimum time since the last change to any input file before ssh's output may be cached.
 	// It exceeds the timestamp resolution of any file system.
 	minStableAge = 3 * time.Second
@@ -38,33 +38,33 @@ var systemFiles = []string{"/etc/ld.so.cache", "/etc/ld.so.preload", "/etc/nsswi
 // systemVariables are name prefixes for the environment variables that ssh's libraries read.
 var systemVariables = []string{"LD_", "DYLD_", "OPENSSL_", "LC_", "LANG", "LOCPATH", "POSIXLY_CORRECT", "HOME="}
 
-// inputs describes everything that an answer of ssh -G depends on.
-type inputs struct {
-	key        string    // the digest of all inputs; "" if the answer must not be cached
-	programKey string    // the digest of the ssh program, the account and the system
-	why        string    // why the answer must not be cached
-	defaults   *defaults // nil if ssh's defaults are not cached
+// cacheInputs describes everything that an answer of ssh -G depends on.
+type cacheInputs struct {
+	key             string    // the digest of all inputs; "" if the answer must not be cached
+	programKey      string    // the digest of the ssh program, the account and the system
+	whyNotCacheable string    // why the answer must not be cached
+	defaults        *defaults // nil if ssh's defaults are not cached
 
-	files    map[fileID]*file
-	stamps   map[string]stamp // metadata of each file and directory that was read, by path
-	logLevel bool             // the configuration or an option sets LogLevel
+	files        map[fileID]*configFile
+	stamps       map[string]fileStamp // metadata of each file and directory that was read, by path
+	setsLogLevel bool                 // the configuration or an option sets LogLevel
 
-	cache     *Cache
-	sum       hash.Hash
-	environ   []string
-	reads     int       // how many configuration files were read, counting repeats
-	systemDir string    // the directory of the system's configuration
-	tokens    *expander // expands the names of included files
+	cache           *Cache
+	hasher          hash.Hash
+	environ         []string
+	readCount       int       // how many configuration files were read, counting repeats
+	systemConfigDir string    // the directory of the system's configuration
+	expander        *expander // expands the names of included files
 }
 
-func newInputs(environ []string) *inputs {
-	return &inputs{sum: sha256.New(), environ: environ, files: map[fileID]*file{}, stamps: map[string]stamp{}}
+func newInputs(environ []string) *cacheInputs {
+	return &cacheInputs{hasher: sha256.New(), environ: environ, files: map[fileID]*configFile{}, stamps: map[string]fileStamp{}}
 }
 
 // mayRunPrograms reports whether the configuration contains a Match exec, or is not fully known.
-func (v *inputs) mayRunPrograms() bool {
+func (v *cacheInputs) mayRunPrograms() bool {
 	for _, f := range v.files {
-		if f.programs > 0 {
+		if f.execCount > 0 {
 			return true
 		}
 	}
@@ -74,27 +74,27 @@ func (v *inputs) mayRunPrograms() bool {
 // fileID is the device and the inode of a file.
 type fileID [2]uint64
 
-// file is a configuration file.
-type file struct {
-	optional bool // ssh may skip this file, depending on how it expands an Include path
-	programs int  // how many Match exec criteria the file contains
-	read     bool // ssh reported reading this file
+// configFile is a configuration file.
+type configFile struct {
+	optional  bool // ssh may skip this file, depending on how it expands an Include path
+	execCount int  // how many Match exec criteria the file contains
+	readBySSH bool // ssh reported reading this file
 }
 
-// stamp holds the metadata used to detect that a file was modified or replaced.
-type stamp struct {
+// fileStamp holds the metadata used to detect that a file was modified or replaced.
+type fileStamp struct {
 	id           fileID
 	ctime, mtime int64 // in nanoseconds
 	size         int64
 	missing      bool
 }
 
-func stampOf(st fs.FileInfo) (stamp, bool) {
+func stampOf(st fs.FileInfo) (fileStamp, bool) {
 	sys, ok := st.Sys().(*syscall.Stat_t)
 	if !ok {
-		return stamp{}, false
+		return fileStamp{}, false
 	}
-	return stamp{id: fileID{uint64(sys.Dev), sys.Ino}, ctime: changed(sys), mtime: st.ModTime().UnixNano(), size: st.Size()}, true
+	return fileStamp{id: fileID{uint64(sys.Dev), sys.Ino}, ctime: changeTime(sys), mtime: st.ModTime().UnixNano(), size: st.Size()}, true
 }
 
 // errNotCached is the reason why an answer must not be cached.
@@ -102,34 +102,34 @@ type errNotCached string
 
 func (e errNotCached) Error() string { return string(e) }
 
-func (v *inputs) add(parts ...string) {
+func (v *cacheInputs) addToDigest(parts ...string) {
 	for _, p := range parts {
-		fmt.Fprintf(v.sum, "%d:", len(p))
-		io.WriteString(v.sum, p)
+		fmt.Fprintf(v.hasher, "%d:", len(p))
+		io.WriteString(v.hasher, p)
 	}
 }
 
-func (v *inputs) digest() string { return hex.EncodeToString(v.sum.Sum(nil)) }
+func (v *cacheInputs) digest() string { return hex.EncodeToString(v.hasher.Sum(nil)) }
 
 // readInputs reads and hashes everything that ssh's answer for a host depends on.
-func (r Resolver) readInputs(program, host string, f Flags) *inputs {
+func (r Resolver) readInputs(program, host string, f Flags) *cacheInputs {
 	v := newInputs(r.environ())
 	v.cache = r.Cache
 	if r.Cache == nil {
-		v.why = "there is no cache"
+		v.whyNotCacheable = "there is no cache"
 		return v
 	}
 
-	err := v.program(program)
+	err := v.addProgram(program)
 	if err == nil {
 		v.programKey = v.digest()
 		if text, ok := r.Cache.get(v.programKey); ok {
 			v.defaults = parseDefaults(text)
 		}
-		err = v.question(r, host, f)
+		err = v.addQuery(r, host, f)
 	}
 	if err != nil {
-		v.why = err.Error()
+		v.whyNotCacheable = err.Error()
 		return v
 	}
 
@@ -137,19 +137,19 @@ func (r Resolver) readInputs(program, host string, f Flags) *inputs {
 	return v
 }
 
-// program adds the ssh binary, the user account and the system settings to the cache key. It disables caching
+// addProgram adds the ssh binary, the user account and the system settings to the cache key. It disables caching
 // if ssh is a wrapper script, because a script's output could depend on anything.
-func (v *inputs) program(program string) error {
+func (v *cacheInputs) addProgram(program string) error {
 	for _, name := range append([]string{program}, systemFiles...) {
-		if err := v.stat(name); err != nil {
+		if err := v.addStamp(name); err != nil {
 			return err
 		}
-		v.add(name, fmt.Sprint(v.stamps[name]))
+		v.addToDigest(name, fmt.Sprint(v.stamps[name]))
 	}
 
-	name, home := account()
+	name, home := currentAccount()
 	fips, _ := os.ReadFile("/proc/sys/crypto/fips_enabled") // the file does not exist on most systems
-	v.add("fleet-ssh-config-3", strconv.Itoa(os.Getuid()), strconv.Itoa(os.Geteuid()), name, home, localHost(), string(fips))
+	v.addToDigest("fleet-ssh-config-3", strconv.Itoa(os.Getuid()), strconv.Itoa(os.Geteuid()), name, home, localHost(), string(fips))
 
 	var variables []string
 	for _, kv := range v.environ {
@@ -159,7 +159,7 @@ func (v *inputs) program(program string) error {
 	}
 
 	slices.Sort(variables)
-	v.add(variables...)
+	v.addToDigest(variables...)
 	f, err := os.Open(program)
 	if err != nil {
 		return errNotCached("cannot read the ssh program")
@@ -189,11 +189,11 @@ func isMachineCode(head []byte) bool {
 	return false
 }
 
-// stat adds the stamp of a file to v.stamps.
-func (v *inputs) stat(name string) error {
+// addStamp adds the stamp of a file to v.stamps.
+func (v *cacheInputs) addStamp(name string) error {
 	st, err := os.Stat(name)
 	if errors.Is(err, fs.ErrNotExist) || errors.Is(err, syscall.ENOTDIR) {
-		v.stamps[name] = stamp{missing: true}
+		v.stamps[name] = fileStamp{missing: true}
 		return nil
 	}
 	if err != nil {
@@ -209,27 +209,27 @@ func (v *inputs) stat(name string) error {
 	return nil
 }
 
-// question adds the ssh -G arguments and the configuration files to the digest.
-func (v *inputs) question(r Resolver, host string, f Flags) error {
-	name, home := account()
-	v.systemDir = "/etc/ssh"
+// addQuery adds the ssh -G arguments and the configuration files to the digest.
+func (v *cacheInputs) addQuery(r Resolver, host string, f Flags) error {
+	name, home := currentAccount()
+	v.systemConfigDir = "/etc/ssh"
 	if v.defaults != nil {
-		home = cmp.Or(homeOf(v.defaults.dump.one("userknownhostsfile")), home)
-		if known := splitFiles(v.defaults.dump.one("globalknownhostsfile"))[0]; filepath.IsAbs(known) {
-			v.systemDir = filepath.Dir(known)
+		home = cmp.Or(homeFromKnownHosts(v.defaults.dump.first("userknownhostsfile")), home)
+		if known := splitFiles(v.defaults.dump.first("globalknownhostsfile"))[0]; filepath.IsAbs(known) {
+			v.systemConfigDir = filepath.Dir(known)
 		}
 	}
 
-	v.tokens = &expander{alias: host, hostName: host, userName: cmp.Or(f.User, name), port: cmp.Or(f.Port, 22), jump: f.Jump, localUser: name, home: home,
-		localHost: localHost(), lookup: func(name string) (string, bool) { return variable(v.environ, name) }, jumpToken: true}
-	v.add(host, home, v.systemDir)
-	v.add(f.Args()...)
+	v.expander = &expander{alias: host, hostName: host, userName: cmp.Or(f.User, name), port: cmp.Or(f.Port, 22), jump: f.Jump, localUser: name, home: home,
+		localHost: localHost(), lookupEnv: func(name string) (string, bool) { return lookupVariable(v.environ, name) }, hasJumpToken: true}
+	v.addToDigest(host, home, v.systemConfigDir)
+	v.addToDigest(f.Args()...)
 	for _, a := range f.Args() {
-		v.variables(a)
+		v.addVariables(a)
 	}
 
 	for _, o := range f.Options {
-		if err := v.line(o, source{depth: -1}, &file{}); err != nil {
+		if err := v.addLine(o, lineSource{depth: -1}, &configFile{}); err != nil {
 			return fmt.Errorf("-o %s: %w", o, err)
 		}
 	}
@@ -237,37 +237,37 @@ func (v *inputs) question(r Resolver, host string, f Flags) error {
 	for _, i := range f.Identities {
 		// The answer depends on whether an identity file exists, because ssh prints a warning if it is
 		// missing.
-		path, err := v.tokens.tilde(i)
+		path, err := v.expander.expandTilde(i)
 		if err != nil {
 			return err
 		}
-		if path, err = r.absolute(path); err != nil {
+		if path, err = r.absPath(path); err != nil {
 			return err
 		}
 		_, err = os.Stat(path)
-		v.add(fmt.Sprint(err))
+		v.addToDigest(fmt.Sprint(err))
 	}
 
 	if f.ConfigFile != "" {
 		if isNone(f.ConfigFile) {
 			return nil
 		}
-		path, err := r.absolute(f.ConfigFile)
+		path, err := r.absPath(f.ConfigFile)
 		if err != nil {
 			return err
 		}
-		return v.file(path, source{user: true})
+		return v.addFile(path, lineSource{isUserConfig: true})
 	}
 
 	if !filepath.IsAbs(home) {
 		return errNotCached("the account's home directory is unknown")
 	}
-	if err := v.file(filepath.Join(home, ".ssh", "config"), source{user: true}); err != nil {
+	if err := v.addFile(filepath.Join(home, ".ssh", "config"), lineSource{isUserConfig: true}); err != nil {
 		return err
 	}
 
-	system := v.systemDir + "/ssh_config"
-	if err := v.file(system, source{}); err != nil {
+	system := v.systemConfigDir + "/ssh_config"
+	if err := v.addFile(system, lineSource{}); err != nil {
 		return err
 	}
 	if v.defaults == nil && v.stamps[system].missing {
@@ -277,29 +277,29 @@ func (v *inputs) question(r Resolver, host string, f Flags) error {
 	return nil
 }
 
-// source describes where a configuration line comes from.
-type source struct {
-	user     bool // the file is part of the person's configuration, not the system's
-	optional bool // ssh may skip the file, depending on how it expands an Include path
-	depth    int  // the Include nesting depth, or -1 for a line given with -o
+// lineSource describes where a configuration line comes from.
+type lineSource struct {
+	isUserConfig bool // the file is part of the person's configuration, not the system's
+	optional     bool // ssh may skip the file, depending on how it expands an Include path
+	depth        int  // the Include nesting depth, or -1 for a line given with -o
 }
 
-// file adds a configuration file, and every file that it includes, to the digest.
-func (v *inputs) file(path string, in source) error {
-	if v.reads++; in.depth > maxDepth || v.reads > maxFiles {
+// addFile adds a configuration file, and every file that it includes, to the digest.
+func (v *cacheInputs) addFile(path string, in lineSource) error {
+	if v.readCount++; in.depth > maxIncludeDepth || v.readCount > maxFiles {
 		return errNotCached("there are too many configuration files")
 	}
 
-	text, err := v.read(path)
+	text, err := v.readFile(path)
 	if err != nil || text == nil {
 		return err
 	}
 
 	id := v.stamps[path].id
-	f := &file{optional: in.optional && (v.files[id] == nil || v.files[id].optional)}
+	f := &configFile{optional: in.optional && (v.files[id] == nil || v.files[id].optional)}
 	v.files[id] = f
 	for _, line := range text.lines {
-		if err := v.line(line.text, in, f); err != nil {
+		if err := v.addLine(line.text, in, f); err != nil {
 			return fmt.Errorf("%s line %d: %w", path, line.number, err)
 		}
 	}
@@ -307,19 +307,19 @@ func (v *inputs) file(path string, in source) error {
 	return nil
 }
 
-// read scans a file, and adds its content, owner and mode to the digest. A missing file is
+// readFile scans a file, and adds its content, owner and mode to the digest. A missing file is
 // recorded in the digest too.
-func (v *inputs) read(path string) (*scanned, error) {
+func (v *cacheInputs) readFile(path string) (*scannedFile, error) {
 	if path == "/dev/null" {
-		v.add("empty", path)
+		v.addToDigest("empty", path)
 		return nil, nil
 	}
 
 	// Check the file type first, because reading a pipe would consume data that is meant for ssh.
 	st, err := os.Stat(path)
 	if errors.Is(err, fs.ErrNotExist) || errors.Is(err, syscall.ENOTDIR) {
-		v.stamps[path] = stamp{missing: true}
-		v.add("missing", path)
+		v.stamps[path] = fileStamp{missing: true}
+		v.addToDigest("missing", path)
 		return nil, nil
 	}
 	if err != nil {
@@ -336,13 +336,13 @@ func (v *inputs) read(path string) (*scanned, error) {
 	}
 
 	v.stamps[path] = text.stamp
-	v.add("file", path, text.digest)
+	v.addToDigest("file", path, text.digest)
 	return text, nil
 }
 
-// oldEnough reports whether every file was last changed more than minStableAge ago. A newer file could be
+// areFilesStable reports whether every file was last changed more than minStableAge ago. A newer file could be
 // modified again without its timestamp changing.
-func (v *inputs) oldEnough(now time.Time) bool {
+func (v *cacheInputs) areFilesStable(now time.Time) bool {
 	for _, s := range v.stamps {
 		if !s.missing && now.Add(-minStableAge).UnixNano() < max(s.ctime, s.mtime) {
 			return false

@@ -142,8 +142,8 @@ func (l *loginLab) logIn(t *testing.T, dir string, output io.Writer) error {
 		Resolver: sshconfig.Resolver{Getenv: os.Getenv},
 		Pins:     hostkey.OpenStore(t.TempDir()),
 		Notef:    t.Logf,
-		Output:   printable.Lines(output),
-		Transport: func(_ context.Context, name string, host sdk.TransportHost) (ssh.Transport, error) {
+		Output:   printable.NewWriter(output),
+		StartTransport: func(_ context.Context, name string, host sdk.TransportHost) (ssh.Transport, error) {
 			all := map[string]sdk.Transport{
 				"direct": direct.Transport{}, "proxyjump": &proxyjump.Transport{}, "proxycommand": &proxycommand.Transport{},
 			}
@@ -170,7 +170,7 @@ func (p inProcess) Dial(ctx context.Context, target sdk.Target) (net.Conn, bool,
 	return conn, false, err
 }
 
-func (p inProcess) Dir() string { return p.dir }
+func (p inProcess) SocketDir() string { return p.dir }
 
 func (p inProcess) Close() error {
 	if closer, ok := p.transport.(io.Closer); ok {

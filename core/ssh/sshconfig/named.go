@@ -9,9 +9,9 @@ import (
 // unnamedHost is a host name that no real SSH configuration mentions.
 const unnamedHost = "0-no-such-host-0"
 
-// Names reports whether the SSH configuration has settings specific to this host. ssh cannot list the
-// configured hosts, so Names compares this host's settings with those of a made-up host.
-func (r Resolver) Names(ctx context.Context, host string) (bool, error) {
+// HasHostSettings reports whether the SSH configuration has settings specific to this host. ssh cannot list the
+// configured hosts, so HasHostSettings compares this host's settings with those of a made-up host.
+func (r Resolver) HasHostSettings(ctx context.Context, host string) (bool, error) {
 	own, err := r.resolve(ctx, host, Flags{}, false)
 	if err != nil {
 		return false, err

@@ -53,7 +53,7 @@ func TestResultStopsOnlyProgramThatAsksForNoSecret(t *testing.T) {
 			ctx, interrupt := context.WithCancel(t.Context())
 			defer interrupt()
 			var user sync.WaitGroup
-			ctx = Optional(ctx, func(ctx context.Context) bool {
+			ctx = WithOptional(ctx, func(ctx context.Context) bool {
 				screen := bufio.NewReader(master)
 				if strings.Contains(c.prepare, "First?") {
 					screen.ReadString('?')
@@ -62,7 +62,7 @@ func TestResultStopsOnlyProgramThatAsksForNoSecret(t *testing.T) {
 				screen.ReadString(':')
 
 				// The user continues once fleet has looked at the terminal.
-				asks := ctx.Value(modesKey{}).(*atomic.Pointer[modeWatch]).Load().asksForSecret()
+				asks := ctx.Value(modesKey{}).(*atomic.Pointer[termModeWatcher]).Load().asksForSecret()
 				switch {
 				case c.interrupts:
 					master.WriteString("half")
@@ -113,7 +113,7 @@ func TestProgramIsStoppedTenSecondsAfterItsLastPassword(t *testing.T) {
 
 	synctest.Test(t, func(t *testing.T) {
 		result := make(chan bool)
-		ctx, stop := untilNotNeeded(Optional(t.Context(), func(context.Context) bool { return <-result }))
+		ctx, stop := cancelWhenNotNeeded(WithOptional(t.Context(), func(context.Context) bool { return <-result }))
 		defer stop()
 		watchModes(ctx, tty)
 		setEcho(false)
@@ -133,7 +133,7 @@ func TestProgramIsStoppedTenSecondsAfterItsLastPassword(t *testing.T) {
 			setEcho(step.echo)
 			time.Sleep(step.lasts)
 			synctest.Wait()
-			if got := isAbandoned(ctx); got != step.stopped {
+			if got := isNotNeeded(ctx); got != step.stopped {
 				t.Fatalf("after %s: got stopped = %t, want %t", step.name, got, step.stopped)
 			}
 		}
@@ -142,7 +142,7 @@ func TestProgramIsStoppedTenSecondsAfterItsLastPassword(t *testing.T) {
 
 func TestBackgroundCommandWaitsForNoPassword(t *testing.T) {
 	if os.Getenv("TEST_AS_JOB") != "" {
-		w := &modeWatch{fd: int(os.Stdout.Fd())}
+		w := &termModeWatcher{fd: int(os.Stdout.Fd())}
 		w.echoOffAt.Store(new(time.Now().Add(time.Hour)))
 		fmt.Println("waits:", w.asksForSecret())
 		return

@@ -11,9 +11,9 @@ import (
 	"syscall"
 )
 
-// scanned is what the cache key needs of a configuration file.
-type scanned struct {
-	stamp  stamp
+// scannedFile is what the cache key needs of a configuration file.
+type scannedFile struct {
+	stamp  fileStamp
 	digest string         // of the content, the owner and the mode
 	lines  []numberedLine // those that matter beyond their text
 }
@@ -24,39 +24,39 @@ type numberedLine struct {
 }
 
 // scan is like scanFile, but reads a file only once for all hosts of a command. "now" is the file's current metadata.
-func (c *Cache) scan(path string, now fs.FileInfo) (*scanned, error) {
+func (c *Cache) scan(path string, now fs.FileInfo) (*scannedFile, error) {
 	if c == nil {
 		return scanFile(path)
 	}
 
-	c.scanning.Lock()
-	defer c.scanning.Unlock()
+	c.scanMu.Lock()
+	defer c.scanMu.Unlock()
 
 	current, _ := stampOf(now)
-	if known := c.scanned[path]; known != nil && known.stamp == current {
+	if known := c.scannedByPath[path]; known != nil && known.stamp == current {
 		return known, nil
 	}
 
 	stableBefore := c.now().Add(-minStableAge).UnixNano()
 	text, err := scanFile(path)
 	if err == nil && max(text.stamp.ctime, text.stamp.mtime) <= stableBefore { // a newer file can change and keep its stamp
-		if c.scanned == nil || len(c.scanned) >= maxFiles {
-			c.scanned = map[string]*scanned{}
+		if c.scannedByPath == nil || len(c.scannedByPath) >= maxFiles {
+			c.scannedByPath = map[string]*scannedFile{}
 		}
-		c.scanned[path] = text
+		c.scannedByPath[path] = text
 	}
 
 	return text, err
 }
 
-// matters reports whether inputs.line has anything to do with a line.
-func matters(line string) bool {
-	bare := strings.ToLower(strings.TrimLeft(unquote.Replace(line), blank+"="))
+// affectsCacheKey reports whether inputs.addLine has anything to do with a line.
+func affectsCacheKey(line string) bool {
+	bare := strings.ToLower(strings.TrimLeft(unquote.Replace(line), whitespace+"="))
 	return strings.ContainsAny(bare, "$~") || strings.HasPrefix(bare, "match") || strings.HasPrefix(bare, "include") || strings.HasPrefix(bare, "loglevel")
 }
 
 // scanFile reads a regular file.
-func scanFile(path string) (*scanned, error) {
+func scanFile(path string) (*scannedFile, error) {
 	f, err := os.OpenFile(path, os.O_RDONLY|syscall.O_NONBLOCK, 0)
 	if err != nil {
 		return nil, errNotCached("cannot read " + path)
@@ -73,20 +73,20 @@ func scanFile(path string) (*scanned, error) {
 		return nil, errNotCached("this file system does not report inode numbers")
 	}
 
-	content, err := io.ReadAll(io.LimitReader(f, maxFile+1))
+	content, err := io.ReadAll(io.LimitReader(f, maxFileSize+1))
 	switch {
 	case err != nil:
 		return nil, errNotCached("cannot read " + path)
-	case len(content) > maxFile:
+	case len(content) > maxFileSize:
 		return nil, errNotCached(path + " is too large")
 	case bytes.IndexByte(content, 0) >= 0:
 		return nil, errNotCached(path + " contains a NUL byte")
 	}
 
 	sum := sha256.Sum256(content)
-	text := &scanned{stamp: s, digest: fmt.Sprintf("%s %d %x", st.Mode(), st.Sys().(*syscall.Stat_t).Uid, sum)}
+	text := &scannedFile{stamp: s, digest: fmt.Sprintf("%s %d %x", st.Mode(), st.Sys().(*syscall.Stat_t).Uid, sum)}
 	for i, line := range strings.Split(string(content), "\n") {
-		if matters(line) {
+		if affectsCacheKey(line) {
 			text.lines = append(text.lines, numberedLine{number: i + 1, text: line})
 		}
 	}

@@ -7,15 +7,15 @@ import (
 
 // Session holds the options that apply to one command and not to its connection.
 type Session struct {
-	Env     map[string]string // the variables selected by SendEnv or defined by SetEnv
-	Agent   string            // the socket of the ssh-agent that can be forwarded, or ""
-	Forward bool              // ForwardAgent is on
+	Env          map[string]string // the variables selected by SendEnv or defined by SetEnv
+	AgentSocket  string            // the socket of the ssh-agent that can be forwarded, or ""
+	ForwardAgent bool              // ForwardAgent is on
 }
 
 // Session returns the session options from the configuration of a host.
 func (r Resolver) Session(c *Config) Session {
-	s := Session{Env: map[string]string{}, Agent: c.IdentityAgent}
-	for _, pattern := range c.dump.all("sendenv") {
+	s := Session{Env: map[string]string{}, AgentSocket: c.IdentityAgent}
+	for _, pattern := range c.dump.values("sendenv") {
 		// Skip a pattern that starts with a wildcard, because it could override HOME and PATH on the machine. Unlike
 		// with ssh, sshd's AcceptEnv does not filter these variables.
 		if strings.IndexAny(pattern, "*?") == 0 {
@@ -29,19 +29,19 @@ func (r Resolver) Session(c *Config) Session {
 		}
 	}
 
-	for _, kv := range c.dump.all("setenv") {
+	for _, kv := range c.dump.values("setenv") {
 		if k, v, ok := strings.Cut(kv, "="); ok && k != "" {
 			s.Env[k] = v
 		}
 	}
 
-	switch forward := c.dump.one("forwardagent"); forward {
+	switch forward := c.dump.first("forwardagent"); forward {
 	case "", "no", "false":
 	case "yes", "true":
-		s.Forward = true
+		s.ForwardAgent = true
 	default: // a path or $VARIABLE; if it cannot be expanded, nothing is forwarded
-		s.Agent, _ = c.expander.agent(forward, c.expands)
-		s.Forward = true
+		s.AgentSocket, _ = c.expander.agentSocket(forward, c.expandsPaths)
+		s.ForwardAgent = true
 	}
 
 	return s

@@ -58,9 +58,9 @@ type Resolver struct {
 	Getenv func(string) string
 	// Cache stores the answers of ssh -G. If it is nil, no answers are stored.
 	Cache *Cache
-	// Person supplies the environment and working directory when resolving on behalf of another process. If it
+	// UserEnv supplies the environment and working directory when resolving on behalf of another process. If it
 	// is nil, the Resolver uses those of the current process.
-	Person *Person
+	UserEnv *UserEnv
 	// Terminal is called before an ssh that may run Match exec programs. It is nil, or returns nil, if no user is watching.
 	Terminal func() *Terminal
 	// TransportRules returns the rules that choose a transport for a Chain. The first match wins. It can be nil.
@@ -73,8 +73,8 @@ var errNoSSH = errors.New("no ssh program in PATH")
 // errNoAccount means that ssh is installed but refuses to run. The Resolver treats it like errNoSSH.
 var errNoAccount = errors.New("ssh refuses to run, because the user ID has no entry in /etc/passwd")
 
-// noSSH returns the error for a task that needs ssh. "why" is errNoSSH or errNoAccount.
-func noSSH(what string, why error) error {
+// noSSHError returns the error for a task that needs ssh. "why" is errNoSSH or errNoAccount.
+func noSSHError(what string, why error) error {
 	f := fault.New(fault.Failure, "no_ssh", "%s: %w", what, why)
 	if errors.Is(why, errNoAccount) {
 		return f.WithHint("add the user ID %d to /etc/passwd, or use user@host:port without -F, -J and -o", os.Getuid())
@@ -89,7 +89,7 @@ func (r Resolver) Resolve(ctx context.Context, dest string, f Flags) (*Config, e
 	if err != nil {
 		return nil, err
 	}
-	return c, c.broken
+	return c, c.expandErr
 }
 
 // Inspect is like Resolve, but its result is only for display. As with ssh -G, a value that cannot be
@@ -112,22 +112,22 @@ func (r Resolver) resolve(ctx context.Context, dest string, f Flags, show bool) 
 		f.User = d.User
 	}
 
-	a, err := r.ask(ctx, d.Host, f, show)
+	a, err := r.queryHost(ctx, d.Host, f, show)
 	if errors.Is(err, errNoSSH) || errors.Is(err, errNoAccount) {
-		return r.withoutSSH(d, f, err)
+		return r.resolveWithoutSSH(d, f, err)
 	}
 	if err != nil {
 		return nil, err
 	}
 
-	c, err := configOf(d.Host, a, r.lookup)
+	c, err := configOf(d.Host, a, r.lookupEnv)
 	if err != nil {
 		return nil, err
 	}
 
 	for _, id := range f.Identities {
-		if path, err := c.expander.tilde(id); err == nil && !isNone(id) {
-			if path, err = r.absolute(path); err == nil {
+		if path, err := c.expander.expandTilde(id); err == nil && !isNone(id) {
+			if path, err = r.absPath(path); err == nil {
 				_, err = os.Stat(path)
 			}
 			if errors.Is(err, fs.ErrNotExist) {

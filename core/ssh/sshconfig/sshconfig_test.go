@@ -88,7 +88,7 @@ Host jumpy
 		t.Fatal(err)
 	}
 
-	_, home := account()
+	_, home := currentAccount()
 	want := &Config{Alias: "prod", HostName: "10.9.8.7", User: "deploy", Port: 2200,
 		IdentityFiles: []string{home + "/.ssh/deploy_10.9.8.7", "/keys/two"}, IdentityFileSet: true, IdentitiesOnly: true,
 		IdentityAgentSet: true, HostKeyAlias: "prod-key", HostKeyAlgorithms: []string{"ssh-ed25519"},
@@ -146,7 +146,7 @@ func TestUnusableSSHIsNotTreatedAsMissing(t *testing.T) {
 
 func TestFlagsRoundTrip(t *testing.T) {
 	f := Flags{ConfigFile: "c", Identities: []string{"a", "b"}, Jump: "j", Port: 5, User: "u", Options: []string{"X=y"}}
-	back, err := FlagsOf(f.Args())
+	back, err := ParseFlags(f.Args())
 	if err != nil || cmp.Diff(f, back) != "" {
 		t.Fatalf("FlagsOf: got back %v, error %v; want the same flags after a round trip", back, err)
 	}

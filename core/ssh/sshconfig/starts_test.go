@@ -87,8 +87,8 @@ func TestPersonDecidesEnvironmentAndDirectory(t *testing.T) {
 	ask := func(dir, place string) *Config {
 		t.Helper()
 		environ := []string{"HOME=" + w.home, "PATH=" + os.Getenv("PATH"), "PLACE=" + place}
-		r := Resolver{Cache: w.r.Cache, Person: &Person{Environ: environ, Dir: filepath.Join(w.home, dir)},
-			Getenv: func(k string) string { v, _ := variable(environ, k); return v }}
+		r := Resolver{Cache: w.r.Cache, UserEnv: &UserEnv{Environ: environ, Dir: filepath.Join(w.home, dir)},
+			Getenv: func(k string) string { v, _ := lookupVariable(environ, k); return v }}
 		c, err := r.Resolve(t.Context(), "box", Flags{ConfigFile: "../config"})
 		if err != nil {
 			t.Fatal(err)
@@ -113,8 +113,8 @@ func TestPersonDecidesEnvironmentAndDirectory(t *testing.T) {
 		}
 	}
 
-	r := Resolver{Person: &Person{Environ: []string{"PATH=/nonexistent"}, Dir: "/"}, Getenv: func(string) string { return "" }}
-	if _, err := r.program(); err == nil {
+	r := Resolver{UserEnv: &UserEnv{Environ: []string{"PATH=/nonexistent"}, Dir: "/"}, Getenv: func(string) string { return "" }}
+	if _, err := r.findSSH(); err == nil {
 		t.Error("ssh was found in the PATH of this process")
 	}
 

@@ -19,12 +19,12 @@ import (
 )
 
 const (
-	// attendedTimeout replaces askTimeout at a terminal, where the user can press Ctrl-C.
+	// attendedTimeout replaces queryTimeout at a terminal, where the user can press Ctrl-C.
 	attendedTimeout = 15 * time.Minute
 	// headStart is how long other hosts wait to see whether the command's first ssh asks something.
 	headStart = 300 * time.Millisecond
-	// stallTime is how long a program must run before its output matters. A quick test such as `nc -z` stays silent.
-	stallTime = time.Second
+	// minStallTime is how long a program must run before its output matters. A quick test such as `nc -z` stays silent.
+	minStallTime = time.Second
 	// pollInterval is how often fleet examines the output of a running ssh.
 	pollInterval = 50 * time.Millisecond
 )
@@ -35,38 +35,38 @@ const (
 // meanwhile, each at a hidden terminal. One that asks there is killed, and runs again when its turn comes. By then the
 // first login has usually made the question unnecessary.
 type Terminal struct {
-	output io.Writer
-	hold   func(context.Context) (release func(), err error)
+	output     io.Writer
+	holdScreen func(context.Context) (release func(), err error)
 
-	turn      chan struct{} // full while an ssh has the terminal
-	begun     atomic.Bool
-	slow      atomic.Bool   // see MayShowPrompt
-	others    chan struct{} // closed when the first ssh has ended, or has used its head start without asking
-	letOthers func()
+	ttyLock        chan struct{} // full while an ssh has the terminal
+	firstStarted   atomic.Bool
+	mayShowPrompt  atomic.Bool   // see MayShowPrompt
+	othersMayStart chan struct{} // closed when the first ssh has ended, or has used its head start without asking
+	releaseOthers  func()
 }
 
 // NewTerminal returns the Terminal of a command that runs in the foreground. hold keeps the command's other prompts
 // and output off the screen.
 func NewTerminal(output io.Writer, hold func(context.Context) (release func(), err error)) *Terminal {
-	t := &Terminal{output: output, hold: hold, turn: make(chan struct{}, 1), others: make(chan struct{})}
-	t.letOthers = sync.OnceFunc(func() { close(t.others) })
+	t := &Terminal{output: output, holdScreen: hold, ttyLock: make(chan struct{}, 1), othersMayStart: make(chan struct{})}
+	t.releaseOthers = sync.OnceFunc(func() { close(t.othersMayStart) })
 	return t
 }
 
 // MayShowPrompt reports whether a program may be waiting at a prompt, so that the terminal's last line must not be
 // erased. fleet cannot see what a program writes to /dev/tty. t can be nil.
-func (t *Terminal) MayShowPrompt() bool { return t != nil && t.slow.Load() }
+func (t *Terminal) MayShowPrompt() bool { return t != nil && t.mayShowPrompt.Load() }
 
-// errAsks means that ssh was killed at a hidden terminal, because a program waited for the user.
-var errAsks = errors.New("a Match exec program needs the terminal")
+// errWaitsForUser means that ssh was killed at a hidden terminal, because a program waited for the user.
+var errWaitsForUser = errors.New("a Match exec program needs the terminal")
 
 // run is Resolver.run for an ssh that may start programs.
 func (t *Terminal) run(ctx context.Context, q query) (out, errOut string, err error) {
-	if t.begun.CompareAndSwap(false, true) {
-		defer t.letOthers()
+	if t.firstStarted.CompareAndSwap(false, true) {
+		defer t.releaseOthers()
 	} else {
 		select {
-		case <-t.others:
+		case <-t.othersMayStart:
 		case <-ctx.Done():
 			return "", "", ctx.Err()
 		}
@@ -74,33 +74,33 @@ func (t *Terminal) run(ctx context.Context, q query) (out, errOut string, err er
 
 	willAsk := false
 	select {
-	case t.turn <- struct{}{}:
+	case t.ttyLock <- struct{}{}:
 	default:
 		out, errOut, err = q.run(ctx, attendedTimeout, runHidden)
-		if !errors.Is(err, errAsks) {
+		if !errors.Is(err, errWaitsForUser) {
 			return out, errOut, err
 		}
 
 		willAsk = true
 		select {
-		case t.turn <- struct{}{}:
+		case t.ttyLock <- struct{}{}:
 		case <-ctx.Done():
 			return "", "", ctx.Err()
 		}
 	}
-	defer func() { <-t.turn }()
+	defer func() { <-t.ttyLock }()
 
-	return q.run(ctx, attendedTimeout, func(cmd *exec.Cmd, stderr *limited) error {
+	return q.run(ctx, attendedTimeout, func(cmd *exec.Cmd, stderr *limitedBuffer) error {
 		return t.runVisible(ctx, cmd, stderr, q.host, willAsk)
 	})
 }
 
 // runVisible runs ssh in fleet's process group, which can read the terminal and receives Ctrl-C.
-func (t *Terminal) runVisible(ctx context.Context, cmd *exec.Cmd, stderr *limited, host string, willAsk bool) error {
+func (t *Terminal) runVisible(ctx context.Context, cmd *exec.Cmd, stderr *limitedBuffer, host string, willAsk bool) error {
 	release := func() {}
 	defer func() { release() }()
 	hold := sync.OnceFunc(func() {
-		if held, err := t.hold(ctx); err == nil { // otherwise the command is ending
+		if held, err := t.holdScreen(ctx); err == nil { // otherwise the command is ending
 			release = held
 		}
 	})
@@ -120,13 +120,13 @@ func (t *Terminal) runVisible(ctx context.Context, cmd *exec.Cmd, stderr *limite
 	})
 
 	modes := watchModes(ctx, t.output)
-	defer t.slow.Store(false)
-	err := watch(cmd, func(running time.Duration) {
+	defer t.mayShowPrompt.Store(false)
+	err := runAndPoll(cmd, func(running time.Duration) {
 		modes.poll()
-		t.slow.Store(running >= headStart)
+		t.mayShowPrompt.Store(running >= headStart)
 		asks := looksLikeQuestion(programOutput(stderr.String()))
 		if !asks && running >= headStart {
-			t.letOthers()
+			t.releaseOthers()
 		}
 
 		if asks && running >= headStart {
@@ -134,10 +134,10 @@ func (t *Terminal) runVisible(ctx context.Context, cmd *exec.Cmd, stderr *limite
 			show()
 		}
 
-		if running >= stallTime {
+		if running >= minStallTime {
 			show()
 		}
-		if running >= askTimeout && shown == 0 {
+		if running >= queryTimeout && shown == 0 {
 			explainWait()
 		}
 	})
@@ -149,7 +149,7 @@ func (t *Terminal) runVisible(ctx context.Context, cmd *exec.Cmd, stderr *limite
 	if wasKilled := cmd.ProcessState != nil && !cmd.ProcessState.Exited(); wasKilled {
 		modes.restore()
 	}
-	if err != nil && isAbandoned(ctx) && t.slow.Load() { // the cursor may be behind a prompt
+	if err != nil && isNotNeeded(ctx) && t.mayShowPrompt.Load() { // the cursor may be behind a prompt
 		fmt.Fprintf(t.output, "\nfleet: stopped Match exec for %s, because the result arrived without SSH\n", printable.Line(host))
 	}
 
@@ -157,10 +157,10 @@ func (t *Terminal) runVisible(ctx context.Context, cmd *exec.Cmd, stderr *limite
 }
 
 // runHidden runs ssh at a terminal that nobody sees, and kills it if a program waits for the user.
-func runHidden(cmd *exec.Cmd, stderr *limited) error {
+func runHidden(cmd *exec.Cmd, stderr *limitedBuffer) error {
 	master, tty, err := pty.Open()
 	if err != nil {
-		return errAsks // wait for the real terminal
+		return errWaitsForUser // wait for the real terminal
 	}
 	defer master.Close()
 	defer tty.Close()
@@ -171,18 +171,18 @@ func runHidden(cmd *exec.Cmd, stderr *limited) error {
 	cmd.Stdin = tty
 	cmd.SysProcAttr = &syscall.SysProcAttr{Setsid: true, Setctty: true}
 
-	screen := &limited{left: maxAnswer}
+	screen := &limitedBuffer{remaining: maxOutputBytes}
 	go io.Copy(screen, master) // this goroutine ends when the terminal is closed
 
 	killed := false
-	err = watch(cmd, func(running time.Duration) {
+	err = runAndPoll(cmd, func(running time.Duration) {
 		if waitsForUser(screen.String(), programOutput(stderr.String()), running) {
 			killed = true
 			killGroup(cmd)
 		}
 	})
 	if killed {
-		return errAsks
+		return errWaitsForUser
 	}
 	return err
 }
@@ -192,13 +192,13 @@ func runHidden(cmd *exec.Cmd, stderr *limited) error {
 func waitsForUser(screen, stderr string, running time.Duration) bool {
 	screen = strings.TrimRight(screen, " ")
 	if strings.HasSuffix(screen, ":") || strings.HasSuffix(screen, "?") {
-		return running >= stallTime
+		return running >= minStallTime
 	}
-	return running >= askTimeout && (screen != "" || stderr != "")
+	return running >= queryTimeout && (screen != "" || stderr != "")
 }
 
-// watch runs cmd, and calls poll regularly until it ends.
-func watch(cmd *exec.Cmd, poll func(running time.Duration)) error {
+// runAndPoll runs cmd, and calls poll regularly until it ends.
+func runAndPoll(cmd *exec.Cmd, poll func(running time.Duration)) error {
 	if err := cmd.Start(); err != nil {
 		return err
 	}
@@ -218,13 +218,13 @@ func watch(cmd *exec.Cmd, poll func(running time.Duration)) error {
 	}
 }
 
-// routineOutput matches ssh's own log. A line of it can follow a program's prompt directly.
-var routineOutput = sync.OnceValue(func() *regexp.Regexp {
+// sshLogPattern matches ssh's own log. A line of it can follow a program's prompt directly.
+var sshLogPattern = sync.OnceValue(func() *regexp.Regexp {
 	return regexp.MustCompile(`(?m)(debug[123]: |^OpenSSH_|Pseudo-terminal will not be allocated).*\n?`)
 })
 
 // programOutput returns what Match exec programs wrote to ssh's standard error, along with ssh's warnings.
-func programOutput(stderr string) string { return routineOutput().ReplaceAllString(stderr, "") }
+func programOutput(stderr string) string { return sshLogPattern().ReplaceAllString(stderr, "") }
 
 // looksLikeQuestion reports whether a program's output contains a URL, or ends with a prompt.
 func looksLikeQuestion(text string) bool {

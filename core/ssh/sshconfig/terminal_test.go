@@ -55,13 +55,13 @@ func TestMatchExecOfManyHostsAtTerminal(t *testing.T) {
 
 func TestQuestionAtHiddenTerminalIsNoticed(t *testing.T) {
 	q := query{program: "/bin/sh", args: []string{"-c", "printf 'Code: ' >/dev/tty; read code </dev/tty"}}
-	if _, _, err := q.run(t.Context(), time.Minute, runHidden); !errors.Is(err, errAsks) {
-		t.Errorf("got %v, want %v", err, errAsks)
+	if _, _, err := q.run(t.Context(), time.Minute, runHidden); !errors.Is(err, errWaitsForUser) {
+		t.Errorf("got %v, want %v", err, errWaitsForUser)
 	}
 }
 
 func TestHiddenProgramThatReportsProgressCanFinish(t *testing.T) {
-	const inTime = askTimeout - time.Second
+	const inTime = queryTimeout - time.Second
 	for _, tt := range []struct {
 		name, screen, stderr string
 		running              time.Duration
@@ -71,11 +71,11 @@ func TestHiddenProgramThatReportsProgressCanFinish(t *testing.T) {
 		{"progress bar", "[##  ]", "", inTime, false},
 		{"mentions a URL", "", "signing at https://vault.invalid\n", inTime, false},
 		{"unfinished line", "", "renewing: ", inTime, false},
-		{"silent", "", "", 2 * askTimeout, false},
-		{"prompt at terminal", "Code: ", "", stallTime, true},
-		{"unusual prompt at terminal", "Code\r\n", "", askTimeout, true},
-		{"prompt on stderr", "", "Code: ", askTimeout, true},
-		{"login URL", "", "visit https://login.invalid\n", askTimeout, true},
+		{"silent", "", "", 2 * queryTimeout, false},
+		{"prompt at terminal", "Code: ", "", minStallTime, true},
+		{"unusual prompt at terminal", "Code\r\n", "", queryTimeout, true},
+		{"prompt on stderr", "", "Code: ", queryTimeout, true},
+		{"login URL", "", "visit https://login.invalid\n", queryTimeout, true},
 	} {
 		t.Run(tt.name, func(t *testing.T) {
 			if got := waitsForUser(tt.screen, tt.stderr, tt.running); got != tt.want {
@@ -86,7 +86,7 @@ func TestHiddenProgramThatReportsProgressCanFinish(t *testing.T) {
 }
 
 func TestTimeoutQuotesProgram(t *testing.T) {
-	got := timedOut("web", askTimeout, "debug1: Executing command\r\nVisit https://login.invalid\n").Error()
+	got := timeoutError("web", queryTimeout, "debug1: Executing command\r\nVisit https://login.invalid\n").Error()
 	if want := "within 20s; it printed: Visit https://login.invalid"; !strings.Contains(got, want) {
 		t.Errorf("got %q, want %q", got, want)
 	}

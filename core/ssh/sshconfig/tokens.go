@@ -27,17 +27,17 @@ type expander struct {
 	port                                int
 	jump                                string // the last jump host, for %j
 	localUser, home, localHost          string
-	lookup                              func(name string) (value string, set bool) // returns the value of an environment variable
-	// jumpToken is true if this ssh supports %j, as OpenSSH does since 9.6.
-	jumpToken bool
+	lookupEnv                           func(name string) (value string, set bool) // returns the value of an environment variable
+	// hasJumpToken is true if this ssh supports %j, as OpenSSH does since 9.6.
+	hasJumpToken bool
 }
 
-func (p *expander) token(t byte) (string, bool) {
+func (p *expander) tokenValue(t byte) (string, bool) {
 	switch t {
 	case '%':
 		return "%", true
 	case 'C':
-		return p.hash(p.jumpToken), true
+		return p.connectionHash(p.hasJumpToken), true
 	case 'd':
 		return p.home, true
 	case 'h':
@@ -45,7 +45,7 @@ func (p *expander) token(t byte) (string, bool) {
 	case 'i':
 		return strconv.Itoa(os.Getuid()), true
 	case 'j':
-		return p.jump, p.jumpToken
+		return p.jump, p.hasJumpToken
 	case 'k':
 		if p.keyAlias != "" {
 			return p.keyAlias, true
@@ -69,8 +69,8 @@ func (p *expander) token(t byte) (string, bool) {
 	return "", false
 }
 
-// hash returns the value of %C.
-func (p *expander) hash(withJump bool) string {
+// connectionHash returns the value of %C.
+func (p *expander) connectionHash(withJump bool) string {
 	s := p.localHost + p.hostName + strconv.Itoa(p.port) + p.userName
 	if withJump {
 		s += p.jump
@@ -79,23 +79,23 @@ func (p *expander) hash(withJump bool) string {
 	return hex.EncodeToString(sum[:])
 }
 
-func cannotExpand(s, format string, args ...any) error {
+func expandError(s, format string, args ...any) error {
 	return fault.New(fault.Failure, "ssh_config", "cannot expand %q: %s", s, fmt.Sprintf(format, args...))
 }
 
-// file expands a file name: first a leading ~, and then tokens and ${VAR}. Substituted values are not
+// expandPath expands a file name: first a leading ~, and then tokens and ${VAR}. Substituted values are not
 // expanded again.
-func (p *expander) file(s string) (string, error) {
-	t, err := p.tilde(s)
+func (p *expander) expandPath(s string) (string, error) {
+	t, err := p.expandTilde(s)
 	if err != nil {
 		return "", err
 	}
 	return p.expand(t, tokensCommon, true)
 }
 
-// tilde expands ~ and ~user. As in ssh, ~ is the home directory of the account, even if
+// expandTilde expands ~ and ~user. As in ssh, ~ is the home directory of the account, even if
 // HOME is different.
-func (p *expander) tilde(s string) (string, error) {
+func (p *expander) expandTilde(s string) (string, error) {
 	if !strings.HasPrefix(s, "~") {
 		return s, nil
 	}
@@ -105,7 +105,7 @@ func (p *expander) tilde(s string) (string, error) {
 	if name != "" {
 		u, err := user.Lookup(name)
 		if err != nil {
-			return "", cannotExpand(s, "there is no user %s", name)
+			return "", expandError(s, "there is no user %s", name)
 		}
 		home = u.HomeDir
 	}
@@ -113,10 +113,10 @@ func (p *expander) tilde(s string) (string, error) {
 	return strings.TrimSuffix(home, "/") + "/" + strings.TrimLeft(rest, "/"), nil
 }
 
-// agent converts an IdentityAgent value to a socket path, or to "" if there is no agent. An empty value and
+// agentSocket converts an IdentityAgent value to a socket path, or to "" if there is no agent. An empty value and
 // "SSH_AUTH_SOCK" both mean $SSH_AUTH_SOCK, and $VAR is read from the environment. Any other value is a path,
 // whose tokens are replaced unless "expanded" says that ssh has already done so.
-func (p *expander) agent(s string, expanded bool) (string, error) {
+func (p *expander) agentSocket(s string, expanded bool) (string, error) {
 	switch {
 	case s == "" || s == "SSH_AUTH_SOCK":
 		return p.getenv("SSH_AUTH_SOCK"), nil
@@ -124,18 +124,18 @@ func (p *expander) agent(s string, expanded bool) (string, error) {
 		return "", nil
 	case strings.HasPrefix(s, "$") && !strings.HasPrefix(s, "${"):
 		if !isVariable(s[1:]) {
-			return "", cannotExpand(s, "%s is not a valid variable name", s[1:])
+			return "", expandError(s, "%s is not a valid variable name", s[1:])
 		}
 		return p.getenv(s[1:]), nil
 	case expanded:
 		return s, nil
 	}
 
-	return p.file(s)
+	return p.expandPath(s)
 }
 
 func (p *expander) getenv(name string) string {
-	v, _ := p.lookup(name)
+	v, _ := p.lookupEnv(name)
 	return v
 }
 
@@ -150,12 +150,12 @@ func isVariableRune(r rune) bool {
 	return letter || digit || r == '_'
 }
 
-// command expands the tokens in a ProxyCommand. A shell runs the result, so host and user names with shell
+// expandProxyCommand expands the tokens in a ProxyCommand. A shell runs the result, so host and user names with shell
 // metacharacters are rejected, as in OpenSSH 9.6 and later.
-func (p *expander) command(s string) (string, error) {
+func (p *expander) expandProxyCommand(s string) (string, error) {
 	for _, v := range []string{p.hostName, p.alias, p.userName} {
-		if unsafe(v) {
-			return "", cannotExpand(s, "%q contains shell metacharacters", v)
+		if isShellUnsafe(v) {
+			return "", expandError(s, "%q contains shell metacharacters", v)
 		}
 	}
 	return p.expand(s, tokensProxy, false)
@@ -173,25 +173,25 @@ func (p *expander) expand(s, tokens string, variables bool) (string, error) {
 		switch {
 		case s[i] == '%':
 			if i++; i == len(s) {
-				return "", cannotExpand(s, "it ends with %%")
+				return "", expandError(s, "it ends with %%")
 			}
-			v, known := p.token(s[i])
+			v, known := p.tokenValue(s[i])
 			if !known && s[i] == 'j' {
-				return "", cannotExpand(s, "this ssh does not support %%j, which needs OpenSSH 9.6")
+				return "", expandError(s, "this ssh does not support %%j, which needs OpenSSH 9.6")
 			}
 			if !known || strings.IndexByte(tokens, s[i]) < 0 {
-				return "", cannotExpand(s, "the token %%%c is not supported here", s[i])
+				return "", expandError(s, "the token %%%c is not supported here", s[i])
 			}
 			b.WriteString(v)
 		case variables && strings.HasPrefix(s[i:], "${"):
 			end := strings.IndexByte(s[i:], '}')
 			if end < 0 {
-				return "", cannotExpand(s, "${ is not closed")
+				return "", expandError(s, "${ is not closed")
 			}
 			name := s[i+2 : i+end]
-			v, set := p.lookup(name)
+			v, set := p.lookupEnv(name)
 			if !set {
-				return "", cannotExpand(s, "the variable %s is not set", name)
+				return "", expandError(s, "the variable %s is not set", name)
 			}
 			b.WriteString(v)
 			i += end
@@ -203,15 +203,15 @@ func (p *expander) expand(s, tokens string, variables bool) (string, error) {
 	return b.String(), nil
 }
 
-// unsafe reports whether a shell or program could read s as an option, as several words or as
+// isShellUnsafe reports whether a shell or program could read s as an option, as several words or as
 // shell syntax.
-func unsafe(s string) bool {
+func isShellUnsafe(s string) bool {
 	return strings.HasPrefix(s, "-") || strings.HasSuffix(s, `\`) ||
 		strings.ContainsAny(s, "`\"'$;&<>|(){}\n\r\t \x00")
 }
 
-// jumpHost returns the last host in a ProxyJump.
-func jumpHost(value string) string {
+// lastJumpHost returns the last host in a ProxyJump.
+func lastJumpHost(value string) string {
 	if value == "" {
 		return ""
 	}
@@ -223,16 +223,16 @@ func jumpHost(value string) string {
 	return d.Host
 }
 
-// addr returns host:port, with brackets around an IPv6 address.
-func addr(host string, port int) string {
+// hostPort returns host:port, with brackets around an IPv6 address.
+func hostPort(host string, port int) string {
 	if strings.Contains(host, ":") {
 		host = "[" + host + "]"
 	}
 	return host + ":" + strconv.Itoa(port)
 }
 
-// account returns the current user's name and home directory.
-func account() (name, home string) {
+// currentAccount returns the current user's name and home directory.
+func currentAccount() (name, home string) {
 	if u, err := user.Current(); err == nil {
 		return u.Username, u.HomeDir
 	}
@@ -247,9 +247,9 @@ func localHost() string {
 	return h
 }
 
-// homeOf extracts the home directory from ssh's default value for UserKnownHostsFile. This works even for
+// homeFromKnownHosts extracts the home directory from ssh's default value for UserKnownHostsFile. This works even for
 // accounts that are not in /etc/passwd, because ssh queries the system's name service.
-func homeOf(userKnownHosts string) string {
+func homeFromKnownHosts(userKnownHosts string) string {
 	first, ok := strings.CutSuffix(userKnownHosts, "/known_hosts2")
 	if !ok || len(first) < 2 {
 		return ""

@@ -10,7 +10,7 @@ import (
 func testExpander() *expander {
 	env := map[string]string{"HOME": "/env/home", "A": "~/%h", "SSH_AUTH_SOCK": "/run/agent"}
 	return &expander{alias: "box", hostName: "h.example", userName: "u", port: 2001, jump: "hop", localUser: "me", home: "/home/me",
-		localHost: "laptop.lan", lookup: func(k string) (string, bool) { v, set := env[k]; return v, set }, jumpToken: true}
+		localHost: "laptop.lan", lookupEnv: func(k string) (string, bool) { v, set := env[k]; return v, set }, hasJumpToken: true}
 }
 
 func TestTokensAreExpanded(t *testing.T) {
@@ -21,13 +21,13 @@ func TestTokensAreExpanded(t *testing.T) {
 		"${HOME}/x": "/env/home/x", "${A}": "~/%h", "$HOME": "$HOME", "a$": "a$", "~": "/home/me/", "~/x": "/home/me/x", "~//x": "/home/me/x",
 		"x~": "x~", "": "",
 	} {
-		if got, err := p.file(in); err != nil || got != want {
+		if got, err := p.expandPath(in); err != nil || got != want {
 			t.Errorf("%q: %q, %v, want %q", in, got, err, want)
 		}
 	}
 
 	for _, in := range []string{"%", "a%", "%Q", "%T", "%f", "${", "${}", "${NOBODY_SET_THIS}", "~nobody-by-this-name/x"} {
-		if got, err := p.file(in); err == nil {
+		if got, err := p.expandPath(in); err == nil {
 			t.Errorf("%q: %q, want an error", in, got)
 		}
 	}
@@ -37,12 +37,12 @@ func TestTokensAreExpanded(t *testing.T) {
 // rejected.
 func TestProxyCommandSupportsFewTokens(t *testing.T) {
 	p := testExpander()
-	if got, err := p.command("relay %h:%p %r %n %k %% ${HOME}"); err != nil || got != "relay h.example:2001 u box box % ${HOME}" {
+	if got, err := p.expandProxyCommand("relay %h:%p %r %n %k %% ${HOME}"); err != nil || got != "relay h.example:2001 u box box % ${HOME}" {
 		t.Errorf(`command: got %q, error %v; want "relay h.example:2001 u box box %% ${HOME}" and no error`, got, err)
 	}
 
 	for _, in := range []string{"%u", "%d", "%C", "%i", "%l", "%j"} {
-		if got, err := p.command(in); err == nil {
+		if got, err := p.expandProxyCommand(in); err == nil {
 			t.Errorf("%s: command(in): got %q, want an error", in, got)
 		}
 	}
@@ -50,8 +50,8 @@ func TestProxyCommandSupportsFewTokens(t *testing.T) {
 	for _, bad := range []string{"a;b", "$(x)", "a b", "`x`", "-oX", "a'b", "x\n", `x\`} {
 		for _, field := range []*string{&p.hostName, &p.userName, &p.alias} {
 			old := *field
-			if *field = bad; unsafe(bad) {
-				if got, err := p.command("relay %h"); err == nil {
+			if *field = bad; isShellUnsafe(bad) {
+				if got, err := p.expandProxyCommand("relay %h"); err == nil {
 					t.Errorf("%q was accepted in a proxy command: %s", bad, got)
 				}
 			} else {
@@ -66,15 +66,15 @@ func TestIdentityAgentIsExpanded(t *testing.T) {
 	p := testExpander()
 	for in, want := range map[string]string{"": "/run/agent", "SSH_AUTH_SOCK": "/run/agent", "none": "", "NONE": "", "$SSH_AUTH_SOCK": "/run/agent",
 		"$NOBODY": "", "/run/%r": "/run/u", "~/a": "/home/me/a", "${HOME}/a": "/env/home/a"} {
-		if got, err := p.agent(in, false); err != nil || got != want {
+		if got, err := p.agentSocket(in, false); err != nil || got != want {
 			t.Errorf("%q: %q, %v, want %q", in, got, err, want)
 		}
 	}
 
-	if got, err := p.agent("/run/%h", true); err != nil || got != "/run/%h" {
+	if got, err := p.agentSocket("/run/%h", true); err != nil || got != "/run/%h" {
 		t.Error("a value that ssh had expanded was expanded again:", got, err)
 	}
-	if got, err := p.agent("$a-b", false); err == nil {
+	if got, err := p.agentSocket("$a-b", false); err == nil {
 		t.Errorf(`agent("$a-b", false): got %v, want an error`, got)
 	}
 }
@@ -82,41 +82,41 @@ func TestIdentityAgentIsExpanded(t *testing.T) {
 // OpenSSH before 9.6 does not support %j, and leaves the jump host out of the hash %C.
 func TestJumpTokenByVersionOfSSH(t *testing.T) {
 	p := testExpander()
-	with, err := p.file("%C")
+	with, err := p.expandPath("%C")
 	if err != nil {
 		t.Fatal(err)
 	}
 
-	p.jumpToken = false
-	without, err := p.file("%C")
+	p.hasJumpToken = false
+	without, err := p.expandPath("%C")
 	if err != nil || with == without {
 		t.Fatalf(`file("%%C"): got with %v, error %v; want with other than %v and no error`, with, err, without)
 	}
 
-	if _, err := p.file("%j"); err == nil || !strings.Contains(err.Error(), "9.6") {
+	if _, err := p.expandPath("%j"); err == nil || !strings.Contains(err.Error(), "9.6") {
 		t.Errorf(`file("%%j"): got %v, want an error containing "9.6"`, err)
 	}
 
 	p.jump = ""
-	if got := p.hash(true); got != without {
+	if got := p.connectionHash(true); got != without {
 		t.Error("without a jump host, %C depends on jumpToken")
 	}
 }
 
 func TestTokenSupportByVersionOfSSH(t *testing.T) {
 	base := "host host\nuser u\nhostname host\nport 22\n"
-	p := expander{localHost: localHost(), hostName: "host", userName: "u", port: 22, jump: plainJump}
+	p := expander{localHost: localHost(), hostName: "host", userName: "u", port: 22, jump: placeholderJump}
 	for what, c := range map[string]struct {
 		text             string
 		expands, jumping bool
 	}{
-		"9.6 and later": {base + "controlpath " + p.hash(true) + "\nidentityagent %\nproxyjump jump\n", true, true},
-		"8.4 to 9.5":    {base + "controlpath " + p.hash(false) + "\nidentityagent %\nproxyjump jump\n", true, false},
-		"7.3 to 8.3":    {base + "controlpath " + p.hash(false) + "\nidentityagent %%\nproxyjump jump\n", false, false},
+		"9.6 and later": {base + "controlpath " + p.connectionHash(true) + "\nidentityagent %\nproxyjump jump\n", true, true},
+		"8.4 to 9.5":    {base + "controlpath " + p.connectionHash(false) + "\nidentityagent %\nproxyjump jump\n", true, false},
+		"7.3 to 8.3":    {base + "controlpath " + p.connectionHash(false) + "\nidentityagent %%\nproxyjump jump\n", false, false},
 		"before 7.3":    {base, false, false},
 	} {
 		d := parseDefaults(c.text)
-		if d.expands != c.expands || d.jumpToken != c.jumping || d.dump.has("proxyjump") || d.dump.has("controlpath") || d.dump.has("identityagent") {
+		if d.expandsPaths != c.expands || d.hasJumpToken != c.jumping || d.dump.has("proxyjump") || d.dump.has("controlpath") || d.dump.has("identityagent") {
 			t.Errorf("%s: parseDefaults(c.text): got %+v, want this version's token support and none of the probe's settings", what, d)
 		}
 	}
@@ -139,12 +139,12 @@ func TestTokensAgreeWithSSH(t *testing.T) {
 		out, err := exec.CommandContext(t.Context(), "ssh", "-G", "-F", "/dev/null", "-J",
 			"one,u@two:7", "-o", "HostName=h.example", "-o", "User=ann", "-o", "Port=2001",
 			"-o", "HostKeyAlias=k", "-o", "ControlPath=/x/"+token, "box").Output()
-		got, xerr := c.expander.file("/x/" + token)
+		got, xerr := c.expander.expandPath("/x/" + token)
 		switch {
 		case err != nil && xerr == nil:
 			t.Errorf("%s became %q, but ssh does not support it", token, got)
-		case err == nil && (xerr != nil || got != parseDump(string(out)).one("controlpath")):
-			t.Errorf("%s: %q, %v; ssh says %q", token, got, xerr, parseDump(string(out)).one("controlpath"))
+		case err == nil && (xerr != nil || got != parseDump(string(out)).first("controlpath")):
+			t.Errorf("%s: %q, %v; ssh says %q", token, got, xerr, parseDump(string(out)).first("controlpath"))
 		}
 	}
 }
@@ -161,7 +161,7 @@ func TestHomeOfExtractsHomeDirectory(t *testing.T) {
 		"/known_hosts2":                                          "",
 		"/ /known_hosts2":                                        "",
 	} {
-		if got := homeOf(in); got != want {
+		if got := homeFromKnownHosts(in); got != want {
 			t.Errorf("%q: %q, want %q", in, got, want)
 		}
 	}
@@ -184,7 +184,7 @@ func FuzzTokens(f *testing.F) {
 
 	f.Fuzz(func(t *testing.T, s string) {
 		p := testExpander()
-		got, err := p.file(s)
+		got, err := p.expandPath(s)
 		if err == nil && !strings.ContainsAny(s, "%$~") && got != s {
 			t.Fatalf("%q became %q", s, got)
 		}
@@ -196,8 +196,8 @@ func FuzzTokens(f *testing.F) {
 			t.Fatalf("%q → %q, %v", plain, got, err)
 		}
 
-		p.command(s)
-		p.agent(s, false)
+		p.expandProxyCommand(s)
+		p.agentSocket(s, false)
 	})
 }
 
@@ -218,7 +218,7 @@ func FuzzDump(f *testing.F) {
 		seen := map[string]bool{}
 		for _, l := range d.lines {
 			if !seen[l.Keyword] {
-				n += len(d.all(l.Keyword))
+				n += len(d.values(l.Keyword))
 			}
 			seen[l.Keyword] = true
 		}
@@ -236,8 +236,8 @@ func FuzzDump(f *testing.F) {
 		}
 
 		c.Document()
-		c.NotHonoured()
-		if len(c.Fields()) != len(d.lines) {
+		c.IgnoredOptions()
+		if len(c.ExpandedLines()) != len(d.lines) {
 			t.Fatal("a field was lost")
 		}
 	})
@@ -247,7 +247,7 @@ func FuzzDefaults(f *testing.F) {
 	f.Add("user u\nuserknownhostsfile /h/.ssh/known_hosts /h/.ssh/known_hosts2\nidentityagent %\n")
 	f.Fuzz(func(t *testing.T, text string) {
 		d := parseDefaults(text)
-		if h := homeOf(d.dump.one("userknownhostsfile")); h != "" && !strings.HasPrefix(h, "/") {
+		if h := homeFromKnownHosts(d.dump.first("userknownhostsfile")); h != "" && !strings.HasPrefix(h, "/") {
 			t.Fatalf("homeOf: got %q, want nothing or an absolute path", h)
 		}
 		parseTrace(text)

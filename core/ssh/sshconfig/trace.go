@@ -5,20 +5,20 @@ import (
 	"strings"
 )
 
-// trace records which configuration files ssh read and whether it ran any programs, according to `ssh -vvv`.
-type trace struct {
-	version string   // the version of ssh and its libraries
-	read    []string // the configuration files that ssh read, including repeats
-	missing []string // Include patterns that matched no file
-	ran     bool     // a Match exec ran a program
-	skipped int      // how many Match exec programs ssh skipped because other criteria did not match
+// debugTrace records which configuration files ssh read and whether it ran any programs, according to `ssh -vvv`.
+type debugTrace struct {
+	version           string   // the version of ssh and its libraries
+	filesRead         []string // the configuration files that ssh read, including repeats
+	unmatchedIncludes []string // Include patterns that matched no file
+	ranExec           bool     // a Match exec ran a program
+	skippedExecs      int      // how many Match exec programs ssh skipped because other criteria did not match
 }
 
-func parseTrace(stderr string) *trace {
-	t := &trace{}
+func parseTrace(stderr string) *debugTrace {
+	t := &debugTrace{}
 	for line := range strings.Lines(stderr) {
 		line = strings.TrimRight(line, "\r\n")
-		text, debug := cutLevel(line)
+		text, debug := cutDebugPrefix(line)
 		if isVersion(text) {
 			t.version = text
 			continue
@@ -28,27 +28,27 @@ func parseTrace(stderr string) *trace {
 			continue
 		}
 		if name, ok := strings.CutPrefix(text, "Reading configuration data "); ok {
-			t.read = append(t.read, unvis(name))
+			t.filesRead = append(t.filesRead, unvis(name))
 		}
 
 		if _, pattern, ok := strings.Cut(text, ": include "); ok {
 			if pattern, ok = strings.CutSuffix(pattern, " matched no files"); ok {
-				t.missing = append(t.missing, unvis(pattern))
+				t.unmatchedIncludes = append(t.unmatchedIncludes, unvis(pattern))
 			}
 		}
 
-		t.ran = t.ran || strings.HasPrefix(text, "Executing command")
+		t.ranExec = t.ranExec || strings.HasPrefix(text, "Executing command")
 		if strings.Contains(text, ": skipped exec ") {
-			t.skipped++
+			t.skippedExecs++
 		}
 	}
 
 	return t
 }
 
-// cutLevel removes the "debugN: " prefix from a line of `ssh -vvv`, and reports whether there was one. Lines
+// cutDebugPrefix removes the "debugN: " prefix from a line of `ssh -vvv`, and reports whether there was one. Lines
 // without the prefix are messages that ssh prints even without -v.
-func cutLevel(line string) (text string, debug bool) {
+func cutDebugPrefix(line string) (text string, debug bool) {
 	for _, level := range []string{"debug1: ", "debug2: ", "debug3: "} {
 		if text, ok := strings.CutPrefix(line, level); ok {
 			return text, true
@@ -61,12 +61,12 @@ func isVersion(text string) bool {
 	return strings.HasPrefix(text, "OpenSSH_") && strings.Contains(text, ", ")
 }
 
-// said returns the lines of ssh's standard error that describe a problem.
-func said(stderr string) []string {
+// problemLines returns the lines of ssh's standard error that describe a problem.
+func problemLines(stderr string) []string {
 	var lines []string
 	for line := range strings.Lines(stderr) {
 		line = strings.TrimSpace(line)
-		_, debug := cutLevel(line)
+		_, debug := cutDebugPrefix(line)
 		routine := strings.HasPrefix(line, "Pseudo-terminal will not be allocated") || strings.Contains(line, ": terminating, ")
 		if line == "" || debug || isVersion(line) || routine {
 			continue

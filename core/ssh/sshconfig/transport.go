@@ -35,8 +35,8 @@ type Transport struct {
 	Options map[string]string `json:"Options,omitempty"`
 }
 
-// Pairs returns the options as KEY=VALUE, sorted by key.
-func (t Transport) Pairs() []string {
+// OptionPairs returns the options as KEY=VALUE, sorted by key.
+func (t Transport) OptionPairs() []string {
 	var pairs []string
 	for _, key := range slices.Sorted(maps.Keys(t.Options)) {
 		pairs = append(pairs, key+"="+t.Options[key])
@@ -44,8 +44,8 @@ func (t Transport) Pairs() []string {
 	return pairs
 }
 
-// IsOwn reports whether the name is that of one of fleet's own transports.
-func (t Transport) IsOwn() bool {
+// IsBuiltIn reports whether the name is that of one of fleet's own transports.
+func (t Transport) IsBuiltIn() bool {
 	return t.Name == TransportDirect || t.Name == TransportProxyJump || t.Name == TransportProxyCommand
 }
 
@@ -165,7 +165,7 @@ func (r Resolver) configuredTransport(c *Chain) (Transport, error) {
 		return Transport{}, err
 	}
 
-	for _, hop := range []*Config{c.Target, c.First()} {
+	for _, hop := range []*Config{c.Target, c.FirstHop()} {
 		for _, rule := range rules {
 			if rule.matches(hop) {
 				return rule.Transport, nil
@@ -212,7 +212,7 @@ func (r Resolver) chooseTransport(c *Chain, f Flags) error {
 	}
 
 	for i := range c.Jumps {
-		c.Args[i] = append(c.Args[i], Flags{Transport: chosen.Name, TransportOptions: chosen.Pairs()}.Args()...)
+		c.Args[i] = append(c.Args[i], Flags{Transport: chosen.Name, TransportOptions: chosen.OptionPairs()}.Args()...)
 	}
 
 	return nil

@@ -55,8 +55,8 @@ func TestChainChoosesTransport(t *testing.T) {
 				t.Fatal(err)
 			}
 			words := []string{chain.TransportName()}
-			if chosen := chain.First().Transport; chosen != nil {
-				words = append(words, chosen.Pairs()...)
+			if chosen := chain.FirstHop().Transport; chosen != nil {
+				words = append(words, chosen.OptionPairs()...)
 			}
 			if got := strings.Join(words, " "); got != c.want {
 				t.Errorf("got %q, want %q", got, c.want)
@@ -90,8 +90,8 @@ func FuzzTransportOptionsSurviveLink(f *testing.F) {
 			return
 		}
 
-		stored := Flags{Transport: "acme", TransportOptions: Transport{Options: options}.Pairs()}.Args()
-		flags, err := FlagsOf(stored)
+		stored := Flags{Transport: "acme", TransportOptions: Transport{Options: options}.OptionPairs()}.Args()
+		flags, err := ParseFlags(stored)
 		if err != nil || !slices.Equal(flags.Args(), stored) {
 			t.Fatalf("%q: got %+v, %v", stored, flags, err)
 		}

@@ -16,50 +16,50 @@ const SudoMark = "sudo:"
 
 // Link records a machine's SSH destination. Links are never sent to the plane.
 type Link struct {
-	Machine  string        `json:"machine"`
-	Name     string        `json:"name"` // the last known name of the machine
-	Host     string        `json:"host"` // the SSH destination, as the person typed it
-	SSHArgs  []string      `json:"ssh_args,omitempty"`
-	Account  string        `json:"account"`
-	DataDir  string        `json:"data_dir"`
-	Runtime  string        `json:"runtime_dir"`
-	Scope    string        `json:"scope"`
-	Manager  string        `json:"service_manager"`
-	Artifact string        `json:"artifact"`       // content hash of the version last installed
-	Last     string        `json:"last,omitempty"` // result of the last connection: ok | host_key_changed | unreachable
-	At       wire.TimeText `json:"at,omitempty"`   // when the result in "Last" was recorded, in RFC 3339 format
-	Audience string        `json:"audience,omitempty"`
+	Machine        string        `json:"machine"`
+	Name           string        `json:"name"` // the last known name of the machine
+	Host           string        `json:"host"` // the SSH destination, as the person typed it
+	SSHArgs        []string      `json:"ssh_args,omitempty"`
+	Account        string        `json:"account"`
+	DataDir        string        `json:"data_dir"`
+	RuntimeDir     string        `json:"runtime_dir"`
+	Scope          string        `json:"scope"`
+	ServiceManager string        `json:"service_manager"`
+	Artifact       string        `json:"artifact"`       // content hash of the version last installed
+	LastResult     string        `json:"last,omitempty"` // result of the last connection: ok | host_key_changed | unreachable
+	LastResultAt   wire.TimeText `json:"at,omitempty"`   // when the result in "Last" was recorded, in RFC 3339 format
+	Audience       string        `json:"audience,omitempty"`
 }
 
-// Sudo reports whether the link leads from the person's own account through sudo to root's agent.
-func (l Link) Sudo() bool { return strings.HasPrefix(l.Manager, SudoMark) }
+// UsesSudo reports whether the link leads from the person's own account through sudo to root's agent.
+func (l Link) UsesSudo() bool { return strings.HasPrefix(l.ServiceManager, SudoMark) }
 
-// ThroughSudo returns the link with the mark that Sudo reads.
-func (l Link) ThroughSudo() Link {
-	l.Manager = SudoMark + l.Manager
+// WithSudo returns the link with the mark that UsesSudo reads.
+func (l Link) WithSudo() Link {
+	l.ServiceManager = SudoMark + l.ServiceManager
 	return l
 }
 
-// Route resolves the link's destination.
-func (l Link) Route(ctx context.Context, resolver sshconfig.Resolver) (*sshconfig.Chain, error) {
-	flags, err := sshconfig.FlagsOf(l.SSHArgs)
+// ResolveChain resolves the link's destination.
+func (l Link) ResolveChain(ctx context.Context, resolver sshconfig.Resolver) (*sshconfig.Chain, error) {
+	flags, err := sshconfig.ParseFlags(l.SSHArgs)
 	if err != nil {
 		return nil, err
 	}
 	return resolver.Chain(ctx, l.Host, flags)
 }
 
-// Installation identifies the host and the data directory that a link points to.
-func (l Link) Installation() [3]string {
+// InstallationKey identifies the host and the data directory that a link points to.
+func (l Link) InstallationKey() [3]string {
 	return [3]string{l.DataDir, l.Host, strings.Join(l.SSHArgs, "\x00")}
 }
 
-// UninstallAtHost returns a `fleet uninstall` command line that names the SSH destination instead of the machine, and
+// UninstallArgs returns a `fleet uninstall` command line that names the SSH destination instead of the machine, and
 // therefore keeps the machine record. The destination is written so that fleet cannot mistake it for a machine name.
 // The command refuses a later agent on the same host.
-func (l Link) UninstallAtHost() []string {
+func (l Link) UninstallArgs() []string {
 	args := append([]string{"fleet", "uninstall", l.Host}, l.SSHArgs...)
-	if l.Sudo() {
+	if l.UsesSudo() {
 		args = append(args, "--sudo")
 	} else if l.Scope != "" {
 		args = append(args, "--scope", l.Scope)
@@ -74,5 +74,5 @@ func (l Link) UninstallAtHost() []string {
 	return append(args, "--only-id", l.Machine)
 }
 
-// Destination returns the host with its flags.
-func (l Link) Destination() []string { return append([]string{l.Host}, l.SSHArgs...) }
+// DestinationArgs returns the host with its flags.
+func (l Link) DestinationArgs() []string { return append([]string{l.Host}, l.SSHArgs...) }

@@ -10,7 +10,7 @@
 //     /etc/machine-id or /var/lib/dbus/machine-id, or empty if neither exists. On darwin it is the
 //     IOPlatformUUID that `ioreg -rd1 -c IOPlatformExpertDevice` prints. Every Mac has one, so an empty ID
 //     means that ioreg failed, and Resolve returns an error.
-//   - RunUser: whether /run/user/UID is a directory that the account owns.
+//   - HasRunUserDir: whether /run/user/UID is a directory that the account owns.
 //
 // In user scope, the data directory's name is a digest of the MachineID, so that two hosts that share a
 // home directory over NFS have separate installations. A Survey finds the directory after the MachineID
@@ -29,21 +29,21 @@ import (
 
 // An installation's scope says whether the agent runs as a user service or as a system service.
 const (
-	User   = "user"
-	System = "system"
+	ScopeUser   = "user"
+	ScopeSystem = "system"
 )
 
 // Facts holds the inputs to Resolve. The package comment describes the fields.
 type Facts struct {
-	Scope     string // User or System
-	OS        string
-	Account   string
-	UID       int
-	Home      string
-	DataHome  string
-	MachineID string
-	RunUser   bool
-	Data      string // user scope only: an existing data directory found by a Survey, or ""
+	Scope           string // ScopeUser or ScopeSystem
+	OS              string
+	Account         string
+	UID             int
+	Home            string
+	DataHome        string
+	MachineID       string
+	HasRunUserDir   bool
+	ExistingDataDir string // user scope only: an existing data directory found by a Survey, or ""
 }
 
 // Dirs holds the absolute paths of an installation's data and runtime directories.
@@ -52,17 +52,17 @@ type Dirs struct {
 	Runtime string
 }
 
-// MaxRuntimeDir is the maximum path length for a runtime directory. It leaves room for the longest socket
+// MaxRuntimeDirLen is the maximum path length for a runtime directory. It leaves room for the longest socket
 // name, that of a session. A socket path must fit into sun_path: 104 bytes on darwin and 108 on linux,
 // including the final NUL.
-const MaxRuntimeDir = 103 - len("/s_0123456789.sock")
+const MaxRuntimeDirLen = 103 - len("/s_0123456789.sock")
 
-// SharedRuntime is the path prefix for fallback runtime directories, which are used when all private locations
+// SharedRuntimePrefix is the path prefix for fallback runtime directories, which are used when all private locations
 // are too long for socket paths. Because /tmp is shared, another account may create the directory first.
-const SharedRuntime = "/tmp/fleet-agent-"
+const SharedRuntimePrefix = "/tmp/fleet-agent-"
 
-// RootData is the data directory of root's agent in system scope. fleet uses no other directory through sudo.
-const RootData = "/var/lib/fleet-agent/root"
+// RootDataDir is the data directory of root's agent in system scope. fleet uses no other directory through sudo.
+const RootDataDir = "/var/lib/fleet-agent/root"
 
 // Names of the files and subdirectories in the data directory.
 const (
@@ -122,7 +122,7 @@ const (
 // Resolve computes the directories of an installation.
 func Resolve(f Facts) (Dirs, error) {
 	switch f.Scope {
-	case System:
+	case ScopeSystem:
 		if f.Account == "" || strings.ContainsAny(f.Account, "/\x00") || strings.HasPrefix(f.Account, ".") {
 			return Dirs{}, fmt.Errorf("cannot use the account name %q as a directory name", f.Account)
 		}
@@ -130,11 +130,11 @@ func Resolve(f Facts) (Dirs, error) {
 		switch {
 		case f.OS == "darwin": // a Mac has no /run, and not even root can create it
 			d.Runtime = d.Data + "/run"
-		case len(d.Runtime) > MaxRuntimeDir:
+		case len(d.Runtime) > MaxRuntimeDirLen:
 			d.Runtime = "/run/fleet-agent/" + strconv.Itoa(f.UID)
 		}
 		return d, nil
-	case User:
+	case ScopeUser:
 	default:
 		return Dirs{}, fmt.Errorf("the scope must be user or system, not %q", f.Scope)
 	}
@@ -152,46 +152,46 @@ func Resolve(f Facts) (Dirs, error) {
 	}
 
 	d := Dirs{Data: path.Join(base, "fleet-agent", MachineDigest(f.MachineID))}
-	if f.Data != "" {
-		d.Data = f.Data
+	if f.ExistingDataDir != "" {
+		d.Data = f.ExistingDataDir
 	}
 
 	return userDirs(d, f), nil
 }
 
-// WithoutLogin returns the directories for a user-scope agent that runs outside systemd's user manager. Such
+// WithoutUserManager returns the directories for a user-scope agent that runs outside systemd's user manager. Such
 // an agent cannot use /run/user/UID, which disappears when the user manager ends.
-func (d Dirs) WithoutLogin(uid int) Dirs { return userDirs(d, Facts{UID: uid}) }
+func (d Dirs) WithoutUserManager(uid int) Dirs { return userDirs(d, Facts{UID: uid}) }
 
-// Fallback returns the directory to write files to when the data directory is full or read-only. Normally this is the
-// runtime directory. If the runtime directory is inside the data directory, Fallback returns a path in /dev/shm or
+// FallbackDir returns the directory to write files to when the data directory is full or read-only. Normally this is the
+// runtime directory. If the runtime directory is inside the data directory, FallbackDir returns a path in /dev/shm or
 // /tmp instead. Another account may have created that path first, so callers must check its owner.
-func (d Dirs) Fallback(goos string) string {
+func (d Dirs) FallbackDir(goos string) string {
 	switch {
 	case d.Runtime != d.Data+"/run":
 		return d.Runtime
 	case goos == "linux":
-		return "/dev/shm/fleet-agent-" + d.short() // not /tmp, which in a container shares the home directory's disk
+		return "/dev/shm/fleet-agent-" + d.shortID() // not /tmp, which in a container shares the home directory's disk
 	}
-	return SharedRuntime + d.short()
+	return SharedRuntimePrefix + d.shortID()
 }
 
-// short returns a few characters that distinguish the installation from others on its host.
-func (d Dirs) short() string {
+// shortID returns a few characters that distinguish the installation from others on its host.
+func (d Dirs) shortID() string {
 	sum := sha256.Sum256([]byte(d.Data))
 	return hex.EncodeToString(sum[:4])
 }
 
 // userDirs fills in d.Runtime for a user-scope installation.
 func userDirs(d Dirs, f Facts) Dirs {
-	short := d.short()
+	short := d.shortID()
 	switch {
-	case f.RunUser:
+	case f.HasRunUserDir:
 		d.Runtime = fmt.Sprintf("/run/user/%d/fleet-agent-%s", f.UID, short)
-	case len(d.Data)+len("/run") <= MaxRuntimeDir:
+	case len(d.Data)+len("/run") <= MaxRuntimeDirLen:
 		d.Runtime = d.Data + "/run"
 	default:
-		d.Runtime = fmt.Sprintf("%s%d-%s", SharedRuntime, f.UID, short)
+		d.Runtime = fmt.Sprintf("%s%d-%s", SharedRuntimePrefix, f.UID, short)
 	}
 	return d
 }

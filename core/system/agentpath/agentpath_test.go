@@ -4,7 +4,7 @@ import "testing"
 
 // Without their OS machine IDs, two Macs that share a home directory would use the same data directory.
 func TestResolveNeedsMachineIDOnDarwin(t *testing.T) {
-	f := Facts{Scope: User, OS: "darwin", Account: "dana", UID: 501, Home: "/Users/dana"}
+	f := Facts{Scope: ScopeUser, OS: "darwin", Account: "dana", UID: 501, Home: "/Users/dana"}
 	if d, err := Resolve(f); err == nil {
 		t.Errorf("a Mac without an ID got %s", d.Data)
 	}
@@ -22,7 +22,7 @@ func TestResolveNeedsMachineIDOnDarwin(t *testing.T) {
 
 func TestResolveUsesNoRunOnDarwin(t *testing.T) {
 	for os, want := range map[string]string{"darwin": "/var/lib/fleet-agent/dana/run", "linux": "/run/fleet-agent/dana"} {
-		if d, err := Resolve(Facts{Scope: System, OS: os, Account: "dana", UID: 501}); err != nil || d.Runtime != want {
+		if d, err := Resolve(Facts{Scope: ScopeSystem, OS: os, Account: "dana", UID: 501}); err != nil || d.Runtime != want {
 			t.Errorf("%s: Resolve: got Runtime %s, error %v; want Runtime = %v and no error", os, d.Runtime, err, want)
 		}
 	}

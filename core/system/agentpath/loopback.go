@@ -5,9 +5,9 @@ import (
 	"net/netip"
 )
 
-// Loopback parses a loopback IP address and port. It rejects host names, because DNS could resolve them to any
+// ParseLoopback parses a loopback IP address and port. It rejects host names, because DNS could resolve them to any
 // address. It also rejects unusual address notations, which other software might interpret differently.
-func Loopback(addr string) (netip.AddrPort, error) {
+func ParseLoopback(addr string) (netip.AddrPort, error) {
 	a, err := netip.ParseAddrPort(addr)
 	switch {
 	case err != nil:

@@ -14,8 +14,8 @@ import (
 //
 // One case is ambiguous: the home is on a local disk, and its only installation is idle. A second host that
 // mounts this disk then looks like the first host after a change of ID and name. In that case the agent is
-// allowed to start (Survey.Runs), but the installer does not adopt the directory without more evidence
-// (Survey.Own).
+// allowed to start (Survey.RunningDataDir), but the installer does not adopt the directory without more evidence
+// (Survey.DataDirOf).
 
 // These files exist only in a user-scope data directory.
 const (
@@ -25,15 +25,15 @@ const (
 
 // Host identifies one of the hosts that share a home directory.
 type Host struct {
-	Digest string // the result of MachineDigest
-	Name   string
+	MachineDigest string // the result of MachineDigest
+	Name          string
 }
 
-// Line formats h for storage in HostFile.
-func (h Host) Line() []byte { return []byte(h.Digest + " " + h.Name + "\n") }
+// FileContent formats h for storage in HostFile.
+func (h Host) FileContent() []byte { return []byte(h.MachineDigest + " " + h.Name + "\n") }
 
-// PerHost reports whether the path looks like a user-scope data directory, as computed by Resolve.
-func PerHost(data string) bool {
+// IsPerHostDir reports whether the path looks like a user-scope data directory, as computed by Resolve.
+func IsPerHostDir(data string) bool {
 	dir, id := path.Split(data)
 	return path.Base(dir) == "fleet-agent" && dir != "/var/lib/fleet-agent/" &&
 		(id == "local" || (len(id) == 16 && strings.Trim(id, "0123456789abcdef") == ""))
@@ -64,16 +64,16 @@ for d; do
   printf '%s\000' "$d" "$id" "$name" "$seen"
 done`
 
-// UnitData defines the shell function unit_data, which reads the systemd unit file $1 and prints the agent's
+// UnitDataFunc defines the shell function unit_data, which reads the systemd unit file $1 and prints the agent's
 // data directory.
-const UnitData = `
+const UnitDataFunc = `
 unit_data() { [ -r "$1" ] && sed -n 's/%%/%/g; s|^ConditionPathExists=!\(.*\)/` + LatchFile + `$|\1|p' "$1"; }
 `
 
 // HomeSurveyScript is SurveyScript with the home directory as an additional first argument. It also finds an
 // installation that was made with a different XDG_DATA_HOME, by checking the default location and the
 // account's systemd units.
-const HomeSurveyScript = UnitData + `
+const HomeSurveyScript = UnitDataFunc + `
 home=$1
 shift
 [ -e "$1/installation" ] || for d in "$home"/.local/share/fleet-agent/* "$home"/.config/systemd/user/fleet-agent*.service; do
@@ -83,12 +83,12 @@ done` + SurveyScript
 
 // Candidate is an installation found in a home directory. It may belong to this host or to another one.
 type Candidate struct {
-	Data      string
-	Last      Host // the host that last ran the agent; empty if the agent is too old to record it
-	Shared    bool // SharedFile exists
-	Network   bool // the directory is on a network file system
-	Here      bool // the agent runs on this host
-	Elsewhere bool // the agent runs on another host
+	DataDir       string
+	LastHost      Host // the host that last ran the agent; empty if the agent is too old to record it
+	HasSharedFile bool // SharedFile exists
+	OnNetworkFS   bool // the directory is on a network file system
+	RunsHere      bool // the agent runs on this host
+	RunsElsewhere bool // the agent runs on another host
 }
 
 // Survey lists the installations found in a home directory.
@@ -102,62 +102,62 @@ const maxCandidates = 10_000
 func ParseSurvey(out string) (s Survey) {
 	listed := map[string]bool{}
 	for f := strings.SplitN(out, "\x00", 4*maxCandidates+1); len(f) > 4; f = f[4:] {
-		if !path.IsAbs(f[0]) || !PerHost(f[0]) || listed[f[0]] {
+		if !path.IsAbs(f[0]) || !IsPerHostDir(f[0]) || listed[f[0]] {
 			continue
 		}
 		listed[f[0]] = true
 		seen := func(word string) bool { return slices.Contains(strings.Fields(f[3]), word) }
-		s = append(s, Candidate{Data: f[0], Last: Host{f[1], f[2]}, Shared: seen("shared"), Network: seen("network"),
-			Here: seen("here"), Elsewhere: seen("locked") && !seen("here")})
+		s = append(s, Candidate{DataDir: f[0], LastHost: Host{f[1], f[2]}, HasSharedFile: seen("shared"), OnNetworkFS: seen("network"),
+			RunsHere: seen("here"), RunsElsewhere: seen("locked") && !seen("here")})
 	}
 	return s
 }
 
-// Own returns the data directory of host h, or "" if h has none. The parameter "linked" holds the data
-// directories recorded in the person's links to h. Own tries its rules from the strongest to the
+// DataDirOf returns the data directory of host h, or "" if h has none. The parameter "linked" holds the data
+// directories recorded in the person's links to h. It tries its rules from the strongest to the
 // weakest, and uses the first rule that matches exactly one installation.
-func (s Survey) Own(h Host, linked ...string) string {
+func (s Survey) DataDirOf(h Host, linked ...string) string {
 	named := h.Name != "" && !strings.HasPrefix(h.Name, "localhost")
 	for _, fits := range []func(Candidate) bool{
-		func(c Candidate) bool { return path.Base(c.Data) == h.Digest },
-		func(c Candidate) bool { return c.Last.Digest == h.Digest },
-		func(c Candidate) bool { return named && c.Last.Name == h.Name && !c.Elsewhere },
+		func(c Candidate) bool { return path.Base(c.DataDir) == h.MachineDigest },
+		func(c Candidate) bool { return c.LastHost.MachineDigest == h.MachineDigest },
+		func(c Candidate) bool { return named && c.LastHost.Name == h.Name && !c.RunsElsewhere },
 		// The last two rules are unreliable if the home directory is shared: old agentd versions start on
 		// every host that mounts it, and one SSH destination can lead to several such hosts.
-		func(c Candidate) bool { return c.Here && len(s) == 1 && !c.Shared && !c.Network },
+		func(c Candidate) bool { return c.RunsHere && len(s) == 1 && !c.HasSharedFile && !c.OnNetworkFS },
 		func(c Candidate) bool {
-			return slices.Contains(linked, c.Data) && len(s) == 1 && !c.Shared && !c.Elsewhere
+			return slices.Contains(linked, c.DataDir) && len(s) == 1 && !c.HasSharedFile && !c.RunsElsewhere
 		},
 	} {
 		if fit := slices.DeleteFunc(slices.Clone(s), func(c Candidate) bool { return !fits(c) }); len(fit) == 1 {
-			return fit[0].Data
+			return fit[0].DataDir
 		}
 	}
 
 	return ""
 }
 
-// Runs returns the data directory from which host h may run an agent, or "" if there is none.
-func (s Survey) Runs(h Host) string {
-	if len(s) == 1 && !s[0].Shared && !s[0].Network && !s[0].Elsewhere {
-		return s[0].Data
+// RunningDataDir returns the data directory from which host h may run an agent, or "" if there is none.
+func (s Survey) RunningDataDir(h Host) string {
+	if len(s) == 1 && !s[0].HasSharedFile && !s[0].OnNetworkFS && !s[0].RunsElsewhere {
+		return s[0].DataDir
 	}
-	return s.Own(h)
+	return s.DataDirOf(h)
 }
 
-// Rival returns the name of another host that is running the agent from `data`, or "". It is needed because Own
-// cannot distinguish hosts with the same OS machine ID. If h itself ran the agent last, Rival returns "" even if the
+// ConflictingHost returns the name of another host that is running the agent from `data`, or "". It is needed because DataDirOf
+// cannot distinguish hosts with the same OS machine ID. If h itself ran the agent last, ConflictingHost returns "" even if the
 // directory is locked, because a file server can keep the lock after h has crashed.
-func (s Survey) Rival(h Host, data string) string {
+func (s Survey) ConflictingHost(h Host, data string) string {
 	for _, c := range s {
-		if c.Data == data && c.Elsewhere && c.Last.Name != h.Name {
-			return c.Last.Name
+		if c.DataDir == data && c.RunsElsewhere && c.LastHost.Name != h.Name {
+			return c.LastHost.Name
 		}
 	}
 	return ""
 }
 
-// Has reports whether the given directory holds an installation.
-func (s Survey) Has(data string) bool {
-	return slices.ContainsFunc(s, func(c Candidate) bool { return c.Data == data })
+// HasDataDir reports whether the given directory holds an installation.
+func (s Survey) HasDataDir(data string) bool {
+	return slices.ContainsFunc(s, func(c Candidate) bool { return c.DataDir == data })
 }

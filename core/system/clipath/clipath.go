@@ -19,7 +19,7 @@ var SystemRoot string
 // ProgramDirs returns the directories to search for fleet's helper programs and artifacts, in order. The search
 // starts beside exe, the running executable. If exe is in PREFIX/bin, PREFIX/lib/fleet comes next.
 func ProgramDirs(exe string) []string {
-	own := path.Dir(resolved(exe))
+	own := path.Dir(resolveSymlinks(exe))
 	dirs := []string{own}
 	if path.Base(own) == "bin" {
 		dirs = append(dirs, path.Join(own, "../lib/fleet"))
@@ -36,7 +36,7 @@ func ProgramDirs(exe string) []string {
 // directories for use in an error message.
 func FindProgram(exe, name string) (program string, found bool, searched string) {
 	for i, dir := range ProgramDirs(exe) {
-		if program = path.Join(dir, name); BuildOf(program) != 0 {
+		if program = path.Join(dir, name); BuildID(program) != 0 {
 			return program, true, ""
 		}
 		if i > 0 {
@@ -47,9 +47,9 @@ func FindProgram(exe, name string) (program string, found bool, searched string)
 	return "", false, searched
 }
 
-// BuildOf returns a number that identifies the build of a program: the time at which its file was
-// last modified, in Unix nanoseconds. BuildOf returns 0 if the program does not exist.
-func BuildOf(program string) int64 {
+// BuildID returns a number that identifies the build of a program: the time at which its file was
+// last modified, in Unix nanoseconds. BuildID returns 0 if the program does not exist.
+func BuildID(program string) int64 {
 	st, err := os.Stat(program)
 	if err != nil || !st.Mode().IsRegular() || st.Mode().Perm()&0o111 == 0 {
 		return 0

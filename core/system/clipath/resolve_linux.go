@@ -1,4 +1,4 @@
 package clipath
 
-// resolved returns the path unchanged: on linux, os.Executable returns no symbolic links.
-func resolved(exe string) string { return exe }
+// resolveSymlinks returns the path unchanged: on linux, os.Executable returns no symbolic links.
+func resolveSymlinks(exe string) string { return exe }

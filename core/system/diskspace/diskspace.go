@@ -25,15 +25,15 @@ func Of(path string) (Disk, error) {
 
 func fromStat(st *unix.Statfs_t) Disk {
 	return Disk{
-		FreeBytes: product(st.Bavail, blockSize(st)), TotalBytes: product(st.Blocks, blockSize(st)),
-		FreeInodes: product(st.Ffree, 1), TotalInodes: product(st.Files, 1),
+		FreeBytes: saturatingProduct(st.Bavail, blockSize(st)), TotalBytes: saturatingProduct(st.Blocks, blockSize(st)),
+		FreeInodes: saturatingProduct(st.Ffree, 1), TotalInodes: saturatingProduct(st.Files, 1),
 		ReadOnly: st.Flags&readOnly != 0,
 	}
 }
 
-// product saturates, because some network file systems report the largest number to mean "unlimited". The result
+// saturatingProduct saturates, because some network file systems report the largest number to mean "unlimited". The result
 // leaves room for sums.
-func product(count, size uint64) int64 {
+func saturatingProduct(count, size uint64) int64 {
 	const most = math.MaxInt64 / 4
 	return int64(min(count, most/max(size, 1)) * size)
 }

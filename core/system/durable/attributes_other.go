@@ -7,5 +7,5 @@ import "os"
 // CopyAttributes does nothing on this system.
 func CopyAttributes(_, _ *os.File) {}
 
-// LabelAs does nothing on this system.
-func LabelAs(_, _ *os.File, _ string) {}
+// SetSELinuxLabel does nothing on this system.
+func SetSELinuxLabel(_, _ *os.File, _ string) {}

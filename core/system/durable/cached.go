@@ -28,7 +28,7 @@ func (c *Cached[T]) ReadAndPrepare(path string, prepare func(*T)) (T, error) {
 
 	if c.openFile != nil {
 		now, err := os.Lstat(path)
-		if err == nil && unchanged(c.info, now) {
+		if err == nil && isSameVersion(c.info, now) {
 			return c.value, nil
 		}
 		c.openFile.Close()
@@ -59,7 +59,7 @@ func (c *Cached[T]) ReadAndPrepare(path string, prepare func(*T)) (T, error) {
 	return value, nil
 }
 
-func unchanged(a, b os.FileInfo) bool {
+func isSameVersion(a, b os.FileInfo) bool {
 	sameContent := os.SameFile(a, b) && a.Size() == b.Size() && a.ModTime().Equal(b.ModTime())
 	return sameContent && a.Mode() == b.Mode() && ownerOf(a) == ownerOf(b)
 }

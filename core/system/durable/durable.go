@@ -10,7 +10,7 @@
 //  4. It flushes the directory (fsync).
 //
 // Only step 3 changes what the name refers to. After a crash before step 3, the old content is still there,
-// and Sweep removes the temporary file. After a power failure between steps 3 and 4, the name can refer to
+// and RemoveTempFiles removes the temporary file. After a power failure between steps 3 and 4, the name can refer to
 // the old content again. That content is complete, too.
 //
 // The package does not know what the files contain.
@@ -44,7 +44,7 @@ func CreateFile(path string, data []byte, mode fs.FileMode) error {
 	return write(path, data, mode, func(tmp string) error { return RenameNew(tmp, path) })
 }
 
-// write calls writeOnce up to three times, because a Sweep in another process can delete the temporary file.
+// write calls writeOnce up to three times, because a RemoveTempFiles in another process can delete the temporary file.
 func write(path string, data []byte, mode fs.FileMode, put func(tmp string) error) error {
 	for try := 1; ; try++ {
 		retry, err := writeOnce(path, data, mode, put)
@@ -150,13 +150,13 @@ func MkdirAll(dir string, mode fs.FileMode) error {
 	return nil
 }
 
-// CreateTemp creates a temporary file with mode 0600. If a crash leaves the file behind, Sweep or SweepFile
+// CreateTemp creates a temporary file with mode 0600. If a crash leaves the file behind, RemoveTempFiles or RemoveTempFilesOf
 // removes it.
 func CreateTemp(dir, name string) (*os.File, error) { return os.CreateTemp(dir, "."+name+tempMark+"*") }
 
-// Sweep removes the temporary files that a crash left in dir. Call it only for a directory that
+// RemoveTempFiles removes the temporary files that a crash left in dir. Call it only for a directory that
 // belongs to this program, and not while the program writes there.
-func Sweep(dir string) error {
+func RemoveTempFiles(dir string) error {
 	entries, err := os.ReadDir(dir)
 	if err != nil {
 		return err
@@ -173,10 +173,10 @@ func Sweep(dir string) error {
 	return nil
 }
 
-// SweepFile removes the temporary files that interrupted writes to path have left behind. Only the program
-// that writes this file can safely call SweepFile. Unlike Sweep, it is safe in a directory that other
+// RemoveTempFilesOf removes the temporary files that interrupted writes to path have left behind. Only the program
+// that writes this file can safely call RemoveTempFilesOf. Unlike RemoveTempFiles, it is safe in a directory that other
 // programs also use.
-func SweepFile(path string) error {
+func RemoveTempFilesOf(path string) error {
 	dir, mark := filepath.Dir(path), "."+filepath.Base(path)+tempMark
 	entries, err := os.ReadDir(dir)
 	if err != nil {
@@ -197,9 +197,9 @@ func SweepFile(path string) error {
 // ErrNotPrivate means that other accounts can access a file that should be private.
 var ErrNotPrivate = errors.New("other accounts can access it")
 
-// trusted reports whether the file's owner is uid or root. If uid is root, the directory's owner is accepted
+// hasTrustedOwner reports whether the file's owner is uid or root. If uid is root, the directory's owner is accepted
 // too, because that account could replace the file anyway.
-func trusted(path string, st fs.FileInfo, uid int) bool {
+func hasTrustedOwner(path string, st fs.FileInfo, uid int) bool {
 	owner := ownerOf(st)
 	if owner == uid || owner == 0 {
 		return true
@@ -249,8 +249,8 @@ func ReadSecret(path string, max int64) ([]byte, error) {
 	return readPrivate(f, max, 0, 0o040)
 }
 
-// ReadExposed is like ReadPrivate, but accepts any mode. It is for a secret that the caller is about to spend.
-func ReadExposed(path string, max int64) ([]byte, error) { return readRegular(path, max, 0o077) }
+// ReadAnyMode is like ReadPrivate, but accepts any mode. It is for a secret that the caller is about to spend.
+func ReadAnyMode(path string, max int64) ([]byte, error) { return readRegular(path, max, 0o077) }
 
 // readPrivate checks and reads an open file, which may have the mode bits in mayGrant. A root-owned file may also have
 // those in rootMayGrant.
@@ -270,7 +270,7 @@ func readPrivate(f *os.File, max int64, mayGrant, rootMayGrant fs.FileMode) ([]b
 		return nil, fmt.Errorf("%s is not a regular file", path)
 	case st.Mode().Perm()&forbidden != 0:
 		return nil, fmt.Errorf("%s has mode %04o: %w", path, st.Mode().Perm(), ErrNotPrivate)
-	case !trusted(path, st, os.Geteuid()):
+	case !hasTrustedOwner(path, st, os.Geteuid()):
 		return nil, fmt.Errorf("%s belongs to another account: %w", path, ErrNotPrivate)
 	}
 

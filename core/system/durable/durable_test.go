@@ -86,7 +86,7 @@ func TestSweepRemovesOnlyTemporaries(t *testing.T) {
 		}
 	}
 
-	if err := Sweep(dir); err != nil {
+	if err := RemoveTempFiles(dir); err != nil {
 		t.Fatal(err)
 	}
 	if e, _ := os.ReadDir(dir); len(e) != 1 || e[0].Name() != "keep" {
@@ -125,7 +125,7 @@ func TestReadPrivateRefusesFilesOfOtherAccounts(t *testing.T) {
 	}
 
 	for uid, want := range map[int]bool{0: true, 12345: true, 54321: false} {
-		if trusted(p, st, uid) != want {
+		if hasTrustedOwner(p, st, uid) != want {
 			t.Errorf("trusted for account %d: %t, want %t", uid, !want, want)
 		}
 	}
@@ -140,7 +140,7 @@ func TestWriteSurvivesConcurrentSweep(t *testing.T) {
 		put := func(tmp string) error {
 			if swept < i {
 				swept++
-				if err := Sweep(dir); err != nil {
+				if err := RemoveTempFiles(dir); err != nil {
 					t.Fatal(err)
 				}
 			}

@@ -14,14 +14,14 @@ import (
 	"fleet.example/fleet/core/system/filelock"
 )
 
-// maxFile limits the size of a state file, in bytes. The largest one has all lists of a team.
-const maxFile = 256 << 20
+// maxFileSize limits the size of a state file, in bytes. The largest one has all lists of a team.
+const maxFileSize = 256 << 20
 
 // ReadJSON reads a private JSON file into v. A missing file is not an error and leaves v
 // unchanged. Unknown fields are an error: a newer version of fleet wrote them, and UpdateJSON
 // would delete them.
 func ReadJSON(path string, v any) error {
-	b, err := ReadPrivate(path, maxFile)
+	b, err := ReadPrivate(path, maxFileSize)
 	if errors.Is(err, fs.ErrNotExist) {
 		return nil
 	}
@@ -44,9 +44,9 @@ func UpdateJSON(ctx context.Context, path string, v any, change func() error) er
 	return update(ctx, path, v, change, 10*time.Second, WriteFile)
 }
 
-// UpdateShared is UpdateJSON for a change that parallel commands all make. The first one writes the file, which can
+// UpdateJSONIfChanged is UpdateJSON for a change that parallel commands all make. The first one writes the file, which can
 // take long on a busy disk. The others wait up to a minute, and write nothing if the file already has their result.
-func UpdateShared(ctx context.Context, path string, v any, change func() error) error {
+func UpdateJSONIfChanged(ctx context.Context, path string, v any, change func() error) error {
 	return update(ctx, path, v, change, time.Minute, WriteIfChanged)
 }
 
@@ -90,7 +90,7 @@ func lock(ctx context.Context, path string, wait time.Duration) (unlock func(), 
 		return nil, fmt.Errorf("cannot lock state: %w", err)
 	}
 
-	err = filelock.Wait(ctx, f, wait, 5*time.Millisecond)
+	err = filelock.WaitLock(ctx, f, wait, 5*time.Millisecond)
 	if err == nil {
 		return func() { f.Close() }, nil
 	}

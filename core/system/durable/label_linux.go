@@ -14,17 +14,17 @@ import (
 
 const labelAttribute = "security.selinux"
 
-// fileClass is SELinux's number for the class "file", or "" on a system without SELinux.
-var fileClass = sync.OnceValue(func() string {
+// selinuxFileClass is SELinux's number for the class "file", or "" on a system without SELinux.
+var selinuxFileClass = sync.OnceValue(func() string {
 	index, _ := os.ReadFile("/sys/fs/selinux/class/file/index")
 	return string(index)
 })
 
-// LabelAs gives a temporary file the SELinux label that it would have received if it had been created as name in
+// SetSELinuxLabel gives a temporary file the SELinux label that it would have received if it had been created as name in
 // dir. Policies label some files by name, such as resolv.conf in /etc, and a rename keeps the old label. If the
 // policy does not allow the query or the change, the file keeps its label.
-func LabelAs(temporary, dir *os.File, name string) {
-	if fileClass() == "" {
+func SetSELinuxLabel(temporary, dir *os.File, name string) {
+	if selinuxFileClass() == "" {
 		return
 	}
 
@@ -46,7 +46,7 @@ func LabelAs(temporary, dir *os.File, name string) {
 	defer query.Close()
 
 	const padding = "\x00\n"
-	words := []string{strings.TrimRight(string(process), padding), strings.TrimRight(string(label[:n]), padding), fileClass(), url.QueryEscape(name)}
+	words := []string{strings.TrimRight(string(process), padding), strings.TrimRight(string(label[:n]), padding), selinuxFileClass(), url.QueryEscape(name)}
 	if _, err := query.WriteString(strings.Join(words, " ")); err != nil {
 		return
 	}

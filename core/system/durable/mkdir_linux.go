@@ -10,8 +10,8 @@ import (
 // umaskThread is a thread that does not share the process's umask. It lives as long as the process: when a thread exits,
 // Linux sends their parent-death signal to the children that the thread started earlier, such as transport plugins.
 type umaskThread struct {
-	calls chan func()
-	ran   chan bool
+	calls   chan func()
+	results chan bool
 }
 
 // idleThreads grows to the largest number of concurrent calls, so that a hung file system delays no other caller.
@@ -23,9 +23,9 @@ var idleThreads struct {
 // withoutUmask calls f with a umask of 0, without affecting other goroutines. It returns false, and does not call f, if the
 // system forbids unshare(2), as some containers do.
 func withoutUmask(f func()) bool {
-	t := takeThread()
+	t := acquireThread()
 	t.calls <- f
-	ran := <-t.ran
+	ran := <-t.results
 
 	idleThreads.Lock()
 	defer idleThreads.Unlock()
@@ -33,7 +33,7 @@ func withoutUmask(f func()) bool {
 	return ran
 }
 
-func takeThread() umaskThread {
+func acquireThread() umaskThread {
 	idleThreads.Lock()
 	defer idleThreads.Unlock()
 
@@ -58,6 +58,6 @@ func (t umaskThread) serve() {
 			f()
 			unix.Umask(umask) // this may be the main thread, whose umask /proc reports for the process
 		}
-		t.ran <- hasOwnUmask
+		t.results <- hasOwnUmask
 	}
 }

@@ -11,7 +11,7 @@ import (
 
 // withoutLinks is a file system such as exFAT.
 type withoutLinks struct {
-	wholeTree
+	osTree
 	refusal syscall.Errno
 }
 

@@ -16,13 +16,13 @@ import (
 // of a context, means that the file cannot be locked at all, for example on some network file systems.
 var ErrHeld error = syscall.EWOULDBLOCK
 
-// Try takes the exclusive lock on f. It does not wait.
-func Try(f *os.File) error { return try(f, syscall.LOCK_EX) }
+// TryLock takes the exclusive lock on f. It does not wait.
+func TryLock(f *os.File) error { return tryLock(f, syscall.LOCK_EX) }
 
-// TryShared takes a shared lock on f. It does not wait.
-func TryShared(f *os.File) error { return try(f, syscall.LOCK_SH) }
+// TryLockShared takes a shared lock on f. It does not wait.
+func TryLockShared(f *os.File) error { return tryLock(f, syscall.LOCK_SH) }
 
-func try(f *os.File, kind int) error {
+func tryLock(f *os.File, kind int) error {
 	for {
 		err := syscall.Flock(int(f.Fd()), kind|syscall.LOCK_NB)
 		if err != syscall.EINTR {
@@ -31,13 +31,13 @@ func try(f *os.File, kind int) error {
 	}
 }
 
-// Wait takes the exclusive lock on f. While the lock is held, Wait tries again at the given interval, because a
+// WaitLock takes the exclusive lock on f. While the lock is held, WaitLock tries again at the given interval, because a
 // blocking flock(2) cannot be cancelled. It returns ErrHeld after the timeout, and the context's error if the
 // context ends first. It always tries once.
-func Wait(ctx context.Context, f *os.File, timeout, interval time.Duration) error {
+func WaitLock(ctx context.Context, f *os.File, timeout, interval time.Duration) error {
 	deadline := time.Now().Add(timeout)
 	for {
-		err := Try(f)
+		err := TryLock(f)
 		if !errors.Is(err, ErrHeld) || !time.Now().Before(deadline) {
 			return err
 		}

@@ -26,13 +26,13 @@ func openTwice(t *testing.T) (first, second *os.File) {
 
 func TestSharedLockExcludesOnlyExclusiveLock(t *testing.T) {
 	first, second := openTwice(t)
-	if err := TryShared(first); err != nil {
+	if err := TryLockShared(first); err != nil {
 		t.Fatal(err)
 	}
-	if err := TryShared(second); err != nil {
+	if err := TryLockShared(second); err != nil {
 		t.Errorf("second shared lock: %v", err)
 	}
-	if err := Try(second); !errors.Is(err, ErrHeld) {
+	if err := TryLock(second); !errors.Is(err, ErrHeld) {
 		t.Errorf("exclusive lock: got %v, want ErrHeld", err)
 	}
 }
@@ -51,7 +51,7 @@ func TestWait(t *testing.T) {
 		t.Run(name, func(t *testing.T) {
 			synctest.Test(t, func(t *testing.T) {
 				holder, waiter := openTwice(t)
-				if err := Try(holder); err != nil {
+				if err := TryLock(holder); err != nil {
 					t.Fatal(err)
 				}
 				defer time.AfterFunc(c.release, func() { holder.Close() }).Stop()
@@ -60,7 +60,7 @@ func TestWait(t *testing.T) {
 				defer cancel()
 
 				start := time.Now()
-				err := Wait(ctx, waiter, 10*time.Second, time.Second)
+				err := WaitLock(ctx, waiter, 10*time.Second, time.Second)
 				if took := time.Since(start); !errors.Is(err, c.want) || took != c.took {
 					t.Errorf("got %v after %s, want %v after %s", err, took, c.want, c.took)
 				}
@@ -72,7 +72,7 @@ func TestWait(t *testing.T) {
 func TestWaitReturnsOtherErrorsAtOnce(t *testing.T) {
 	f, _ := openTwice(t)
 	f.Close()
-	if err := Wait(t.Context(), f, time.Hour, time.Hour); err == nil || errors.Is(err, ErrHeld) {
+	if err := WaitLock(t.Context(), f, time.Hour, time.Hour); err == nil || errors.Is(err, ErrHeld) {
 		t.Errorf("a closed file: got %v", err)
 	}
 }

@@ -97,25 +97,25 @@ func (l *listener) Accept() (net.Conn, error) {
 			return nil, err
 		}
 
-		conn := connectionIn(control[:controlSize])
+		conn := connFromControlMessage(control[:controlSize])
 		if conn == nil {
 			continue
 		}
-		if flags&syscall.MSG_TRUNC == 0 && l.serves(conn) {
-			return &replayed{conn, hello[:n]}, nil
+		if flags&syscall.MSG_TRUNC == 0 && l.matchesIP(conn) {
+			return &replayConn{conn, hello[:n]}, nil
 		}
 		conn.Close()
 	}
 }
 
-func (l *listener) serves(conn net.Conn) bool {
+func (l *listener) matchesIP(conn net.Conn) bool {
 	local, isTCP := conn.LocalAddr().(*net.TCPAddr)
 	isConnected := conn.RemoteAddr() != nil
 	return isTCP && isConnected && (l.ip.IsUnspecified() || l.ip.Equal(local.IP))
 }
 
-// connectionIn returns the first socket in a control message, or nil. It closes all other descriptors.
-func connectionIn(control []byte) (conn net.Conn) {
+// connFromControlMessage returns the first socket in a control message, or nil. It closes all other descriptors.
+func connFromControlMessage(control []byte) (conn net.Conn) {
 	messages, _ := syscall.ParseSocketControlMessage(control) // the kernel wrote it
 	for _, message := range messages {
 		fds, _ := syscall.ParseUnixRights(&message)
@@ -131,13 +131,13 @@ func connectionIn(control []byte) (conn net.Conn) {
 	return conn
 }
 
-// replayed is a connection that first returns the bytes that the sender read from it.
-type replayed struct {
+// replayConn is a connection that first returns the bytes that the sender read from it.
+type replayConn struct {
 	net.Conn
 	hello []byte
 }
 
-func (c *replayed) Read(p []byte) (int, error) {
+func (c *replayConn) Read(p []byte) (int, error) {
 	if len(c.hello) == 0 {
 		c.hello = nil // frees the buffer
 		return c.Conn.Read(p)

@@ -14,36 +14,36 @@ import (
 
 // Facts describe a host and the account on it. One read-only script collects them.
 type Facts struct {
-	System   string // the output of uname -s
-	Hardware string // the output of uname -m
-	GOOS     string // "" if fleet does not support the system
-	GOARCH   string
+	KernelName string // the output of uname -s
+	Hardware   string // the output of uname -m
+	GOOS       string // "" if fleet does not support the system
+	GOARCH     string
 
-	OSRelease map[string]string
-	Init      string // the name of process 1
-	HostName  string
-	UID       int
-	User      string
-	Home      string // absolute; from the account database, or else $HOME
-	Shell     string
-	DataHome  string // $XDG_DATA_HOME, or else HOME/.local/share
+	OSRelease   map[string]string
+	InitProcess string // the name of process 1
+	HostName    string
+	UID         int
+	User        string
+	Home        string // absolute; from the account database, or else $HOME
+	Shell       string
+	DataHome    string // $XDG_DATA_HOME, or else HOME/.local/share
 	// XDGDataHome is $XDG_DATA_HOME exactly as it is set, or "".
-	XDGDataHome string
-	Runtime     string // $XDG_RUNTIME_DIR, or ""
-	RunUser     bool   // /run/user/UID exists and belongs to the account
-	MachineID   string // see agentpath.Facts; "" if unknown
-	Sudo        bool   // sudo works without a password; only set with AskSudo
-	Tools       map[string]bool
-	GitVer      string
-	NoHome      bool // the home directory does not exist
-	// Base is DataHome/fleet-agent or, if that is missing, its nearest existing ancestor. The next five
-	// fields describe Base and its file system.
-	Base     string
-	Foreign  bool  // Base belongs to another account
-	NoExec   bool  // Base is on a file system mounted noexec
-	ReadOnly bool  // the account cannot write to Base
-	FreeKiB  int64 // -1 if unknown
-	Inodes   int64 // free inodes; -1 if unknown
+	XDGDataHome   string
+	XDGRuntimeDir string // $XDG_RUNTIME_DIR, or ""
+	HasRunUserDir bool   // /run/user/UID exists and belongs to the account
+	MachineID     string // see agentpath.Facts; "" if unknown
+	CanSudo       bool   // sudo works without a password; only set with AskSudo
+	Tools         map[string]bool
+	GitVersion    string
+	HomeMissing   bool // the home directory does not exist
+	// BaseDir is DataHome/fleet-agent or, if that is missing, its nearest existing ancestor. The next five
+	// fields describe BaseDir and its file system.
+	BaseDir          string
+	BaseOwnedByOther bool  // BaseDir belongs to another account
+	BaseNoExec       bool  // BaseDir is on a file system mounted noexec
+	BaseReadOnly     bool  // the account cannot write to BaseDir
+	FreeKiB          int64 // -1 if unknown
+	FreeInodes       int64 // free inodes; -1 if unknown
 
 	// ClockOffset is the host's clock minus the local clock. It is accurate to within RoundTrip.
 	ClockOffset time.Duration
@@ -125,31 +125,31 @@ done
 true
 `
 
-// Ask names an optional check for Conn.Facts to run.
-type Ask string
+// ExtraFact names an optional check for Conn.Facts to run.
+type ExtraFact string
 
 const (
-	AskSudo Ask = "sudo" // checks whether sudo works without a password; the host logs the attempt
-	AskGit  Ask = "git"  // asks for the version of git
+	AskSudo ExtraFact = "sudo" // checks whether sudo works without a password; the host logs the attempt
+	AskGit  ExtraFact = "git"  // asks for the version of git
 )
 
 // AskRootDir makes Conn.Facts examine the absolute path dir instead of the account's data directory. The root account
-// will write to dir, so Facts.ReadOnly then reflects only the mount options, not the permissions.
-func AskRootDir(dir string) Ask { return Ask(dir) }
+// will write to dir, so Facts.BaseReadOnly then reflects only the mount options, not the permissions.
+func AskRootDir(dir string) ExtraFact { return ExtraFact(dir) }
 
 // CollectFacts reads the facts of a host with one script. "asks" adds the facts that take longer.
-func CollectFacts(ctx context.Context, host Runner, asks []Ask) (*Facts, error) {
+func CollectFacts(ctx context.Context, host Runner, asks []ExtraFact) (*Facts, error) {
 	var args []string
 	for _, a := range asks {
 		args = append(args, string(a))
 	}
 
 	before := time.Now()
-	r, err := host.ReadOnly(ctx, Script{Body: factsScript, Args: args, Timeout: 30 * time.Second})
+	r, err := host.RunReadOnly(ctx, Script{Body: factsScript, Args: args, Timeout: 30 * time.Second})
 	if err != nil {
 		return nil, err
 	}
-	if r.Exit != 0 { // do not use partial output: an installed tool could be reported as missing
+	if r.ExitCode != 0 { // do not use partial output: an installed tool could be reported as missing
 		return nil, fault.New(fault.Failure, "platform", "cannot identify the host: %w", r.Err())
 	}
 
@@ -157,16 +157,16 @@ func CollectFacts(ctx context.Context, host Runner, asks []Ask) (*Facts, error) 
 }
 
 func parseFacts(out string, before, after time.Time) (*Facts, error) {
-	f := &Facts{OSRelease: map[string]string{}, Tools: map[string]bool{}, RoundTrip: after.Sub(before), UID: -1, FreeKiB: -1, Inodes: -1}
+	f := &Facts{OSRelease: map[string]string{}, Tools: map[string]bool{}, RoundTrip: after.Sub(before), UID: -1, FreeKiB: -1, FreeInodes: -1}
 	last := ""
 	userland32 := false
 	for line := range strings.Lines(out) {
 		k, v, ok := strings.Cut(strings.TrimSpace(line), "=")
 		switch {
 		case last == "df" && f.FreeKiB < 0:
-			f.FreeKiB = available(line)
-		case last == "inodes" && f.Inodes < 0:
-			f.Inodes = freeInodes(line)
+			f.FreeKiB = parseAvailable(line)
+		case last == "inodes" && f.FreeInodes < 0:
+			f.FreeInodes = freeInodes(line)
 		}
 
 		if !ok {
@@ -185,7 +185,7 @@ func parseFacts(out string, before, after time.Time) (*Facts, error) {
 			// The host's name is in the middle, and can contain spaces or be empty.
 			first, last := strings.Index(v, " "), strings.LastIndex(v, " ")
 			if first < last && isHardwareName(v[last+1:]) {
-				f.System = v[:first]
+				f.KernelName = v[:first]
 				f.HostName = v[first+1 : last]
 				f.Hardware = v[last+1:]
 			}
@@ -200,27 +200,27 @@ func parseFacts(out string, before, after time.Time) (*Facts, error) {
 		case "datahome":
 			f.DataHome, f.XDGDataHome = v, v
 		case "runtime":
-			f.Runtime = v
+			f.XDGRuntimeDir = v
 		case "runuser":
-			f.RunUser = true
+			f.HasRunUserDir = true
 		case "machineid":
 			f.MachineID = strings.TrimSpace(v)
 		case "init":
-			f.Init = path.Base(v)
+			f.InitProcess = path.Base(v)
 		case "git":
-			f.GitVer = strings.TrimPrefix(v, "git version ")
+			f.GitVersion = strings.TrimPrefix(v, "git version ")
 		case "nohome":
-			f.NoHome = true
+			f.HomeMissing = true
 		case "base":
-			f.Base = v
+			f.BaseDir = v
 		case "readonly":
-			f.ReadOnly = true
+			f.BaseReadOnly = true
 		case "foreign":
-			f.Foreign = true
+			f.BaseOwnedByOther = true
 		case "noexec":
-			f.NoExec = true
+			f.BaseNoExec = true
 		case "sudo":
-			f.Sudo = true
+			f.CanSudo = true
 		default:
 			if t, ok := strings.CutPrefix(k, "tool."); ok {
 				f.Tools[t] = true
@@ -230,7 +230,7 @@ func parseFacts(out string, before, after time.Time) (*Facts, error) {
 		}
 	}
 
-	if f.System == "" || f.UID < 0 || f.User == "" {
+	if f.KernelName == "" || f.UID < 0 || f.User == "" {
 		return nil, fault.New(fault.Failure, "platform", "cannot identify the host: it did not report its operating system, uid or user name")
 	}
 	if !path.IsAbs(f.Home) {
@@ -240,7 +240,7 @@ func parseFacts(out string, before, after time.Time) (*Facts, error) {
 		f.DataHome = path.Join(f.Home, ".local/share")
 	}
 
-	f.GOOS, f.GOARCH = platform(f.System, f.Hardware)
+	f.GOOS, f.GOARCH = platform(f.KernelName, f.Hardware)
 	// Raspberry Pi OS boots one 32-bit system with a 32-bit or a 64-bit kernel, depending on the board and on
 	// config.txt. Only a 32-bit agent runs with both.
 	if f.GOARCH == "arm64" && userland32 {
@@ -264,9 +264,9 @@ func parseID(s string) (uid int, name string) {
 	return n, name
 }
 
-// available returns the free KiB or inodes from a line of `df -P`. It takes the column before the percentage instead
+// parseAvailable returns the free KiB or inodes from a line of `df -P`. It takes the column before the percentage instead
 // of counting columns, because the device name can contain spaces.
-func available(line string) int64 {
+func parseAvailable(line string) int64 {
 	w := strings.Fields(line)
 	for i := 3; i < len(w); i++ {
 		if strings.HasSuffix(w[i], "%") {
@@ -284,7 +284,7 @@ func freeInodes(line string) int64 {
 	if strings.Contains(strings.Join(strings.Fields(line), " "), " 0 0 0 0% ") {
 		return -1
 	}
-	return available(line)
+	return parseAvailable(line)
 }
 
 // platform returns the GOOS and GOARCH of a kernel, or "" for an unsupported one.
@@ -308,11 +308,11 @@ func platform(system, hardware string) (goos, goarch string) {
 	return goos, goarch
 }
 
-// Supported returns an error if fleet does not run on the host's platform.
-func (f *Facts) Supported() error {
+// CheckSupported returns an error if fleet does not run on the host's platform.
+func (f *Facts) CheckSupported() error {
 	if f.GOOS == "" || f.GOARCH == "" {
 		return fault.New(fault.Refused, "unsupported_platform",
-			"unsupported platform %s/%s: fleet runs on linux and darwin, amd64 and arm64, and on linux/arm", f.System, f.Hardware)
+			"unsupported platform %s/%s: fleet runs on linux and darwin, amd64 and arm64, and on linux/arm", f.KernelName, f.Hardware)
 	}
 	return nil
 }

@@ -37,7 +37,7 @@ func TestFileSystemWithoutInodesIsNotFull(t *testing.T) {
 		"/dev/sda2    1000   1000      0 100% /home": 0,
 		"/dev/sda2    1000      0   1000   0% /home": 1000,
 	} {
-		if got := factsOf(t, "x86_64", "inodes=Filesystem Inodes Used Available Capacity Mounted on\n"+line+"\n").Inodes; got != want {
+		if got := factsOf(t, "x86_64", "inodes=Filesystem Inodes Used Available Capacity Mounted on\n"+line+"\n").FreeInodes; got != want {
 			t.Errorf("%s: got %d free inodes, want %d", line, got, want)
 		}
 	}

@@ -14,7 +14,7 @@ import (
 // Runner runs scripts on one host. Conn and Local implement it.
 type Runner interface {
 	Run(ctx context.Context, s Script) (*Result, error)
-	ReadOnly(ctx context.Context, s Script) (*Result, error)
+	RunReadOnly(ctx context.Context, s Script) (*Result, error)
 }
 
 // Local runs scripts on this computer, without SSH. A machine without SSH access updates itself
@@ -32,7 +32,7 @@ func (Local) Run(ctx context.Context, s Script) (*Result, error) {
 		cmd.Stdin = bytes.NewReader(s.Input)
 	}
 
-	stdout, stderr := &firstBytes{limit: int(cmp.Or(s.MaxStdout, DefaultMaxStdout))}, &firstBytes{limit: DefaultMaxStdout}
+	stdout, stderr := &limitedBuffer{limit: int(cmp.Or(s.MaxStdout, DefaultMaxStdout))}, &limitedBuffer{limit: DefaultMaxStdout}
 	cmd.Stdout, cmd.Stderr = stdout, stderr
 	cmd.SysProcAttr = &syscall.SysProcAttr{Setsid: true}
 	cmd.Cancel = func() error { return syscall.Kill(-cmd.Process.Pid, syscall.SIGTERM) }
@@ -43,15 +43,15 @@ func (Local) Run(ctx context.Context, s Script) (*Result, error) {
 		return nil, fmt.Errorf("cannot run a script: %w", cmp.Or(ctx.Err(), err))
 	}
 
-	return &Result{Stdout: stdout.kept, Truncated: stdout.cut, Exit: cmd.ProcessState.ExitCode(),
-		Stderr: string(stderr.kept[max(0, len(stderr.kept)-MaxStderr):])}, nil
+	return &Result{Stdout: stdout.data, Truncated: stdout.truncated, ExitCode: cmd.ProcessState.ExitCode(),
+		Stderr: string(stderr.data[max(0, len(stderr.data)-MaxStderr):])}, nil
 }
 
-// ReadOnly is the same as Run, because this computer has no host key to confirm.
-func (l Local) ReadOnly(ctx context.Context, s Script) (*Result, error) { return l.Run(ctx, s) }
+// RunReadOnly is the same as Run, because this computer has no host key to confirm.
+func (l Local) RunReadOnly(ctx context.Context, s Script) (*Result, error) { return l.Run(ctx, s) }
 
 // Facts collects the facts about this computer.
-func (l Local) Facts(ctx context.Context, asks ...Ask) (*Facts, error) {
+func (l Local) Facts(ctx context.Context, asks ...ExtraFact) (*Facts, error) {
 	f, err := CollectFacts(ctx, l, asks)
 	if err == nil {
 		f.ClockOffset = 0
@@ -59,15 +59,15 @@ func (l Local) Facts(ctx context.Context, asks ...Ask) (*Facts, error) {
 	return f, err
 }
 
-// firstBytes is a writer that keeps up to "limit" bytes and drops the rest.
-type firstBytes struct {
-	limit int
-	kept  []byte
-	cut   bool
+// limitedBuffer is a writer that keeps up to "limit" bytes and drops the rest.
+type limitedBuffer struct {
+	limit     int
+	data      []byte
+	truncated bool
 }
 
-func (w *firstBytes) Write(p []byte) (int, error) {
-	n := min(len(p), w.limit-len(w.kept))
-	w.kept, w.cut = append(w.kept, p[:n]...), w.cut || n < len(p)
+func (w *limitedBuffer) Write(p []byte) (int, error) {
+	n := min(len(p), w.limit-len(w.data))
+	w.data, w.truncated = append(w.data, p[:n]...), w.truncated || n < len(p)
 	return len(p), nil
 }

@@ -10,7 +10,7 @@ func TestScriptsFlushTheirChanges(t *testing.T) { // R1, R6
 	flushtest.Run(t, func(disk *flushtest.Disk) {
 		dir := disk.Watch(t.TempDir())
 		if _, err := OutputOf(Local{}.Run(t.Context(), Script{
-			Body:  Replace,
+			Body:  ReplaceScript,
 			Args:  []string{dir + "/file", "0600", "077"},
 			Input: []byte("text"),
 		})); err != nil {
@@ -18,7 +18,7 @@ func TestScriptsFlushTheirChanges(t *testing.T) { // R1, R6
 		}
 		disk.Require(dir + "/file")
 
-		if _, err := OutputOf(Local{}.Run(t.Context(), Script{Body: remove, Args: []string{dir + "/file"}})); err != nil {
+		if _, err := OutputOf(Local{}.Run(t.Context(), Script{Body: removeScript, Args: []string{dir + "/file"}})); err != nil {
 			t.Fatal(err)
 		}
 		disk.Require(dir)

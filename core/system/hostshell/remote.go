@@ -15,27 +15,27 @@ import (
 
 // Remote gives a plugin access to one account on one machine. It implements sdk.Host.
 type Remote struct {
-	conn  Runner
-	facts *Facts
+	runner Runner
+	facts  *Facts
 
 	// Set these fields before a plugin gets the Remote.
-	Phase   sdk.Phase
-	Scope   sdk.Scope
-	Manager string
-	DataDir string
-	Allows  func(argv []string) bool // reports whether the plugin declared the command; used in PhaseUnconfirmed
-	Notice  func(message string)     // receives the messages passed to Progress; can be nil
+	Phase          sdk.Phase
+	Scope          sdk.Scope
+	ServiceManager string
+	DataDir        string
+	AllowsCommand  func(argv []string) bool // reports whether the plugin declared the command; used in PhaseUnconfirmed
+	OnProgress     func(message string)     // receives the messages passed to Progress; can be nil
 }
 
 // NewRemote returns a Remote that runs its scripts through conn.
 func NewRemote(conn Runner, facts *Facts) *Remote {
-	return &Remote{conn: conn, facts: facts, Phase: sdk.PhaseUnconfirmed}
+	return &Remote{runner: conn, facts: facts, Phase: sdk.PhaseUnconfirmed}
 }
 
-// For returns a copy of h for the plugin that d describes.
-func (h *Remote) For(d sdk.Description) *Remote {
+// ForPlugin returns a copy of h for the plugin that d describes.
+func (h *Remote) ForPlugin(d sdk.Description) *Remote {
 	c := *h
-	c.Allows = d.Allows
+	c.AllowsCommand = d.Allows
 	return &c
 }
 
@@ -43,9 +43,9 @@ func (h *Remote) For(d sdk.Description) *Remote {
 func (h *Remote) Facts(context.Context) (sdk.Facts, error) {
 	f := h.facts
 	offset := f.ClockOffset
-	out := sdk.Facts{OS: f.GOOS, Arch: f.GOARCH, OSRelease: f.OSRelease, Init: f.Init, UID: uint32(f.UID),
+	out := sdk.Facts{OS: f.GOOS, Arch: f.GOARCH, OSRelease: f.OSRelease, Init: f.InitProcess, UID: uint32(f.UID),
 		User: f.User, Home: f.Home, Privilege: h.privilege(), Phase: h.Phase, DataDir: h.DataDir,
-		Scope: h.Scope, ServiceManager: h.Manager}
+		Scope: h.Scope, ServiceManager: h.ServiceManager}
 
 	// Ignore a clock offset that is within the measurement error.
 	if offset > f.RoundTrip+time.Second || -offset > f.RoundTrip+time.Second {
@@ -61,7 +61,7 @@ func (h *Remote) privilege() sdk.Privilege {
 	switch {
 	case h.facts.UID == 0:
 		return sdk.PrivilegeRoot
-	case h.facts.Sudo:
+	case h.facts.CanSudo:
 		return sdk.PrivilegeSudo
 	}
 	return sdk.PrivilegeNone
@@ -69,8 +69,8 @@ func (h *Remote) privilege() sdk.Privilege {
 
 // Progress implements sdk.Host.
 func (h *Remote) Progress(_ context.Context, message string) {
-	if h.Notice != nil {
-		h.Notice(message)
+	if h.OnProgress != nil {
+		h.OnProgress(message)
 	}
 }
 
@@ -84,9 +84,9 @@ func (h *Remote) run(ctx context.Context, s Script) (*Result, error) {
 	var r *Result
 	var err error
 	if h.Phase == sdk.PhaseUnconfirmed {
-		r, err = h.conn.ReadOnly(ctx, s)
+		r, err = h.runner.RunReadOnly(ctx, s)
 	} else {
-		r, err = h.conn.Run(ctx, s)
+		r, err = h.runner.Run(ctx, s)
 	}
 	if err != nil && ctx.Err() == nil {
 		err = fmt.Errorf("%w: %w", sdk.ErrUnreachable, err)
@@ -114,7 +114,7 @@ func (h *Remote) Run(ctx context.Context, c sdk.Command) (sdk.Result, error) {
 	}
 
 	needsTrust := c.AsRoot || len(c.Stdin) > 0
-	if h.Phase == sdk.PhaseUnconfirmed && (needsTrust || h.Allows == nil || !h.Allows(c.Argv)) {
+	if h.Phase == sdk.PhaseUnconfirmed && (needsTrust || h.AllowsCommand == nil || !h.AllowsCommand(c.Argv)) {
 		return sdk.Result{}, fmt.Errorf(
 			"%w: cannot run %q: until the host key is confirmed, a plugin may run only the commands that it has declared, without root and without input",
 			sdk.ErrDenied, c.Argv)
@@ -137,7 +137,7 @@ func (h *Remote) Run(ctx context.Context, c sdk.Command) (sdk.Result, error) {
 	if err != nil {
 		return sdk.Result{}, err
 	}
-	if r.Exit == exitMissing {
+	if r.ExitCode == exitMissing {
 		return sdk.Result{}, fmt.Errorf("no program %s on the machine: %w", c.Argv[0], fs.ErrNotExist)
 	}
 
@@ -146,7 +146,7 @@ func (h *Remote) Run(ctx context.Context, c sdk.Command) (sdk.Result, error) {
 		stderr = stderr[:limit]
 	}
 
-	return sdk.Result{Exit: r.Exit, Stdout: r.Stdout, Stderr: stderr, Truncated: r.Truncated || len(r.Stderr) > limit}, nil
+	return sdk.Result{Exit: r.ExitCode, Stdout: r.Stdout, Stderr: stderr, Truncated: r.Truncated || len(r.Stderr) > limit}, nil
 }
 
 // Statfs implements sdk.Host.
@@ -205,14 +205,14 @@ func (h *Remote) ReadFile(ctx context.Context, p string, limit int) ([]byte, boo
 	if err != nil {
 		return nil, false, err
 	}
-	if err := problem(r, p); err != nil {
+	if err := pathError(r, p); err != nil {
 		return nil, false, err
 	}
 	return r.Stdout, r.Truncated, nil
 }
 
-func problem(r *Result, p string) error {
-	switch r.Exit {
+func pathError(r *Result, p string) error {
+	switch r.ExitCode {
 	case 0:
 		return nil
 	case exitMissing:
@@ -232,7 +232,7 @@ case $(uname -s) in Darwin) exec stat -f '%Xp %z %u %m' -- "$1";; *) exec stat -
 		return sdk.FileInfo{}, err
 	}
 
-	if err := problem(r, p); err != nil {
+	if err := pathError(r, p); err != nil {
 		return sdk.FileInfo{}, err
 	}
 
@@ -250,11 +250,11 @@ case $(uname -s) in Darwin) exec stat -f '%Xp %z %u %m' -- "$1";; *) exec stat -
 		return sdk.FileInfo{}, fmt.Errorf("cannot stat %s: %w", p, err)
 	}
 
-	return sdk.FileInfo{Mode: mode(uint32(raw)), Size: size, UID: uint32(uid), Modified: time.Unix(at, 0)}, nil
+	return sdk.FileInfo{Mode: fileMode(uint32(raw)), Size: size, UID: uint32(uid), Modified: time.Unix(at, 0)}, nil
 }
 
-// mode converts a st_mode to an fs.FileMode.
-func mode(raw uint32) fs.FileMode {
+// fileMode converts a st_mode to an fs.FileMode.
+func fileMode(raw uint32) fs.FileMode {
 	m := fs.FileMode(raw & 0o777)
 	switch raw & 0o170000 {
 	case 0o040000:

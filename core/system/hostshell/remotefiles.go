@@ -9,28 +9,28 @@ import (
 	"fleet.example/fleet/plugins/sdk"
 )
 
-// Script runs an installer script as the logged-in account.
-func (h *Remote) Script(ctx context.Context, s Script) (*Result, error) {
-	return h.conn.Run(ctx, s)
+// RunScript runs an installer script as the logged-in account.
+func (h *Remote) RunScript(ctx context.Context, s Script) (*Result, error) {
+	return h.runner.Run(ctx, s)
 }
 
-// RunOK runs an installer script, optionally as root, and returns its standard output. A nonzero exit status
+// RunChecked runs an installer script, optionally as root, and returns its standard output. A nonzero exit status
 // is an error.
-func (h *Remote) RunOK(ctx context.Context, root bool, s Script) (out []byte, err error) {
+func (h *Remote) RunChecked(ctx context.Context, root bool, s Script) (out []byte, err error) {
 	if root {
 		if s, err = h.asRoot(s); err != nil {
 			return nil, err
 		}
 	}
-	return OutputOf(h.conn.Run(ctx, s))
+	return OutputOf(h.runner.Run(ctx, s))
 }
 
-// swept is the exit status of the "replace" script when its temporary file has disappeared.
-const swept = 93
+// exitTempRemoved is the exit status of the "replace" script when its temporary file has disappeared.
+const exitTempRemoved = 93
 
-// Replace is the script that WriteFile runs. Its arguments are the path, the file mode, and the umask for
+// ReplaceScript is the script that WriteFile runs. Its arguments are the path, the file mode, and the umask for
 // creating missing directories.
-const Replace = `
+const ReplaceScript = `
 set -e
 umask "$3"
 d=$(dirname "$1")
@@ -60,7 +60,7 @@ func (h *Remote) WriteFile(ctx context.Context, p string, content []byte, m fs.F
 		dirMode = "022"
 	}
 
-	s := Script{Args: []string{p, fmt.Sprintf("%04o", m.Perm()), dirMode}, Input: content, Body: Replace}
+	s := Script{Args: []string{p, fmt.Sprintf("%04o", m.Perm()), dirMode}, Input: content, Body: ReplaceScript}
 	if root {
 		if s, err = h.asRoot(s); err != nil {
 			return false, err
@@ -69,23 +69,23 @@ func (h *Remote) WriteFile(ctx context.Context, p string, content []byte, m fs.F
 
 	var r *Result
 	for range 3 {
-		if r, err = h.conn.Run(ctx, s); err != nil {
+		if r, err = h.runner.Run(ctx, s); err != nil {
 			return false, err
 		}
-		if r.Exit != swept {
+		if r.ExitCode != exitTempRemoved {
 			break
 		}
 	}
 
-	if r.Exit != 0 {
+	if r.ExitCode != 0 {
 		return false, fmt.Errorf("cannot write %s on the machine: %w", p, r.Err())
 	}
 
 	return strings.TrimSpace(string(r.Stdout)) == "changed", nil
 }
 
-// remove is the script that Remove runs.
-const remove = `
+// removeScript is the script that Remove runs.
+const removeScript = `
 for f; do
   [ -e "$f" ] || [ -L "$f" ] || continue
   rm -f -- "$f" || exit 1
@@ -94,7 +94,7 @@ done`
 
 // Remove removes files and syncs their directories. It ignores files that are missing.
 func (h *Remote) Remove(ctx context.Context, root bool, paths ...string) error {
-	if _, err := h.RunOK(ctx, root, Script{Args: paths, Body: remove}); err != nil {
+	if _, err := h.RunChecked(ctx, root, Script{Args: paths, Body: removeScript}); err != nil {
 		return fmt.Errorf("cannot remove files on the machine: %w", err)
 	}
 	return nil

@@ -12,7 +12,7 @@ import (
 type Script struct {
 	Body string
 	Args []string // $1, $2, …
-	// Input is the script's standard input, at most maxInput bytes. The script starts only after the host has
+	// Input is the script's standard input, at most maxStdinBytes bytes. The script starts only after the host has
 	// received all of it, so the script never sees truncated input. Use Stdin for secrets: with some shells,
 	// Input is visible to other accounts in the process list.
 	Input []byte
@@ -30,7 +30,7 @@ type Script struct {
 type Result struct {
 	Stdout    []byte
 	Stderr    string // the last 8 KiB
-	Exit      int
+	ExitCode  int
 	Truncated bool // standard output was longer than MaxStdout
 }
 
@@ -49,7 +49,7 @@ func OutputOf(r *Result, err error) ([]byte, error) {
 	if err != nil {
 		return nil, err
 	}
-	if r.Exit != 0 {
+	if r.ExitCode != 0 {
 		return nil, r.Err()
 	}
 	return r.Stdout, nil
@@ -63,7 +63,7 @@ func (r *Result) Err() error {
 		text = strings.TrimSpace(text[i+1:])
 	}
 	if text == "" {
-		text = "exit status " + strconv.Itoa(r.Exit)
+		text = "exit status " + strconv.Itoa(r.ExitCode)
 	}
 	return errors.New(text)
 }

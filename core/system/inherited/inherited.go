@@ -13,20 +13,20 @@ import (
 
 // Close closes the inherited descriptors, except for the standard streams.
 func Close() {
-	for _, fd := range descriptors() {
+	for _, fd := range listInherited() {
 		unix.Close(fd)
 	}
 }
 
 // CloseOnExec keeps child processes from getting the descriptors that Close would close.
 func CloseOnExec() {
-	for _, fd := range descriptors() {
+	for _, fd := range listInherited() {
 		unix.CloseOnExec(fd)
 	}
 }
 
-// descriptors returns the descriptors above 2 that stay open across exec. Go opens none of its own that way.
-func descriptors() (found []int) {
+// listInherited returns the descriptors above 2 that stay open across exec. Go opens none of its own that way.
+func listInherited() (found []int) {
 	dir, err := os.Open("/dev/fd")
 	if err != nil {
 		return nil // a process must still start where this directory is missing

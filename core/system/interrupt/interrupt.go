@@ -1,4 +1,4 @@
-// Package interrupt decides what a signal means for a command on a machine (see Rule), and helps fleet exit after it
+// Package interrupt decides what a signal means for a command on a machine (see Policy), and helps fleet exit after it
 // catches one. The package does no work until then, and has no imports that slow down startup. It does not know what
 // the commands do.
 package interrupt
@@ -11,8 +11,8 @@ import (
 	"unsafe"
 )
 
-// stalledAfter is how long stdout or stderr must block writes before it is considered stalled.
-const stalledAfter = 2 * time.Second
+// stallTimeout is how long stdout or stderr must block writes before it is considered stalled.
+const stallTimeout = 2 * time.Second
 
 // pollfd mirrors the C struct used by poll(2).
 type pollfd struct {
@@ -20,14 +20,14 @@ type pollfd struct {
 	events, revents int16
 }
 
-const writable = 4 // POLLOUT
+const pollOut = 4 // POLLOUT
 
 // AwaitStall returns true when stdout or stderr is a pipe or a socket that has stayed full for two seconds. The
 // caller must then exit, because nothing can interrupt a write to such a file. AwaitStall returns false when "done"
 // is closed.
 func AwaitStall(done <-chan struct{}, stdout, stderr *os.File) bool {
 	for {
-		stuck := stalled(stdout) || stalled(stderr)
+		stuck := isStalled(stdout) || isStalled(stderr)
 		select {
 		case <-done:
 			return false
@@ -35,7 +35,7 @@ func AwaitStall(done <-chan struct{}, stdout, stderr *os.File) bool {
 		}
 
 		if stuck {
-			if !full(stderr, 0) {
+			if !staysUnwritable(stderr, 0) {
 				stderr.WriteString("fleet: interrupted; the output is blocked, because no program is reading it\n")
 			}
 			return true
@@ -43,19 +43,19 @@ func AwaitStall(done <-chan struct{}, stdout, stderr *os.File) bool {
 	}
 }
 
-func stalled(f *os.File) bool {
+func isStalled(f *os.File) bool {
 	st, err := f.Stat()
-	return err == nil && st.Mode()&(os.ModeNamedPipe|os.ModeSocket) != 0 && full(f, stalledAfter)
+	return err == nil && st.Mode()&(os.ModeNamedPipe|os.ModeSocket) != 0 && staysUnwritable(f, stallTimeout)
 }
 
-// StopScript makes Ctrl-C also stop the shell script that started this process. bash aborts a script only if
-// the running command dies from SIGINT. In a foreground script, StopScript therefore kills this process with that
+// StopParentScript makes Ctrl-C also stop the shell script that started this process. bash aborts a script only if
+// the running command dies from SIGINT. In a foreground script, StopParentScript therefore kills this process with that
 // signal. Otherwise it returns, because other callers expect exit code 130.
 //
-// Call StopScript just before an exit with the code 130. sig is the signal that this process caught.
-func StopScript(sig os.Signal) {
+// Call StopParentScript just before an exit with the code 130. sig is the signal that this process caught.
+func StopParentScript(sig os.Signal) {
 	group := syscall.Getpgrp()
-	if sig != syscall.SIGINT || group == os.Getpid() || group != foreground() || !parentMayBeShell() {
+	if sig != syscall.SIGINT || group == os.Getpid() || group != foregroundGroup() || !parentMayBeShell() {
 		return
 	}
 	signal.Reset(syscall.SIGINT)
@@ -64,13 +64,13 @@ func StopScript(sig os.Signal) {
 }
 
 // HasTerminal reports whether this process has a controlling terminal.
-func HasTerminal() bool { return foreground() != -1 }
+func HasTerminal() bool { return foregroundGroup() != -1 }
 
 // InForeground reports whether this process can read its controlling terminal.
-func InForeground() bool { return foreground() == syscall.Getpgrp() }
+func InForeground() bool { return foregroundGroup() == syscall.Getpgrp() }
 
-// foreground returns the foreground process group of the controlling terminal, or -1.
-func foreground() int {
+// foregroundGroup returns the foreground process group of the controlling terminal, or -1.
+func foregroundGroup() int {
 	fd, err := syscall.Open("/dev/tty", syscall.O_RDONLY|syscall.O_NONBLOCK|syscall.O_CLOEXEC, 0)
 	if err != nil {
 		return -1

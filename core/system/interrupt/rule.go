@@ -30,23 +30,23 @@ const (
 	Disconnect               // exit, and leave the command running
 )
 
-// Rule decides what each signal of one command means. The first interrupt goes to the command, and any later one
+// Policy decides what each signal of one command means. The first interrupt goes to the command, and any later one
 // disconnects. SIGHUP always disconnects, because the terminal is gone.
 //
 // The zero value is ready for use. A Rule is not safe for concurrent use.
-type Rule struct {
-	last   os.Signal
-	lastAt time.Time
+type Policy struct {
+	lastSignal   os.Signal
+	lastSignalAt time.Time
 }
 
-// Next records a signal that has just arrived, and returns what to do about it.
-func (r *Rule) Next(sig os.Signal) Action {
-	if sig == r.last && time.Since(r.lastAt) < RepeatWindow {
+// ActionFor records a signal that has just arrived, and returns what to do about it.
+func (r *Policy) ActionFor(sig os.Signal) Action {
+	if sig == r.lastSignal && time.Since(r.lastSignalAt) < RepeatWindow {
 		return Ignore
 	}
-	first := r.last == nil
-	r.last = sig
-	r.lastAt = time.Now()
+	first := r.lastSignal == nil
+	r.lastSignal = sig
+	r.lastSignalAt = time.Now()
 	if first && sig != syscall.SIGHUP {
 		return Forward
 	}

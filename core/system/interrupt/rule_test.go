@@ -22,10 +22,10 @@ func TestRule(t *testing.T) {
 	} {
 		t.Run(name, func(t *testing.T) {
 			synctest.Test(t, func(t *testing.T) {
-				var rule Rule
+				var rule Policy
 				for i, s := range steps {
 					time.Sleep(s.after)
-					if got := rule.Next(s.sig); got != s.want {
+					if got := rule.ActionFor(s.sig); got != s.want {
 						t.Errorf("signal %d: action %d, want %d", i, got, s.want)
 					}
 				}

@@ -7,9 +7,9 @@ import (
 	"unsafe"
 )
 
-// full reports whether f stays unwritable, like a full pipe, for the whole duration d.
-func full(f *os.File, d time.Duration) bool {
-	p := pollfd{fd: int32(f.Fd()), events: writable}
+// staysUnwritable reports whether f stays unwritable, like a full pipe, for the whole duration d.
+func staysUnwritable(f *os.File, d time.Duration) bool {
+	p := pollfd{fd: int32(f.Fd()), events: pollOut}
 	n, _, errno := syscall.Syscall(syscall.SYS_POLL, uintptr(unsafe.Pointer(&p)), 1, uintptr(d.Milliseconds()))
 	return n == 0 && errno == 0
 }

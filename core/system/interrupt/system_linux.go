@@ -8,9 +8,9 @@ import (
 	"unsafe"
 )
 
-// full reports whether f stays unwritable, like a full pipe, for the whole duration d.
-func full(f *os.File, d time.Duration) bool {
-	p, limit := pollfd{fd: int32(f.Fd()), events: writable}, syscall.NsecToTimespec(int64(d))
+// staysUnwritable reports whether f stays unwritable, like a full pipe, for the whole duration d.
+func staysUnwritable(f *os.File, d time.Duration) bool {
+	p, limit := pollfd{fd: int32(f.Fd()), events: pollOut}, syscall.NsecToTimespec(int64(d))
 	n, _, errno := syscall.Syscall6(syscall.SYS_PPOLL, uintptr(unsafe.Pointer(&p)), 1, uintptr(unsafe.Pointer(&limit)), 0, 0, 0)
 	return n == 0 && errno == 0
 }

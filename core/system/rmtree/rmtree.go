@@ -9,7 +9,7 @@
 package rmtree
 
 import (
-	_ "embed" // for Shell
+	_ "embed" // for ShellFunc
 	"errors"
 	"fmt"
 	"io/fs"
@@ -21,26 +21,26 @@ import (
 	"golang.org/x/sys/unix"
 )
 
-// Shell defines the function `remove_tree PATH…` for a POSIX shell. It does what Remove does. If something stays, it
+// ShellFunc defines the function `remove_tree PATH…` for a POSIX shell. It does what Remove does. If something stays, it
 // returns 1, and the last line on standard error says why.
 //
 //go:embed rmtree.sh
-var Shell string
+var ShellFunc string
 
 // MountError says that a tree was removed except for its mount points and the directories above them.
 type MountError struct {
 	Points []string // sorted, and never empty
 }
 
-// maxNamed is how many mount points the text of a MountError names.
-const maxNamed = 5
+// maxListedMounts is how many mount points the text of a MountError names.
+const maxListedMounts = 5
 
 func (e *MountError) Error() string {
 	if len(e.Points) == 1 {
 		return e.Points[0] + " is a mount point and was left in place with its contents"
 	}
-	names := strings.Join(e.Points[:min(len(e.Points), maxNamed)], ", ")
-	if more := len(e.Points) - maxNamed; more > 0 {
+	names := strings.Join(e.Points[:min(len(e.Points), maxListedMounts)], ", ")
+	if more := len(e.Points) - maxListedMounts; more > 0 {
 		names += fmt.Sprintf(" and %d more", more)
 	}
 	return names + " are mount points and were left in place with their contents"
@@ -73,24 +73,24 @@ func withoutFinalSlash(path string) string {
 
 // removal collects what one call has left.
 type removal struct {
-	makeWritable bool
-	mounts       []string
-	failure      error
+	makeWritable  bool
+	skippedMounts []string
+	err           error
 }
 
 func (r *removal) result() error {
-	if len(r.mounts) == 0 {
-		return r.failure
+	if len(r.skippedMounts) == 0 {
+		return r.err
 	}
-	slices.Sort(r.mounts)
-	return &MountError{Points: r.mounts}
+	slices.Sort(r.skippedMounts)
+	return &MountError{Points: r.skippedMounts}
 }
 
 // remove removes the entry `name` of the directory `parent`.
 func (r *removal) remove(parent int, name, path string) {
 	err := unlink(parent, name)
 	if err == unix.ENOTEMPTY || err == unix.EEXIST { // POSIX allows both
-		err = r.empty(parent, name, path)
+		err = r.emptyDir(parent, name, path)
 		if err == nil {
 			err = unlink(parent, name)
 		}
@@ -99,14 +99,14 @@ func (r *removal) remove(parent int, name, path string) {
 	switch {
 	case err == nil || errors.Is(err, fs.ErrNotExist):
 	case err == unix.EBUSY && !strings.HasPrefix(name, ".nfs"): // NFS gives this name to a removed file that is still open
-		r.mounts = append(r.mounts, path)
-	case r.failure == nil:
-		r.failure = &fs.PathError{Op: "remove", Path: path, Err: err}
+		r.skippedMounts = append(r.skippedMounts, path)
+	case r.err == nil:
+		r.err = &fs.PathError{Op: "remove", Path: path, Err: err}
 	}
 }
 
-// empty removes the entries of a directory that is no mount point.
-func (r *removal) empty(parent int, name, path string) error {
+// emptyDir removes the entries of a directory that is no mount point.
+func (r *removal) emptyDir(parent int, name, path string) error {
 	fd, err := openDir(parent, name)
 	if err == unix.EACCES && r.makeWritable {
 		unix.Fchmodat(parent, name, 0o700, 0) // if this fails, the next call reports it
@@ -133,11 +133,11 @@ func (r *removal) empty(parent int, name, path string) error {
 
 // unlink removes a file or an empty directory.
 func unlink(parent int, name string) error {
-	asFile := uninterrupted(func() error { return unix.Unlinkat(parent, name, 0) })
+	asFile := retryOnEINTR(func() error { return unix.Unlinkat(parent, name, 0) })
 	if asFile == nil || asFile == unix.ENOENT {
 		return asFile
 	}
-	asDir := uninterrupted(func() error { return unix.Unlinkat(parent, name, unix.AT_REMOVEDIR) })
+	asDir := retryOnEINTR(func() error { return unix.Unlinkat(parent, name, unix.AT_REMOVEDIR) })
 	if asDir == unix.ENOTDIR {
 		return asFile
 	}
@@ -145,14 +145,14 @@ func unlink(parent int, name string) error {
 }
 
 func openDir(parent int, name string) (fd int, err error) {
-	err = uninterrupted(func() error {
+	err = retryOnEINTR(func() error {
 		fd, err = unix.Openat(parent, name, unix.O_RDONLY|unix.O_DIRECTORY|unix.O_NOFOLLOW|unix.O_CLOEXEC, 0)
 		return err
 	})
 	return fd, err
 }
 
-func uninterrupted(call func() error) error {
+func retryOnEINTR(call func() error) error {
 	for {
 		if err := call(); err != unix.EINTR {
 			return err

@@ -12,18 +12,18 @@ import (
 	"syscall"
 )
 
-// ErrForeign means that a supposedly private socket is, or could be, controlled by another account.
-var ErrForeign = errors.New("another account could read the data sent to the socket")
+// ErrForeignOwner means that a supposedly private socket is, or could be, controlled by another account.
+var ErrForeignOwner = errors.New("another account could read the data sent to the socket")
 
-// CheckServer returns an error unless the process that listens at the other end runs as one of the
+// CheckServerUID returns an error unless the process that listens at the other end runs as one of the
 // given user IDs. Clients call it before they send anything.
-func CheckServer(c *net.UnixConn, uids ...int) error {
+func CheckServerUID(c *net.UnixConn, uids ...int) error {
 	uid, err := peerUID(c)
 	if err != nil {
 		return err
 	}
 	if !slices.Contains(uids, uid) {
-		return fmt.Errorf("a process with uid %d is listening on socket %s (expected uid %d): %w", uid, c.RemoteAddr(), uids[0], ErrForeign)
+		return fmt.Errorf("a process with uid %d is listening on socket %s (expected uid %d): %w", uid, c.RemoteAddr(), uids[0], ErrForeignOwner)
 	}
 	return nil
 }
@@ -32,7 +32,7 @@ func CheckServer(c *net.UnixConn, uids ...int) error {
 // as root, it can also connect to the sockets of other accounts. DialPrivate checks the directory and the server, so
 // the caller can send secrets at once.
 func DialPrivate(ctx context.Context, path string) (*net.UnixConn, error) {
-	owner, err := privateDir(filepath.Dir(path))
+	owner, err := privateDirOwner(filepath.Dir(path))
 	if err != nil {
 		return nil, err
 	}
@@ -44,7 +44,7 @@ func DialPrivate(ctx context.Context, path string) (*net.UnixConn, error) {
 	}
 
 	c := conn.(*net.UnixConn)
-	if err := CheckServer(c, owner); err != nil {
+	if err := CheckServerUID(c, owner); err != nil {
 		c.Close()
 		return nil, err
 	}
@@ -52,9 +52,9 @@ func DialPrivate(ctx context.Context, path string) (*net.UnixConn, error) {
 	return c, nil
 }
 
-// privateDir returns the user ID of the directory's owner. It fails if other accounts can access the
+// privateDirOwner returns the user ID of the directory's owner. It fails if other accounts can access the
 // directory.
-func privateDir(dir string) (owner int, err error) {
+func privateDirOwner(dir string) (owner int, err error) {
 	st, err := os.Lstat(dir)
 	if err != nil {
 		return -1, err
@@ -64,11 +64,11 @@ func privateDir(dir string) (owner int, err error) {
 	me := os.Getuid()
 	switch {
 	case st.Mode()&fs.ModeSymlink != 0:
-		return -1, fmt.Errorf("%s is a symbolic link: %w", dir, ErrForeign)
+		return -1, fmt.Errorf("%s is a symbolic link: %w", dir, ErrForeignOwner)
 	case !ok || (int(sys.Uid) != me && me != 0):
-		return -1, fmt.Errorf("%s does not belong to uid %d: %w", dir, me, ErrForeign)
+		return -1, fmt.Errorf("%s does not belong to uid %d: %w", dir, me, ErrForeignOwner)
 	case st.Mode().Perm()&0o077 != 0:
-		return -1, fmt.Errorf("%s has mode %04o: %w", dir, st.Mode().Perm(), ErrForeign)
+		return -1, fmt.Errorf("%s has mode %04o: %w", dir, st.Mode().Perm(), ErrForeignOwner)
 	}
 
 	return int(sys.Uid), nil

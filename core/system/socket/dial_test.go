@@ -12,8 +12,8 @@ import (
 	"fleet.example/fleet/core/system/socket"
 )
 
-// privateDir returns a new private directory with a short path.
-func privateDir(t *testing.T) string {
+// privateDirOwner returns a new private directory with a short path.
+func privateDirOwner(t *testing.T) string {
 	t.Helper()
 	dir, err := os.MkdirTemp("", "dp")
 	if err != nil {
@@ -24,9 +24,9 @@ func privateDir(t *testing.T) string {
 }
 
 func TestDialPrivateRefusesSocketOfAnotherAccount(t *testing.T) {
-	path := filepath.Join(privateDir(t), "s")
+	path := filepath.Join(privateDirOwner(t), "s")
 	l := foreign.Listen(t, path)
-	if c, err := socket.DialPrivate(t.Context(), path); !errors.Is(err, socket.ErrForeign) {
+	if c, err := socket.DialPrivate(t.Context(), path); !errors.Is(err, socket.ErrForeignOwner) {
 		t.Fatalf("DialPrivate: got %v, error %v; want socket.ErrForeign", c, err)
 	}
 
@@ -42,7 +42,7 @@ func TestDialPrivateRefusesSocketOfAnotherAccount(t *testing.T) {
 }
 
 func TestDialPrivateNeedsPrivateDirectory(t *testing.T) {
-	dir := privateDir(t)
+	dir := privateDirOwner(t)
 	path := filepath.Join(dir, "s")
 	if _, err := socket.DialPrivate(t.Context(), path); !errors.Is(err, fs.ErrNotExist) {
 		t.Errorf("a missing socket: %v", err)
@@ -60,18 +60,18 @@ func TestDialPrivateNeedsPrivateDirectory(t *testing.T) {
 	}
 
 	c.Close()
-	link := filepath.Join(privateDir(t), "l")
+	link := filepath.Join(privateDirOwner(t), "l")
 	if err := os.Symlink(dir, link); err != nil {
 		t.Fatal(err)
 	}
 
-	if _, err := socket.DialPrivate(t.Context(), filepath.Join(link, "s")); !errors.Is(err, socket.ErrForeign) {
+	if _, err := socket.DialPrivate(t.Context(), filepath.Join(link, "s")); !errors.Is(err, socket.ErrForeignOwner) {
 		t.Errorf("a symbolic link: %v", err)
 	}
 	if err := os.Chmod(dir, 0o755); err != nil {
 		t.Fatal(err)
 	}
-	if _, err := socket.DialPrivate(t.Context(), path); !errors.Is(err, socket.ErrForeign) {
+	if _, err := socket.DialPrivate(t.Context(), path); !errors.Is(err, socket.ErrForeignOwner) {
 		t.Errorf("an open directory: %v", err)
 	}
 }

@@ -9,7 +9,7 @@ import (
 	"fleet.example/fleet/contrib/test/port"
 )
 
-func TestOwnPeerRejectsAnotherAccount(t *testing.T) { // R31
+func TestIsTrustedPeerRejectsAnotherAccount(t *testing.T) { // R31
 	address := &net.UnixAddr{Net: "unix", Name: filepath.Join(port.SocketDir(t), "s")}
 	foreign.Listen(t, address.Name)
 	c, err := net.DialUnix("unix", nil, address)
@@ -17,7 +17,7 @@ func TestOwnPeerRejectsAnotherAccount(t *testing.T) { // R31
 		t.Fatal(err)
 	}
 	defer c.Close()
-	if OwnPeer(c) {
+	if IsTrustedPeer(c) {
 		t.Error("accepted")
 	}
 }

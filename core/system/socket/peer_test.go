@@ -7,7 +7,7 @@ import (
 	"testing"
 )
 
-func TestOwnPeerAcceptsThisAccount(t *testing.T) {
+func TestIsTrustedPeerAcceptsThisAccount(t *testing.T) {
 	dir, err := os.MkdirTemp("", "pe")
 	if err != nil {
 		t.Fatal(err)
@@ -31,12 +31,12 @@ func TestOwnPeerAcceptsThisAccount(t *testing.T) {
 		t.Fatal(err)
 	}
 
-	if uid, err := peerUID(c); err != nil || uid != os.Getuid() || !OwnPeer(c) {
+	if uid, err := peerUID(c); err != nil || uid != os.Getuid() || !IsTrustedPeer(c) {
 		t.Errorf("peerUID(c): got uid %v, error %v; want this account's UID", uid, err)
 	}
 
 	c.Close()
-	if OwnPeer(c) {
+	if IsTrustedPeer(c) {
 		t.Error("a closed connection was accepted")
 	}
 }

@@ -11,12 +11,12 @@ import (
 // the other. An error stops both directions. The caller must still close both connections.
 func Splice(a, b net.Conn) {
 	var wg sync.WaitGroup
-	wg.Go(func() { spliceOne(a, b) })
-	spliceOne(b, a)
+	wg.Go(func() { spliceOneWay(a, b) })
+	spliceOneWay(b, a)
 	wg.Wait()
 }
 
-func spliceOne(to, from net.Conn) {
+func spliceOneWay(to, from net.Conn) {
 	if _, err := Copy(to, from); err != nil && !errors.Is(err, io.EOF) {
 		to.Close()
 		from.Close()
@@ -87,7 +87,7 @@ func Copy(to io.Writer, from io.Reader) (n int64, err error) {
 			large = buffers.Get().(*[]byte)
 			buf = *large
 			if !widened {
-				WidenBuffer(to)
+				GrowSendBuffer(to)
 				widened = true
 			}
 		case large != nil && r < len(small):
@@ -96,12 +96,12 @@ func Copy(to io.Writer, from io.Reader) (n int64, err error) {
 	}
 }
 
-// sendBuffer is the size in bytes that WidenBuffer requests. The system can set a smaller size.
+// sendBuffer is the size in bytes that GrowSendBuffer requests. The system can set a smaller size.
 const sendBuffer = 1 << 20
 
-// WidenBuffer gives a socket a large send buffer, so that its reader wakes up less often
+// GrowSendBuffer gives a socket a large send buffer, so that its reader wakes up less often
 // and gets more data each time. It does nothing if c is not a socket.
-func WidenBuffer(c any) {
+func GrowSendBuffer(c any) {
 	if s, ok := c.(interface{ SetWriteBuffer(int) error }); ok {
 		s.SetWriteBuffer(sendBuffer)
 	}

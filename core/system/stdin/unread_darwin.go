@@ -1,3 +1,3 @@
 package stdin
 
-const countUnread = 0x4004667f // FIONREAD of sys/filio.h
+const ioctlCountUnread = 0x4004667f // FIONREAD of sys/filio.h

@@ -2,4 +2,4 @@ package stdin
 
 import "syscall"
 
-const countUnread = syscall.TIOCINQ // FIONREAD
+const ioctlCountUnread = syscall.TIOCINQ // FIONREAD

@@ -15,8 +15,8 @@ const (
 	pollNval = 0x20
 )
 
-// Readable reports whether a file descriptor becomes readable in time. The end of the input counts too.
-func Readable(fd int, timeout time.Duration) bool {
+// WaitReadable reports whether a file descriptor becomes readable in time. The end of the input counts too.
+func WaitReadable(fd int, timeout time.Duration) bool {
 	p := pollfd{fd: int32(fd), events: pollIn}
 	for deadline := time.Now().Add(timeout); ; {
 		poll(&p, max(time.Until(deadline), 0))
@@ -26,8 +26,8 @@ func Readable(fd int, timeout time.Duration) bool {
 	}
 }
 
-// await waits until a call that failed with EAGAIN is worth repeating.
-func await(fd uintptr, events int16) {
+// awaitReady waits until a call that failed with EAGAIN is worth repeating.
+func awaitReady(fd uintptr, events int16) {
 	p := pollfd{fd: int32(fd), events: events}
 	poll(&p, time.Minute)
 	if p.revents&pollNval != 0 { // macOS cannot poll /dev/tty

@@ -46,11 +46,11 @@ func AddFile(w *tar.Writer, name, path string) error {
 	return Add(w, name, info.Size(), file)
 }
 
-// Visit gets one file of an archive. It need not read the content.
-type Visit func(name string, size int64, content io.Reader) error
+// VisitFunc gets one file of an archive. It need not read the content.
+type VisitFunc func(name string, size int64, content io.Reader) error
 
-// Each visits the files of an archive. It refuses links, devices, sparse files, and names that could leave a directory.
-func Each(archive io.Reader, visit Visit) error {
+// Walk visits the files of an archive. It refuses links, devices, sparse files, and names that could leave a directory.
+func Walk(archive io.Reader, visit VisitFunc) error {
 	r := tar.NewReader(archive)
 	for {
 		header, err := r.Next()

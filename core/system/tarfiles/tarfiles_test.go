@@ -8,7 +8,7 @@ import (
 	"testing"
 )
 
-func TestEachVisitsOnlyPlainFilesInsideArchive(t *testing.T) { // R54
+func TestWalkVisitsOnlyPlainFilesInsideArchive(t *testing.T) { // R54
 	for name, header := range map[string]tar.Header{
 		"valid":     {Name: "a/b"},
 		"parent":    {Name: "../b"},
@@ -22,7 +22,7 @@ func TestEachVisitsOnlyPlainFilesInsideArchive(t *testing.T) { // R54
 		if err := errors.Join(w.WriteHeader(&header), w.Close()); err != nil {
 			t.Fatal(err)
 		}
-		if err := Each(&archive, func(string, int64, io.Reader) error { return nil }); (err == nil) != (name == "valid") {
+		if err := Walk(&archive, func(string, int64, io.Reader) error { return nil }); (err == nil) != (name == "valid") {
 			t.Errorf("%s: got %v", name, err)
 		}
 	}

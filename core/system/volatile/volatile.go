@@ -25,7 +25,7 @@ const PersistentSource = "fleet-lasting"
 func Reason(dir string) string {
 	mounts, _ := os.ReadFile("/proc/self/mountinfo") // other systems have neither file
 	cmdline, _ := os.ReadFile("/proc/cmdline")
-	return system{string(mounts), string(cmdline), deviceOf}.reason(dir)
+	return system{string(mounts), string(cmdline), deviceOf}.whyVolatile(dir)
 }
 
 // Remedy says how to make the agent's data directory last.
@@ -34,19 +34,19 @@ func Remedy(dir string) string {
 }
 
 type system struct {
-	mounts   string // see proc_pid_mountinfo(5)
-	cmdline  string
-	deviceOf func(path string) string // MAJOR:MINOR, or ""
+	mountInfo     string // see proc_pid_mountinfo(5)
+	kernelCmdline string
+	deviceOf      func(path string) string // MAJOR:MINOR, or ""
 }
 
-type mount struct{ point, kind, source, options string }
+type mount struct{ point, fsType, source, options string }
 
-func (s system) reason(dir string) string {
+func (s system) whyVolatile(dir string) string {
 	m := s.mountOf(dir)
 	switch {
 	case m.inMemory():
 		return dir + " is on an in-memory file system"
-	case m.kind != "overlay":
+	case m.fsType != "overlay":
 		return ""
 	case s.mountOf(m.upperDir()).inMemory(), m.point == "/" && s.bootsWithOverlay():
 		return dir + " is on an overlay that keeps its changes in memory"
@@ -57,11 +57,11 @@ func (s system) reason(dir string) string {
 // mountOf returns the zero mount if the path is unknown.
 func (s system) mountOf(path string) mount {
 	device := s.deviceOf(path)
-	for line := range strings.Lines(s.mounts) {
+	for line := range strings.Lines(s.mountInfo) {
 		before, after, _ := strings.Cut(line, " - ")
 		fields, system := strings.Fields(before), strings.Fields(after)
 		if len(fields) >= 5 && len(system) == 3 && fields[2] == device {
-			return mount{point: fields[4], kind: system[0], source: system[1], options: system[2]}
+			return mount{point: fields[4], fsType: system[0], source: system[1], options: system[2]}
 		}
 	}
 	return mount{}
@@ -69,14 +69,14 @@ func (s system) mountOf(path string) mount {
 
 // bootsWithOverlay knows the initial RAM disks of systemd, Raspberry Pi OS and Ubuntu, which can hide the upper layer.
 func (s system) bootsWithOverlay() bool {
-	return slices.ContainsFunc(strings.Fields(s.cmdline), func(word string) bool {
+	return slices.ContainsFunc(strings.Fields(s.kernelCmdline), func(word string) bool {
 		return word == "systemd.volatile=overlay" || word == "boot=overlay" || strings.HasPrefix(word, "overlayroot=tmpfs")
 	})
 }
 
 func (m mount) inMemory() bool {
 	ramDisk := strings.HasPrefix(m.source, "/dev/zram") || strings.HasPrefix(m.source, "/dev/ram")
-	ramFS := m.kind == "tmpfs" || m.kind == "ramfs" || m.kind == "rootfs"
+	ramFS := m.fsType == "tmpfs" || m.fsType == "ramfs" || m.fsType == "rootfs"
 	return ramDisk || (ramFS && m.source != PersistentSource)
 }
 

@@ -25,7 +25,7 @@ func TestModesAreSetAndReset(t *testing.T) {
 		"margins and cursor":    {"^[1;9r^[5 q", "^[5 q", "^7^[r^8^[0 q^>^[m"},
 	} {
 		modes := scanned(strings.ReplaceAll(c.output, "^", "\x1b")).Modes
-		got := strings.ReplaceAll(string(modes.Set())+" and "+string(modes.Reset()), "\x1b", "^")
+		got := strings.ReplaceAll(string(modes.SetSequences())+" and "+string(modes.ResetSequences()), "\x1b", "^")
 		if want := c.set + " and " + c.reset; got != want {
 			t.Errorf("%s: got %s, want %s", name, got, want)
 		}
@@ -58,7 +58,7 @@ func TestReportsAreNotTyped(t *testing.T) {
 		"\x1b[<0;10;5M": true, "\x1b[M !!": true, "\x1b[<35;10;5My": true, "\x1b[Iy": true,
 		"": false, "\x1b[O": false, "\x1b[3;1R": false, "\x1b[?1u": false, "\x1b]11;rgb:0/0/0\a": false, "\x1b[97;1:3u": false,
 	} {
-		if IsTyped([]byte(input)) != want {
+		if HasUserAction([]byte(input)) != want {
 			t.Errorf("%q: want %t", input, want)
 		}
 	}
@@ -88,9 +88,9 @@ func FuzzTracker(f *testing.F) {
 	}
 
 	f.Fuzz(func(t *testing.T, output string) {
-		IsTyped([]byte(output))
+		HasUserAction([]byte(output))
 		split := Tracker{OnQuery: func(q Query, end int) {
-			if size, _ := q.Reply([]byte(output)); size > len(output) {
+			if size, _ := q.MatchReply([]byte(output)); size > len(output) {
 				t.Errorf("the reply to %q has %d bytes", q, size)
 			}
 		}}
@@ -100,12 +100,12 @@ func FuzzTracker(f *testing.F) {
 		}
 
 		modes := split.Modes
-		if left := scanned(output + string(modes.Reset())).Modes; left != (Modes{}) {
+		if left := scanned(output + string(modes.ResetSequences())).Modes; left != (Modes{}) {
 			t.Errorf("a reset leaves %+v", left)
 		}
 
-		modes.margins = false
-		if got := scanned(string(modes.Set())).Modes; got != modes || len(split.sequence) > maxSequence {
+		modes.hasScrollRegion = false
+		if got := scanned(string(modes.SetSequences())).Modes; got != modes || len(split.sequence) > maxSequence {
 			t.Errorf("got %+v, want %+v", got, modes)
 		}
 	})

@@ -12,7 +12,7 @@ const tabWidth = 8
 // scanControl reads a control character, or a byte of an escape sequence.
 func (s *Screen) scanControl(b byte) {
 	before := s.tracker.state
-	wasAlternate := s.tracker.Modes.IsAlternate()
+	wasAlternate := s.tracker.Modes.UsesAlternateScreen()
 	s.tracker.scanByte(b)
 
 	switch {
@@ -25,30 +25,30 @@ func (s *Screen) scanControl(b byte) {
 	}
 
 	switch {
-	case before == inCommand, before == inString:
+	case before == inOSC, before == inString:
 	case b < ' ':
-		s.control(b)
+		s.execControlChar(b)
 	case s.tracker.InSequence(), len(s.tracker.sequence) >= maxSequence:
 	case before == afterEscape:
-		s.escape(string(s.tracker.sequence), b)
-	case s.tracker.Modes.IsAlternate() && !wasAlternate:
+		s.execEscape(string(s.tracker.sequence), b)
+	case s.tracker.Modes.UsesAlternateScreen() && !wasAlternate:
 		s.alternate = grid{rows: make([]row, s.rows), cursor: s.main.cursor}
 	case !bytes.ContainsFunc(s.tracker.sequence, isNotParameter):
-		s.command(string(s.tracker.sequence), b)
+		s.execCSI(string(s.tracker.sequence), b)
 	}
 }
 
 // isNotParameter matches the bytes that make a control sequence private, or select a function that moves no text.
 func isNotParameter(c rune) bool { return c < '0' || c > ';' }
 
-func (s *Screen) control(b byte) {
-	cursor := &s.grid().cursor
+func (s *Screen) execControlChar(b byte) {
+	cursor := &s.activeGrid().cursor
 	switch b {
 	case '\r':
 		cursor.col = 0
 	case '\n', '\v', '\f':
 		s.lineFeed()
-		if s.ImpliesReturn {
+		if s.LineFeedImpliesReturn {
 			cursor.col = 0
 		}
 	case '\b':
@@ -59,44 +59,44 @@ func (s *Screen) control(b byte) {
 	}
 }
 
-// escape executes an escape sequence other than a control sequence or a string.
-func (s *Screen) escape(intermediate string, final byte) {
-	g := s.grid()
+// execEscape executes an escape sequence other than a control sequence or a string.
+func (s *Screen) execEscape(intermediate string, final byte) {
+	g := s.activeGrid()
 	switch {
 	case intermediate == "(":
 		s.lineDrawing = final == '0'
 	case intermediate != "":
 	case final == '7':
-		s.command("", 's')
+		s.execCSI("", 's')
 	case final == '8':
-		s.command("", 'u')
+		s.execCSI("", 'u')
 	case final == 'D':
 		s.lineFeed()
 	case final == 'E':
 		s.lineFeed()
 		g.cursor.col = 0
-	case final == 'M' && g.cursor.row == s.top:
-		insertRows(g.rows[s.top:s.bottom+1], 1)
+	case final == 'M' && g.cursor.row == s.scrollTop:
+		insertRows(g.rows[s.scrollTop:s.scrollBottom+1], 1)
 	case final == 'M':
 		g.cursor.row = max(g.cursor.row-1, 0)
 	case final == 'c':
-		s.command("", 'r')
+		s.execCSI("", 'r')
 		s.eraseScreen()
-		s.pen = style{}
+		s.currentStyle = style{}
 		s.lineDrawing = false
 	}
 }
 
-// command executes a control sequence.
-func (s *Screen) command(parameters string, final byte) {
+// execCSI executes a control sequence.
+func (s *Screen) execCSI(parameters string, final byte) {
 	if final == 'm' {
-		s.pen.apply(parameters)
+		s.currentStyle.apply(parameters)
 		return
 	}
 
-	g := s.grid()
+	g := s.activeGrid()
 	firstText, rest, _ := strings.Cut(parameters, ";")
-	first, second := number(firstText), number(nth(rest, ";", 0))
+	first, second := parseParameter(firstText), parseParameter(nthField(rest, ";", 0))
 	count := max(first, 1)
 	switch final {
 	case 'A':
@@ -118,10 +118,10 @@ func (s *Screen) command(parameters string, final byte) {
 	case 'H', 'f':
 		s.moveTo(count-1, second-1)
 	case 's':
-		g.saved = position{g.cursor.row, min(g.cursor.col, s.cols-1)}
-		g.hasSaved = true
+		g.savedCursor = position{g.cursor.row, min(g.cursor.col, s.cols-1)}
+		g.hasSavedCursor = true
 	case 'u':
-		s.moveTo(g.saved.row, g.saved.col)
+		s.moveTo(g.savedCursor.row, g.savedCursor.col)
 	case 'r':
 		s.setRegion(count-1, min(cmp.Or(second, s.rows), s.rows)-1)
 	case 'J':
@@ -129,26 +129,26 @@ func (s *Screen) command(parameters string, final byte) {
 	case 'K':
 		s.eraseInRow(first)
 	default:
-		s.edit(final, count)
+		s.insertOrDelete(final, count)
 	}
 }
 
-// edit executes a control sequence that inserts or deletes `count` rows or cells.
-func (s *Screen) edit(final byte, count int) {
-	g := s.grid()
+// insertOrDelete executes a control sequence that inserts or deletes `count` rows or cells.
+func (s *Screen) insertOrDelete(final byte, count int) {
+	g := s.activeGrid()
 	r := &g.rows[g.cursor.row]
 	col := g.cursor.col
 
-	inRegion := g.cursor.row >= s.top && g.cursor.row <= s.bottom
+	inRegion := g.cursor.row >= s.scrollTop && g.cursor.row <= s.scrollBottom
 	switch {
 	case final == 'S':
 		s.scrollUp(count)
 	case final == 'T':
-		insertRows(g.rows[s.top:s.bottom+1], count)
+		insertRows(g.rows[s.scrollTop:s.scrollBottom+1], count)
 	case final == 'L' && inRegion:
-		insertRows(g.rows[g.cursor.row:s.bottom+1], count)
+		insertRows(g.rows[g.cursor.row:s.scrollBottom+1], count)
 	case final == 'M' && inRegion:
-		deleteRows(g.rows[g.cursor.row:s.bottom+1], count)
+		deleteRows(g.rows[g.cursor.row:s.scrollBottom+1], count)
 	case final == 'b' && s.lastChar != 0:
 		for range min(count, s.cols-col) {
 			s.print(s.lastChar)
@@ -161,82 +161,82 @@ func (s *Screen) edit(final byte, count int) {
 		r.overwrite(col, end-col)
 		r.cells = slices.Delete(r.cells, col, end)
 	case final == '@':
-		r.splitWide(col)
+		r.eraseWideChar(col)
 		r.cells = slices.Insert(r.cells, col, slices.Repeat([]cell{blank}, min(count, s.cols))...)
-		r.splitWide(s.cols)
+		r.eraseWideChar(s.cols)
 		r.cells = r.cells[:min(len(r.cells), s.cols)]
 	}
 }
 
 func (s *Screen) moveTo(row, col int) {
-	s.grid().cursor = position{clamp(row, 0, s.rows-1), clamp(col, 0, s.cols-1)}
+	s.activeGrid().cursor = position{clamp(row, 0, s.rows-1), clamp(col, 0, s.cols-1)}
 }
 
 // moveRows moves the cursor up or down, but not out of the scrolling region.
 func (s *Screen) moveRows(by, col int) {
-	from := s.grid().cursor.row
+	from := s.activeGrid().cursor.row
 	to := from + by
-	if from >= s.top {
-		to = max(to, s.top)
+	if from >= s.scrollTop {
+		to = max(to, s.scrollTop)
 	}
-	if from <= s.bottom {
-		to = min(to, s.bottom)
+	if from <= s.scrollBottom {
+		to = min(to, s.scrollBottom)
 	}
 	s.moveTo(to, col)
 }
 
 func (s *Screen) setRegion(top, bottom int) {
 	if top < bottom {
-		s.top, s.bottom = top, bottom
+		s.scrollTop, s.scrollBottom = top, bottom
 		s.moveTo(0, 0)
 	}
 }
 
 // Parameters of the two erase commands.
 const (
-	afterCursor = iota
-	beforeCursor
-	everything
-	savedLines
+	eraseAfterCursor = iota
+	eraseBeforeCursor
+	eraseAll
+	eraseScrollback
 )
 
 func (s *Screen) eraseInRow(part int) {
-	g := s.grid()
+	g := s.activeGrid()
 	r := &g.rows[g.cursor.row]
 	switch {
-	case part == afterCursor && g.cursor.col < s.cols:
-		r.cut(g.cursor.col)
-	case part == beforeCursor:
+	case part == eraseAfterCursor && g.cursor.col < s.cols:
+		r.eraseFrom(g.cursor.col)
+	case part == eraseBeforeCursor:
 		r.erase(0, g.cursor.col+1)
-	case part == everything:
-		r.cut(0)
+	case part == eraseAll:
+		r.eraseFrom(0)
 	}
 }
 
 func (s *Screen) eraseInScreen(part int) {
-	g := s.grid()
+	g := s.activeGrid()
 	switch {
-	case part == everything, part == afterCursor && g.cursor == position{}:
+	case part == eraseAll, part == eraseAfterCursor && g.cursor == position{}:
 		s.eraseScreen()
-	case part == afterCursor:
+	case part == eraseAfterCursor:
 		s.eraseInRow(part)
 		deleteRows(g.rows[g.cursor.row+1:], s.rows)
-	case part == beforeCursor:
+	case part == eraseBeforeCursor:
 		s.eraseInRow(part)
 		deleteRows(g.rows[:g.cursor.row], s.rows)
-	case part == savedLines:
+	case part == eraseScrollback:
 		s.scrollback = scrollback{truncated: s.scrollback.truncated}
 	}
 }
 
 // eraseScreen clears all rows. The text of the main screen stays in the scrollback.
 func (s *Screen) eraseScreen() {
-	g := s.grid()
+	g := s.activeGrid()
 	if g == &s.main {
-		s.keepRows(g.usedRows())
+		s.copyToScrollback(g.usedRows())
 	}
 	for i := range g.rows {
-		g.rows[i].cut(0)
+		g.rows[i].eraseFrom(0)
 	}
 }
 

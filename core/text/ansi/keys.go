@@ -19,27 +19,29 @@ const (
 
 // Numbers of kitty's keyboard protocol. modifyOtherKeys has the same modifiers.
 const (
-	shift   = 1
-	control = 4
-	locks   = 64 | 128
+	modShift   = 1
+	modControl = 4
+	modLocks   = 64 | 128
 
-	released      = 3
+	eventRelease  = 3
 	keypadEnter   = 57414
 	firstModifier = 57441
 	lastModifier  = 57454
 )
 
-// KeyOf decodes one complete control sequence of a terminal's input, from ESC [ to its final byte.
-func KeyOf(sequence []byte) Key {
+// DecodeKey decodes one complete control sequence of a terminal's input, from ESC [ to its final byte.
+func DecodeKey(sequence []byte) Key {
 	final := sequence[len(sequence)-1]
 	parameters := string(sequence[2 : len(sequence)-1])
-	at := func(field, part int) int { return number(nth(nth(parameters, ";", field), ":", part)) }
+	at := func(field, part int) int {
+		return parseParameter(nthField(nthField(parameters, ";", field), ":", part))
+	}
 	code := at(0, 0)
-	modifiers := max(at(1, 0)-1, 0) &^ locks
+	modifiers := max(at(1, 0)-1, 0) &^ modLocks
 
 	isReport := strings.IndexByte("IORcnty", final) >= 0 || strings.ContainsAny(parameters, "?>")
 	switch {
-	case isReport, at(1, 1) == released:
+	case isReport, at(1, 1) == eventRelease:
 		return NoKey
 	case final == '~' && code == 200:
 		return PasteStart
@@ -55,13 +57,13 @@ func KeyOf(sequence []byte) Key {
 		return Key(at(2, 0))
 	case code == keypadEnter:
 		code = '\r'
-	case modifiers&shift != 0 && at(0, 1) != 0:
+	case modifiers&modShift != 0 && at(0, 1) != 0:
 		code = at(0, 1)
-	case modifiers == shift && code == '`': // the terminal does not name the shifted key, so assume the US layout
+	case modifiers == modShift && code == '`': // the terminal does not name the shifted key, so assume the US layout
 		code = '~'
-	case modifiers&shift != 0:
+	case modifiers&modShift != 0:
 		return OtherKey
-	case modifiers == control && code > '~': // the key's place in the US layout
+	case modifiers == modControl && code > '~': // the key's place in the US layout
 		code = at(0, 2)
 	}
 
@@ -69,24 +71,24 @@ func KeyOf(sequence []byte) Key {
 }
 
 func withModifiers(code, modifiers int) Key {
-	switch modifiers &^ shift {
+	switch modifiers &^ modShift {
 	case 0:
 		return Key(code)
-	case control:
-		return Control(rune(code))
+	case modControl:
+		return ControlKey(rune(code))
 	}
 	return OtherKey
 }
 
-// Control returns the key that is Ctrl with a character, or OtherKey if ASCII has no such control character.
-func Control(char rune) Key {
+// ControlKey returns the key that is Ctrl with a character, or OtherKey if ASCII has no such control character.
+func ControlKey(char rune) Key {
 	if (char >= '@' && char <= '_') || (char >= 'a' && char <= 'z') {
 		return Key(char & 0x1f)
 	}
 	return OtherKey
 }
 
-func nth(list, separator string, n int) string {
+func nthField(list, separator string, n int) string {
 	for range n {
 		_, list, _ = strings.Cut(list, separator)
 	}
@@ -94,10 +96,10 @@ func nth(list, separator string, n int) string {
 	return item
 }
 
-// IsTyped reports whether a piece of input contains an action of a user. The terminal's reports and mouse movements do not count.
-func IsTyped(input []byte) bool {
+// HasUserAction reports whether a piece of input contains an action of a user. The terminal's reports and mouse movements do not count.
+func HasUserAction(input []byte) bool {
 	for len(input) > 0 {
-		if size := mouseMotion(input); size > 0 {
+		if size := mouseMotionLen(input); size > 0 {
 			input = input[size:]
 			continue
 		}
@@ -112,21 +114,21 @@ func IsTyped(input []byte) bool {
 	return false
 }
 
-// mouseMotion returns the length of the mouse movement at the start of the input, or 0.
-func mouseMotion(input []byte) int {
+// mouseMotionLen returns the length of the mouse movement at the start of the input, or 0.
+func mouseMotionLen(input []byte) int {
 	const motion, offset, x10Size = 32, 32, 6
 	_, size := firstKey(input)
 	if size < 3 || input[1] != '[' || (input[size-1] != 'M' && input[size-1] != 'm') {
 		return 0
 	}
 
-	first := nth(string(input[2:size-1]), ";", 0)
+	first := nthField(string(input[2:size-1]), ";", 0)
 	button := 0
 	switch {
 	case strings.HasPrefix(first, "<"): // the SGR encoding
-		button = number(first[1:])
+		button = parseParameter(first[1:])
 	case first != "": // urxvt's
-		button = number(first) - offset
+		button = parseParameter(first) - offset
 	case len(input) >= x10Size:
 		button = int(input[3]) - offset
 		size = x10Size
@@ -144,7 +146,7 @@ func mouseMotion(input []byte) int {
 func WithoutKeys(input []byte) (kept []byte) {
 	for len(input) > 0 {
 		key, size := firstKey(input)
-		if key == Control('c') || key == NoKey || key == PasteStart || key == PasteEnd {
+		if key == ControlKey('c') || key == NoKey || key == PasteStart || key == PasteEnd {
 			kept = append(kept, input[:size]...)
 		}
 		input = input[size:]
@@ -175,7 +177,7 @@ func firstKey(input []byte) (key Key, size int) {
 	switch {
 	case end < 2:
 	case isControl && input[end] >= '@':
-		return KeyOf(input[:end+1]), end + 1
+		return DecodeKey(input[:end+1]), end + 1
 	case strings.IndexByte("]P_", input[1]) < 0:
 	case input[end] == bell:
 		return NoKey, end + 1

@@ -6,33 +6,33 @@ import (
 	"strings"
 )
 
-// switches lists the private modes that are independent of each other: cursor keys, line wrap, cursor visibility, the
+// toggleModes lists the private modes that are independent of each other: cursor keys, line wrap, cursor visibility, the
 // formats of mouse reports, other reports, bracketed paste and synchronized output.
-var switches = [...]int{1, 7, 25, 1005, 1015, 1006, 1016, 1004, 2031, 2048, 2004, 2026}
+var toggleModes = [...]int{1, 7, 25, 1005, 1015, 1006, 1016, 1004, 2031, 2048, 2004, 2026}
 
 func isOnByDefault(mode int) bool { return mode == 7 || mode == 25 }
 
 // Modes has the settings of a terminal that outlast a redraw. The zero value has the defaults.
 type Modes struct {
-	changed     [len(switches)]bool
-	alternate   int // the private mode that has selected the alternate screen
-	mouse       int // the private mode that has turned mouse reports on
-	keypad      bool
-	margins     bool // a scrolling region is set
-	cursorShape int
-	otherKeys   int // the level of xterm's modifyOtherKeys
+	toggled             [len(toggleModes)]bool
+	alternateScreenMode int // the private mode that has selected the alternate screen
+	mouseMode           int // the private mode that has turned mouse reports on
+	applicationKeypad   bool
+	hasScrollRegion     bool // a scrolling region is set
+	cursorShape         int
+	modifyOtherKeys     int // the level of xterm's modifyOtherKeys
 
-	mainKeys, alternateKeys keyStack
+	mainKeyFlags, alternateKeyFlags keyFlagStack
 }
 
-// IsAlternate reports whether the alternate screen is in use, as by a full-screen program.
-func (m *Modes) IsAlternate() bool { return m.alternate != 0 }
+// UsesAlternateScreen reports whether the alternate screen is in use, as by a full-screen program.
+func (m *Modes) UsesAlternateScreen() bool { return m.alternateScreenMode != 0 }
 
 // ReportsFocus reports whether the program wants FocusIn and FocusOut.
-func (m *Modes) ReportsFocus() bool { return m.changed[slices.Index(switches[:], 1004)] }
+func (m *Modes) ReportsFocus() bool { return m.toggled[slices.Index(toggleModes[:], 1004)] }
 
 // wraps reports whether text continues in the next row after the last column.
-func (m *Modes) wraps() bool { return !m.changed[slices.Index(switches[:], 7)] }
+func (m *Modes) wraps() bool { return !m.toggled[slices.Index(toggleModes[:], 7)] }
 
 // apply interprets a control sequence.
 func (m *Modes) apply(parameters []byte, final byte) {
@@ -50,18 +50,18 @@ func (m *Modes) apply(parameters []byte, final byte) {
 	switch {
 	case marker == '?' && (final == 'h' || final == 'l'):
 		for mode := range strings.SplitSeq(string(parameters), ";") {
-			m.setPrivate(number(mode), final == 'h')
+			m.setPrivate(parseParameter(mode), final == 'h')
 		}
 	case marker == '>' && (final == 'm' || final == 'n') && (first == "4" || first == ""):
-		m.otherKeys = number(second)
+		m.modifyOtherKeys = parseParameter(second)
 	case marker == 0 && final == 'r':
-		m.margins = len(parameters) > 0
+		m.hasScrollRegion = len(parameters) > 0
 	case marker == 0 && final == 'q' && strings.HasSuffix(first, " "):
-		m.cursorShape = number(strings.TrimSpace(first))
-	case final == 'u' && m.alternate != 0:
-		m.alternateKeys.apply(marker, number(first), number(second))
+		m.cursorShape = parseParameter(strings.TrimSpace(first))
+	case final == 'u' && m.alternateScreenMode != 0:
+		m.alternateKeyFlags.apply(marker, parseParameter(first), parseParameter(second))
 	case final == 'u':
-		m.mainKeys.apply(marker, number(first), number(second))
+		m.mainKeyFlags.apply(marker, parseParameter(first), parseParameter(second))
 	}
 }
 
@@ -73,34 +73,34 @@ func (m *Modes) setPrivate(mode int, on bool) {
 
 	switch mode {
 	case 47, 1047, 1049:
-		m.alternate = selected
+		m.alternateScreenMode = selected
 		if !on {
-			m.alternateKeys = keyStack{}
+			m.alternateKeyFlags = keyFlagStack{}
 		}
 	case 9, 1000, 1002, 1003:
-		m.mouse = selected
+		m.mouseMode = selected
 	}
 
-	if i := slices.Index(switches[:], mode); i >= 0 {
-		m.changed[i] = on != isOnByDefault(mode)
+	if i := slices.Index(toggleModes[:], mode); i >= 0 {
+		m.toggled[i] = on != isOnByDefault(mode)
 	}
 }
 
-// Set returns the sequences that take a terminal from its defaults to these modes. It leaves out the scrolling region,
+// SetSequences returns the sequences that take a terminal from its defaults to these modes. It leaves out the scrolling region,
 // which depends on the window's size.
-func (m Modes) Set() []byte {
-	out := m.mainKeys.appendSet(nil)
-	out = appendPrivate(out, m.alternate, true)
-	out = m.alternateKeys.appendSet(out)
-	out = m.appendSwitches(out, true)
-	if m.otherKeys != 0 {
-		out = fmt.Appendf(out, "\x1b[>4;%dm", m.otherKeys)
+func (m Modes) SetSequences() []byte {
+	out := m.mainKeyFlags.appendSet(nil)
+	out = appendPrivate(out, m.alternateScreenMode, true)
+	out = m.alternateKeyFlags.appendSet(out)
+	out = m.appendToggles(out, true)
+	if m.modifyOtherKeys != 0 {
+		out = fmt.Appendf(out, "\x1b[>4;%dm", m.modifyOtherKeys)
 	}
 	if m.cursorShape != 0 {
 		out = fmt.Appendf(out, "\x1b[%d q", m.cursorShape)
 	}
 
-	if m.keypad {
+	if m.applicationKeypad {
 		out = append(out, "\x1b="...)
 	}
 
@@ -110,21 +110,21 @@ func (m Modes) Set() []byte {
 // ResetMargins makes the whole window scroll, and keeps the cursor in its place.
 const ResetMargins = "\x1b7\x1b[r\x1b8"
 
-// Reset returns the sequences that take a terminal from these modes to its defaults, also for colors. It returns nothing if
+// ResetSequences returns the sequences that take a terminal from these modes to its defaults, also for colors. It returns nothing if
 // no mode is changed.
-func (m Modes) Reset() []byte {
+func (m Modes) ResetSequences() []byte {
 	if m == (Modes{}) {
 		return nil
 	}
 
-	out := m.alternateKeys.appendReset(nil)
-	out = appendPrivate(out, m.alternate, false)
-	out = m.mainKeys.appendReset(out)
-	out = m.appendSwitches(out, false)
-	if m.margins {
+	out := m.alternateKeyFlags.appendReset(nil)
+	out = appendPrivate(out, m.alternateScreenMode, false)
+	out = m.mainKeyFlags.appendReset(out)
+	out = m.appendToggles(out, false)
+	if m.hasScrollRegion {
 		out = append(out, ResetMargins...)
 	}
-	if m.otherKeys != 0 {
+	if m.modifyOtherKeys != 0 {
 		out = append(out, "\x1b[>4m"...)
 	}
 
@@ -135,10 +135,10 @@ func (m Modes) Reset() []byte {
 	return append(out, "\x1b>\x1b[m"...)
 }
 
-func (m Modes) appendSwitches(out []byte, change bool) []byte {
-	out = appendPrivate(out, m.mouse, change)
-	for i, mode := range switches {
-		if m.changed[i] {
+func (m Modes) appendToggles(out []byte, change bool) []byte {
+	out = appendPrivate(out, m.mouseMode, change)
+	for i, mode := range toggleModes {
+		if m.toggled[i] {
 			out = appendPrivate(out, mode, change != isOnByDefault(mode))
 		}
 	}
@@ -155,13 +155,13 @@ func appendPrivate(out []byte, mode int, on bool) []byte {
 	return fmt.Appendf(out, "\x1b[?%dl", mode)
 }
 
-// keyStack has the flags of kitty's keyboard protocol for one screen. flags[depth] is in force.
-type keyStack struct {
+// keyFlagStack has the flags of kitty's keyboard protocol for one screen. flags[depth] is in force.
+type keyFlagStack struct {
 	flags [9]uint8
 	depth int
 }
 
-func (s *keyStack) apply(marker byte, value, how int) {
+func (s *keyFlagStack) apply(marker byte, value, how int) {
 	const add, remove = 2, 3
 	switch {
 	case marker == '>':
@@ -179,7 +179,7 @@ func (s *keyStack) apply(marker byte, value, how int) {
 	}
 }
 
-func (s keyStack) appendSet(out []byte) []byte {
+func (s keyFlagStack) appendSet(out []byte) []byte {
 	if s.flags[0] != 0 {
 		out = fmt.Appendf(out, "\x1b[=%du", s.flags[0])
 	}
@@ -189,7 +189,7 @@ func (s keyStack) appendSet(out []byte) []byte {
 	return out
 }
 
-func (s keyStack) appendReset(out []byte) []byte {
+func (s keyFlagStack) appendReset(out []byte) []byte {
 	if s.depth > 0 {
 		out = fmt.Appendf(out, "\x1b[<%du", s.depth)
 	}

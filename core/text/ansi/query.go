@@ -71,7 +71,7 @@ func queriesOfString(introducer byte, text string) (queries []Query) {
 		return nil
 	}
 
-	code := number(fields[0])
+	code := parseParameter(fields[0])
 	for i, field := range fields[1:] {
 		switch {
 		case field != "?":
@@ -85,9 +85,9 @@ func queriesOfString(introducer byte, text string) (queries []Query) {
 	return queries
 }
 
-// Reply returns the length of the reply to q at the start of the input, or 0. isCut says that the input ends inside what could
+// MatchReply returns the length of the reply to q at the start of the input, or 0. isCut says that the input ends inside what could
 // be that reply. Escape alone or with one more byte is always a key.
-func (q Query) Reply(input []byte) (size int, isCut bool) {
+func (q Query) MatchReply(input []byte) (size int, isCut bool) {
 	if len(input) < 3 || input[0] != Escape {
 		return 0, false
 	}

@@ -17,18 +17,18 @@ func (s *Screen) Truncated() bool {
 // Repaint returns output that shows the scrollback and the screen in a terminal of the same size, and restores the cursor
 // and the modes. It starts on the terminal's current line, and erases nothing above it.
 func (s *Screen) Repaint() []byte {
-	return s.render(s.main.reachedRows(), s.tracker.Modes.IsAlternate())
+	return s.render(s.main.rowsWithTextOrCursor(), s.tracker.Modes.UsesAlternateScreen())
 }
 
 // Snapshot is like Repaint, but also restores the position of each row, by scrolling the terminal's earlier text out of the
 // window. A program that addresses rows would otherwise draw over that text.
 func (s *Screen) Snapshot() []byte { return s.render(s.rows, true) }
 
-// Lines returns output that prints the scrollback and the screen in color, for a program that has exited. If the
+// StyledText returns output that prints the scrollback and the screen in color, for a program that has exited. If the
 // alternate screen is in use, its text follows the rest.
-func (s *Screen) Lines() []byte {
-	out := s.appendRows(s.scrollbackText(), &s.main, 0, s.main.reachedRows())
-	if used := s.alternate.usedRows(); s.tracker.Modes.IsAlternate() && used > 0 {
+func (s *Screen) StyledText() []byte {
+	out := s.appendRows(s.scrollbackText(), &s.main, 0, s.main.rowsWithTextOrCursor())
+	if used := s.alternate.usedRows(); s.tracker.Modes.UsesAlternateScreen() && used > 0 {
 		if len(out) > 0 && !bytes.HasSuffix(out, []byte(newline)) {
 			out = append(out, newline...)
 		}
@@ -37,10 +37,10 @@ func (s *Screen) Lines() []byte {
 	return out
 }
 
-// Text is like Lines, but returns plain text without trailing spaces and empty last lines.
-func (s *Screen) Text() []byte {
+// PlainText is like StyledText, but returns plain text without trailing spaces and empty last lines.
+func (s *Screen) PlainText() []byte {
 	var plain, text []byte
-	for rest := s.Lines(); len(rest) > 0; {
+	for rest := s.StyledText(); len(rest) > 0; {
 		before, style, _ := bytes.Cut(rest, []byte{Escape})
 		plain = append(plain, before...)
 		_, rest, _ = bytes.Cut(style, []byte{'m'})
@@ -57,14 +57,14 @@ func (s *Screen) scrollbackText() []byte {
 	return slices.Clone(s.scrollback.text)
 }
 
-// reachedRows returns the number of rows down to the last one with text or with the cursor.
-func (g *grid) reachedRows() int { return max(g.usedRows(), g.cursor.row+1) }
+// rowsWithTextOrCursor returns the number of rows down to the last one with text or with the cursor.
+func (g *grid) rowsWithTextOrCursor() int { return max(g.usedRows(), g.cursor.row+1) }
 
 // appendRows appends the rows from `from` up to `to`. The last one gets no line ending.
 func (s *Screen) appendRows(out []byte, g *grid, from, to int) []byte {
 	for i := from; i < to; i++ {
 		out = appendCells(out, g.rows[i].cells)
-		if i+1 < to && !s.continues(g, i) {
+		if i+1 < to && !s.wrapsToNextRow(g, i) {
 			out = append(out, newline...)
 		}
 	}
@@ -77,22 +77,22 @@ func (s *Screen) render(mainRows int, withRegion bool) []byte {
 	out := s.appendRows(s.scrollbackText(), &s.main, 0, mainRows)
 	last := position{mainRows - 1, len(s.main.rows[mainRows-1].cells)}
 	out = s.appendCursor(out, &s.main, last)
-	out = append(out, s.tracker.Modes.Set()...)
-	if s.tracker.Modes.IsAlternate() {
+	out = append(out, s.tracker.Modes.SetSequences()...)
+	if s.tracker.Modes.UsesAlternateScreen() {
 		for i, r := range s.alternate.rows {
 			out = appendCells(fmt.Appendf(out, "\x1b[%dH", i+1), r.cells)
 		}
 		out = s.appendCursor(append(out, '\r'), &s.alternate, position{row: s.rows - 1})
 	}
 
-	if hasRegion := s.top > 0 || s.bottom < s.rows-1; hasRegion && withRegion {
-		cursor := s.grid().cursor
-		out = fmt.Appendf(out, "\x1b[%d;%dr\x1b[%dH", s.top+1, s.bottom+1, cursor.row+1)
-		out = s.appendColumn(out, s.grid(), cursor)
+	if hasRegion := s.scrollTop > 0 || s.scrollBottom < s.rows-1; hasRegion && withRegion {
+		cursor := s.activeGrid().cursor
+		out = fmt.Appendf(out, "\x1b[%d;%dr\x1b[%dH", s.scrollTop+1, s.scrollBottom+1, cursor.row+1)
+		out = s.appendColumnMove(out, s.activeGrid(), cursor)
 	}
 
-	if s.pen != (style{}) {
-		out = s.pen.appendSet(out)
+	if s.currentStyle != (style{}) {
+		out = s.currentStyle.appendSet(out)
 	}
 	if s.lineDrawing {
 		out = append(out, "\x1b(0"...)
@@ -106,9 +106,9 @@ func (s *Screen) render(mainRows int, withRegion bool) []byte {
 
 // appendCursor restores the saved cursor and the cursor, starting from the end of the last printed row.
 func (s *Screen) appendCursor(out []byte, g *grid, at position) []byte {
-	if g.hasSaved && g.saved.row <= at.row {
-		out = append(s.appendMove(out, g, at, g.saved), "\x1b7"...)
-		at = g.saved
+	if g.hasSavedCursor && g.savedCursor.row <= at.row {
+		out = append(s.appendMove(out, g, at, g.savedCursor), "\x1b7"...)
+		at = g.savedCursor
 	}
 	return s.appendMove(out, g, at, g.cursor)
 }
@@ -123,14 +123,14 @@ func (s *Screen) appendMove(out []byte, g *grid, from, to position) []byte {
 	case to.row > from.row:
 		out = fmt.Appendf(out, "\x1b[%dB", to.row-from.row)
 	}
-	return s.appendColumn(out, g, to)
+	return s.appendColumnMove(out, g, to)
 }
 
-// appendColumn moves the cursor within its row. Only printing the last character again leads past the last column.
-func (s *Screen) appendColumn(out []byte, g *grid, to position) []byte {
+// appendColumnMove moves the cursor within its row. Only printing the last character again leads past the last column.
+func (s *Screen) appendColumnMove(out []byte, g *grid, to position) []byte {
 	r := &g.rows[to.row]
 	if to.col == s.cols && len(r.cells) == s.cols {
-		start := r.startOf(s.cols - 1)
+		start := r.charStart(s.cols - 1)
 		return appendCells(fmt.Appendf(out, "\x1b[%dG", start+1), r.cells[start:])
 	}
 	return fmt.Appendf(out, "\x1b[%dG", to.col+1)
@@ -150,14 +150,14 @@ func (s *Screen) Resize(rows, cols int) {
 
 	s.rewrapInto(next)
 	for i, r := range s.alternate.rows[:min(s.rows, next.rows)] {
-		r.cut(next.cols)
+		r.eraseFrom(next.cols)
 		next.alternate.rows[i] = r
 	}
 
 	next.alternate.cursor = position{min(s.alternate.cursor.row, next.rows-1), min(s.alternate.cursor.col, next.cols-1)}
 	s.main, s.alternate = next.main, next.alternate
 	s.rows, s.cols = next.rows, next.cols
-	s.top, s.bottom = next.top, next.bottom
+	s.scrollTop, s.scrollBottom = next.scrollTop, next.scrollBottom
 }
 
 // rewrapInto prints the main screen on an empty screen of another size. The last lines of the scrollback come first, because
@@ -168,18 +168,18 @@ func (s *Screen) rewrapInto(next *Screen) {
 	kept := s.scrollback.startOfLast(next.rows)
 	next.Scan(s.scrollback.text[kept:])
 
-	reached := g.reachedRows()
+	reached := g.rowsWithTextOrCursor()
 	cursorRow := g.rows[g.cursor.row]
 	split := min(g.cursor.col, len(cursorRow.cells))
 	if split < len(cursorRow.cells) {
-		split = cursorRow.startOf(split)
+		split = cursorRow.charStart(split)
 	}
 	text := s.appendRows(nil, g, 0, reached)
 	after := len(s.appendRows(nil, g, g.cursor.row, reached))
 	next.Scan(appendCells(slices.Clone(text[:len(text)-after]), cursorRow.cells[:split]))
 	cursor := next.main.cursor
 	cursor.col = min(cursor.col+g.cursor.col-split, next.cols)
-	scrolled := next.scrollback.rows
+	scrolled := next.scrollback.rowsAdded
 
 	next.Scan(appendCells(nil, cursorRow.cells[split:]))
 	next.Scan(text[len(text)-after+len(appendCells(nil, cursorRow.cells)):])
@@ -187,7 +187,7 @@ func (s *Screen) rewrapInto(next *Screen) {
 		empty := s.rows - reached - max(s.rows-next.rows, 0)
 		next.Scan([]byte(strings.Repeat("\n", max(empty, 0))))
 	}
-	cursor.row = max(cursor.row-(next.scrollback.rows-scrolled), 0)
+	cursor.row = max(cursor.row-(next.scrollback.rowsAdded-scrolled), 0)
 	next.main.cursor = cursor
 	s.scrollback.text = append(s.scrollback.text[:kept], next.scrollback.text...)
 	s.scrollback.truncated = s.scrollback.truncated || next.scrollback.truncated

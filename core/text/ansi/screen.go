@@ -21,27 +21,27 @@ const (
 // The invariant: the result does not depend on how the output is split into writes, and a new Screen of the same size
 // that is given a Snapshot continues like the original. A Screen is not safe for concurrent use.
 type Screen struct {
-	// ImpliesReturn makes a line feed also return the cursor, for output that was not written to a terminal.
-	ImpliesReturn bool
+	// LineFeedImpliesReturn makes a line feed also return the cursor, for output that was not written to a terminal.
+	LineFeedImpliesReturn bool
 
-	tracker         Tracker
-	rows, cols      int
-	main, alternate grid
-	top, bottom     int // the first and last row of the scrolling region
-	pen             style
-	lineDrawing     bool   // the DEC graphics character set is selected
-	lastChar        rune   // for the "repeat" command
-	partialChar     []byte // the start of a UTF-8 sequence
-	sequenceSize    int    // how many bytes of the current escape sequence have been read
-	scrollback      scrollback
+	tracker                 Tracker
+	rows, cols              int
+	main, alternate         grid
+	scrollTop, scrollBottom int // the first and last row of the scrolling region
+	currentStyle            style
+	lineDrawing             bool   // the DEC graphics character set is selected
+	lastChar                rune   // for the "repeat" command
+	partialChar             []byte // the start of a UTF-8 sequence
+	sequenceSize            int    // how many bytes of the current escape sequence have been read
+	scrollback              scrollback
 }
 
 // grid is the main screen or the alternate screen.
 type grid struct {
-	rows     []row
-	cursor   position // col equals the width after a character is printed in the last column
-	saved    position
-	hasSaved bool
+	rows           []row
+	cursor         position // col equals the width after a character is printed in the last column
+	savedCursor    position
+	hasSavedCursor bool
 }
 
 type position struct{ row, col int }
@@ -52,9 +52,9 @@ type row struct {
 }
 
 type cell struct {
-	char  rune // 0 in the second cell of a wide character
-	marks [2]rune
-	style style
+	char           rune // 0 in the second cell of a wide character
+	combiningMarks [2]rune
+	style          style
 }
 
 var blank = cell{char: ' '}
@@ -65,7 +65,7 @@ func NewScreen(rows, cols int) *Screen {
 		rows, cols = 24, 80
 	}
 	s := &Screen{rows: clamp(rows, minSize, maxRows), cols: clamp(cols, minSize, maxCols)}
-	s.bottom = s.rows - 1
+	s.scrollBottom = s.rows - 1
 	s.main.rows = make([]row, s.rows)
 	s.alternate.rows = make([]row, s.rows)
 	return s
@@ -78,15 +78,15 @@ func (s *Screen) Size() (rows, cols int) { return s.rows, s.cols }
 
 // Cursor returns the cursor's position, counted from 1.
 func (s *Screen) Cursor() (row, col int) {
-	cursor := s.grid().cursor
+	cursor := s.activeGrid().cursor
 	return cursor.row + 1, min(cursor.col+1, s.cols)
 }
 
-// Pending returns how many of the last bytes belong to an incomplete character or escape sequence.
-func (s *Screen) Pending() int { return len(s.partialChar) + s.sequenceSize }
+// PendingBytes returns how many of the last bytes belong to an incomplete character or escape sequence.
+func (s *Screen) PendingBytes() int { return len(s.partialChar) + s.sequenceSize }
 
-func (s *Screen) grid() *grid {
-	if s.tracker.Modes.IsAlternate() {
+func (s *Screen) activeGrid() *grid {
+	if s.tracker.Modes.UsesAlternateScreen() {
 		return &s.alternate
 	}
 	return &s.main
@@ -132,7 +132,7 @@ func (s *Screen) scanUTF8(b byte) {
 
 // printASCII prints as many leading ASCII characters as fit in the row, and returns their number.
 func (s *Screen) printASCII(output []byte) int {
-	g := s.grid()
+	g := s.activeGrid()
 	n := 0
 	for limit := min(s.cols-g.cursor.col, len(output)); n < limit && isPrintableASCII(output[n]); {
 		n++
@@ -145,7 +145,7 @@ func (s *Screen) printASCII(output []byte) int {
 
 	cells := g.rows[g.cursor.row].overwrite(g.cursor.col, n)
 	for i, b := range output[:n] {
-		cells[i] = cell{char: rune(b), style: s.pen}
+		cells[i] = cell{char: rune(b), style: s.currentStyle}
 	}
 
 	g.cursor.col += n
@@ -156,8 +156,8 @@ func (s *Screen) printASCII(output []byte) int {
 func isPrintableASCII(b byte) bool { return b >= ' ' && b < del }
 
 func (s *Screen) print(char rune) {
-	g := s.grid()
-	size := cellsOf(char)
+	g := s.activeGrid()
+	size := runeWidth(char)
 	if size == 0 {
 		g.rows[g.cursor.row].addMark(g.cursor.col, char)
 		return
@@ -174,13 +174,13 @@ func (s *Screen) print(char rune) {
 
 	cells := g.rows[g.cursor.row].overwrite(g.cursor.col, size)
 	clear(cells)
-	cells[0] = cell{char: char, style: s.pen}
+	cells[0] = cell{char: char, style: s.currentStyle}
 	g.cursor.col += size
 	s.lastChar = char
 }
 
-// cellsOf returns how many columns a character takes.
-func cellsOf(char rune) int {
+// runeWidth returns how many columns a character takes.
+func runeWidth(char rune) int {
 	const firstCombining, firstBoxDrawing, lastBoxDrawing = 0x300, 0x2500, 0x259f
 	switch {
 	case char < firstCombining, char >= firstBoxDrawing && char <= lastBoxDrawing:
@@ -196,8 +196,8 @@ func cellsOf(char rune) int {
 
 // overwrite returns n cells from col on, which the caller must fill.
 func (r *row) overwrite(col, n int) []cell {
-	r.splitWide(col)
-	r.splitWide(col + n)
+	r.eraseWideChar(col)
+	r.eraseWideChar(col + n)
 	for len(r.cells) < col {
 		r.cells = append(r.cells, blank)
 	}
@@ -207,8 +207,8 @@ func (r *row) overwrite(col, n int) []cell {
 	return r.cells[col : col+n]
 }
 
-// splitWide erases a wide character whose second half is in col.
-func (r *row) splitWide(col int) {
+// eraseWideChar erases a wide character whose second half is in col.
+func (r *row) eraseWideChar(col int) {
 	if col < len(r.cells) && r.cells[col].char == 0 {
 		r.cells[col-1] = blank
 		r.cells[col] = blank
@@ -220,23 +220,23 @@ func (r *row) addMark(col int, mark rune) {
 	if col == 0 || col > len(r.cells) {
 		return
 	}
-	marks := &r.cells[r.startOf(col-1)].marks
+	marks := &r.cells[r.charStart(col-1)].combiningMarks
 	if free := slices.Index(marks[:], 0); free >= 0 {
 		marks[free] = mark
 	}
 }
 
-// startOf returns the column in which the character that covers col begins.
-func (r *row) startOf(col int) int {
+// charStart returns the column in which the character that covers col begins.
+func (r *row) charStart(col int) int {
 	if r.cells[col].char == 0 {
 		return col - 1
 	}
 	return col
 }
 
-// cut erases the row from col on.
-func (r *row) cut(col int) {
-	r.splitWide(col)
+// eraseFrom erases the row from col on.
+func (r *row) eraseFrom(col int) {
+	r.eraseWideChar(col)
 	r.cells = r.cells[:min(col, len(r.cells))]
 	r.wrapped = false
 }
@@ -244,7 +244,7 @@ func (r *row) cut(col int) {
 // erase blanks n cells from col on.
 func (r *row) erase(col, n int) {
 	if col+n >= len(r.cells) {
-		r.cut(col)
+		r.eraseFrom(col)
 		return
 	}
 	cells := r.overwrite(col, n)
@@ -254,8 +254,8 @@ func (r *row) erase(col, n int) {
 }
 
 func (s *Screen) lineFeed() {
-	g := s.grid()
-	if g.cursor.row == s.bottom {
+	g := s.activeGrid()
+	if g.cursor.row == s.scrollBottom {
 		s.scrollUp(1)
 	} else if g.cursor.row < s.rows-1 {
 		g.cursor.row++
@@ -264,29 +264,29 @@ func (s *Screen) lineFeed() {
 
 // scrollUp moves the scrolling region up. Rows that leave the top of the main screen enter the scrollback.
 func (s *Screen) scrollUp(n int) {
-	g := s.grid()
-	n = min(n, s.bottom-s.top+1)
-	if s.top == 0 && g == &s.main {
-		s.keepRows(n)
+	g := s.activeGrid()
+	n = min(n, s.scrollBottom-s.scrollTop+1)
+	if s.scrollTop == 0 && g == &s.main {
+		s.copyToScrollback(n)
 	}
-	deleteRows(g.rows[s.top:s.bottom+1], n)
+	deleteRows(g.rows[s.scrollTop:s.scrollBottom+1], n)
 }
 
-// keepRows copies the first n rows of the main screen to the scrollback.
-func (s *Screen) keepRows(n int) {
+// copyToScrollback copies the first n rows of the main screen to the scrollback.
+func (s *Screen) copyToScrollback(n int) {
 	for i := range n {
-		s.scrollback.add(s.main.rows[i].cells, s.continues(&s.main, i))
+		s.scrollback.add(s.main.rows[i].cells, s.wrapsToNextRow(&s.main, i))
 	}
 }
 
-// continues reports whether row i and the next row are one line.
-func (s *Screen) continues(g *grid, i int) bool {
+// wrapsToNextRow reports whether row i and the next row are one line.
+func (s *Screen) wrapsToNextRow(g *grid, i int) bool {
 	if !g.rows[i].wrapped || i+1 == len(g.rows) {
 		return false
 	}
 	free := s.cols - len(g.rows[i].cells)
 	next := g.rows[i+1].cells
-	return len(next) > 0 && cellsOf(next[0].char) > free
+	return len(next) > 0 && runeWidth(next[0].char) > free
 }
 
 // deleteRows removes the first n rows, and adds empty ones at the end.

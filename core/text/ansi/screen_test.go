@@ -43,7 +43,7 @@ func TestScreenText(t *testing.T) {
 		"line drawing":        {"^(0lq^[2bk^(Bq", "┌───┐q|"},
 		"strings and queries": {"a^]0;title\a^P+q544e^\\^[6n^[?u\x7f\xffb", "ab|"},
 	} {
-		if got := strings.ReplaceAll(string(screenAfter(4, 10, c.output).Text()), "\n", "|"); got != c.want {
+		if got := strings.ReplaceAll(string(screenAfter(4, 10, c.output).PlainText()), "\n", "|"); got != c.want {
 			t.Errorf("%s: got %q, want %q", name, got, c.want)
 		}
 	}
@@ -78,8 +78,8 @@ func TestScrollbackLimits(t *testing.T) {
 	if !screenAfter(rows, 10, strings.Repeat("x|", ScrollbackLines+rows)).Truncated() {
 		t.Error("not truncated above the limit")
 	}
-	if s := screenAfter(rows, 10, strings.Repeat("界", scrollbackBytes)); len(s.Text()) > scrollbackBytes+100 || !s.Truncated() {
-		t.Errorf("one long line leaves %d bytes", len(s.Text()))
+	if s := screenAfter(rows, 10, strings.Repeat("界", scrollbackBytes)); len(s.PlainText()) > scrollbackBytes+100 || !s.Truncated() {
+		t.Errorf("one long line leaves %d bytes", len(s.PlainText()))
 	}
 }
 
@@ -103,7 +103,7 @@ func FuzzScreen(f *testing.F) {
 		whole.Resize(int(rows), int(cols))
 		whole.Scan([]byte(output))
 		whole.Repaint()
-		whole.Text()
+		whole.PlainText()
 	})
 }
 
@@ -138,7 +138,7 @@ func TestSnapshotContinuesLikeOriginal(t *testing.T) {
 			end := min(read+331, len(output))
 			restored.Scan(output[read:end])
 			if read = end; end < len(output) {
-				read -= restored.Pending()
+				read -= restored.PendingBytes()
 			}
 			snapshot := restored.Snapshot()
 			restored = NewScreen(24, 80)

@@ -17,12 +17,12 @@ const newline = "\r\n"
 // scrollback holds lines as output that prints them, so they wrap at any width.
 type scrollback struct {
 	text      []byte
-	rows      int  // how many rows were added
+	rowsAdded int  // how many rows were added
 	truncated bool // old lines were dropped
 }
 
 func (h *scrollback) add(cells []cell, continues bool) {
-	h.rows++
+	h.rowsAdded++
 	h.text = appendCells(h.text, cells)
 	if !continues {
 		h.text = append(h.text, newline...)
@@ -36,7 +36,7 @@ func (h *scrollback) add(cells []cell, continues bool) {
 func (h *scrollback) trim() {
 	from := h.startOfLast(ScrollbackLines)
 	if earliest := len(h.text) - scrollbackBytes; from < earliest {
-		from = earliest + Boundary(h.text[earliest:])
+		from = earliest + SafeStartOffset(h.text[earliest:])
 	}
 	if from > 0 {
 		h.text = slices.Delete(h.text, 0, from)
@@ -55,8 +55,8 @@ func (h *scrollback) startOfLast(n int) int {
 	return end + 1
 }
 
-// Boundary returns a good place to begin showing output: the start of a line, or else of a sequence or a character.
-func Boundary(output []byte) int {
+// SafeStartOffset returns a good place to begin showing output: the start of a line, or else of a sequence or a character.
+func SafeStartOffset(output []byte) int {
 	if i := bytes.IndexByte(output, '\n'); i >= 0 {
 		return i + 1
 	}
@@ -81,7 +81,7 @@ func appendCells(out []byte, cells []cell) []byte {
 		}
 
 		out = utf8.AppendRune(out, c.char)
-		for _, mark := range c.marks {
+		for _, mark := range c.combiningMarks {
 			if mark != 0 {
 				out = utf8.AppendRune(out, mark)
 			}

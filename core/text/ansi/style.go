@@ -35,7 +35,7 @@ func (st *style) apply(parameters string) {
 		var field string
 		field, parameters, more = strings.Cut(parameters, ";")
 		codeText, details, hasDetails := strings.Cut(field, ":")
-		code := number(codeText)
+		code := parseParameter(codeText)
 
 		var chosen color
 		switch {
@@ -56,7 +56,7 @@ func (st *style) apply(parameters string) {
 // cutColor reads a color from the start of a list.
 func cutColor(list, separator string) (chosen color, rest string, more bool) {
 	kindText, rest, more := strings.Cut(list, separator)
-	kind := color(number(kindText))
+	kind := color(parseParameter(kindText))
 	parts := 1
 	if kind == rgbColor {
 		parts = 3
@@ -67,7 +67,7 @@ func cutColor(list, separator string) (chosen color, rest string, more bool) {
 	for range parts {
 		var part string
 		part, rest, more = strings.Cut(rest, separator)
-		chosen = chosen<<8 | color(number(part)&0xff)
+		chosen = chosen<<8 | color(parseParameter(part)&0xff)
 	}
 
 	return kind<<24 | chosen, rest, more

@@ -1,7 +1,7 @@
 // Package ansi reads the escape sequences between a program and its terminal: modes, titles and alerts in the output,
-// and keys in the input. The sources are ECMA-48, "XTerm Control Sequences" and kitty's keyboard protocol.
+// and keys in the input. The sources are ECMA-48, "XTerm ControlKey Sequences" and kitty's keyboard protocol.
 //
-// The invariant: after any output, Modes.Reset takes a terminal to its default modes, and Modes.Set takes it back.
+// The invariant: after any output, Modes.ResetSequences takes a terminal to its default modes, and Modes.SetSequences takes it back.
 // It does not matter how the output is split into writes, and a Tracker's memory is bounded.
 //
 // A Tracker is cheap enough for live output. It knows neither the cursor's position nor the text; a Screen adds those.
@@ -37,9 +37,9 @@ type parserState uint8
 const (
 	inText parserState = iota
 	afterEscape
-	inControl // after ESC [
-	inCommand // after ESC ]
-	inString  // in any other control string, such as an image
+	inCSI    // after ESC [
+	inOSC    // after ESC ]
+	inString // in any other control string, such as an image
 )
 
 // Tracker follows a program's output. The zero value is ready. It is not safe for concurrent use.
@@ -51,21 +51,21 @@ type Tracker struct {
 	// OnQuery, if set, is called by Scan with each query, and the length of the output up to its end.
 	OnQuery func(query Query, end int)
 
-	state      parserState
-	introducer byte   // the byte after ESC
-	sequence   []byte // without its introducer
-	unsent     string // the text of a kitty notification whose last part is still to come
+	state               parserState
+	introducer          byte   // the byte after ESC
+	sequence            []byte // without its introducer
+	partialNotification string // the text of a kitty notification whose last part is still to come
 }
 
 // InSequence reports whether the output so far ends inside an escape sequence.
 func (t *Tracker) InSequence() bool { return t.state != inText }
 
-// Incomplete returns the start of the sequence in which the output ends, unless that is a control string.
-func (t *Tracker) Incomplete() []byte {
+// IncompleteSequence returns the start of the sequence in which the output ends, unless that is a control string.
+func (t *Tracker) IncompleteSequence() []byte {
 	switch t.state {
 	case afterEscape:
 		return append([]byte{Escape}, t.sequence...)
-	case inControl:
+	case inCSI:
 		return append([]byte{Escape, '['}, t.sequence...)
 	}
 	return nil
@@ -90,9 +90,9 @@ func (t *Tracker) Scan(output []byte) {
 
 // reportQueries calls OnQuery if the next byte completes a query.
 func (t *Tracker) reportQueries(next byte, end int) {
-	isString := t.state == inCommand || t.state == inString
+	isString := t.state == inOSC || t.state == inString
 	switch {
-	case t.state == inControl && next >= '@':
+	case t.state == inCSI && next >= '@':
 		if query := queryOf(t.sequence, next); query != noQuery {
 			t.OnQuery(query, end)
 		}
@@ -111,7 +111,7 @@ func (t *Tracker) scanByte(b byte) {
 		t.sequence = t.sequence[:0]
 	case b == Cancel, b == substitute:
 		t.state = inText
-	case b == bell && (t.state == inCommand || t.state == inString):
+	case b == bell && (t.state == inOSC || t.state == inString):
 		t.endString()
 		t.state = inText
 	case b == bell:
@@ -119,7 +119,7 @@ func (t *Tracker) scanByte(b byte) {
 	case b < ' ':
 	case t.state == afterEscape && b >= '0':
 		t.endEscape(b)
-	case t.state == inControl && b >= '@':
+	case t.state == inCSI && b >= '@':
 		t.state = inText
 		if len(t.sequence) < maxSequence {
 			t.Modes.apply(t.sequence, b)
@@ -138,20 +138,20 @@ func (t *Tracker) endEscape(final byte) {
 	t.introducer = final
 	switch final {
 	case '[':
-		t.state = inControl
+		t.state = inCSI
 	case ']':
-		t.state = inCommand
+		t.state = inOSC
 	case 'P', '_', '^', 'X':
 		t.state = inString
 	case '=', '>':
-		t.Modes.keypad = final == '='
+		t.Modes.applicationKeypad = final == '='
 	case 'c':
 		t.Modes = Modes{}
 	}
 }
 
 func (t *Tracker) endString() {
-	if t.state != inCommand {
+	if t.state != inOSC {
 		return
 	}
 
@@ -160,7 +160,7 @@ func (t *Tracker) endString() {
 	switch {
 	case code == "0", code == "2":
 		t.Title = text
-	case code == "9" && number(first) == 0: // a number selects another function, such as a progress bar
+	case code == "9" && parseParameter(first) == 0: // a number selects another function, such as a progress bar
 		t.Alert = cmp.Or(text, Bell)
 	case code == "777" && first == "notify":
 		t.Alert = cmp.Or(strings.Replace(rest, ";", ": ", 1), Bell)
@@ -182,18 +182,18 @@ func (t *Tracker) addNotificationPart(metadata []string, payload string) {
 	}
 
 	isText := payload != "" && !has("p=icon") && !has("p=buttons")
-	if isText && len(t.unsent) < maxSequence {
-		t.unsent = strings.TrimPrefix(t.unsent+": "+payload, ": ")
+	if isText && len(t.partialNotification) < maxSequence {
+		t.partialNotification = strings.TrimPrefix(t.partialNotification+": "+payload, ": ")
 	}
 
 	if !has("d=0") {
-		t.Alert = cmp.Or(t.unsent, Bell)
-		t.unsent = ""
+		t.Alert = cmp.Or(t.partialNotification, Bell)
+		t.partialNotification = ""
 	}
 }
 
-// number returns the value of a parameter, or 0 if it is missing or invalid.
-func number(parameter string) int {
+// parseParameter returns the value of a parameter, or 0 if it is missing or invalid.
+func parseParameter(parameter string) int {
 	n := 0
 	for _, digit := range []byte(parameter) {
 		n = 10*n + int(digit-'0')

@@ -66,7 +66,7 @@ func Expand(word string) ([]string, error) {
 			return nil, errors.New("it contains a name that is too long")
 		}
 
-		names = product(names, text, values)
+		names = crossProduct(names, text, values)
 		if mark == ',' {
 			all = append(all, names...)
 			names = []string{""}
@@ -76,7 +76,7 @@ func Expand(word string) ([]string, error) {
 	return all, nil
 }
 
-func product(heads []string, text string, tails []string) []string {
+func crossProduct(heads []string, text string, tails []string) []string {
 	var all []string
 	for _, head := range heads {
 		for _, tail := range tails {
@@ -94,7 +94,7 @@ func expandRanges(list string) ([]string, error) {
 			to = from
 		}
 
-		first, last, format := bounds(from, to)
+		first, last, format := parseRangeBounds(from, to)
 		if format == "" || first > last {
 			return nil, fmt.Errorf("%q is not a number or an ascending range", item)
 		}
@@ -110,10 +110,10 @@ func expandRanges(list string) ([]string, error) {
 	return values, nil
 }
 
-// bounds returns the ends of a range, and the format of its values. The format is "" if the ends are malformed.
-func bounds(from, to string) (first, last int, format string) {
+// parseRangeBounds returns the ends of a range, and the format of its values. The format is "" if the ends are malformed.
+func parseRangeBounds(from, to string) (first, last int, format string) {
 	isLetter := func(s string) bool { return len(s) == 1 && s[0] >= 'a' && s[0] <= 'z' }
-	isNumber := func(s string) bool { return s != "" && digits(s) == len(s) && len(s) <= maxDigits }
+	isNumber := func(s string) bool { return s != "" && leadingDigits(s) == len(s) && len(s) <= maxDigits }
 	switch {
 	case isLetter(from) && isLetter(to):
 		return int(from[0]), int(to[0]), "%c"

@@ -15,8 +15,8 @@ import (
 
 func isDigit(c byte) bool { return c >= '0' && c <= '9' }
 
-// digits returns the length of the run of digits at the start of s.
-func digits(s string) int {
+// leadingDigits returns the length of the run of digits at the start of s.
+func leadingDigits(s string) int {
 	n := 0
 	for n < len(s) && isDigit(s[n]) {
 		n++
@@ -27,7 +27,7 @@ func digits(s string) int {
 // Compare orders names as people do: web-2 comes before web-10. It returns 0 only for equal names.
 func Compare(a, b string) int {
 	for x, y := a, b; x != "" && y != ""; {
-		n, m := digits(x), digits(y)
+		n, m := leadingDigits(x), leadingDigits(y)
 		if n == 0 || m == 0 {
 			if x[0] != y[0] {
 				return cmp.Compare(x[0], y[0])
@@ -53,7 +53,7 @@ func Compare(a, b string) int {
 const maxDigits = 9
 
 // stem is a name without its last number.
-type stem struct{ before, after string }
+type stem struct{ prefix, suffix string }
 
 // splitNumber returns the last number of a name, or "" if it has none that can be folded.
 func splitNumber(name string) (stem, string) {
@@ -63,7 +63,7 @@ func splitNumber(name string) (stem, string) {
 		start--
 	}
 	if start == end || end-start > maxDigits {
-		return stem{before: name}, ""
+		return stem{prefix: name}, ""
 	}
 	return stem{name[:start], name[end:]}, name[start:end]
 }
@@ -90,15 +90,15 @@ func Fold(names []string) []string {
 
 	for s, all := range numbers {
 		if len(all) > 1 {
-			words[indexByStem[s]] = s.before + "[" + ranges(all) + "]" + s.after
+			words[indexByStem[s]] = s.prefix + "[" + formatRanges(all) + "]" + s.suffix
 		}
 	}
 
 	return words
 }
 
-// ranges joins sorted numbers. A range has the width of its first number.
-func ranges(numbers []string) string {
+// formatRanges joins sorted numbers. A range has the width of its first number.
+func formatRanges(numbers []string) string {
 	var parts []string
 	for len(numbers) > 0 {
 		first, _ := strconv.Atoi(numbers[0])
@@ -117,8 +117,8 @@ func ranges(numbers []string) string {
 	return strings.Join(parts, ",")
 }
 
-// Text returns the folded names for a message. It names at most "most" words, and counts the others.
-func Text(names []string, most int) string {
+// Summarize returns the folded names for a message. It names at most "most" words, and counts the others.
+func Summarize(names []string, most int) string {
 	words := Fold(names)
 	if len(words) <= most {
 		return strings.Join(words, ",")

@@ -25,12 +25,12 @@ func TestFold(t *testing.T) {
 		"n09 n10 n11 n9":           "n[09,9-11]",
 		"k1.lan k2.lan k2.example": "k[1-2].lan,k2.example",
 	} {
-		if got := Text(strings.Fields(names), 10); got != want {
+		if got := Summarize(strings.Fields(names), 10); got != want {
 			t.Errorf("%s: got %s, want %s", names, got, want)
 		}
 	}
 
-	if got := Text([]string{"a", "b", "c"}, 2); got != "a,b and more (3 in all)" {
+	if got := Summarize([]string{"a", "b", "c"}, 2); got != "a,b and more (3 in all)" {
 		t.Errorf("got %s", got)
 	}
 }

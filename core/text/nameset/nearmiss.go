@@ -36,15 +36,15 @@ func splitsWord(pattern, name string) bool {
 	for part := range strings.SplitSeq(pattern, "*") {
 		letters := lettersOf(part)
 		isDelimited := strings.TrimFunc(part, unicode.IsPunct) != part
-		if isDelimited && letters != "" && !strings.Contains(part, "?") && !isRunOf(words, letters) {
+		if isDelimited && letters != "" && !strings.Contains(part, "?") && !spelledByWords(words, letters) {
 			return true
 		}
 	}
 	return false
 }
 
-// isRunOf reports whether some consecutive words spell the letters.
-func isRunOf(words []string, letters string) bool {
+// spelledByWords reports whether some consecutive words spell the letters.
+func spelledByWords(words []string, letters string) bool {
 	for first := range words {
 		for last := first; last < len(words); last++ {
 			if strings.Join(words[first:last+1], "") == letters {
@@ -55,9 +55,9 @@ func isRunOf(words []string, letters string) bool {
 	return false
 }
 
-// NearValue reports whether two label values differ only in case and punctuation, or one abbreviates the other, as prod and prd
+// IsSimilarValue reports whether two label values differ only in case and punctuation, or one abbreviates the other, as prod and prd
 // abbreviate production.
-func NearValue(a, b string) bool {
+func IsSimilarValue(a, b string) bool {
 	short, long := lettersOf(a), lettersOf(b)
 	if len(short) > len(long) {
 		short, long = long, short
@@ -76,8 +76,8 @@ func NearValue(a, b string) bool {
 	return len(short) >= 3 && strings.HasPrefix(consonants, short)
 }
 
-// NearKey reports whether two label keys differ only in case and punctuation, or in one letter of a long word.
-func NearKey(a, b string) bool {
+// IsSimilarKey reports whether two label keys differ only in case and punctuation, or in one letter of a long word.
+func IsSimilarKey(a, b string) bool {
 	const longWord = 6
 	if !sameNumbers(a, b) {
 		return false

@@ -30,8 +30,8 @@ const IntervalLabel = "fleet.interval"
 // UnconfirmedLabel marks a machine whose identity rests on its own word. It gets no entry of --each, and no release with --env-file.
 const UnconfirmedLabel = "unconfirmed"
 
-// OwnName is the value of UnconfirmedLabel for a machine that has chosen its name. Only its entry has that label.
-const OwnName = "name"
+// SelfChosenName is the value of UnconfirmedLabel for a machine that has chosen its name. Only its entry has that label.
+const SelfChosenName = "name"
 
 // ReplacedLabel marks a machine whose place another one has taken. No release selects such a machine.
 const ReplacedLabel = "replaced-by"
@@ -104,14 +104,14 @@ func checkNoAddress(word string) error {
 		return nil
 	}
 	problem := fmt.Sprintf("%q looks like a network address, which the plane does not store", word)
-	if other := respell(word); other != "" {
+	if other := suggestNonAddress(word); other != "" {
 		problem += fmt.Sprintf("; if it is not an address, write it as %q", other)
 	}
 	return errors.New(problem)
 }
 
-// respell returns the word with an "r" after as few of its last separators as it takes, or "".
-func respell(word string) string {
+// suggestNonAddress returns the word with an "r" after as few of its last separators as it takes, or "".
+func suggestNonAddress(word string) string {
 	for i := len(word) - 1; i >= 0; i-- {
 		if !strings.ContainsRune(".-_", rune(word[i])) {
 			continue
@@ -124,12 +124,12 @@ func respell(word string) string {
 	return ""
 }
 
-// OwnLabels has the keys with the prefix "fleet." that mean something.
-var OwnLabels = []string{releasestate.FreezeLabel, IntervalLabel, SilenceLabel, releasestate.WindowLabel}
+// ReservedLabels has the keys with the prefix "fleet." that mean something.
+var ReservedLabels = []string{releasestate.FreezeLabel, IntervalLabel, SilenceLabel, releasestate.WindowLabel}
 
 // WarnOfUnknownLabel warns if a key has the prefix "fleet.", and means nothing.
 func WarnOfUnknownLabel(key string, notef func(string, ...any)) {
-	if strings.HasPrefix(key, "fleet.") && !slices.Contains(OwnLabels, key) && !strings.HasPrefix(key, releasestate.FrozenAtPrefix) {
-		notef("fleet: warning: the label %s has no effect; fleet recognizes %s", key, strings.Join(OwnLabels, ", "))
+	if strings.HasPrefix(key, "fleet.") && !slices.Contains(ReservedLabels, key) && !strings.HasPrefix(key, releasestate.FrozenAtPrefix) {
+		notef("fleet: warning: the label %s has no effect; fleet recognizes %s", key, strings.Join(ReservedLabels, ", "))
 	}
 }

@@ -10,8 +10,8 @@ import (
 	"time"
 )
 
-// ErrForm means that a text is not a time. The caller knows which other forms its flag accepts.
-var ErrForm = errors.New("not a time")
+// ErrFormat means that a text is not a time. The caller knows which other forms its flag accepts.
+var ErrFormat = errors.New("not a time")
 
 var (
 	zonedLayouts = []string{time.RFC3339, "2006-01-02T15:04Z07:00"}
@@ -26,7 +26,7 @@ func Parse(text string, zone *time.Location) (time.Time, error) {
 
 	t, ok := parseAny(localLayouts, text, zone)
 	if !ok {
-		return t, ErrForm
+		return t, ErrFormat
 	}
 
 	if tz := os.Getenv("TZ"); !isKnownZone(tz) {
@@ -37,9 +37,9 @@ func Parse(text string, zone *time.Location) (time.Time, error) {
 	return t, nil
 }
 
-// ParseUnique is like Parse, but refuses a local time that a change of the clocks skips or repeats. Package time would
+// ParseUnambiguous is like Parse, but refuses a local time that a change of the clocks skips or repeats. Package time would
 // choose a moment without saying so.
-func ParseUnique(text string, zone *time.Location) (time.Time, error) {
+func ParseUnambiguous(text string, zone *time.Location) (time.Time, error) {
 	t, err := Parse(text, zone)
 	typed, isLocal := parseAny(localLayouts, text, time.UTC)
 	if err != nil || !isLocal {

@@ -28,7 +28,7 @@ func FuzzParse(f *testing.F) {
 	}
 	f.Fuzz(func(t *testing.T, text string) {
 		loose, looseErr := Parse(text, time.UTC)
-		unique, err := ParseUnique(text, time.UTC)
+		unique, err := ParseUnambiguous(text, time.UTC)
 		if (err == nil) != (looseErr == nil) || !loose.Equal(unique) {
 			t.Errorf("UTC has no change of the clocks, but %q gives %v and %v, %v", text, loose, unique, err)
 		}

@@ -9,10 +9,10 @@ import (
 	"fleet.example/fleet/core/text/printable"
 )
 
-// About returns a document with the fields of wire.MachineRef after its own. It is for types that also travel between
+// WithMachineRef returns a document with the fields of wire.MachineRef after its own. It is for types that also travel between
 // programs or are stored, and so cannot have these fields. A machine or an order keeps its own ID and name, which are
 // more recent than those of a link.
-func About(id, name string, doc any) any {
+func WithMachineRef(id, name string, doc any) any {
 	switch d := doc.(type) {
 	case nil:
 		return nil
@@ -26,27 +26,27 @@ func About(id, name string, doc any) any {
 		}
 	}
 
-	return about{wire.RefTo(id, name), doc}
+	return machineDoc{wire.RefTo(id, name), doc}
 }
 
-type about struct {
+type machineDoc struct {
 	ref wire.MachineRef
 	doc any
 }
 
 // MarshalJSON implements json.Marshaler.
-func (a about) MarshalJSON() ([]byte, error) {
+func (a machineDoc) MarshalJSON() ([]byte, error) {
 	var text bytes.Buffer
-	encoder := json.NewEncoder(printable.Lines(&text))
+	encoder := json.NewEncoder(printable.NewWriter(&text))
 	encoder.SetEscapeHTML(false)
 	if err := encoder.Encode(a.doc); err != nil {
 		return nil, fmt.Errorf("cannot encode the document: %w", err)
 	}
-	return AppendRef(bytes.TrimSpace(text.Bytes()), a.ref), nil
+	return AppendMachineRef(bytes.TrimSpace(text.Bytes()), a.ref), nil
 }
 
-// AppendRef adds the fields of ref to a JSON object that has a field already. It leaves null as it is.
-func AppendRef(object []byte, ref wire.MachineRef) []byte {
+// AppendMachineRef adds the fields of ref to a JSON object that has a field already. It leaves null as it is.
+func AppendMachineRef(object []byte, ref wire.MachineRef) []byte {
 	open, isObject := bytes.CutSuffix(object, []byte("}"))
 	if !isObject {
 		return object

@@ -9,8 +9,8 @@ import (
 	"fleet.example/fleet/core/text/printable"
 )
 
-// Clean makes untrusted text safe to print.
-func Clean(s string) string { return printable.Line(s) }
+// Sanitize makes untrusted text safe to print.
+func Sanitize(s string) string { return printable.Line(s) }
 
 // Age formats a number of seconds as a short age, such as 3m. It returns "-" for nil.
 func Age(s *float64) string {
@@ -23,13 +23,13 @@ func Age(s *float64) string {
 // MachineName returns the name of a machine, or its ID if it has no name.
 func MachineName(name, id string) string {
 	if name == "" {
-		return Clean(id)
+		return Sanitize(id)
 	}
-	return Clean(name)
+	return Sanitize(name)
 }
 
-// Pairs formats a map as a sorted, comma-separated list of k=v pairs.
-func Pairs(m map[string]string) string {
+// FormatPairs formats a map as a sorted, comma-separated list of k=v pairs.
+func FormatPairs(m map[string]string) string {
 	out := make([]string, 0, len(m))
 	for k, v := range m {
 		out = append(out, k+"="+v)

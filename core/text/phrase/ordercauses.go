@@ -44,46 +44,46 @@ func failedPhase(o wire.OrderRecord) string {
 	return "the " + o.Phase + " did not succeed"
 }
 
-// WaitStep explains one element of wire.OrderRecord.WaitsFor, with the command that leads to its remedy. "machine" names
+// WaitReasonStep explains one element of wire.OrderRecord.WaitsFor, with the command that leads to its remedy. "machine" names
 // the order's machine in that command.
-func WaitStep(o wire.OrderRecord, reason, machine string) remedy.Step {
+func WaitReasonStep(o wire.OrderRecord, reason, machine string) remedy.Step {
 	itsBatch := o.Submitter + ":" + cmp.Or(o.Batch, o.ID)
 	switch reason {
 	case wire.OrderWaitsCheckIn:
-		return remedy.Look("nothing is blocking the order; the machine will fetch it after its next check-in")
+		return remedy.Inspect("nothing is blocking the order; the machine will fetch it after its next check-in")
 	case wire.CodeBusy, wire.CodeWorkspaceBusy:
 		if o.Kind == wire.KindUpdate && o.Alone {
-			return remedy.Look("the update waits for sessions to exit, unless you repeat it with --now (needs SSH or a current agent); to list them",
+			return remedy.Inspect("the update waits for sessions to exit, unless you repeat it with --now (needs SSH or a current agent); to list them",
 				"sessions", machine, "--running")
 		}
-		return remedy.Look("other sessions, such as a forgotten shell, must exit first (fleet kill stops one); to list them", "sessions", machine, "--running")
+		return remedy.Inspect("other sessions, such as a forgotten shell, must exit first (fleet kill stops one); to list them", "sessions", machine, "--running")
 	case wire.OrderWaitsTurn, wire.OrderWaitsPaused, wire.CodeOrderAlone, wire.OrderWaitsRelease, wire.OrderWaitsSequence:
-		return remedy.Look("another order must finish first; to see it", "order", "ls", "--machine", machine)
+		return remedy.Inspect("another order must finish first; to see it", "order", "ls", "--machine", machine)
 	case wire.OrderWaitsCanary, wire.OrderWaitsSlot:
-		return remedy.Look("other machines in the batch must finish first; to see them", "order", "show", itsBatch)
+		return remedy.Inspect("other machines in the batch must finish first; to see them", "order", "show", itsBatch)
 	case wire.OrderWaitsSilent:
-		return remedy.Look("the batch is paused, because a machine went silent during its order; to see how to go on", "order", "show", itsBatch)
+		return remedy.Inspect("the batch is paused, because a machine went silent during its order; to see how to go on", "order", "show", itsBatch)
 	case wire.OrderOutdated:
 		return remedy.Fix("the machine's name or labels changed after the order was signed; to replace or cancel the order", "release", "sync")
 	case wire.OrderWaitsHealth:
-		return remedy.Look("this version failed its health check, and no machine passes it; to see what to do", "overview")
+		return remedy.Inspect("this version failed its health check, and no machine passes it; to see what to do", "overview")
 	case wire.OrderWaitsRollback:
-		return remedy.Look("the plane's store went back in time, so this order may have been cancelled; to see what to do", "overview")
+		return remedy.Inspect("the plane's store went back in time, so this order may have been cancelled; to see what to do", "overview")
 	case wire.OrderNotBefore:
-		return remedy.Look("the order is scheduled to start later")
+		return remedy.Inspect("the order is scheduled to start later")
 	case wire.OrderOutsideWindow:
-		return remedy.Look("the order starts in its maintenance window, " + o.Window.String())
+		return remedy.Inspect("the order starts in its maintenance window, " + o.Window.String())
 	case wire.OrderWindowMissed:
-		return remedy.Look("it missed a window because the machine was busy or blocked; to look for a forgotten session", "sessions", machine, "--running")
+		return remedy.Inspect("it missed a window because the machine was busy or blocked; to look for a forgotten session", "sessions", machine, "--running")
 	case wire.Absent, wire.Never, wire.LifecycleStopped, wire.OrderWaitsBoot, wire.OrderShuttingDown:
-		return remedy.Look("the order will start when the machine is back online; to see its state", "show", machine)
+		return remedy.Inspect("the order will start when the machine is back online; to see its state", "show", machine)
 	case wire.CodeDraining:
 		return remedy.Fix("a user drained the machine; to undrain it", "undrain", machine)
 	}
 
 	if wire.HoldsOrders(reason) {
-		return remedy.Look("the machine is blocked by "+reason+"; to see how to fix that", "show", machine)
+		return remedy.Inspect("the machine is blocked by "+reason+"; to see how to fix that", "show", machine)
 	}
 
-	return remedy.Look("the order is waiting for "+reason+"; to see how to fix that", "help", "code", reason)
+	return remedy.Inspect("the order is waiting for "+reason+"; to see how to fix that", "help", "code", reason)
 }

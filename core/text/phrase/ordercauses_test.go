@@ -15,7 +15,7 @@ func TestWaitNamesItsCause(t *testing.T) {
 		wire.OrderNotBefore:     "scheduled to start later",
 		wire.OrderOutsideWindow: "window, 02:00-04:00",
 	} {
-		if got := WaitStep(order, reason, "box").Sentence(); !strings.Contains(got, want) {
+		if got := WaitReasonStep(order, reason, "box").Sentence(); !strings.Contains(got, want) {
 			t.Errorf("%s: got %q, want %q in it", reason, got, want)
 		}
 	}

@@ -69,13 +69,13 @@ func DescribeStop(stop string) string {
 	return "stop refused: " + stop
 }
 
-// namesShown is how many names Names lists.
-const namesShown = 20
+// maxNamesShown is how many names JoinNames lists.
+const maxNamesShown = 20
 
-// Names joins names with commas. It only counts the end of a long list.
-func Names(names []string) string {
-	if len(names) <= namesShown {
+// JoinNames joins names with commas. It only counts the end of a long list.
+func JoinNames(names []string) string {
+	if len(names) <= maxNamesShown {
 		return strings.Join(names, ", ")
 	}
-	return fmt.Sprintf("%s and %d more", strings.Join(names[:namesShown], ", "), len(names)-namesShown)
+	return fmt.Sprintf("%s and %d more", strings.Join(names[:maxNamesShown], ", "), len(names)-maxNamesShown)
 }

@@ -56,14 +56,14 @@ func blockerSummary(b []wire.Blocker) string {
 	return first
 }
 
-// RemedyOf returns the remedy of a blocker as a hint for the named machine, or "" if it has none.
-func RemedyOf(b wire.Blocker, name string) string {
-	return fault.SuggestedBy("the machine", fault.ExplainHost(fault.ForMachine(b.Remedy, printable.Shell(name))))
+// BlockerRemedy returns the remedy of a blocker as a hint for the named machine, or "" if it has none.
+func BlockerRemedy(b wire.Blocker, name string) string {
+	return fault.SuggestedBy("the machine", fault.ExplainHostPlaceholder(fault.FillMachineName(b.Remedy, printable.Shell(name))))
 }
 
-// RemedyAt is like RemedyOf, for a caller that has looked up the machine's SSH destination. If there is none, it keeps
+// BlockerRemedyWithHost is like BlockerRemedy, for a caller that has looked up the machine's SSH destination. If there is none, it keeps
 // only the way without SSH.
-func RemedyAt(b wire.Blocker, name, host string) string {
+func BlockerRemedyWithHost(b wire.Blocker, name, host string) string {
 	_, instead, hasOtherWay := strings.Cut(b.Remedy, "; without SSH")
 	switch {
 	case host != "":
@@ -71,11 +71,11 @@ func RemedyAt(b wire.Blocker, name, host string) string {
 	case hasOtherWay && strings.Contains(b.Remedy, " HOST"):
 		b.Remedy = "without SSH" + instead
 	}
-	return RemedyOf(b, name)
+	return BlockerRemedy(b, name)
 }
 
-// RotateVerb maps a material kind to its `fleet rotate` subcommand: gate, url or ca.
-func RotateVerb(kind string) string {
+// RotateSubcommand maps a material kind to its `fleet rotate` subcommand: gate, url or ca.
+func RotateSubcommand(kind string) string {
 	if kind == wire.MaterialTrust {
 		return "ca"
 	}

@@ -18,7 +18,7 @@ import (
 // Line makes text safe to print on one line. It shows control characters and invisible characters as
 // escapes, such as \x1b.
 func Line(s string) string {
-	if harmless(s, false) {
+	if isPrintableASCII(s, false) {
 		return s
 	}
 	return string(appendEscaped(make([]byte, 0, len(s)+16), s, false))
@@ -26,15 +26,15 @@ func Line(s string) string {
 
 // Text is like Line, but leaves line breaks and tabs as they are.
 func Text(s string) string {
-	if harmless(s, true) {
+	if isPrintableASCII(s, true) {
 		return s
 	}
 	return string(appendEscaped(nil, s, true))
 }
 
-// harmless reports whether the text contains only printable ASCII characters. If "lines" is true, line breaks
+// isPrintableASCII reports whether the text contains only printable ASCII characters. If "lines" is true, line breaks
 // and tabs are allowed too.
-func harmless[T string | []byte](s T, lines bool) bool {
+func isPrintableASCII[T string | []byte](s T, lines bool) bool {
 	for i := range len(s) {
 		c := s[i]
 		layout := lines && (c == '\n' || c == '\t')
@@ -45,9 +45,9 @@ func harmless[T string | []byte](s T, lines bool) bool {
 	return true
 }
 
-// hidden reports whether r is a control character or is invisible, such as a bidirectional mark or a
+// isControlOrInvisible reports whether r is a control character or is invisible, such as a bidirectional mark or a
 // zero-width character.
-func hidden(r rune) bool {
+func isControlOrInvisible(r rune) bool {
 	return r < ' ' || (r >= 0x7f && r < 0xa0) ||
 		(r >= 0xa0 && (unicode.In(r, unicode.Cf, unicode.Zl, unicode.Zp, unicode.Other_Default_Ignorable_Code_Point)))
 }
@@ -61,7 +61,7 @@ func appendEscaped(dst []byte, s string, lines bool) []byte {
 		switch {
 		case r == utf8.RuneError && n == 1:
 			dst = fmt.Appendf(dst, `\x%02x`, s[i])
-		case !hidden(r), lines && (r == '\n' || r == '\t'), lines && r == '\r' && strings.HasPrefix(s[i+1:], "\n"):
+		case !isControlOrInvisible(r), lines && (r == '\n' || r == '\t'), lines && r == '\r' && strings.HasPrefix(s[i+1:], "\n"):
 			dst = append(dst, s[i:i+n]...)
 		case r == '\n':
 			dst = append(dst, `\n`...)
@@ -84,27 +84,27 @@ func appendEscaped(dst []byte, s string, lines bool) []byte {
 	return dst
 }
 
-// Lines returns a writer for multi-line text from another computer or program, and for JSON. Line breaks and
+// NewWriter returns a writer for multi-line text from another computer or program, and for JSON. Line breaks and
 // tabs stay as they are. All other control characters and invisible characters are escaped. An incomplete
 // UTF-8 sequence or CRLF is held back until the next write. The writer is safe for concurrent use.
-func Lines(w io.Writer) io.Writer { return &lineWriter{w: w} }
+func NewWriter(w io.Writer) io.Writer { return &escapingWriter{w: w} }
 
-type lineWriter struct {
+type escapingWriter struct {
 	w io.Writer
 
-	mu   sync.Mutex
-	kept []byte // a partial character or \r, held back until the next write
+	mu      sync.Mutex
+	pending []byte // a partial character or \r, held back until the next write
 }
 
-func (l *lineWriter) Write(p []byte) (int, error) {
+func (l *escapingWriter) Write(p []byte) (int, error) {
 	l.mu.Lock()
 	defer l.mu.Unlock()
 
-	if len(l.kept) == 0 && harmless(p, true) {
+	if len(l.pending) == 0 && isPrintableASCII(p, true) {
 		return l.w.Write(p)
 	}
 
-	text := append(l.kept, p...)
+	text := append(l.pending, p...)
 	whole := len(text)
 	for i := 1; i <= min(utf8.UTFMax, len(text)); i++ {
 		if c := text[len(text)-i]; utf8.RuneStart(c) {
@@ -115,7 +115,7 @@ func (l *lineWriter) Write(p []byte) (int, error) {
 		}
 	}
 
-	l.kept = append([]byte(nil), text[whole:]...)
+	l.pending = append([]byte(nil), text[whole:]...)
 	if _, err := l.w.Write(appendEscaped(nil, string(text[:whole]), true)); err != nil {
 		return 0, err
 	}

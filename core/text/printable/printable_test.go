@@ -32,7 +32,7 @@ func FuzzLines(f *testing.F) {
 
 		pass := func(s string, step int) string {
 			var b strings.Builder
-			w := Lines(&b)
+			w := NewWriter(&b)
 			for len(s) > 0 {
 				n := min(step, len(s))
 				if k, err := w.Write([]byte(s[:n])); k != n || err != nil {
@@ -50,14 +50,14 @@ func FuzzLines(f *testing.F) {
 		}
 
 		plain := strings.NewReplacer("\r\n", "", "\n", "", "\t", "").Replace(got)
-		if !utf8.ValidString(got) || strings.ContainsFunc(plain, hidden) {
+		if !utf8.ValidString(got) || strings.ContainsFunc(plain, isControlOrInvisible) {
 			t.Errorf("%q became %q", s, got)
 		}
 
 		if again := pass(strings.TrimSuffix(got, "\n"), step); again != got {
 			t.Errorf("%q became %q in the second pass", got, again)
 		}
-		if strings.ContainsFunc(Line(s), hidden) || Line(Line(s)) != Line(s) {
+		if strings.ContainsFunc(Line(s), isControlOrInvisible) || Line(Line(s)) != Line(s) {
 			t.Errorf("Line: got %q, want stable text without hidden characters", Line(s))
 		}
 	})

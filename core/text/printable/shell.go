@@ -13,15 +13,15 @@ func Shell(words ...string) string {
 	for i, word := range words {
 		quoted[i] = Line(word)
 		expands := len(word) > 1 && word[0] == '=' // zsh turns =ls into /bin/ls
-		if word == "" || expands || strings.TrimFunc(word, PlainInShell) != "" {
+		if word == "" || expands || strings.TrimFunc(word, IsShellSafe) != "" {
 			quoted[i] = "'" + strings.ReplaceAll(quoted[i], "'", `'\''`) + "'"
 		}
 	}
 	return strings.Join(quoted, " ")
 }
 
-// PlainInShell reports whether a character needs no quoting in a shell.
-func PlainInShell(r rune) bool {
+// IsShellSafe reports whether a character needs no quoting in a shell.
+func IsShellSafe(r rune) bool {
 	letter := (r >= 'a' && r <= 'z') || (r >= 'A' && r <= 'Z')
 	digit := r >= '0' && r <= '9'
 	return letter || digit || strings.ContainsRune("%+,-./:=@_", r)

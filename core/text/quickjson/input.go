@@ -10,46 +10,46 @@ import (
 type input struct {
 	data []byte
 	text string // a copy of data; decoded strings are substrings of this copy
-	at   int
+	pos  int
 }
 
-// take consumes s if the remaining input starts with it, and reports whether it did.
-func (in *input) take(s string) bool {
-	ok := strings.HasPrefix(in.text[in.at:], s)
+// consume consumes s if the remaining input starts with it, and reports whether it did.
+func (in *input) consume(s string) bool {
+	ok := strings.HasPrefix(in.text[in.pos:], s)
 	if ok {
-		in.at += len(s)
+		in.pos += len(s)
 	}
 	return ok
 }
 
-func (in *input) takeByte(c byte) bool {
-	ok := in.at < len(in.text) && in.text[in.at] == c
+func (in *input) consumeByte(c byte) bool {
+	ok := in.pos < len(in.text) && in.text[in.pos] == c
 	if ok {
-		in.at++
+		in.pos++
 	}
 	return ok
 }
 
-// list parses a JSON array or object, calling element() for each member.
-func (in *input) list(open, end byte, element func() bool) bool {
-	if !in.takeByte(open) {
+// parseElements parses a JSON array or object, calling element() for each member.
+func (in *input) parseElements(open, end byte, element func() bool) bool {
+	if !in.consumeByte(open) {
 		return false
 	}
-	if in.takeByte(end) {
+	if in.consumeByte(end) {
 		return true
 	}
 
 	for element() {
-		if !in.takeByte(',') {
-			return in.takeByte(end)
+		if !in.consumeByte(',') {
+			return in.consumeByte(end)
 		}
 	}
 
 	return false
 }
 
-// ordinary marks the ASCII bytes that need no escaping in a JSON string.
-var ordinary = func() (is [256]bool) {
+// needsNoEscape marks the ASCII bytes that need no escaping in a JSON string.
+var needsNoEscape = func() (is [256]bool) {
 	for c := ' '; c < utf8.RuneSelf; c++ {
 		is[c] = c != '"' && c != '\\'
 	}
@@ -58,20 +58,20 @@ var ordinary = func() (is [256]bool) {
 
 // string reads a JSON string. It falls back to encoding/json for escapes and non-ASCII characters.
 func (in *input) string() (string, bool) {
-	start, text, plain := in.at, in.text, true
-	if !in.takeByte('"') {
+	start, text, plain := in.pos, in.text, true
+	if !in.consumeByte('"') {
 		return "", false
 	}
 
-	for i := in.at; i < len(text); i++ {
+	for i := in.pos; i < len(text); i++ {
 		switch c := text[i]; {
-		case ordinary[c]:
+		case needsNoEscape[c]:
 		case c == '"':
-			if in.at = i + 1; plain {
+			if in.pos = i + 1; plain {
 				return text[start+1 : i], true
 			}
 			var s string
-			err := json.Unmarshal(in.data[start:in.at], &s)
+			err := json.Unmarshal(in.data[start:in.pos], &s)
 			return s, err == nil
 		case c == '\\':
 			plain = false
@@ -86,18 +86,18 @@ func (in *input) string() (string, bool) {
 
 // number reads a number without an exponent (RFC 8259, section 6). It returns "" if there is none.
 func (in *input) number() string {
-	start := in.at
-	in.takeByte('-')
-	if (!in.takeByte('0') && !in.digits()) || (in.takeByte('.') && !in.digits()) {
+	start := in.pos
+	in.consumeByte('-')
+	if (!in.consumeByte('0') && !in.consumeDigits()) || (in.consumeByte('.') && !in.consumeDigits()) {
 		return ""
 	}
-	return in.text[start:in.at]
+	return in.text[start:in.pos]
 }
 
-func (in *input) digits() bool {
-	start := in.at
-	for in.at < len(in.text) && in.text[in.at] >= '0' && in.text[in.at] <= '9' {
-		in.at++
+func (in *input) consumeDigits() bool {
+	start := in.pos
+	for in.pos < len(in.text) && in.text[in.pos] >= '0' && in.text[in.pos] <= '9' {
+		in.pos++
 	}
-	return in.at > start
+	return in.pos > start
 }

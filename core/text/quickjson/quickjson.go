@@ -21,16 +21,16 @@ import (
 // Decode sets *v to its zero value, and then does what json.Unmarshal does. The decoded strings may all point
 // into one copy of `data`. Clone any long-lived string, or it will keep that whole copy in memory.
 func Decode[T any](data []byte, v *T) error {
-	if Try(data, v) {
+	if TryDecode(data, v) {
 		return nil
 	}
 	*v = *new(T)
 	return json.Unmarshal(data, v)
 }
 
-// Try is Decode without the fallback to encoding/json. If it returns false, *v is undefined. Tests use it to
+// TryDecode is Decode without the fallback to encoding/json. If it returns false, *v is undefined. Tests use it to
 // check that a type takes the fast path.
-func Try[T any](data []byte, v *T) bool {
+func TryDecode[T any](data []byte, v *T) bool {
 	t := reflect.TypeFor[T]()
 	d, ok := decoders.Load(t)
 	if !ok {
@@ -38,7 +38,7 @@ func Try[T any](data []byte, v *T) bool {
 	}
 	*v = *new(T)
 	in := &input{data: data, text: string(data)}
-	return d.(decoder)(in, reflect.ValueOf(v).Elem()) && in.at == len(data)
+	return d.(decoder)(in, reflect.ValueOf(v).Elem()) && in.pos == len(data)
 }
 
 var decoders sync.Map // reflect.Type → decoder
@@ -47,7 +47,7 @@ var decoders sync.Map // reflect.Type → decoder
 // decodes the whole document instead.
 type decoder func(in *input, v reflect.Value) bool
 
-func unsupported(*input, reflect.Value) bool { return false }
+func decodeUnsupported(*input, reflect.Value) bool { return false }
 
 func implements[I any](t reflect.Type) bool {
 	return reflect.PointerTo(t).Implements(reflect.TypeFor[I]())
@@ -57,12 +57,12 @@ func implements[I any](t reflect.Type) bool {
 func compile(t reflect.Type, outer []reflect.Type) decoder {
 	switch {
 	case slices.Contains(outer, t), t == reflect.TypeFor[json.Number]():
-		return unsupported
+		return decodeUnsupported
 	case implements[json.Unmarshaler](t):
 		return func(in *input, v reflect.Value) bool {
-			start := in.at
+			start := in.pos
 			_, ok := in.string()
-			return ok && v.Addr().Interface().(json.Unmarshaler).UnmarshalJSON(in.data[start:in.at]) == nil
+			return ok && v.Addr().Interface().(json.Unmarshaler).UnmarshalJSON(in.data[start:in.pos]) == nil
 		}
 	case implements[encoding.TextUnmarshaler](t):
 		return func(in *input, v reflect.Value) bool {
@@ -70,15 +70,15 @@ func compile(t reflect.Type, outer []reflect.Type) decoder {
 			return ok && v.Addr().Interface().(encoding.TextUnmarshaler).UnmarshalText([]byte(s)) == nil
 		}
 	case t == reflect.TypeFor[map[string]string]():
-		return orNull(stringMap)
+		return orNull(decodeStringMap)
 	}
 
 	outer = append(outer, t)
 	switch t.Kind() {
 	case reflect.Struct:
-		return object(t, outer)
+		return objectDecoder(t, outer)
 	case reflect.Slice:
-		return orNull(array(compile(t.Elem(), outer)))
+		return orNull(arrayDecoder(compile(t.Elem(), outer)))
 	case reflect.Pointer:
 		elem := compile(t.Elem(), outer)
 		return orNull(func(in *input, v reflect.Value) bool {
@@ -87,18 +87,18 @@ func compile(t reflect.Type, outer []reflect.Type) decoder {
 		})
 	}
 
-	return scalar
+	return decodeScalar
 }
 
-func scalar(in *input, v reflect.Value) bool {
+func decodeScalar(in *input, v reflect.Value) bool {
 	switch {
 	case v.Kind() == reflect.String:
 		s, ok := in.string()
 		v.SetString(s)
 		return ok
 	case v.Kind() == reflect.Bool:
-		v.SetBool(in.take("true"))
-		return v.Bool() || in.take("false")
+		v.SetBool(in.consume("true"))
+		return v.Bool() || in.consume("false")
 	case v.CanInt():
 		n, err := strconv.ParseInt(in.number(), 10, v.Type().Bits())
 		v.SetInt(n)
@@ -117,28 +117,28 @@ func scalar(in *input, v reflect.Value) bool {
 }
 
 func orNull(d decoder) decoder {
-	return func(in *input, v reflect.Value) bool { return in.take("null") || d(in, v) }
+	return func(in *input, v reflect.Value) bool { return in.consume("null") || d(in, v) }
 }
 
-func stringMap(in *input, v reflect.Value) bool {
+func decodeStringMap(in *input, v reflect.Value) bool {
 	m := map[string]string{}
 	v.Set(reflect.ValueOf(m))
-	return in.list('{', '}', func() bool {
+	return in.parseElements('{', '}', func() bool {
 		key, ok := in.string()
-		if ok = ok && in.takeByte(':'); ok {
+		if ok = ok && in.consumeByte(':'); ok {
 			m[key], ok = in.string()
 		}
 		return ok
 	})
 }
 
-func array(elem decoder) decoder {
+func arrayDecoder(elem decoder) decoder {
 	return func(in *input, v reflect.Value) bool {
-		if in.take("[]") {
+		if in.consume("[]") {
 			v.Set(reflect.MakeSlice(v.Type(), 0, 0))
 			return true
 		}
-		return in.list('[', ']', func() bool {
+		return in.parseElements('[', ']', func() bool {
 			n := v.Len()
 			v.Grow(1)
 			v.SetLen(n + 1)
@@ -153,20 +153,20 @@ type field struct {
 	decode decoder
 }
 
-// object returns a decoder for a struct. Every field must have a unique JSON name that consists of lower-case
+// objectDecoder returns a decoder for a struct. Every field must have a unique JSON name that consists of lower-case
 // letters, digits and underscores. Other structs are left to encoding/json, whose naming rules are complex.
-func object(t reflect.Type, outer []reflect.Type) decoder {
+func objectDecoder(t reflect.Type, outer []reflect.Type) decoder {
 	fields, ok := appendFields(nil, t, nil, outer)
 	if !ok {
-		return unsupported
+		return decodeUnsupported
 	}
 
 	return func(in *input, v reflect.Value) bool {
 		next := 0
-		return in.list('{', '}', func() bool {
+		return in.parseElements('{', '}', func() bool {
 			for next < len(fields) {
 				f := &fields[next]
-				if next++; in.take(f.key) {
+				if next++; in.consume(f.key) {
 					return f.decode(in, v.FieldByIndex(f.index))
 				}
 			}

@@ -10,26 +10,26 @@ import (
 	"strings"
 )
 
-// Mark is the text that replaces an address.
-const Mark = "[address]"
+// Placeholder is the text that replaces an address.
+const Placeholder = "[address]"
 
-// Addresses replaces every IPv4, IPv6 and hardware address in s by Mark, together
+// Addresses replaces every IPv4, IPv6 and hardware address in s by Placeholder, together
 // with its port or zone.
 func Addresses(s string) string {
-	if !suspicious(s) {
+	if !mayContainAddress(s) {
 		return s
 	}
 
 	var b strings.Builder
 	b.Grow(len(s))
 	for i := 0; i < len(s); {
-		if !tokenByte(s[i]) {
+		if !isTokenByte(s[i]) {
 			b.WriteByte(s[i])
 			i++
 			continue
 		}
 		j := i
-		for j < len(s) && tokenByte(s[j]) {
+		for j < len(s) && isTokenByte(s[j]) {
 			j++
 		}
 		b.WriteString(scrubToken(s[i:j]))
@@ -39,14 +39,14 @@ func Addresses(s string) string {
 	return b.String()
 }
 
-// suspicious reports whether s could contain an address. It quickly excludes most text, because an
+// mayContainAddress reports whether s could contain an address. It quickly excludes most text, because an
 // address contains several dots, colons, dashes or underscores.
-func suspicious(s string) bool {
+func mayContainAddress(s string) bool {
 	return strings.Count(s, ".") >= 3 || strings.Count(s, ":") >= 2 || strings.Count(s, "-") >= 3 || strings.Count(s, "_") >= 3
 }
 
-// tokenByte reports whether c can be part of an address, a port or a zone.
-func tokenByte(c byte) bool {
+// isTokenByte reports whether c can be part of an address, a port or a zone.
+func isTokenByte(c byte) bool {
 	letter := (c >= 'a' && c <= 'z') || (c >= 'A' && c <= 'Z')
 	digit := c >= '0' && c <= '9'
 	separator := c == '.' || c == ':' || c == '%'
@@ -56,24 +56,24 @@ func tokenByte(c byte) bool {
 
 func scrubToken(t string) string {
 	if isAddress(t) {
-		return Mark
+		return Placeholder
 	}
 
 	// Keep the punctuation of a sentence, as in "refused by 192.0.2.1:".
 	if core := strings.Trim(t, ".:-_%"); core != t && isAddress(core) {
 		i := strings.Index(t, core)
-		return t[:i] + Mark + t[i+len(core):]
+		return t[:i] + Placeholder + t[i+len(core):]
 	}
 
-	if hasQuad(t) || hasColonAddress(t) {
-		return Mark
+	if hasIPv4Quad(t) || hasColonAddress(t) {
+		return Placeholder
 	}
 
 	return t
 }
 
-// maxAddress is the length of the longest IPv6 address, in bytes.
-const maxAddress = 45
+// maxAddressLen is the length of the longest IPv6 address, in bytes.
+const maxAddressLen = 45
 
 // hasColonAddress reports whether an IPv6 or hardware address is a part of t, as in addr:2001:db8::7 or
 // mac-52:54:00:12:34:56. The part lies between punctuation marks and has a digit, so std::add is not an address.
@@ -83,12 +83,12 @@ func hasColonAddress(t string) bool {
 	}
 
 	for start := range len(t) {
-		if !hex(t[start]) || (start > 0 && !punctuation(t[start-1])) {
+		if !isHexDigit(t[start]) || (start > 0 && !isPunctuation(t[start-1])) {
 			continue
 		}
-		for end := start + 1; end <= min(len(t), start+maxAddress); end++ {
+		for end := start + 1; end <= min(len(t), start+maxAddressLen); end++ {
 			part := t[start:end]
-			if (end == len(t) || punctuation(t[end])) && strings.ContainsAny(part, "0123456789") && isAddress(part) {
+			if (end == len(t) || isPunctuation(t[end])) && strings.ContainsAny(part, "0123456789") && isAddress(part) {
 				return true
 			}
 		}
@@ -97,7 +97,7 @@ func hasColonAddress(t string) bool {
 	return false
 }
 
-func punctuation(c byte) bool { return strings.IndexByte(".:-_%", c) >= 0 }
+func isPunctuation(c byte) bool { return strings.IndexByte(".:-_%", c) >= 0 }
 
 // isAddress reports whether t as a whole is an address.
 func isAddress(t string) bool {
@@ -108,11 +108,11 @@ func isAddress(t string) bool {
 	if _, err := netip.ParseAddrPort(t); err == nil {
 		return true
 	}
-	return isHardware(t)
+	return isMACAddress(t)
 }
 
-// isHardware reports whether t is six or more pairs of hexadecimal digits.
-func isHardware(t string) bool {
+// isMACAddress reports whether t is six or more pairs of hexadecimal digits.
+func isMACAddress(t string) bool {
 	if len(t) < 17 || len(t)%3 != 2 || (t[2] != ':' && t[2] != '-') {
 		return false
 	}
@@ -122,7 +122,7 @@ func isHardware(t string) bool {
 			if t[i] != t[2] {
 				return false
 			}
-		} else if !hex(t[i]) {
+		} else if !isHexDigit(t[i]) {
 			return false
 		}
 	}
@@ -130,16 +130,16 @@ func isHardware(t string) bool {
 	return true
 }
 
-func hex(c byte) bool {
+func isHexDigit(c byte) bool {
 	letter := (c >= 'a' && c <= 'f') || (c >= 'A' && c <= 'F')
 	digit := c >= '0' && c <= '9'
 	return letter || digit
 }
 
-// hasQuad reports whether t contains four numbers from 0 to 255 with the same separator between
+// hasIPv4Quad reports whether t contains four numbers from 0 to 255 with the same separator between
 // them, as in ip-192-0-2-17 or 17.2.0.192.example. A longer run of numbers also matches, because any
 // four of them could be an address.
-func hasQuad(t string) bool {
+func hasIPv4Quad(t string) bool {
 	var run int
 	var sep byte
 	for i := 0; i < len(t); {
@@ -185,7 +185,7 @@ func hasQuad(t string) bool {
 // LooksLikeAddress reports whether a name contains an address, or is an address
 // with other separators.
 func LooksLikeAddress(name string) bool {
-	if Addresses(name) != name || hasQuad(name) {
+	if Addresses(name) != name || hasIPv4Quad(name) {
 		return true
 	}
 	plain := strings.NewReplacer("-", ":", "_", ":").Replace(name)

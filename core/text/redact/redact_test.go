@@ -35,7 +35,7 @@ func TestAddressesRemovesOnlyAddresses(t *testing.T) { // R18
 // sameScrub compares two results. A colon after an address is either punctuation or the beginning
 // of a port, so sameScrub accepts both results.
 func sameScrub(got, want string) bool {
-	return strings.ReplaceAll(got, Mark+":", Mark) == strings.ReplaceAll(want, Mark+":", Mark)
+	return strings.ReplaceAll(got, Placeholder+":", Placeholder) == strings.ReplaceAll(want, Placeholder+":", Placeholder)
 }
 
 func TestLooksLikeAddress(t *testing.T) { // R14

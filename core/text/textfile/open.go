@@ -18,60 +18,60 @@ func Open(path string) (io.ReadCloser, error) {
 		return os.Open(path)
 	}
 	ctx, stop := signal.NotifyContext(context.Background(), syscall.SIGINT, syscall.SIGTERM)
-	f, err := await(ctx, func() (*os.File, error) { return os.Open(path) })
+	f, err := callWithContext(ctx, func() (*os.File, error) { return os.Open(path) })
 	if err != nil {
 		stop()
-		return nil, bySignal(err)
+		return nil, asInterruptError(err)
 	}
-	return stream{Until(ctx, f), f, stop}, nil
+	return interruptibleFile{WithContext(ctx, f), f, stop}, nil
 }
 
-type stream struct {
-	reader io.Reader
-	file   *os.File
-	stop   func()
+type interruptibleFile struct {
+	reader      io.Reader
+	file        *os.File
+	stopSignals func()
 }
 
-func (s stream) Read(p []byte) (int, error) {
+func (s interruptibleFile) Read(p []byte) (int, error) {
 	n, err := s.reader.Read(p)
-	return n, bySignal(err)
+	return n, asInterruptError(err)
 }
 
-// bySignal translates the error of Open's context, which only a signal cancels during a call.
-func bySignal(err error) error {
+// asInterruptError translates the error of Open's context, which only a signal cancels during a call.
+func asInterruptError(err error) error {
 	if errors.Is(err, context.Canceled) {
 		return fault.ErrReadInterrupted
 	}
 	return err
 }
 
-func (s stream) Close() error {
-	s.stop()
+func (s interruptibleFile) Close() error {
+	s.stopSignals()
 	return s.file.Close()
 }
 
-// Until returns a reader that stops waiting for r when the context ends. If a read is pending at that
+// WithContext returns a reader that stops waiting for r when the context ends. If a read is pending at that
 // moment, its bytes are lost.
-func Until(ctx context.Context, r io.Reader) io.Reader { return &until{ctx: ctx, r: r} }
+func WithContext(ctx context.Context, r io.Reader) io.Reader { return &contextReader{ctx: ctx, r: r} }
 
-type until struct {
+type contextReader struct {
 	ctx context.Context
 	r   io.Reader
 	buf []byte // a private buffer, because a canceled read may still complete after Read has returned
 }
 
-func (u *until) Read(p []byte) (int, error) {
+func (u *contextReader) Read(p []byte) (int, error) {
 	if len(u.buf) < len(p) {
 		u.buf = make([]byte, len(p))
 	}
 	buf := u.buf[:len(p)]
-	n, err := await(u.ctx, func() (int, error) { return u.r.Read(buf) })
+	n, err := callWithContext(u.ctx, func() (int, error) { return u.r.Read(buf) })
 	return copy(p, buf[:n]), err
 }
 
-// await runs a call that cannot be interrupted, and returns its result. If the context ends first,
-// await returns the context's error and leaves the call running.
-func await[T any](ctx context.Context, call func() (T, error)) (none T, _ error) {
+// callWithContext runs a call that cannot be interrupted, and returns its result. If the context ends first,
+// it returns the context's error and leaves the call running.
+func callWithContext[T any](ctx context.Context, call func() (T, error)) (none T, _ error) {
 	if ctx.Err() != nil {
 		return none, ctx.Err()
 	}

@@ -6,14 +6,14 @@ import "bytes"
 // mark, such as set -e, and still exit with 0. A script whose first line needs no conversion keeps every byte, because it
 // can carry an archive.
 func DecodeScript(saved []byte) []byte {
-	if HasForeignLine(saved) {
+	if FirstLineNeedsDecoding(saved) {
 		return Decode(saved)
 	}
 	return saved
 }
 
-// HasForeignLine reports whether the first line of a script is UTF-16, has a byte order mark, or ends in CR LF or CR.
-func HasForeignLine(script []byte) bool {
+// FirstLineNeedsDecoding reports whether the first line of a script is UTF-16, has a byte order mark, or ends in CR LF or CR.
+func FirstLineNeedsDecoding(script []byte) bool {
 	decoded := Decode(script)
 	if !bytes.Contains(decoded, []byte("\n")) {
 		return !bytes.Equal(script, decoded)

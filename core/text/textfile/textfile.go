@@ -9,7 +9,7 @@
 //   - CR LF ends a line. A lone CR ends a line only if the file's first line also ends with a lone CR.
 //     Otherwise it is kept as data, because a script may contain a literal CR.
 //
-// The package does not guess other encodings, such as Latin-1. Such text passes through unchanged, and Check
+// The package does not guess other encodings, such as Latin-1. Such text passes through unchanged, and CheckEncoding
 // rejects it.
 //
 // The package must not know what the text means. Never use it for data that fleet only carries,
@@ -62,9 +62,9 @@ func ReadFile(path string, limit int64) ([]byte, error) {
 // ErrEncoding means that text has an unknown encoding, or several encodings.
 var ErrEncoding = errors.New("the text is neither UTF-8 nor UTF-16; save the file as UTF-8")
 
-// Check returns ErrEncoding if decoded text is invalid UTF-8 or contains a NUL. Call it if the parser would not
+// CheckEncoding returns ErrEncoding if decoded text is invalid UTF-8 or contains a NUL. Call it if the parser would not
 // reject such bytes itself.
-func Check(text string) error {
+func CheckEncoding(text string) error {
 	if !utf8.ValidString(text) || strings.Contains(text, "\x00") {
 		return ErrEncoding
 	}
@@ -78,11 +78,11 @@ func NewReader(saved io.Reader) io.Reader {
 }
 
 type reader struct {
-	in         *bufio.Reader
-	started    bool // the encoding is known, and r.in returns UTF-8
-	inLine     bool // a part of the current line was read
-	afterFirst bool // the first line has ended
-	singleCR   bool // the first line has ended with a single CR
+	in             *bufio.Reader
+	encodingKnown  bool // the encoding is known, and r.in returns UTF-8
+	inLine         bool // a part of the current line was read
+	firstLineEnded bool // the first line has ended
+	usesBareCR     bool // the first line has ended with a single CR
 }
 
 // Read returns a part of a line, or a line end.
@@ -90,17 +90,17 @@ func (r *reader) Read(p []byte) (int, error) {
 	if len(p) == 0 {
 		return 0, nil
 	}
-	if !r.started {
-		r.in, r.started = asUTF8(r.in), true
+	if !r.encodingKnown {
+		r.in, r.encodingKnown = asUTF8(r.in), true
 	}
 
 	if !r.inLine {
-		r.skip(byteOrderMark)
+		r.consumePrefix(byteOrderMark)
 		r.inLine = true
 	}
 
-	if r.lineEnd() {
-		r.inLine, r.afterFirst = false, true
+	if r.consumeLineEnd() {
+		r.inLine, r.firstLineEnded = false, true
 		return copy(p, "\n"), nil
 	}
 
@@ -116,21 +116,21 @@ func (r *reader) Read(p []byte) (int, error) {
 	return r.in.Discard(copy(p, part))
 }
 
-// lineEnd consumes a line ending if one comes next.
-func (r *reader) lineEnd() bool {
-	if r.skip("\n") || r.skip("\r\n") {
+// consumeLineEnd consumes a line ending if one comes next.
+func (r *reader) consumeLineEnd() bool {
+	if r.consumePrefix("\n") || r.consumePrefix("\r\n") {
 		return true
 	}
-	if (r.singleCR || !r.afterFirst) && r.skip("\r") {
-		r.singleCR = true
+	if (r.usesBareCR || !r.firstLineEnded) && r.consumePrefix("\r") {
+		r.usesBareCR = true
 		return true
 	}
 	return false
 }
 
-// skip consumes s if the input continues with it. It stops at the first byte that differs, so that it does not
+// consumePrefix consumes s if the input continues with it. It stops at the first byte that differs, so that it does not
 // block needlessly.
-func (r *reader) skip(s string) bool {
+func (r *reader) consumePrefix(s string) bool {
 	for i := range len(s) {
 		if next, err := r.in.Peek(i + 1); err != nil || next[i] != s[i] {
 			return false
@@ -154,9 +154,9 @@ func (e *stickyErrReader) Read(p []byte) (n int, _ error) {
 	return n, e.err
 }
 
-// IsBackup reports whether a file's name is one that editors, patch and package managers give to an old or unfinished
+// IsBackupName reports whether a file's name is one that editors, patch and package managers give to an old or unfinished
 // version, or that a person gives to a file to turn it off. Code that reads all files of a directory skips these.
-func IsBackup(name string) bool {
+func IsBackupName(name string) bool {
 	suffixes := []string{"~", ",", ",v", ".bak", ".old", ".orig", ".rej", ".save", ".swp", ".tmp", ".cfsaved", ".disabled", ".distrib",
 		".rpmnew", ".rpmorig", ".rpmsave", ".pacnew", ".pacsave", ".apk-new"}
 	extension := filepath.Ext(name)

@@ -32,7 +32,7 @@ func TestDamagedUTF16IsRefused(t *testing.T) {
 		if _, err := io.ReadAll(NewReader(strings.NewReader(in))); !errors.Is(err, ErrEncoding) {
 			t.Errorf("%q: io.ReadAll: got %v, want ErrEncoding", in, err)
 		}
-		if Check(string(Decode([]byte(in)))) == nil {
+		if CheckEncoding(string(Decode([]byte(in)))) == nil {
 			t.Errorf("Check accepts %q", in)
 		}
 	}
@@ -71,7 +71,7 @@ func FuzzDecode(f *testing.F) {
 		if n := len(Decode([]byte(text))); n > 2*len(text) {
 			t.Fatalf("%d bytes became %d", len(text), n)
 		}
-		if Check(text) != nil || strings.ContainsAny(text, "\r\ufeff") {
+		if CheckEncoding(text) != nil || strings.ContainsAny(text, "\r\ufeff") {
 			return
 		}
 
@@ -87,12 +87,12 @@ func FuzzDecode(f *testing.F) {
 
 func TestBackupsAndDisabledFilesAreRecognized(t *testing.T) {
 	for _, name := range []string{"a~", "#a#", "a.dpkg-bak", "a.dpkg-remove", "a.ucf-dist", "a.disabled", "a.rpmorig", "a,v", "a.sh.pacnew"} {
-		if !IsBackup(name) {
+		if !IsBackupName(name) {
 			t.Errorf("%s is taken for an ordinary file", name)
 		}
 	}
 	for _, name := range []string{"a", "a.sh", "dpkg-audit", "a.dpkg-audit.sh", "disabled"} {
-		if IsBackup(name) {
+		if IsBackupName(name) {
 			t.Errorf("%s is taken for a backup", name)
 		}
 	}

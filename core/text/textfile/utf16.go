@@ -37,13 +37,13 @@ type utf16Reader struct {
 
 func (u *utf16Reader) Read(p []byte) (int, error) {
 	if len(u.pending) == 0 {
-		c, err := u.unit()
+		c, err := u.readCodeUnit()
 		if err != nil {
 			return 0, err
 		}
 
 		if utf16.IsSurrogate(c) {
-			low, err := u.unit()
+			low, err := u.readCodeUnit()
 			if err != nil && err != io.EOF {
 				return 0, err
 			}
@@ -60,7 +60,7 @@ func (u *utf16Reader) Read(p []byte) (int, error) {
 	return n, nil
 }
 
-func (u *utf16Reader) unit() (rune, error) {
+func (u *utf16Reader) readCodeUnit() (rune, error) {
 	_, err := io.ReadFull(u.in, u.buf[:2])
 	if err == io.ErrUnexpectedEOF {
 		err = ErrEncoding

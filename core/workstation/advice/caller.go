@@ -105,7 +105,7 @@ func (c Caller) assign(steps []remedy.Step, who string) (assigned []remedy.Step)
 			s.Who = cmp.Or(s.Who, who)
 		}
 		if s.HasPlaceholder { // scripts expect Command to work as printed, so move this one into the text
-			s.Text = remedy.Fix(s.Text).WithLine(s.Command).Sentence()
+			s.Text = remedy.Fix(s.Text).WithCommandLine(s.Command).Sentence()
 			s.Command = ""
 		}
 		assigned = append(assigned, s)

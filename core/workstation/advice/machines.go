@@ -77,7 +77,7 @@ func (f *Facts) machines() (items []Item) {
 		it := Item{Kind: c.Kind, Machines: names, Problem: fmt.Sprintf("%d %s: %s", c.Count, state, someNames(names, c.Count))}
 		hasSteps := concernSteps[c.Kind] != nil && len(names) > 0
 		if flags := kind.ListFlags(); flags != nil || !hasSteps {
-			it.Steps = []remedy.Step{remedy.Look("", append([]string{"ls"}, flags...)...)}
+			it.Steps = []remedy.Step{remedy.Inspect("", append([]string{"ls"}, flags...)...)}
 		}
 		if hasSteps {
 			it.Steps = append(it.Steps, f.stepsFor(c)...)
@@ -128,13 +128,13 @@ func (f *Facts) stepsFor(c wire.Concern) []remedy.Step {
 	}
 
 	if f.Team != nil && slices.Contains(f.Team.Forgotten, m.ID) { // the plane has only its admission
-		return []remedy.Step{team.ReadmitStep(m.id).By(f.Caller.manager(""))}
+		return []remedy.Step{team.ReadmitStep(m.id).PerformedBy(f.Caller.manager(""))}
 	}
 
 	explainsAbsence := slices.Contains([]string{wire.ConcernSilent, wire.ConcernDown, wire.ConcernBehind, wire.ConcernMTLS, wire.ConcernRevived}, c.Kind)
 	if m.Presence == wire.Absent && !explainsAbsence {
 		return []remedy.Step{
-			remedy.Fix(m.arg + " is absent, so this is its last known state; bring it back online first").By(atMachine),
+			remedy.Fix(m.arg + " is absent, so this is its last known state; bring it back online first").PerformedBy(atMachine),
 			deletion(m.arg, m.id, m.who),
 		}
 	}
@@ -145,7 +145,7 @@ func (f *Facts) stepsFor(c wire.Concern) []remedy.Step {
 // deletion returns the step that deletes a machine. The command uses the ID, because by the time it runs, another
 // machine may have the name.
 func deletion(name, id, who string) remedy.Step {
-	return remedy.Remove("if "+name+" is gone for good", "delete", id).By(who).
+	return remedy.Remove("if "+name+" is gone for good", "delete", id).PerformedBy(who).
 		Destroying("its labels, events, waiting orders and access; it would have to join again")
 }
 
@@ -162,11 +162,11 @@ func (f *Facts) absent(m subject) (steps []remedy.Step) {
 	changes := func(o wire.OrderRecord) bool { return o.State == wire.OrderRunning && !o.Relay }
 	if i := slices.IndexFunc(f.OpenOrders[m.ID], changes); i >= 0 {
 		order := m.arg + "/" + word(f.OpenOrders[m.ID][i].ID)
-		steps = append(steps, remedy.Look("it went offline during an order; the order's --undo, if any, may bring it back", "order", "show", order))
+		steps = append(steps, remedy.Inspect("it went offline during an order; the order's --undo, if any, may bring it back", "order", "show", order))
 	}
 
 	if m.host != "" {
-		steps = append(steps, remedy.Fix("if it is reachable over SSH", "start", m.arg).By(m.who))
+		steps = append(steps, remedy.Fix("if it is reachable over SSH", "start", m.arg).PerformedBy(m.who))
 	}
 
 	if phrase.UsedOldGeneration(m.Machine) { // a spent admission contains the first generation
@@ -180,14 +180,14 @@ func (f *Facts) absent(m subject) (steps []remedy.Step) {
 
 	away := fmt.Sprintf("if %s is expected to be off (last check-in %s ago)", m.arg, phrase.Age(m.LastCheckAgeS))
 	return append(steps,
-		remedy.Fix("if it should be on, check its power and network connection").By(atMachine),
-		remedy.Accept(away, "label", m.arg, fmt.Sprintf("%s=%dd", naming.SilenceLabel, days)).By(m.who).
+		remedy.Fix("if it should be on, check its power and network connection").PerformedBy(atMachine),
+		remedy.Accept(away, "label", m.arg, fmt.Sprintf("%s=%dd", naming.SilenceLabel, days)).PerformedBy(m.who).
 			Destroying(fmt.Sprintf("fleet will report %s only after %d days offline", m.arg, days)),
 		deletion(m.arg, m.id, m.who))
 }
 
 func readmission(m subject) remedy.Step {
-	return remedy.Remove("if you rebuilt this host", "admit", word(cmp.Or(m.Name, "NAME")), "--replace").By(m.who).
+	return remedy.Remove("if you rebuilt this host", "admit", word(cmp.Or(m.Name, "NAME")), "--replace").PerformedBy(m.who).
 		Destroying("the old machine's name and labels, which pass to the new admission")
 }
 
@@ -195,16 +195,16 @@ func (f *Facts) behind(m subject) []remedy.Step {
 	remove := deletion(m.arg, m.id, m.who)
 	remove.Text = "otherwise, delete it before you reinstall it"
 	return []remedy.Step{
-		remedy.Fix("if the rejected host is a copy, shut it down and start the original").By(atMachine),
-		remedy.Fix("if " + m.arg + "'s disk was rolled back, restore the newest copy of the agent's data directory").By(atMachine),
+		remedy.Fix("if the rejected host is a copy, shut it down and start the original").PerformedBy(atMachine),
+		remedy.Fix("if " + m.arg + "'s disk was rolled back, restore the newest copy of the agent's data directory").PerformedBy(atMachine),
 		readmission(m),
 		remove}
 }
 
 func (f *Facts) mtlsUnreachable(m subject) []remedy.Step {
 	return []remedy.Step{
-		remedy.Fix("it reached the plane's main port, so allow the port of planed serve --mtls-listen in its firewall or proxy").By(atMachine),
-		remedy.Fix("or switch it to a bearer token", "rotate", m.arg, "--kind", wire.KindBearer).By(m.who),
+		remedy.Fix("it reached the plane's main port, so allow the port of planed serve --mtls-listen in its firewall or proxy").PerformedBy(atMachine),
+		remedy.Fix("or switch it to a bearer token", "rotate", m.arg, "--kind", wire.KindBearer).PerformedBy(m.who),
 		deletion(m.arg, m.id, m.who)}
 }
 
@@ -217,13 +217,13 @@ func (f *Facts) revivedCredential(m subject) []remedy.Step {
 	case m.CloneSuspected:
 		return append(f.cloned(m), remove)
 	case isPresent:
-		return []remedy.Step{remedy.Fix("this takes a day if the backup is several rotations old", "rotate", m.arg, "--wait").By(m.who)}
+		return []remedy.Step{remedy.Fix("this takes a day if the backup is several rotations old", "rotate", m.arg, "--wait").PerformedBy(m.who)}
 	}
-	return []remedy.Step{remedy.Fix("start " + m.arg + "; its credential is rotated when it checks in").By(atMachine), remove}
+	return []remedy.Step{remedy.Fix("start " + m.arg + "; its credential is rotated when it checks in").PerformedBy(atMachine), remove}
 }
 
 func (f *Facts) neverCheckedInSteps(m subject) []remedy.Step {
-	remove := remedy.Remove("if "+m.arg+" will not join", "delete", m.id).By(m.who).Destroying("its labels, waiting orders and permission to join")
+	remove := remedy.Remove("if "+m.arg+" will not join", "delete", m.id).PerformedBy(m.who).Destroying("its labels, waiting orders and permission to join")
 	_, isReplaced := m.Labels[naming.ReplacedLabel]
 	switch {
 	case isReplaced:
@@ -231,16 +231,16 @@ func (f *Facts) neverCheckedInSteps(m subject) []remedy.Step {
 		return []remedy.Step{remove}
 	case m.Admission != nil && m.Admission.Expired:
 		return []remedy.Step{
-			remedy.Fix("its admission has expired; to keep its labels, discard the old file and run", "admit", word(m.Name), "--replace").By(m.who),
+			remedy.Fix("its admission has expired; to keep its labels, discard the old file and run", "admit", word(m.Name), "--replace").PerformedBy(m.who),
 			remove,
 		}
 	case m.Admission != nil:
-		return []remedy.Step{remedy.Fix("use its admission file to join it before " + printable.Time(m.Admission.ExpiresAt.Time)).By(atMachine), remove}
+		return []remedy.Step{remedy.Fix("use its admission file to join it before " + printable.Time(m.Admission.ExpiresAt.Time)).PerformedBy(atMachine), remove}
 	case m.host != "":
-		return []remedy.Step{remedy.Fix("to finish the installation", "install", m.host).By(m.who), remove}
+		return []remedy.Step{remedy.Fix("to finish the installation", "install", m.host).PerformedBy(m.who), remove}
 	}
 
-	return []remedy.Step{remedy.Fix("unless it has only just joined, check its power and network connection").By(atMachine), remove}
+	return []remedy.Step{remedy.Fix("unless it has only just joined, check its power and network connection").PerformedBy(atMachine), remove}
 }
 
 // canConnect reports whether a command gets to the machine's agent, over SSH or through the built-in depot.
@@ -260,40 +260,40 @@ func (f *Facts) blocked(m subject) (steps []remedy.Step) {
 	for _, b := range firstFew(blockers) {
 		switch {
 		case b.Code != wire.CodeDraining:
-			steps = append(steps, remedy.Look(fmt.Sprintf("%s is blocked by %s: %s", m.arg, b.Code, b.Detail)))
-			text := phrase.RemedyAt(b, m.arg, m.host)
-			steps = append(steps, remedy.Fix(cmp.Or(text, "fix the cause")).By(m.who))
+			steps = append(steps, remedy.Inspect(fmt.Sprintf("%s is blocked by %s: %s", m.arg, b.Code, b.Detail)))
+			text := phrase.BlockerRemedyWithHost(b, m.arg, m.host)
+			steps = append(steps, remedy.Fix(cmp.Or(text, "fix the cause")).PerformedBy(m.who))
 		case f.canConnect(m):
-			return []remedy.Step{remedy.Fix("a user drained it; to undrain it", m.connecting("undrain")...).By(m.who)}
+			return []remedy.Step{remedy.Fix("a user drained it; to undrain it", m.connecting("undrain")...).PerformedBy(m.who)}
 		default:
-			return []remedy.Step{remedy.Fix("a user drained it; to undrain it", "undrain", m.arg).By("someone with SSH access to it")}
+			return []remedy.Step{remedy.Fix("a user drained it; to undrain it", "undrain", m.arg).PerformedBy("someone with SSH access to it")}
 		}
 	}
 
 	if len(steps) == 0 {
-		steps = append(steps, remedy.Look("to see the cause and how to fix it", "show", m.arg))
+		steps = append(steps, remedy.Inspect("to see the cause and how to fix it", "show", m.arg))
 	}
 
-	return append(steps, remedy.Fix("after that", "probe", m.arg).By(m.who))
+	return append(steps, remedy.Fix("after that", "probe", m.arg).PerformedBy(m.who))
 }
 
 func (f *Facts) cloned(m subject) []remedy.Step {
-	return []remedy.Step{remedy.Look("", "show", m.arg),
-		remedy.Fix("shut down the host with the copy of " + m.arg + "'s disk").By(atMachine),
-		remedy.Remove("after that", "rotate", m.id).By(m.who).Destroying("the access of whichever host checks in second; that host must join again")}
+	return []remedy.Step{remedy.Inspect("", "show", m.arg),
+		remedy.Fix("shut down the host with the copy of " + m.arg + "'s disk").PerformedBy(atMachine),
+		remedy.Remove("after that", "rotate", m.id).PerformedBy(m.who).Destroying("the access of whichever host checks in second; that host must join again")}
 }
 
 func (f *Facts) failedUpdate(m subject) []remedy.Step {
-	return []remedy.Step{remedy.Look("to see why", "logs", m.arg, "--request", "--wait").By(m.who),
-		remedy.Fix("after fixing the cause, or with a newer fleet", "update", m.arg, "--or-order").By(m.who)}
+	return []remedy.Step{remedy.Inspect("to see why", "logs", m.arg, "--request", "--wait").PerformedBy(m.who),
+		remedy.Fix("after fixing the cause, or with a newer fleet", "update", m.arg, "--or-order").PerformedBy(m.who)}
 }
 
 func (f *Facts) unhealthy(m subject) (steps []remedy.Step) {
 	if f.canConnect(m) {
-		steps = append(steps, remedy.Look("to see why", m.connecting("checks")...).By(m.who),
-			remedy.Look("to work on it", "shell", m.arg).By(m.who))
+		steps = append(steps, remedy.Inspect("to see why", m.connecting("checks")...).PerformedBy(m.who),
+			remedy.Inspect("to work on it", "shell", m.arg).PerformedBy(m.who))
 	} else {
-		steps = append(steps, remedy.Look("to see which health check", "show", m.arg))
+		steps = append(steps, remedy.Inspect("to see which health check", "show", m.arg))
 	}
 
 	for _, r := range f.Releases {
@@ -313,7 +313,7 @@ func (f *Facts) unhealthy(m subject) (steps []remedy.Step) {
 		}
 	}
 
-	return append(steps, remedy.Fix("fix the problem that the health check reports; the warning clears when the check passes").By(m.who))
+	return append(steps, remedy.Fix("fix the problem that the health check reports; the warning clears when the check passes").PerformedBy(m.who))
 }
 
 func isUnhealthy(m planner.MachineSummary) bool {
@@ -327,28 +327,28 @@ func (f *Facts) unhealthyIn(r planner.Summary, in planner.MachineSummary, m subj
 	lost := "the depot has lost this machine's version of " + r.Name
 	switch {
 	case r.Problem != nil, in.Lost && slices.ContainsFunc(r.Machines, lacksEntry):
-		return append(steps, remedy.Fix("first follow the steps for the release "+r.Name).By(member)), true
+		return append(steps, remedy.Fix("first follow the steps for the release "+r.Name).PerformedBy(member)), true
 	case in.Windowed != nil && in.Target != "" && !in.Lost:
 		steps = append(steps, f.stepBeforeWindow(r.Name, in))
 	case in.OnItsWay && in.State != releasestate.Unhealthy:
-		steps = append(steps, remedy.Look("an order for "+r.Name+" is pending", "order", "ls", "--machine", m.arg))
+		steps = append(steps, remedy.Inspect("an order for "+r.Name+" is pending", "order", "ls", "--machine", m.arg))
 	case in.OnItsWay:
 		return append(steps, remedy.Fix("wait for the pending order for "+r.Name+" to finish"),
-			remedy.Look("to see what it is waiting for", "order", "ls", "--machine", m.arg)), true
+			remedy.Inspect("to see what it is waiting for", "order", "ls", "--machine", m.arg)), true
 	case in.Lost && in.Target == "":
-		return append(steps, remedy.Fix(lost+"; publish a version that selects the machine").By(member),
-			remedy.Remove("if it should leave "+r.Name+", publish a version with --only for all machines that should stay").By(member).
+		return append(steps, remedy.Fix(lost+"; publish a version that selects the machine").PerformedBy(member),
+			remedy.Remove("if it should leave "+r.Name+", publish a version with --only for all machines that should stay").PerformedBy(member).
 				Destroying("all earlier versions and pilots of "+r.Name)), true
 	case in.Lost:
-		steps = append(steps, remedy.Fix(lost+"; publish it again, or a new version").By(member))
+		steps = append(steps, remedy.Fix(lost+"; publish it again, or a new version").PerformedBy(member))
 	case in.CheckStopped:
-		return append(steps, remedy.Fix("the health check for "+r.Name+" has stopped; to start it", "release", "sync", r.Name).By(m.who)), true
+		return append(steps, remedy.Fix("the health check for "+r.Name+" has stopped; to start it", "release", "sync", r.Name).PerformedBy(m.who)), true
 	case in.Remedy == planner.RemedyAgain:
-		steps = append(steps, remedy.Fix("to install "+r.Name+" once more", "release", "sync", r.Name, "--again", word(in.Name)).By(m.who))
+		steps = append(steps, remedy.Fix("to install "+r.Name+" once more", "release", "sync", r.Name, "--again", word(in.Name)).PerformedBy(m.who))
 	}
 
 	if in.Back != nil {
-		steps = append(steps, in.Back.Step("if the version is the cause,").By(member))
+		steps = append(steps, in.Back.Step("if the version is the cause,").PerformedBy(member))
 	}
 
 	return steps, false
@@ -358,13 +358,13 @@ func (f *Facts) unhealthyIn(r planner.Summary, in planner.MachineSummary, m subj
 func lacksEntry(m planner.MachineSummary) bool { return m.Remedy == planner.RemedyEach }
 
 func (f *Facts) keptFromDepot(m subject) []remedy.Step {
-	return []remedy.Step{remedy.Look("for the cause, such as a rejected proxy password", "show", m.arg),
-		remedy.Fix("if a firewall or proxy blocks the depot, allow its host and port").By("the administrator of " + m.arg + "'s network"),
-		remedy.Fix("after that, to clear the warning immediately", "run", m.arg, "--", "echo", "ok").By(m.who)}
+	return []remedy.Step{remedy.Inspect("for the cause, such as a rejected proxy password", "show", m.arg),
+		remedy.Fix("if a firewall or proxy blocks the depot, allow its host and port").PerformedBy("the administrator of " + m.arg + "'s network"),
+		remedy.Fix("after that, to clear the warning immediately", "run", m.arg, "--", "echo", "ok").PerformedBy(m.who)}
 }
 
 func (f *Facts) stuck(m subject) []remedy.Step {
-	steps := []remedy.Step{remedy.Look("", "order", "ls", "--machine", m.arg)}
+	steps := []remedy.Step{remedy.Inspect("", "order", "ls", "--machine", m.arg)}
 	var oldest, missed *wire.OrderRecord
 	for _, o := range slices.Backward(f.OpenOrders[m.ID]) {
 		switch {
@@ -372,10 +372,10 @@ func (f *Facts) stuck(m subject) []remedy.Step {
 		case o.Code == wire.OrderSurvivors:
 			return append(steps, remedy.Remove("the agent cannot kill the processes of "+o.ID+"; to reboot",
 				"run", m.id, "--repair", "--", "sh", "-c", "reboot || sudo -n reboot").
-				By(m.who).Destroying("any unfinished work running on "+m.arg))
+				PerformedBy(m.who).Destroying("any unfinished work running on "+m.arg))
 		case o.State != wire.OrderWaiting:
 			return append(steps, remedy.Fix("wait for "+o.ID+", which is still running"),
-				remedy.Remove("if it hangs", "order", "cancel", m.arg+"/"+word(o.ID), "--running").By(m.who).Destroying("that order's unfinished work"))
+				remedy.Remove("if it hangs", "order", "cancel", m.arg+"/"+word(o.ID), "--running").PerformedBy(m.who).Destroying("that order's unfinished work"))
 		case slices.Contains(o.WaitsFor, wire.OrderWindowMissed):
 			missed = cmp.Or(missed, &o)
 		case oldest == nil && !slices.Contains(o.WaitsFor, wire.OrderNotBefore):
@@ -385,12 +385,12 @@ func (f *Facts) stuck(m subject) []remedy.Step {
 
 	oldest = cmp.Or(missed, oldest) // an older order may just be waiting for its own window
 	if oldest == nil {
-		return append(steps, remedy.Fix("cancel the order that is blocking the others").By(m.who))
+		return append(steps, remedy.Fix("cancel the order that is blocking the others").PerformedBy(m.who))
 	}
 
 	for _, reason := range firstFew(oldest.WaitsFor) {
-		steps = append(steps, phrase.WaitStep(*oldest, word(reason), m.arg).By(m.who))
+		steps = append(steps, phrase.WaitReasonStep(*oldest, word(reason), m.arg).PerformedBy(m.who))
 	}
 
-	return append(steps, remedy.Remove("if it is no longer needed", "order", "cancel", m.arg+"/"+word(oldest.ID)).By(m.who).Destroying("that order"))
+	return append(steps, remedy.Remove("if it is no longer needed", "order", "cancel", m.arg+"/"+word(oldest.ID)).PerformedBy(m.who).Destroying("that order"))
 }

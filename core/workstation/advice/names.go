@@ -23,9 +23,9 @@ func (f *Facts) contestedNames() (items []Item) {
 			Problem:  fmt.Sprintf("%d machines claim the name %s: %s", len(ids), name, someNames(ids, len(ids))),
 			Machines: ids,
 			Steps: f.afterPull(
-				remedy.Fix("if you need both", "rename", other, "NAME").WithPlaceholder().By(who),
+				remedy.Fix("if you need both", "rename", other, "NAME").WithPlaceholder().PerformedBy(who),
 				remedy.Remove("if "+other+" is the successor, give it the labels that it needs, and rename it to "+word(name)+" after you run",
-					"delete", holder).By(who).
+					"delete", holder).PerformedBy(who).
 					Destroying("the old machine's labels, events, waiting orders and access")),
 		})
 	}

@@ -24,9 +24,9 @@ func (f *Facts) orders() (items []Item) {
 			lost += ", and " + about.Release.String() + " will not be marked good"
 		}
 		items = append(items, item("paused", phrase.Count(len(paused), "batch is", "batches are")+" paused: "+paused[0].ID,
-			remedy.Look("", "order", "show", name),
-			remedy.Fix("bring its silent machines back online; the batch then continues").By(atMachine),
-			remedy.Remove("to abandon it", "order", "cancel", name).By(f.Caller.member()).Destroying(lost)))
+			remedy.Inspect("", "order", "show", name),
+			remedy.Fix("bring its silent machines back online; the batch then continues").PerformedBy(atMachine),
+			remedy.Remove("to abandon it", "order", "cancel", name).PerformedBy(f.Caller.member()).Destroying(lost)))
 	}
 
 	if f.Overview.FailedOrders > 0 {
@@ -38,10 +38,10 @@ func (f *Facts) orders() (items []Item) {
 
 func (f *Facts) failures() Item {
 	count, batches := f.Overview.FailedOrders, firstFew(f.Overview.FailedBatches)
-	it := item("failed_orders", phrase.Count(count, "order", "orders")+" failed", remedy.Look("", "order", "ls", "--unresolved"))
+	it := item("failed_orders", phrase.Count(count, "order", "orders")+" failed", remedy.Inspect("", "order", "ls", "--unresolved"))
 	if len(batches) == 0 {
 		it.Problem += " in the last 24 hours"
-		it.Steps = []remedy.Step{remedy.Look("", "order", "ls", "--failed"), remedy.Accept("wait a day; this plane is too old to dismiss orders")}
+		it.Steps = []remedy.Step{remedy.Inspect("", "order", "ls", "--failed"), remedy.Accept("wait a day; this plane is too old to dismiss orders")}
 		return it
 	}
 
@@ -54,9 +54,9 @@ func (f *Facts) failures() Item {
 	}
 
 	it.Machines = sortedOnce(it.Machines)
-	it.Steps = append(it.Steps, remedy.Accept("to accept the failure", dismiss...).By(f.Caller.member()))
+	it.Steps = append(it.Steps, remedy.Accept("to accept the failure", dismiss...).PerformedBy(f.Caller.member()))
 	if count > 0 {
-		it.Steps = append(it.Steps, remedy.Accept("to accept all failures", "order", "dismiss", "--all").By(f.Caller.member()).
+		it.Steps = append(it.Steps, remedy.Accept("to accept all failures", "order", "dismiss", "--all").PerformedBy(f.Caller.member()).
 			Destroying("this also clears the alarm for "+phrase.Count(count, "more order", "more orders")+", for all users"))
 	}
 
@@ -74,12 +74,12 @@ func (f *Facts) failedBatch(b wire.FailedBatch) []remedy.Step {
 		what = b.Release.String() + " " + what
 	}
 
-	show := remedy.Look(fmt.Sprintf("%s, %s ago", what, printable.Age(f.Now.Sub(b.EndedAt.Time))), "order", "show", name)
+	show := remedy.Inspect(fmt.Sprintf("%s, %s ago", what, printable.Age(f.Now.Sub(b.EndedAt.Time))), "order", "show", name)
 	if b.LackFiles > 0 {
 		show.Text += fmt.Sprintf("; %d of them failed only because --fetch files are missing, which a retry does not fetch", b.LackFiles)
 	}
 
-	retry := remedy.Fix("after fixing the cause", "order", "retry", name).By(f.Caller.member())
+	retry := remedy.Fix("after fixing the cause", "order", "retry", name).PerformedBy(f.Caller.member())
 	if b.Voided > 0 {
 		show.Text += ", cancelled because the plane was restored or rolled back"
 		retry.Text = "if it should still run"
@@ -93,7 +93,7 @@ func (f *Facts) failedBatch(b wire.FailedBatch) []remedy.Step {
 	case b.Retrying == b.Count:
 		return []remedy.Step{show, remedy.Fix("wait for the pending retry")}
 	case b.LackFiles == b.Count:
-		return []remedy.Step{remedy.Look("the command succeeded "+what+", but some --fetch files are missing", "order", "output", name),
+		return []remedy.Step{remedy.Inspect("the command succeeded "+what+", but some --fetch files are missing", "order", "output", name),
 			remedy.Fix("to get the missing files, use fleet run --fetch without a command")}
 	case b.NotAllowed == b.Count:
 		show.Text += ", not allowed by its key's limits"
@@ -101,11 +101,11 @@ func (f *Facts) failedBatch(b wire.FailedBatch) []remedy.Step {
 	case b.Release != nil && slices.ContainsFunc(f.Releases, isLatest):
 		retry.Text = "unless the version is the cause"
 	case b.Release != nil && b.Release.Removes():
-		retry = remedy.Fix("to repeat the removal", "release", "sync", "--failed").By(f.Caller.member())
+		retry = remedy.Fix("to repeat the removal", "release", "sync", "--failed").PerformedBy(f.Caller.member())
 	case b.Single, b.Release != nil, slices.Contains(f.Caller.Former, b.Submitter): // a machine that lacks its version has its own item
 		return []remedy.Step{show}
 	case wire.IsTeamSync(b.Kind, b.ID) && f.Team != nil: // a retry would send an outdated member list
-		return []remedy.Step{show, remedy.Fix("after fixing the cause", "team", "sync").By(f.Caller.member())}
+		return []remedy.Step{show, remedy.Fix("after fixing the cause", "team", "sync").PerformedBy(f.Caller.member())}
 	case f.Now.Sub(b.EndedAt.Time) > retryFor:
 		show.Text += ", too old to retry"
 		return []remedy.Step{show}
@@ -116,7 +116,7 @@ func (f *Facts) failedBatch(b wire.FailedBatch) []remedy.Step {
 	}
 
 	if b.Kind == wire.KindSigners && f.Team != nil { // an older fleet does not mark a sync
-		sync := remedy.Fix("if that shows signers sync", "order", "dismiss", name).Then("team", "sync").By(f.Caller.member())
+		sync := remedy.Fix("if that shows signers sync", "order", "dismiss", name).ThenRun("team", "sync").PerformedBy(f.Caller.member())
 		retry.Text = "otherwise"
 		return []remedy.Step{show, sync, retry}
 	}

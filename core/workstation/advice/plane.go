@@ -60,12 +60,12 @@ func (f *Facts) renewal(e wire.Expiry) []remedy.Step {
 		return []remedy.Step{
 			alertkind.OnPlaneHost(remedy.Fixes, "in a directory that contains root.key, which the fleet account must be able to read",
 				alertkind.AsPlane+"ca renew --root-key root.key && systemctl reload planed"),
-			remedy.Look("if root.key is lost, replace the root first; see", "help", "rotate", "ca"),
+			remedy.Inspect("if root.key is lost, replace the root first; see", "help", "rotate", "ca"),
 		}
 	case wire.ExpiryRoot:
 		return []remedy.Step{
 			alertkind.OnPlaneHost(remedy.Fixes, "create a new root certificate and distribute it to the machines", ""),
-			remedy.Look("for instructions", "help", "rotate", "ca"),
+			remedy.Inspect("for instructions", "help", "rotate", "ca"),
 		}
 	}
 
@@ -78,7 +78,7 @@ func (f *Facts) tokenRenewal(name string) (steps []remedy.Step) {
 	}
 	i := index(name)
 	if i < 0 || word(name) != name {
-		return []remedy.Step{remedy.Fix("create a new token for the job").By("the user who created the token")}
+		return []remedy.Step{remedy.Fix("create a new token for the job").PerformedBy("the user who created the token")}
 	}
 
 	next := planeclient.SuccessorName(f.Tokens[i])
@@ -94,7 +94,7 @@ func (f *Facts) joining() (items []Item) {
 	who := f.Caller.member()
 	if n := f.WaitingCopies; n > 0 {
 		items = append(items, item("waiting_copies", phrase.Count(n, "machine waits", "machines wait")+" for approval",
-			remedy.Fix("", "approve", "--waiting").By(who)))
+			remedy.Fix("", "approve", "--waiting").PerformedBy(who)))
 	}
 
 	if names := f.Outdated.Images; len(names) > 0 {
@@ -104,8 +104,8 @@ func (f *Facts) joining() (items []Item) {
 			build = remedy.Fix("", "image", "build", name, "--os", was.OS, "--arch", was.Arch, "--out", was.Out)
 		}
 		items = append(items, item("outdated_image", phrase.Count(len(names), "outdated image", "outdated images")+": "+someNames(names, len(names)),
-			build.By(who),
-			remedy.Remove("if the image is no longer in use", "image", "retire", name).By(who).
+			build.PerformedBy(who),
+			remedy.Remove("if the image is no longer in use", "image", "retire", name).PerformedBy(who).
 				Destroying("the ability to join for copies of the image that have not joined yet")))
 	}
 
@@ -115,7 +115,7 @@ func (f *Facts) joining() (items []Item) {
 		if _, isReplaced := m.Labels[naming.ReplacedLabel]; isReplaced {
 			step = remedy.Remove("another machine has replaced it", "delete", word(m.ID)).Destroying("its waiting orders and admission")
 		}
-		items = append(items, about("outdated_admission", "with an outdated admission", names, step.By(who)))
+		items = append(items, about("outdated_admission", "with an outdated admission", names, step.PerformedBy(who)))
 	}
 
 	return items
@@ -130,17 +130,17 @@ func (f *Facts) rotations() (items []Item) {
 
 	if g := f.Overview.GateRefused; g != nil {
 		items = append(items, item("gate_refused", phrase.Count(int(g.Requests), "request", "requests")+" had a wrong gate token",
-			remedy.Look("", "ls", "--presence", "absent"),
+			remedy.Inspect("", "ls", "--presence", "absent"),
 			remedy.Fix("wait a few minutes; your own machines fetch the current token automatically"),
-			remedy.Fix("if this continues, find the device that runs a retired or outdated image, and switch it off or reflash it").By(atMachine)))
+			remedy.Fix("if this continues, find the device that runs a retired or outdated image, and switch it off or reflash it").PerformedBy(atMachine)))
 	}
 
 	return items
 }
 
 func (f *Facts) rotation(kind string, behind int) Item {
-	verb := phrase.RotateVerb(kind)
-	status := remedy.Look("", "rotate", verb, "--status")
+	verb := phrase.RotateSubcommand(kind)
+	status := remedy.Inspect("", "rotate", verb, "--status")
 	if f.Caller.Role == wire.RoleLimited {
 		status.Who = f.Caller.owner()
 	}
@@ -159,7 +159,7 @@ func (f *Facts) rotation(kind string, behind int) Item {
 		return it
 	}
 
-	leave := remedy.Accept("to finish without "+someNames(it.Machines, len(ids)), withNames(ids, "rotate", verb, "--leave")...).By(f.Caller.owner())
+	leave := remedy.Accept("to finish without "+someNames(it.Machines, len(ids)), withNames(ids, "rotate", verb, "--leave")...).PerformedBy(f.Caller.owner())
 	if kind != wire.MaterialGate {
 		leave.Effect = remedy.Removes
 		leave.Destroys = "their ability to reconnect once the plane drops its old URL or root certificate"
@@ -177,12 +177,12 @@ func (f *Facts) depotSpace() (items []Item) {
 
 	const raise = "raise MAX_GIB in /etc/fleet-depot/settings and restart depotd"
 	add := func(summary, lastResort string) {
-		it := item("depot_full", summary, remedy.Fix("to delete files that no order needs", "depot", "show").By(f.Caller.member()))
+		it := item("depot_full", summary, remedy.Fix("to delete files that no order needs", "depot", "show").PerformedBy(f.Caller.member()))
 		if len(f.Releases) > 0 {
-			it.Steps = append(it.Steps, remedy.Fix("to delete unneeded versions", "release", "sync").By(f.Caller.member()))
+			it.Steps = append(it.Steps, remedy.Fix("to delete unneeded versions", "release", "sync").PerformedBy(f.Caller.member()))
 		}
-		it.Steps = append(it.Steps, remedy.Look("fleet order free deletes fetched files that you have saved; see", "help", "order", "free"))
-		it.Steps = append(it.Steps, remedy.Fix(lastResort).By(atDepot))
+		it.Steps = append(it.Steps, remedy.Inspect("fleet order free deletes fetched files that you have saved; see", "help", "order", "free"))
+		it.Steps = append(it.Steps, remedy.Fix(lastResort).PerformedBy(atDepot))
 		items = append(items, it)
 	}
 
@@ -192,7 +192,7 @@ func (f *Facts) depotSpace() (items []Item) {
 
 	if f.Usage.LowOnInodes {
 		items = append(items, item("depot_full", "the depot's disk is running out of inodes",
-			remedy.Fix("delete other programs' files there, or enlarge the disk").By(atDepot)))
+			remedy.Fix("delete other programs' files there, or enlarge the disk").PerformedBy(atDepot)))
 	}
 
 	for _, share := range f.Usage.Shares {

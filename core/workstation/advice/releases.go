@@ -48,7 +48,7 @@ func ForRelease(caller Caller, r planner.Summary) []Item {
 // ambiguous returns an item for each name in a version that could mean either of two machines.
 func (f *Facts) ambiguous(r planner.Summary) (items []Item) {
 	for _, a := range r.Ambiguities {
-		it := about("release_ambiguous", "with an ambiguous name in "+r.Name, a.Machines, remedy.Look(a.Problem))
+		it := about("release_ambiguous", "with an ambiguous name in "+r.Name, a.Machines, remedy.Inspect(a.Problem))
 		it.Steps = append(it.Steps, f.Caller.assign(a.Steps, f.Caller.member())...)
 		items = append(items, it)
 	}
@@ -64,9 +64,9 @@ func (f *Facts) untried(r planner.Summary) (items []Item) {
 		}
 		it := item("release_behind", "no machine has an order for "+r.Name+"="+ring.Version)
 		if submitter, id, hasBatch := strings.Cut(ring.Batch, ":"); hasBatch {
-			it.Steps = append(it.Steps, remedy.Fix("to try it on these machines", "order", "retry", batchArg(submitter, id), "--new").By(f.Caller.member()))
+			it.Steps = append(it.Steps, remedy.Fix("to try it on these machines", "order", "retry", batchArg(submitter, id), "--new").PerformedBy(f.Caller.member()))
 		}
-		it.Steps = append(it.Steps, remedy.Fix("to prove "+r.Name+"="+ring.Version+", publish it again with the same fleet run").By(f.Caller.member()))
+		it.Steps = append(it.Steps, remedy.Fix("to prove "+r.Name+"="+ring.Version+", publish it again with the same fleet run").PerformedBy(f.Caller.member()))
 		items = append(items, it)
 	}
 
@@ -88,16 +88,16 @@ func (f *Facts) foreignEntries(r planner.Summary) (items []Item) {
 	}
 
 	what := "with a former name's or label's entry of " + r.Name
-	show := remedy.Look("", "release", "ls", r.Name)
+	show := remedy.Inspect("", "release", "ls", r.Name)
 	if without != nil {
 		items = append(items, about("release_foreign_entry", what, without, show,
 			remedy.Fix("they need files for their current names or labels; run fleet release sync "+
-				r.Name+" with --each and the directory that contains them").By(f.Caller.member())))
+				r.Name+" with --each and the directory that contains them").PerformedBy(f.Caller.member())))
 	}
 
 	if withEntry != nil {
 		items = append(items, about("release_foreign_entry", what, withEntry, show,
-			remedy.Fix("to replace it", "release", "sync", r.Name).By(f.Caller.member())))
+			remedy.Fix("to replace it", "release", "sync", r.Name).PerformedBy(f.Caller.member())))
 	}
 
 	return items
@@ -110,7 +110,7 @@ func (f *Facts) unfinished(r planner.Summary) (items []Item) {
 	who := f.Caller.member()
 	if r.Outdated != nil {
 		items = append(items, about("release_outdated", "with an order or a version of "+r.Name+" that no longer applies", r.Outdated,
-			remedy.Fix("", "release", "sync", r.Name).By(who)))
+			remedy.Fix("", "release", "sync", r.Name).PerformedBy(who)))
 	}
 
 	for _, v := range r.Unsent {
@@ -119,7 +119,7 @@ func (f *Facts) unfinished(r planner.Summary) (items []Item) {
 		if v.Args != nil {
 			step = remedy.Fix("to repeat the command", v.Args...)
 		}
-		items = append(items, item("release_behind", "no machine has an order for "+mark, step.By(who)))
+		items = append(items, item("release_behind", "no machine has an order for "+mark, step.PerformedBy(who)))
 	}
 
 	return items
@@ -131,9 +131,9 @@ func (f *Facts) halted(r planner.Summary) (items []Item) {
 	who := f.Caller.member()
 	for _, halt := range r.Halts {
 		it := about("release_unhealthy", "held back from "+r.Name+"="+halt.Version, halt.Waiting,
-			remedy.Look("it failed its health check; the orders start once a machine passes it", "release", "ls", r.Name))
+			remedy.Inspect("it failed its health check; the orders start once a machine passes it", "release", "ls", r.Name))
 		if halt.Back != nil {
-			it.Steps = append(it.Steps, halt.Back.Step("if the version is the cause,").By(who))
+			it.Steps = append(it.Steps, halt.Back.Step("if the version is the cause,").PerformedBy(who))
 		}
 
 		again := []string{"release", "sync", r.Name}
@@ -146,7 +146,7 @@ func (f *Facts) halted(r planner.Summary) (items []Item) {
 			onward = remedy.Fix("to continue, get the health check to pass on one machine")
 		}
 
-		it.Steps = append(it.Steps, onward.By(who), remedy.Fix("or publish a new version of "+r.Name).By(who))
+		it.Steps = append(it.Steps, onward.PerformedBy(who), remedy.Fix("or publish a new version of "+r.Name).PerformedBy(who))
 		items = append(items, it)
 	}
 
@@ -162,29 +162,29 @@ func (f *Facts) failure(kind, what string, err error, again ...string) Item {
 		it.Steps = append(it.Steps, remedy.Step{Effect: remedy.Fixes, Text: "if a built-in depot is down", Command: "systemctl restart depotd", Who: atDepot})
 	}
 	it.Steps = append(it.Steps, f.Caller.assign(cause.Steps(), "")...)
-	it.Steps = append(it.Steps, remedy.Look("to try again", again...))
+	it.Steps = append(it.Steps, remedy.Inspect("to try again", again...))
 	return it
 }
 
 func (f *Facts) stoppedRelease(r planner.Summary) Item {
-	it := item("release_stopped", "no machine catches up with "+r.Name, remedy.Look("", "release", "ls", r.Name), remedy.Look(r.Problem.Message))
+	it := item("release_stopped", "no machine catches up with "+r.Name, remedy.Inspect("", "release", "ls", r.Name), remedy.Inspect(r.Problem.Message))
 	who := f.Caller.member()
 	if r.Problem.Code == history.CodeHeld {
-		it.Steps = append(it.Steps, remedy.Fix("if you trust that version", "release", "keep", r.Name).By(f.Caller.admin()))
+		it.Steps = append(it.Steps, remedy.Fix("if you trust that version", "release", "keep", r.Name).PerformedBy(f.Caller.admin()))
 		if r.BackTo != "" {
-			it.Steps = append(it.Steps, remedy.Fix("or roll its machines back to "+r.BackTo, "release", "back", r.Name).By(who))
+			it.Steps = append(it.Steps, remedy.Fix("or roll its machines back to "+r.BackTo, "release", "back", r.Name).PerformedBy(who))
 		}
-		it.Steps = append(it.Steps, remedy.Fix("if the key was stolen, publish a new version of "+r.Name+" with new secrets instead").By(who))
+		it.Steps = append(it.Steps, remedy.Fix("if the key was stolen, publish a new version of "+r.Name+" with new secrets instead").PerformedBy(who))
 		return it
 	}
 
 	if r.Held != "" {
-		it.Steps = append(it.Steps, remedy.Look(r.Held))
+		it.Steps = append(it.Steps, remedy.Inspect(r.Held))
 	}
 
 	it.Steps = append(it.Steps, f.Caller.assign(r.ProblemSteps, who)...)
 	if len(r.ProblemSteps) == 0 {
-		it.Steps = append(it.Steps, remedy.Fix("publish a new version of "+r.Name).By(who))
+		it.Steps = append(it.Steps, remedy.Fix("publish a new version of "+r.Name).PerformedBy(who))
 	}
 
 	return it
@@ -207,39 +207,39 @@ func (f *Facts) offVersion(r planner.Summary) (items []Item) {
 	}
 
 	who := f.Caller.member()
-	show := remedy.Look("", "release", "ls", r.Name)
-	publish := remedy.Fix("or publish a new version of " + r.Name).By(who)
+	show := remedy.Inspect("", "release", "ls", r.Name)
+	publish := remedy.Fix("or publish a new version of " + r.Name).PerformedBy(who)
 
 	// List these problems first, because they block the plain sync below: --each alone does not replace a lost file,
 	// and any sync fails while a machine has an obstacle.
 	if names := byRemedy[planner.RemedyEach]; names != nil {
 		again := "fleet release sync " + r.Name + " --again " + strings.Join(names, " --again ")
 		items = append(items, about("release_each_lost", "cannot get the next version of "+r.Name, names,
-			remedy.Fix("the depot may have lost their per-machine files; run "+again+" with --each and the directory that contains them").By(who)))
+			remedy.Fix("the depot may have lost their per-machine files; run "+again+" with --each and the directory that contains them").PerformedBy(who)))
 	}
 
 	if r.LostEach != nil {
 		items = append(items, about("release_each_lost", "cannot get the next version of "+r.Name, r.LostEach,
-			remedy.Fix("the depot has lost all per-machine files; publish a version of "+r.Name+" with --each and the directory that contains them").By(who)))
+			remedy.Fix("the depot has lost all per-machine files; publish a version of "+r.Name+" with --each and the directory that contains them").PerformedBy(who)))
 	}
 	if len(hindered) > 0 {
 		items = append(items, f.hindered(r.Name, hindered))
 	}
 	if names := byRemedy[planner.RemedySync]; names != nil {
-		items = append(items, about("release_behind", "behind, with no order", names, remedy.Fix("", "release", "sync", r.Name).By(who)))
+		items = append(items, about("release_behind", "behind, with no order", names, remedy.Fix("", "release", "sync", r.Name).PerformedBy(who)))
 	}
 
 	if names := byRemedy[planner.RemedyFailed]; names != nil {
 		items = append(items, about("release_failed", "failed to install "+r.Name, names, show,
-			remedy.Fix("to try again", "release", "sync", r.Name, "--failed").By(who), publish))
+			remedy.Fix("to try again", "release", "sync", r.Name, "--failed").PerformedBy(who), publish))
 	}
 
 	if lost := r.LostBack; lost != nil {
-		steps := []remedy.Step{show, remedy.Look("the depot has lost the rollback, so other and new machines still get " + lost.From)}
+		steps := []remedy.Step{show, remedy.Inspect("the depot has lost the rollback, so other and new machines still get " + lost.From)}
 		for _, back := range lost.Repeats {
-			steps = append(steps, back.Step("to").By(who))
+			steps = append(steps, back.Step("to").PerformedBy(who))
 		}
-		steps = append(steps, remedy.Fix("a new version of "+r.Name+" also clears this warning").By(who))
+		steps = append(steps, remedy.Fix("a new version of "+r.Name+" also clears this warning").PerformedBy(who))
 		items = append(items, about("release_back_lost", "taken back from "+r.Name+"="+lost.From, lost.Machines, steps...))
 	}
 
@@ -250,9 +250,9 @@ func (f *Facts) offVersion(r planner.Summary) (items []Item) {
 		}
 		steps := []remedy.Step{show}
 		if i := slices.IndexFunc(r.Machines, func(m planner.MachineSummary) bool { return m.MayLackPromotion }); i >= 0 {
-			steps = append(steps, remedy.Fix("if the depot has lost the promotion", "release", "promote", r.Name+"="+r.Machines[i].Version).By(who))
+			steps = append(steps, remedy.Fix("if the depot has lost the promotion", "release", "promote", r.Name+"="+r.Machines[i].Version).PerformedBy(who))
 		}
-		items = append(items, about("release_ahead", "not at the good version of "+r.Name, names, append(steps, back.By(who))...))
+		items = append(items, about("release_ahead", "not at the good version of "+r.Name, names, append(steps, back.PerformedBy(who))...))
 	}
 
 	return items
@@ -270,16 +270,16 @@ func (f *Facts) hindered(name string, machines []planner.MachineSummary) Item {
 	m, who := machines[0], f.Caller.member()
 	switch m.Obstacle.Code {
 	case orderspec.CodeWithheld:
-		it.Steps = []remedy.Step{remedy.Fix("if "+m.Name+" is yours and may receive its secrets", "label", word(m.Name), naming.UnconfirmedLabel+"-").By(who),
-			remedy.Remove("if it is not yours", "delete", word(m.ID)).By(who).Destroying("its labels and its access")}
+		it.Steps = []remedy.Step{remedy.Fix("if "+m.Name+" is yours and may receive its secrets", "label", word(m.Name), naming.UnconfirmedLabel+"-").PerformedBy(who),
+			remedy.Remove("if it is not yours", "delete", word(m.ID)).PerformedBy(who).Destroying("its labels and its access")}
 	case orderspec.CodeNoEntry:
-		it.Steps = []remedy.Step{remedy.Fix(m.Obstacle.Msg + "; run fleet release sync " + name + " with --each and the directory that contains them").By(who)}
+		it.Steps = []remedy.Step{remedy.Fix(m.Obstacle.Msg + "; run fleet release sync " + name + " with --each and the directory that contains them").PerformedBy(who)}
 	default:
 		steps := m.Obstacle.Steps()
 		if len(steps) == 0 {
 			steps = append(steps, remedy.Fix("publish a new version of "+name))
 		}
-		it.Steps = append([]remedy.Step{remedy.Look(m.Obstacle.Msg)}, f.Caller.assign(steps, who)...)
+		it.Steps = append([]remedy.Step{remedy.Inspect(m.Obstacle.Msg)}, f.Caller.assign(steps, who)...)
 	}
 
 	return it
@@ -317,5 +317,5 @@ func (f *Facts) stepBeforeWindow(name string, machines ...planner.MachineSummary
 	for _, m := range machines {
 		args = append(args, "--again", word(m.Name))
 	}
-	return remedy.Fix(text, args...).By(f.Caller.member())
+	return remedy.Fix(text, args...).PerformedBy(f.Caller.member())
 }

@@ -8,7 +8,7 @@ import "fleet.example/fleet/core/fault/remedy"
 func (f *Facts) revived() (items []Item) {
 	if f.Team != nil && len(f.Team.Revived) > 0 {
 		items = append(items, about("revived", "deleted in the team, but not at the plane", f.Team.Revived,
-			remedy.Remove("", "delete", word(f.Team.Revived[0])).By(f.Caller.member()).Destroying("its credential and its waiting orders")))
+			remedy.Remove("", "delete", word(f.Team.Revived[0])).PerformedBy(f.Caller.member()).Destroying("its credential and its waiting orders")))
 	}
 	return items
 }

@@ -67,7 +67,7 @@ func (f *Finder) openAdmitted(ctx context.Context, m lookup.Machine, known local
 		return known, nil
 	case row.Admission != nil:
 		return known, fault.New(fault.Refused, codeNotJoined, "%s has not joined yet, so it has no encryption key for orders", m.Label()).
-			WithSteps(remedy.Look("", "wait", name, "--for", "present"))
+			WithSteps(remedy.Inspect("", "wait", name, "--for", "present"))
 	case len(row.SealedAudienceKey) == 0:
 		return known, nil
 	}
@@ -133,7 +133,7 @@ func (p *Plan) markUnjoined(ctx context.Context) {
 	})
 	if len(unused) > 0 && len(remaining) > 0 {
 		p.Pending = remaining
-		p.by.Progress.Notef("fleet: skipping machines that have not used their admission yet: %s", phrase.Names(unused))
+		p.by.Progress.Notef("fleet: skipping machines that have not used their admission yet: %s", phrase.JoinNames(unused))
 	}
 }
 

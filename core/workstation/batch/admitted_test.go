@@ -25,7 +25,7 @@ func TestPlaneCannotReplaceKeysOfAdmittedMachine(t *testing.T) { // R7
 	}
 
 	forger := oneTime
-	forger.Seed = secret.Of("other")
+	forger.Seed = secret.FromString("other")
 	for want, by := range map[string]join.OneTime{"": oneTime, "address_forged": forger} {
 		r := newResults(t)
 		home := map[string]string{"HOME": t.TempDir()}

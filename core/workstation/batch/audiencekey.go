@@ -104,7 +104,7 @@ func missingKeySteps(name string, mode teamdir.Mode, hasEntry bool, report wire.
 			remedy.Fix("link it", "host", "link", name, "USER@HOST").WithPlaceholder(),
 			visit("or, without SSH, if your key is one of its signers, "),
 			remedy.Fix("then send it the member list", "team", "sync", name),
-			remedy.Look("it gets releases after you confirm its labels; to see how", "team", "status"),
+			remedy.Inspect("it gets releases after you confirm its labels; to see how", "team", "status"),
 		}
 	case mode != teamdir.NoTeam: // a colleague's workstation usually has the key, which saves a trip to the machine
 		return []remedy.Step{
@@ -113,7 +113,7 @@ func missingKeySteps(name string, mode teamdir.Mode, hasEntry bool, report wire.
 		}
 	case report.Team != nil:
 		return []remedy.Step{
-			remedy.Look("the machine's team has its encryption key; to see how to join the team from this workstation", "overview"),
+			remedy.Inspect("the machine's team has its encryption key; to see how to join the team from this workstation", "overview"),
 			visit(""),
 		}
 	}

@@ -115,12 +115,12 @@ func (s *Cancellation) Verdict(stopped bool) error {
 	case undoing > 0:
 		return fault.New(fault.NotYet, "not_yet", "%s being undone; using --running again would interrupt the undo",
 			phrase.Count(undoing, "order is", "orders are")).
-			WithSteps(remedy.Look("", "order", "wait", name))
+			WithSteps(remedy.Inspect("", "order", "wait", name))
 	}
 
 	return fault.New(fault.NotYet, "not_yet", "%s not stopped yet; each machine receives the request after its next check-in",
 		phrase.Count(open, "order has", "orders have")).
-		WithSteps(remedy.Look("", "order", "wait", name))
+		WithSteps(remedy.Inspect("", "order", "wait", name))
 }
 
 // IsConflict reports whether the plane has refused to cancel an order because its machine has claimed it.

@@ -157,7 +157,7 @@ func (f *Finder) freeRecorded(ctx context.Context, shared *TeamRecords, b wire.B
 		if !stored(m) || len(orders) < len(m.Machines) { // the caller may see only a part of the batch
 			continue
 		}
-		if err := builtIn.Free(ctx, depot.DeleteToken{Slot: m.Upload.Slot, Token: secret.Of(m.Upload.Token)}); err != nil {
+		if err := builtIn.Free(ctx, depot.DeleteToken{Slot: m.Upload.Slot, Token: secret.FromString(m.Upload.Token)}); err != nil {
 			return freed, err
 		}
 		freed++
@@ -283,7 +283,7 @@ func freeUpload(ctx context.Context, store *Store, d depot.BuiltIn, u *Upload) e
 			return err
 		}
 	}
-	if err := d.Free(ctx, depot.DeleteToken{Slot: u.Slot, Token: secret.Of(u.Token)}); err != nil {
+	if err := d.Free(ctx, depot.DeleteToken{Slot: u.Slot, Token: secret.FromString(u.Token)}); err != nil {
 		return err
 	}
 	return store.dropUpload(u)

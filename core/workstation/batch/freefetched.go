@@ -25,7 +25,7 @@ func (f *Finder) FinishedAttempts(ctx context.Context, found *Found) ([]wire.Ord
 	if slices.ContainsFunc(found.Orders, isUnfinished) {
 		return nil, fault.New(fault.NotYet, "not_yet", "%s has not finished; nothing was freed", found.Name).
 			WithSteps(
-				remedy.Look("to see which orders remain", "order", "show", found.Name),
+				remedy.Inspect("to see which orders remain", "order", "show", found.Name),
 				remedy.Fix("to give up on those that are waiting", "order", "cancel", found.Name),
 			)
 	}
@@ -52,7 +52,7 @@ func (c *Client) FetchedRemover(ctx context.Context) (depot.FetchedRemover, erro
 	builtIn, isBuiltIn := c.Depot.BuiltIn()
 	if !isBuiltIn {
 		return depot.FetchedRemover{}, fault.New(fault.Refused, "no_depot", "freeing fetched files requires the built-in depot").
-			WithSteps(remedy.Look("in an S3 bucket, your lifecycle rule deletes them; see", "help", "depot"))
+			WithSteps(remedy.Inspect("in an S3 bucket, your lifecycle rule deletes them; see", "help", "depot"))
 	}
 
 	need, err := signedBy(c.Progress, c.Key, depot.Need{Until: time.Now().Add(removerLifetime)})

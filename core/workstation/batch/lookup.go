@@ -149,7 +149,7 @@ func (f *Finder) onAllMachines(ctx context.Context, ref Reference) (*wire.Batch,
 		return nil, nil, err
 	}
 	if len(orders) == 0 {
-		return nil, nil, fault.New(fault.NotFound, wire.CodeNotFound, "no order %q", ref.Id).WithSteps(remedy.Look("to list the orders", "order", "ls"))
+		return nil, nil, fault.New(fault.NotFound, wire.CodeNotFound, "no order %q", ref.Id).WithSteps(remedy.Inspect("to list the orders", "order", "ls"))
 	}
 
 	orders, err = f.ofOnePerson(ctx, ref, orders)
@@ -224,7 +224,7 @@ func (f *Finder) chooseSubmitter(ctx context.Context, ref Reference, submitters 
 		example = ref.Machine + "/" + example
 	}
 
-	return "", fault.New(fault.Usage, "ambiguous", "%d users have submitted %q: %s", len(submitters), ref.Id, phrase.Names(submitters)).
+	return "", fault.New(fault.Usage, "ambiguous", "%d users have submitted %q: %s", len(submitters), ref.Id, phrase.JoinNames(submitters)).
 		WithSteps(remedy.Fix("specify the user too, for example " + printable.Shell(example)))
 }
 

@@ -188,6 +188,6 @@ func (p *Plan) noteLabelWindows() {
 		}
 	}
 	for _, words := range slices.Sorted(maps.Keys(names)) {
-		p.by.Progress.Notef("fleet: %s: %s is %s; --window any overrides it", phrase.Names(names[words]), releasestate.WindowLabel, words)
+		p.by.Progress.Notef("fleet: %s: %s is %s; --window any overrides it", phrase.JoinNames(names[words]), releasestate.WindowLabel, words)
 	}
 }

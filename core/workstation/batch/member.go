@@ -29,7 +29,7 @@ func MayHaveRun(o wire.OrderRecord) error {
 	name := phrase.OrderName(o)
 	return fault.New(fault.Failure, o.Code,
 		"order %s may have run: the plane was restored from a backup, and the machine has not reported the outcome yet", name).
-		WithSteps(remedy.Look("the plane will ask the machine at its next check-in; to see the result", "order", "show", name))
+		WithSteps(remedy.Inspect("the plane will ask the machine at its next check-in; to see the result", "order", "show", name))
 }
 
 // NotBegun returns an error if the plane cancelled the order because too many others in its batch failed, and nil
@@ -46,7 +46,7 @@ func NotBegun(o wire.OrderRecord) error {
 func Interrupted(what, name string) error {
 	return fault.New(fault.Interrupted, fault.CodeCanceled, "interrupted; the %s was not cancelled", what).
 		WithSteps(
-			remedy.Look("to follow it", "order", "wait", name),
+			remedy.Inspect("to follow it", "order", "wait", name),
 			remedy.Remove("to cancel it", "order", "cancel", "--running", name).
 				Destroying("any unfinished work in the running orders"),
 		)

@@ -119,7 +119,7 @@ func checkAgents(pending []*PendingOrder) error {
 		return nil
 	}
 
-	return fault.New(fault.Refused, tooold.CodeAgent, "nothing was submitted because %s requires a newer agent on %s", needs, phrase.Names(names)).
+	return fault.New(fault.Refused, tooold.CodeAgent, "nothing was submitted because %s requires a newer agent on %s", needs, phrase.JoinNames(names)).
 		WithSteps(
 			remedy.Fix("", slices.Concat([]string{"update"}, nameset.Fold(names), []string{"--or-order"})...),
 			remedy.Fix("a machine that has never checked in is treated as too old"),

@@ -112,7 +112,7 @@ func (c *Client) checkColleague(ctx context.Context, b *wire.Batch, shared *Team
 	if shared == nil {
 		return fault.New(fault.Refused, wire.CodeForbidden, "only %s can retry the batch %s", b.Submitter, b.ID).
 			WithSteps(
-				remedy.Fix("on the workstation that submitted it", "order", "retry", b.ID).By(b.Submitter),
+				remedy.Fix("on the workstation that submitted it", "order", "retry", b.ID).PerformedBy(b.Submitter),
 				remedy.Fix("in a team with a depot, any member with full access can retry it"),
 			)
 	}

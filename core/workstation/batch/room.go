@@ -50,7 +50,7 @@ func (c *Client) checkDepot(jobs []Job) error {
 	if c.Depot != nil || !slices.ContainsFunc(jobs, func(j Job) bool { return j.Work.CarriesFiles() }) {
 		return nil
 	}
-	return fault.New(fault.Refused, "no_depot", "--file and --fetch require a depot; nothing was submitted").WithSteps(remedy.Look("", "help", "depot"))
+	return fault.New(fault.Refused, "no_depot", "--file and --fetch require a depot; nothing was submitted").WithSteps(remedy.Inspect("", "help", "depot"))
 }
 
 // addDepot adds to each order the depot URLs for its output and files. If that fails and no order transfers files, it
@@ -176,7 +176,7 @@ func (c *Client) ableToUpload(pending []*PendingOrder) (able []*PendingOrder, er
 		}
 	}
 	if err != nil {
-		c.Progress.Notef("fleet: %s; the output of %s will not be uploaded", err, phrase.Names(names))
+		c.Progress.Notef("fleet: %s; the output of %s will not be uploaded", err, phrase.JoinNames(names))
 	}
 
 	return able, nil

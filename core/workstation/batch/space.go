@@ -42,7 +42,7 @@ func (c *Client) prepareSpace(ctx context.Context, job *Job) error {
 	}
 
 	for _, loss := range slices.Sorted(maps.Keys(measured.Losses)) {
-		c.Progress.Notef("fleet: warning: with --file, %s: %s", loss, phrase.Names(measured.Losses[loss]))
+		c.Progress.Notef("fleet: warning: with --file, %s: %s", loss, phrase.JoinNames(measured.Losses[loss]))
 	}
 
 	smallVersion := job.Work.Release != nil && size <= depot.FilesPiece // checking the space would take as long as the upload

@@ -33,7 +33,7 @@ func (c *Client) stopOrders(ctx context.Context, machines []lookup.Machine, orde
 	for _, po := range pending {
 		if po.older {
 			po.Err = tooold.Agent(po.Label(), "for --running, so the order is still running").
-				WithSteps(remedy.Look("to find its session for fleet kill", "sessions", po.Label()))
+				WithSteps(remedy.Inspect("to find its session for fleet kill", "sessions", po.Label()))
 		}
 	}
 

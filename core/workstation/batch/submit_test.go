@@ -77,7 +77,7 @@ func newBench(t *testing.T, machines int) *bench {
 	env := map[string]string{"HOME": t.TempDir()}
 	dirs := localstate.DirsOf(func(name string) string { return env[name] })
 	plane, loginErr := dirs.SaveLogin(t.Context(), server.URL, roots, "SHA256:x", wire.LoginAnswer{Token: "fs_x", Person: "dana"})
-	client, clientErr := planeclient.New(planeclient.Options{URL: server.URL, RootsPEM: roots, Token: secret.Of("fs_x")})
+	client, clientErr := planeclient.New(planeclient.Options{URL: server.URL, RootsPEM: roots, Token: secret.FromString("fs_x")})
 
 	key, keyErr := order.NewKey()
 	if err := errors.Join(loginErr, clientErr, keyErr); err != nil {

@@ -111,7 +111,7 @@ func TestOutputIsNotEncryptedForOutdatedTeam(t *testing.T) { // R46
 
 func TestWithheldListStopsOnlyWorkOfOthers(t *testing.T) { // R46
 	id := wire.NewMachineID()
-	key, _ := machinekey.Derive(secret.Of("seed"), "one")
+	key, _ := machinekey.Derive(secret.FromString("seed"), "one")
 	c, state := createTeam(t, statetest.InTeam(t, wire.Machine{ID: id}))
 	team := c.Plane.Team()
 	team.Chain.Carrier = teamlist.CarrierDepot

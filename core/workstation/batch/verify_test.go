@@ -20,8 +20,8 @@ type results struct {
 }
 
 func newResults(t *testing.T) results {
-	key, _ := machinekey.Derive(secret.Of("seed"), "one")
-	other, _ := machinekey.Derive(secret.Of("seed"), "two")
+	key, _ := machinekey.Derive(secret.FromString("seed"), "one")
+	other, _ := machinekey.Derive(secret.FromString("seed"), "two")
 	return results{t, newStore(t), wire.NewMachineID(), key, other}
 }
 
@@ -115,7 +115,7 @@ func TestResultTeachesKeyOnlyWithChallenge(t *testing.T) { // R48
 func TestKeyBindsLaterOrdersUntilAgentStopsSigning(t *testing.T) { // R39
 	store := newStore(t)
 	machine := wire.NewMachineID()
-	key, _ := machinekey.Derive(secret.Of("seed"), "one")
+	key, _ := machinekey.Derive(secret.FromString("seed"), "one")
 	learn := func(id wire.Identity) {
 		if _, err := store.plane.Machines().LearnAudienceKey(machine, id); err != nil {
 			t.Fatal(err)

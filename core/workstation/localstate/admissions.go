@@ -37,7 +37,7 @@ func (s Admissions) Get(machine string) (Admission, error) {
 	}
 	var f admissionFile
 	err := durable.ReadJSON(s.plane.file(admissionDir, machine), &f)
-	return Admission{secret.Of(f.Secret), secret.Of(f.Key)}, err
+	return Admission{secret.FromString(f.Secret), secret.FromString(f.Key)}, err
 }
 
 // Admitted returns the IDs of the machines that this workstation or a colleague admitted in advance, and whose own

@@ -87,7 +87,7 @@ func (d Dirs) DepotKey() (*depot.Key, error) {
 		return nil, err
 	}
 
-	key, err := depot.ParseKey(secret.Of(string(text)))
+	key, err := depot.ParseKey(secret.FromString(string(text)))
 	if err != nil {
 		return nil, fmt.Errorf("cannot read %s: %w", path, err)
 	}

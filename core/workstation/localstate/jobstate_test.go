@@ -10,7 +10,7 @@ import (
 )
 
 func TestJobInheritsEarlierStateButNoLogin(t *testing.T) {
-	job := &invitation.Invitation{Key: secret.Of("key")}
+	job := &invitation.Invitation{Key: secret.FromString("key")}
 	for other, keeps := range map[string]bool{"depot-key": true, "default-plane": false, "teams/T/depot-pass-other": true} {
 		home := t.TempDir()
 		dirs := DirsOf(func(name string) string { return map[string]string{"HOME": home}[name] })

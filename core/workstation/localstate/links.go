@@ -43,7 +43,7 @@ type linkIndex struct {
 
 func (x *linkIndex) prepare() {
 	for id, l := range x.Links {
-		if l.Sudo() { // older versions wrongly put root@ in the destination of a sudo link
+		if l.UsesSudo() { // older versions wrongly put root@ in the destination of a sudo link
 			l.Host = strings.TrimPrefix(l.Host, "root@")
 			x.Links[id] = l
 		}
@@ -123,16 +123,16 @@ func (s Links) SaveAll(ctx context.Context, links []Link) error {
 	return s.updateLinks(ctx, func(m map[string]Link) {
 		holder := map[[3]string]string{}
 		for _, l := range links {
-			m[l.Machine], holder[l.Installation()] = l, l.Machine
+			m[l.Machine], holder[l.InstallationKey()] = l, l.Machine
 		}
 		maps.DeleteFunc(m, func(machine string, l Link) bool {
-			last, taken := holder[l.Installation()]
+			last, taken := holder[l.InstallationKey()]
 			return l.DataDir != "" && taken && last != machine
 		})
 	})
 }
 
-// Attempt is the outcome and time of an attempt to connect to a machine. It is stored in Link.Last and Link.At.
+// Attempt is the outcome and time of an attempt to connect to a machine. It is stored in Link.LastResult and Link.LastResultAt.
 type Attempt struct {
 	Last string
 	At   wire.TimeText
@@ -143,8 +143,8 @@ func (s Links) RecordAttempts(ctx context.Context, attempts map[string]Attempt) 
 	return s.updateLinks(ctx, func(m map[string]Link) {
 		for id, attempt := range attempts {
 			if l, ok := m[id]; ok {
-				l.Last = attempt.Last
-				l.At = attempt.At
+				l.LastResult = attempt.Last
+				l.LastResultAt = attempt.At
 				m[id] = l
 			}
 		}
@@ -243,7 +243,7 @@ func (s Links) AddIdentity(ctx context.Context, file string) error {
 // WithIdentity adds a key file to ssh flags that already contain -i. It leaves other flags unchanged, because the
 // user's SSH configuration then chooses the key.
 func WithIdentity(args []string, file string) []string {
-	flags, err := sshconfig.FlagsOf(args)
+	flags, err := sshconfig.ParseFlags(args)
 	if err != nil || len(flags.Identities) == 0 || slices.Contains(flags.Identities, file) {
 		return args
 	}

@@ -108,7 +108,7 @@ func (s Login) Session() (secret.Text, error) {
 		return secret.Text{}, need("your login session for the plane %s has expired")
 	}
 
-	return secret.Of(string(b)), nil
+	return secret.FromString(string(b)), nil
 }
 
 // SessionSeemsOver reports whether the session has expired by this workstation's clock.

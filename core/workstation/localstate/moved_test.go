@@ -40,7 +40,7 @@ func TestStateIsKeptAfterPlaneMoves(t *testing.T) {
 				t.Fatal(err)
 			}
 
-			key, _ := machinekey.Derive(secret.Of("seed"), "one")
+			key, _ := machinekey.Derive(secret.FromString("seed"), "one")
 			if err := errors.Join(a.Machines().writeMachineKey(id, KeyRecord{Key: key.Public()}), a.Machines().ExpectProofs()); err != nil {
 				t.Fatal(err)
 			}
@@ -83,7 +83,7 @@ func TestOnlyUnusedAdmissionsFollowPlane(t *testing.T) { // R7
 		id := wire.NewMachineID()
 		err := errors.Join(
 			from.Machines().writeAudienceKey(id, AudienceKey{Name: "box", Value: audienceKey}),
-			from.Admissions().Keep(id, Admission{Secret: secret.Of("secret"), Key: secret.Of("key")}),
+			from.Admissions().Keep(id, Admission{Secret: secret.FromString("secret"), Key: secret.FromString("key")}),
 			to.Machines().copyAudienceKeys(from),
 		)
 		if err != nil {

@@ -22,7 +22,7 @@ type refusal struct {
 // NoteRefusal records that SSH has refused the login for a link.
 func (s Links) NoteRefusal(l Link) {
 	if dir, err := s.plane.subdir(refusalsDir); err == nil {
-		writeJSON(filepath.Join(dir, l.Machine), refusal{l.Destination(), time.Now()})
+		writeJSON(filepath.Join(dir, l.Machine), refusal{l.DestinationArgs(), time.Now()})
 	}
 }
 
@@ -33,5 +33,5 @@ func (s Links) ForgetRefusal(l Link) { os.Remove(s.plane.file(refusalsDir, l.Mac
 func (s Links) RefusedWithin(l Link, age time.Duration) bool {
 	var last refusal
 	err := durable.ReadJSON(s.plane.file(refusalsDir, l.Machine), &last)
-	return err == nil && slices.Equal(last.Destination, l.Destination()) && time.Since(last.At).Abs() < age
+	return err == nil && slices.Equal(last.Destination, l.DestinationArgs()) && time.Since(last.At).Abs() < age
 }

@@ -78,7 +78,7 @@ func (s Relays) Lock(ctx context.Context) (unlock func(), err error) {
 		return nil, err
 	}
 
-	err = filelock.Wait(ctx, lock, 3*time.Minute, 20*time.Millisecond) // the holder may be waiting for the user to touch a security key
+	err = filelock.WaitLock(ctx, lock, 3*time.Minute, 20*time.Millisecond) // the holder may be waiting for the user to touch a security key
 	if errors.Is(err, filelock.ErrHeld) {
 		err = errors.New("another command has been waiting for a relayed connection for three minutes")
 	}

@@ -57,7 +57,7 @@ func TokenFile(path string) (secret.Text, error) {
 	if err != nil {
 		return secret.Text{}, fmt.Errorf("cannot read the token file: %w", err)
 	}
-	t := secret.Of(string(b))
+	t := secret.FromString(string(b))
 	if t.Empty() {
 		return t, fmt.Errorf("cannot read the token file: %s is empty", path)
 	}

@@ -78,7 +78,7 @@ func parseSessions(text, expires string) (all []retiredSession) {
 		if !found {
 			own = expires
 		}
-		all = append(all, retiredSession{token: secret.Of(token), expires: own})
+		all = append(all, retiredSession{token: secret.FromString(token), expires: own})
 	}
 	return all
 }

@@ -140,7 +140,7 @@ func (a *application) applyLinks(links map[string]Link, machines []teamdir.Machi
 
 	for id, was := range a.before {
 		_, stays := a.after[id]
-		if !stays && slices.Equal(links[id].Destination(), was.Imported) {
+		if !stays && slices.Equal(links[id].DestinationArgs(), was.Imported) {
 			delete(links, id) // the team no longer has the machine, and the user has not edited the link
 		}
 	}
@@ -159,7 +159,7 @@ func (a *application) applyLink(links map[string]Link, m teamdir.Machine, person
 		return was.Imported
 	}
 
-	own := linked && !slices.Equal(local.Destination(), was.Imported)
+	own := linked && !slices.Equal(local.DestinationArgs(), was.Imported)
 	moved := was.Link != nil && !reflect.DeepEqual(was.Link, m.Link)
 	if own && !moved {
 		if m.Name != "" {
@@ -179,18 +179,18 @@ func (a *application) applyLink(links map[string]Link, m teamdir.Machine, person
 		personal = a.choice.SSHArgs
 	}
 
-	kept, _ := sshconfig.FlagsOf(personal) // fleet wrote these flags, so they parse
+	kept, _ := sshconfig.ParseFlags(personal) // fleet wrote these flags, so they parse
 	flags.ConfigFile = kept.ConfigFile
 	flags.Identities = kept.Identities
 
 	link := Link{Machine: m.ID, Name: m.Name, Host: host, SSHArgs: flags.Args(), Account: m.Link.Account,
-		DataDir: m.Link.DataDir, Runtime: m.Link.RuntimeDir, Scope: m.Link.Scope, Manager: m.Link.Manager}
-	if slices.Equal(link.Destination(), local.Destination()) {
-		link.Last, link.At = local.Last, local.At
+		DataDir: m.Link.DataDir, RuntimeDir: m.Link.RuntimeDir, Scope: m.Link.Scope, ServiceManager: m.Link.Manager}
+	if slices.Equal(link.DestinationArgs(), local.DestinationArgs()) {
+		link.LastResult, link.LastResultAt = local.LastResult, local.LastResultAt
 	}
 
 	links[m.ID] = link
-	return link.Destination()
+	return link.DestinationArgs()
 }
 
 // allows reports whether fleet may use a team link: either it needs no approval, or the user approved it.

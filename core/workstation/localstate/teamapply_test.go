@@ -38,7 +38,7 @@ func (p planeWithTeam) wantAfter(entries []teamdir.Machine, want ...string) {
 	links, err := p.Links().All()
 	var got []string
 	for _, l := range links {
-		got = l.Destination()
+		got = l.DestinationArgs()
 	}
 	if err != nil || !slices.Equal(got, want) {
 		p.t.Errorf("want the link %q, got %q: %v", want, got, err)

@@ -113,7 +113,7 @@ func (s Membership) Apply(ctx context.Context, d Dirs, v *teamdir.View) error {
 	}
 
 	choice = TeamChoice{}
-	return durable.UpdateShared(ctx, s.plane.file(teamChoiceFile), &choice, func() error {
+	return durable.UpdateJSONIfChanged(ctx, s.plane.file(teamChoiceFile), &choice, func() error {
 		if choice.Applied == v.Revision { // by another command, while this one waited for the lock
 			return nil
 		}

@@ -108,13 +108,13 @@ func (s Lists) laterListAt(party string) *fault.Error {
 	ifLost := []remedy.Step{
 		remedy.Fix("if the list was lost in a restore, an administrator must run", "login", "--invite-file", "fleet.invite"),
 		remedy.Fix("otherwise, to fetch the list (without the new team key that a removal creates)", "team", "merge"),
-		remedy.Look("--take-over replaces only the other branch of a fork, never a newer version of your member list"),
+		remedy.Inspect("--take-over replaces only the other branch of a fork, never a newer version of your member list"),
 	}
 
 	if s.plane.Membership().FollowsDepot() {
 		return fault.New(fault.Refused, "team_list_older",
 			"%s has a member list that this workstation has not received from the depot, so fleet will not sign or encrypt anything for the team", party).
-			WithSteps(remedy.Fix("to upload it", "team", "status").By("the administrator who changed the member list")).AddSteps(ifLost...)
+			WithSteps(remedy.Fix("to upload it", "team", "status").PerformedBy("the administrator who changed the member list")).AddSteps(ifLost...)
 	}
 
 	return fault.New(fault.Refused, "team_list_older",

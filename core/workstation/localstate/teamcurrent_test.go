@@ -19,8 +19,8 @@ import (
 )
 
 func TestNewerListCountsOnlyIfTeamMachineSignedIt(t *testing.T) { // R46
-	own, _ := machinekey.Derive(secret.Of("seed"), "one")
-	other, _ := machinekey.Derive(secret.Of("seed"), "two")
+	own, _ := machinekey.Derive(secret.FromString("seed"), "one")
+	other, _ := machinekey.Derive(secret.FromString("seed"), "two")
 	inForce, id := firstListInForce(t), wire.NewMachineID()
 	first, later := inForce.Head.Digest, teamlist.File("later").Digest()
 	for name, c := range map[string]struct {

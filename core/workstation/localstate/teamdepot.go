@@ -55,7 +55,7 @@ func (d Dirs) InvitationKey(team string) (*depot.Key, error) {
 		return nil, err
 	}
 
-	return KeyOfInvitation(invitation.Invitation{Key: secret.Of(string(text))})
+	return KeyOfInvitation(invitation.Invitation{Key: secret.FromString(string(text))})
 }
 
 // KeyOfInvitation parses an invitation's Key.
@@ -100,7 +100,7 @@ func (d Dirs) TeamPass(team string, sign func(message []byte) ([]byte, error)) (
 	}
 
 	keep := func(token secret.Text) error { return durable.WriteFile(file, []byte(token.Reveal()), 0o600) }
-	return &depot.Pass{Team: team, Token: secret.Of(string(token)), Sign: sign, Keep: keep}, nil
+	return &depot.Pass{Team: team, Token: secret.FromString(string(token)), Sign: sign, Keep: keep}, nil
 }
 
 // addTeam loads the team's private keys and this workstation's pass into d.

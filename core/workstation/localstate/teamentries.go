@@ -58,7 +58,9 @@ func (d Dirs) SuccessorNames(v *teamdir.View) (map[string]string, error) {
 }
 
 // HasOwnName reports whether the machine chose its own name, and no user has confirmed it yet.
-func (e TeamEntry) HasOwnName() bool { return e.Labels[naming.UnconfirmedLabel] == naming.OwnName }
+func (e TeamEntry) HasOwnName() bool {
+	return e.Labels[naming.UnconfirmedLabel] == naming.SelfChosenName
+}
 
 // GivenLabels returns the labels that should also be at the plane. It omits the label that marks a self-chosen name as
 // unconfirmed, which exists only in the team's entry.

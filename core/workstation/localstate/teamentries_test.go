@@ -21,7 +21,7 @@ func TestSharedNameBelongsToNeitherMachine(t *testing.T) { // R48
 }
 
 func TestMachineIDCannotNameAnotherFile(t *testing.T) { // R48
-	key, _ := machinekey.Derive(secret.Of("seed"), "one")
+	key, _ := machinekey.Derive(secret.FromString("seed"), "one")
 	for id, want := range map[string]bool{wire.NewMachineID(): true, "../other": false} {
 		p := &Plane{dir: t.TempDir()}
 		for name, err := range map[string]error{

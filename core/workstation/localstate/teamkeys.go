@@ -34,7 +34,7 @@ func (d Dirs) TeamKeys(v *teamdir.View) (teamKeys []*depot.Key, err error) {
 	}
 
 	for line := range strings.FieldsSeq(string(text)) {
-		if private, err := depot.ParseKey(secret.Of(line)); err == nil { // skip a damaged key; KeepTeamKeys recovers it from the directory
+		if private, err := depot.ParseKey(secret.FromString(line)); err == nil { // skip a damaged key; KeepTeamKeys recovers it from the directory
 			teamKeys = append(teamKeys, private)
 		}
 	}

@@ -21,7 +21,7 @@ import (
 )
 
 func TestNothingIsEncryptedUnderOutdatedList(t *testing.T) { // R46
-	key, _ := machinekey.Derive(secret.Of("seed"), "one")
+	key, _ := machinekey.Derive(secret.FromString("seed"), "one")
 	inForce, id := firstListInForce(t), wire.NewMachineID()
 	first := inForce.Head.Digest
 	for list, want := range map[teamlist.Digest]string{first: "", teamlist.File("later").Digest(): "team_list_older"} {
@@ -77,7 +77,7 @@ func TestNothingIsEncryptedUnderOutdatedList(t *testing.T) { // R46
 }
 
 func TestNewMachineGetsNoDroppedKey(t *testing.T) { // R46
-	key, _ := machinekey.Derive(secret.Of("seed"), "one")
+	key, _ := machinekey.Derive(secret.FromString("seed"), "one")
 	inForce, id := firstListInForce(t), wire.NewMachineID()
 	first, later := inForce.Head.Digest, teamlist.File("later").Digest()
 	dana := inForce.Signers()[0].Fingerprint

@@ -100,7 +100,7 @@ func TeamUndecided(v *teamdir.View) error {
 	if !v.Behind {
 		return fault.New(fault.Refused, "team_forked", "the member list in %s has forked", v.Dir).
 			WithSteps(
-				remedy.Look("to see both branches", "team", "status"),
+				remedy.Inspect("to see both branches", "team", "status"),
 				remedy.Fix("an administrator on both branches can merge them with", "team", "merge"),
 			)
 	}

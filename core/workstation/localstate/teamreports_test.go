@@ -11,8 +11,8 @@ import (
 func TestPlaneCannotAlterConfirmation(t *testing.T) { // R49
 	p := &Plane{dir: t.TempDir()}
 	machine := wire.NewMachineID()
-	own, _ := machinekey.Derive(secret.Of("seed"), "one")
-	other, _ := machinekey.Derive(secret.Of("seed"), "two")
+	own, _ := machinekey.Derive(secret.FromString("seed"), "one")
+	other, _ := machinekey.Derive(secret.FromString("seed"), "two")
 	if err := p.Machines().KeepKey(machine, own.Public()); err != nil {
 		t.Fatal(err)
 	}

@@ -31,8 +31,8 @@ func (m Machine) Label() string {
 	return printable.Line(m.Name)
 }
 
-// About adds this machine's ID and name to a JSON document. See phrase.About.
-func (m Machine) About(doc any) any { return phrase.About(m.ID, m.Name, doc) }
+// About adds this machine's ID and name to a JSON document. See phrase.WithMachineRef.
+func (m Machine) About(doc any) any { return phrase.WithMachineRef(m.ID, m.Name, doc) }
 
 // IDs returns the IDs of the machines.
 func IDs(machines []Machine) []string {

@@ -37,7 +37,7 @@ func (s *Snapshot) prepareAgain(ctx context.Context, r *history.Release, opts *S
 	for _, m := range machines {
 		if m.Lost {
 			s.client.Progress.Notef("%s will not get its per-machine file until its next version, because the depot has lost %s",
-				m.DisplayName(), phrase.Clean(m.Has.String()))
+				m.DisplayName(), phrase.Sanitize(m.Has.String()))
 		}
 	}
 
@@ -124,9 +124,9 @@ func (s *Snapshot) storeNewEntries(ctx context.Context, r *history.Release, cont
 
 func (s *Snapshot) noteEntries(r *history.Release, verb string, changed, same []string) {
 	if len(changed) > 0 {
-		s.client.Progress.Notef("%s the per-machine files for %s in %s", verb, phrase.Names(changed), r.Name)
+		s.client.Progress.Notef("%s the per-machine files for %s in %s", verb, phrase.JoinNames(changed), r.Name)
 	}
 	if len(same) > 0 {
-		s.client.Progress.Notef("the per-machine files for %s in %s are unchanged", phrase.Names(same), r.Name)
+		s.client.Progress.Notef("the per-machine files for %s in %s are unchanged", phrase.JoinNames(same), r.Name)
 	}
 }

@@ -34,7 +34,7 @@ func checkSetUp(client *batch.Client) error {
 	case !team.Mode().HasChain():
 		return fault.New(fault.Refused, "team_not_upgraded", "releases require an upgraded team").WithSteps(remedy.Fix("", "team", "upgrade"))
 	case client.Depot == nil:
-		return fault.New(fault.Refused, "no_depot", "releases require a depot").WithSteps(remedy.Look("", "help", "depot"))
+		return fault.New(fault.Refused, "no_depot", "releases require a depot").WithSteps(remedy.Inspect("", "help", "depot"))
 	}
 	return nil
 }

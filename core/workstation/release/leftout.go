@@ -62,7 +62,7 @@ func (s *Snapshot) findLeftOut(ctx context.Context, name string, selection histo
 func (s *Snapshot) warnLeftOut(name string, names []string) {
 	if len(names) > 0 {
 		s.client.Progress.Notef("fleet: %s skips %s, whose labels or names the team has not signed; %s, then see fleet team status",
-			name, phrase.Names(names), phrase.PullHint)
+			name, phrase.JoinNames(names), phrase.PullHint)
 	}
 }
 

@@ -216,7 +216,7 @@ func (s *sender) noteNoPatch(ready *prepared, base string, size int64, cause err
 	if ready.Version.Rollback { // most machines still have the files of their previous version
 		note = s.client.Progress.Verbosef
 	}
-	note("fleet: %s must download all of %s (%s): %s", phrase.Names(names), ready.Version.Mark(), phrase.DecimalSize(size), why)
+	note("fleet: %s must download all of %s (%s): %s", phrase.JoinNames(names), ready.Version.Mark(), phrase.DecimalSize(size), why)
 }
 
 // patchMaker makes the patches that lead to one archive.

@@ -37,7 +37,7 @@ func (s *Snapshot) PlanRetry(ctx context.Context, named *batch.Named, opts plann
 		return nil, err
 	}
 	if len(ready.frozen) > 0 {
-		s.client.Progress.Notef("fleet: skipping the frozen machines %s", phrase.Names(history.NamesOf(ready.frozen)))
+		s.client.Progress.Notef("fleet: skipping the frozen machines %s", phrase.JoinNames(history.NamesOf(ready.frozen)))
 	}
 
 	plan.AddExceptions(r, d)

@@ -126,7 +126,7 @@ func (s *Snapshot) addEntries(ctx context.Context, r *history.Release, opts Sync
 	}
 
 	if len(added) > 0 {
-		s.client.Progress.Notef("%s the per-machine files for %s to %s", verb, phrase.Names(added), r.Name)
+		s.client.Progress.Notef("%s the per-machine files for %s to %s", verb, phrase.JoinNames(added), r.Name)
 	}
 
 	return nil

@@ -138,7 +138,7 @@ func accept(ctx context.Context, dirs localstate.Dirs, id, dir, pin string, outd
 
 	chainFile := filepath.Join(state, localstate.ChainPrefix+acceptedFile)
 	if !localstate.Exists(chainFile) {
-		err := durable.UpdateShared(ctx, filepath.Join(state, acceptedFile), &accepted, func() error { return follow(false) })
+		err := durable.UpdateJSONIfChanged(ctx, filepath.Join(state, acceptedFile), &accepted, func() error { return follow(false) })
 		if err != errChained {
 			return &accepted, err
 		}
@@ -146,7 +146,7 @@ func accept(ctx context.Context, dirs localstate.Dirs, id, dir, pin string, outd
 
 	upgraded := accepted
 	accepted = teamdir.Accepted{}
-	err = durable.UpdateShared(ctx, chainFile, &accepted, func() error {
+	err = durable.UpdateJSONIfChanged(ctx, chainFile, &accepted, func() error {
 		if !accepted.View.Mode().HasChain() {
 			accepted = upgraded
 		}

@@ -63,7 +63,7 @@ func (a Addition) WithPresentRights(roster *teamlist.Roster, named []wire.Signer
 	}
 
 	rightsDiffer := slices.ContainsFunc(listed, func(key teamlist.Key) bool { return !key.SameRights(listed[0].Signer) })
-	listKeys := remedy.Look("to list the keys", "team", "status")
+	listKeys := remedy.Inspect("to list the keys", "team", "status")
 	if len(named) == 0 {
 		if rightsDiffer {
 			return nil, fault.Usagef("--key is required because the keys of %s have different permissions", a.Name).WithSteps(listKeys)
@@ -129,5 +129,5 @@ func isLineOf(fingerprint string) func(line string) bool {
 }
 
 func noMember(name string) error {
-	return fault.New(fault.NotFound, wire.CodeNotFound, "the team has no member %q", name).WithSteps(remedy.Look("to list the members", "team", "status"))
+	return fault.New(fault.NotFound, wire.CodeNotFound, "the team has no member %q", name).WithSteps(remedy.Inspect("to list the members", "team", "status"))
 }

@@ -148,7 +148,7 @@ func (d *draft) setDepot() error {
 // setPin copies the user's host key pin for a host into every entry that connects to or through that host. If the user
 // has removed the pin, it clears the pin in those entries.
 func (d *draft) setPin(host string) error {
-	name, chain, _ := strings.Cut(host, hostkey.Via)
+	name, chain, _ := strings.Cut(host, hostkey.ChainSeparator)
 	own, err := d.pins.OwnPins(hostkey.Server{Name: name, Chain: chain})
 	if err != nil {
 		return err
@@ -176,7 +176,7 @@ func keyLine(pins []hostkey.Pin) string {
 // not work for colleagues, it prints why and leaves the entry unchanged.
 func (d *draft) setLink(ctx context.Context, m *teamdir.Machine, l localstate.Link) error {
 	s := d.session
-	flags, err := sshconfig.FlagsOf(l.SSHArgs)
+	flags, err := sshconfig.ParseFlags(l.SSHArgs)
 	if err != nil {
 		return err
 	}
@@ -217,10 +217,10 @@ func (d *draft) setLink(ctx context.Context, m *teamdir.Machine, l localstate.Li
 func sharedLink(l localstate.Link, route *sshconfig.Chain, home string) (*teamdir.Link, error) {
 	target := route.Target
 	link := &teamdir.Link{Host: target.HostName, Port: target.Port, Account: target.User, HostKeyAlias: target.HostKeyAlias,
-		DataDir: l.DataDir, RuntimeDir: l.Runtime, Scope: l.Scope, Manager: l.Manager}
+		DataDir: l.DataDir, RuntimeDir: l.RuntimeDir, Scope: l.Scope, Manager: l.ServiceManager}
 
 	personal := ""
-	if l.Sudo() {
+	if l.UsesSudo() {
 		link.Account = l.Account
 		personal = target.User
 	}

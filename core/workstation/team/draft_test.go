@@ -9,7 +9,7 @@ import (
 )
 
 func TestSharedLinkCarriesTransport(t *testing.T) {
-	local := localstate.Link{DataDir: "/data", Runtime: "/run/data", Scope: "user", Manager: "systemd"}
+	local := localstate.Link{DataDir: "/data", RuntimeDir: "/run/data", Scope: "user", ServiceManager: "systemd"}
 	transport := &sshconfig.Transport{Name: "socks5", Options: map[string]string{"proxy": "gate:1080"}}
 	route := &sshconfig.Chain{Target: &sshconfig.Config{HostName: "box", Port: 22, User: "ops", Transport: transport}}
 	shared, err := sharedLink(local, route, "/home/dana")

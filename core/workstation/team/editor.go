@@ -79,7 +79,7 @@ func OpenEditor(ctx context.Context, s Session) (*Editor, error) {
 		return nil, err
 	}
 
-	if err = filelock.Wait(ctx, t.lock, editLockTimeout, 50*time.Millisecond); err == nil {
+	if err = filelock.WaitLock(ctx, t.lock, editLockTimeout, 50*time.Millisecond); err == nil {
 		err = t.reread(ctx)
 	}
 	if err != nil {
@@ -101,7 +101,7 @@ func (t *Editor) checkDecided() error {
 		return fault.New(fault.Refused, "team_list_older", "it is missing member list %d, which this workstation has already accepted", v.List.Number).
 			WithSteps(
 				remedy.Fix("update your copy of "+v.Dir),
-				remedy.Look("for details", "team", "status"),
+				remedy.Inspect("for details", "team", "status"),
 			)
 	}
 
@@ -175,7 +175,7 @@ func (t *Editor) RequireAdmin() error {
 	switch {
 	case !t.me.Admin:
 		return fault.New(fault.Refused, "not_an_admin", "only a team administrator can change the member list").
-			WithSteps(remedy.Look("to list the administrators", "team", "status"))
+			WithSteps(remedy.Inspect("to list the administrators", "team", "status"))
 	case roleOf(t.me, *key) != RoleAdmin:
 		return fault.New(fault.Refused, "not_an_admin",
 			"your key %s cannot change the member list because it is limited or was added with fleet team add-key", t.fingerprint).
@@ -261,7 +261,7 @@ func checkAccepted(v *teamdir.View, written teamlist.Digest) error {
 		return nil
 	}
 	return fault.New(fault.Refused, "team_invalid", "fleet wrote the new member list but cannot accept it, so the change has not taken effect").
-		WithSteps(remedy.Look("to see the conflicting files", "team", "status"))
+		WithSteps(remedy.Inspect("to see the conflicting files", "team", "status"))
 }
 
 func machineLabels(machines []teamdir.Machine) string { return strings.Join(labelsOf(machines), ", ") }

@@ -259,7 +259,7 @@ func (m *mirror) adoptLate(ctx context.Context, editor *Editor) error {
 		return err
 	}
 	editor.session.Notef("fleet: you also vouch for these files, which a removed key uploaded before the depot learned of its removal: %s",
-		phrase.Names(adopted))
+		phrase.JoinNames(adopted))
 	return editor.finishWrite(ctx, err)
 }
 

@@ -143,7 +143,7 @@ func RetireImages(ctx context.Context, s Session, name string) (int, error) {
 
 	images := slices.DeleteFunc(editor.images(), func(i teamdir.Image) bool { return i.Name != name })
 	if len(images) == 0 {
-		return 0, fault.New(fault.NotFound, wire.CodeNotFound, "the team has no image named %q", name).WithSteps(remedy.Look("", "image", "ls"))
+		return 0, fault.New(fault.NotFound, wire.CodeNotFound, "the team has no image named %q", name).WithSteps(remedy.Inspect("", "image", "ls"))
 	}
 
 	images = slices.DeleteFunc(images, func(i teamdir.Image) bool { return i.Retired })

@@ -87,7 +87,7 @@ func SecondAdmin() remedy.Step {
 }
 
 func askForInvitation() remedy.Step {
-	return remedy.Fix("to invite a new workstation", "team", "add", "NAME", "--invite", "FILE").By("another administrator").WithPlaceholder()
+	return remedy.Fix("to invite a new workstation", "team", "add", "NAME", "--invite", "FILE").PerformedBy("another administrator").WithPlaceholder()
 }
 
 // SoleAdminAdvice recommends a second administrator to a sole administrator who cannot have a key backup. It returns ""

@@ -65,7 +65,7 @@ func (d *draft) resolveNames() {
 		m := d.machines[id]
 		delete(d.claimed, id)
 		isNamed := d.takeName(m, d.given[id], holders)
-		hadOwnName := m.Labels[naming.UnconfirmedLabel] == naming.OwnName
+		hadOwnName := m.Labels[naming.UnconfirmedLabel] == naming.SelfChosenName
 		if isNamed && hadOwnName && d.confirmed[id] {
 			setLabel(m, localstate.TeamChange{Name: naming.UnconfirmedLabel})
 		}
@@ -78,7 +78,7 @@ func (d *draft) resolveNames() {
 		// first kind with the second, or a user who confirms the name would unknowingly confirm the machine too.
 		_, isUnconfirmed := m.Labels[naming.UnconfirmedLabel]
 		if !isUnconfirmed && d.takeName(m, d.claimed[id], holders) {
-			setLabel(m, localstate.TeamChange{Name: naming.UnconfirmedLabel, Value: naming.OwnName, On: true})
+			setLabel(m, localstate.TeamChange{Name: naming.UnconfirmedLabel, Value: naming.SelfChosenName, On: true})
 			unconfirmed = append(unconfirmed, m.Name)
 		}
 	}

@@ -62,11 +62,11 @@ func TestNewNameOfEntry(t *testing.T) { // R48
 		deleted            bool
 		wantName, wantMark string
 	}{
-		"typed":                          {"typed", "new", naming.OwnName, false, "new", ""},
-		"typed again":                    {"typed", "old", naming.OwnName, false, "old", ""},
-		"typed, but taken":               {"typed", "web", naming.OwnName, false, "", naming.OwnName},
+		"typed":                          {"typed", "new", naming.SelfChosenName, false, "new", ""},
+		"typed again":                    {"typed", "old", naming.SelfChosenName, false, "old", ""},
+		"typed, but taken":               {"typed", "web", naming.SelfChosenName, false, "", naming.SelfChosenName},
 		"typed for an unconfirmed copy":  {"typed", "new", "image", false, "new", "image"},
-		"stored on this computer":        {"stored", "new", naming.OwnName, false, "new", naming.OwnName},
+		"stored on this computer":        {"stored", "new", naming.SelfChosenName, false, "new", naming.SelfChosenName},
 		"name of a deleted machine":      {"typed", "gone", "", false, "gone", ""},
 		"for a deleted machine":          {"typed", "new", "", true, "old", ""},
 		"invalid":                        {"claimed", "a b", "", false, "old", ""},

@@ -205,10 +205,10 @@ func (g *Grant) checkRole(v *teamdir.View, name string, person wire.Person, own 
 	switch unknown := unknownKey(person, own); {
 	case len(others) > 0:
 		return fault.New(fault.Refused, wire.CodeConflict, "%s and %s both log in to the plane as %s", name, others[0], person.Name).
-			WithSteps(remedy.Look("remove one user's keys with fleet person key rm; to list them, run", "person", "key", "ls", person.Name))
+			WithSteps(remedy.Inspect("remove one user's keys with fleet person key rm; to list them, run", "person", "key", "ls", person.Name))
 	case unknown != "" && g.Limits:
 		return fault.New(fault.Refused, wire.CodeConflict, "%s's key belongs to plane user %s, who also has key %s", name, person.Name, unknown).
-			WithSteps(remedy.Look("remove one of the two with fleet person key rm; to list them, run", "person", "key", "ls", person.Name))
+			WithSteps(remedy.Inspect("remove one of the two with fleet person key rm; to list them, run", "person", "key", "ls", person.Name))
 	case unknown != "" && wire.Outranks(g.Request.Role, person.Role):
 		return fault.New(fault.Refused, wire.CodeConflict, "on the plane, %s also has the key %s, which is not in the team", person.Name, unknown).
 			WithSteps(remedy.Fix("if that key is "+name+"'s too, run", "person", "role", person.Name, g.Request.Role))

@@ -74,7 +74,7 @@ func GiveAccess(ctx context.Context, s Session, client *planeclient.Client, name
 	}
 
 	invited, err := client.Invite(ctx, wire.PersonRequest{Name: g.Person, Role: g.Request.Role})
-	return secret.Of(invited.Invitation), err
+	return secret.FromString(invited.Invitation), err
 }
 
 // HasLogin reports whether a user of the plane, locked or not, owns one of a member's keys.

@@ -168,6 +168,6 @@ func JoinSteps(hasDepot bool) []remedy.Step {
 	return []remedy.Step{
 		remedy.Fix("with an administrator's invitation", "login", "--invite-file", "FILE").WithPlaceholder(),
 		recovery,
-		remedy.Look("for a team that uses git", "help", "team", "use"),
+		remedy.Inspect("for a team that uses git", "help", "team", "use"),
 	}
 }

@@ -31,7 +31,7 @@ func (r *Removal) NextList(v *teamdir.View, now time.Time) (list teamdir.List, k
 		return list, nil, nil
 	case r.Fingerprint != "":
 		return list, nil, fault.New(fault.NotFound, wire.CodeNotFound, "%s has no key %s", r.Name, r.Fingerprint).
-			WithSteps(remedy.Look("to list the keys", "team", "status"))
+			WithSteps(remedy.Inspect("to list the keys", "team", "status"))
 	default:
 		return list, nil, noMember(r.Name)
 	}

@@ -34,7 +34,7 @@ func PlanReplacement(v *teamdir.View, old string, next wire.Signer) (Replacement
 
 	switch {
 	case member == nil:
-		return r, fault.New(fault.NotFound, wire.CodeNotFound, "the team has no key %s", old).WithSteps(remedy.Look("to list the keys", "team", "status"))
+		return r, fault.New(fault.NotFound, wire.CodeNotFound, "the team has no key %s", old).WithSteps(remedy.Inspect("to list the keys", "team", "status"))
 	case old == next.Fingerprint:
 		return r, fault.Usagef("the new key is the same as the old key %s", old)
 	case key.Limited, key.AddedWith != "": // the new key would get more rights
@@ -105,7 +105,7 @@ func (r Replacement) CheckPlane(ctx context.Context, s Session, client *planecli
 func checkMayChangeKeys(caller wire.Person, signers ...string) error {
 	if caller.Role != wire.RoleOwner {
 		return fault.New(fault.Refused, wire.CodeForbidden, "only an owner of the plane can replace a key").
-			WithSteps(remedy.Fix("", "person", "role", caller.Name, wire.RoleOwner).By("an owner"))
+			WithSteps(remedy.Fix("", "person", "role", caller.Name, wire.RoleOwner).PerformedBy("an owner"))
 	}
 
 	for _, key := range caller.Keys {

@@ -61,7 +61,7 @@ func (s Scope) Choose(machines []teamdir.Machine) (chosen []teamdir.Machine, err
 	names := nameset.NewSet(s.Names)
 	for _, m := range machines {
 		name := m.Name
-		if m.Labels[naming.UnconfirmedLabel] == naming.OwnName {
+		if m.Labels[naming.UnconfirmedLabel] == naming.SelfChosenName {
 			name = ""
 		}
 		matchesNames := len(s.Names) == 0 || names.Has(name, m.ID)

@@ -46,7 +46,7 @@ func (i *Image) Open(teamKeys []*depot.Key) (join.Image, bool) {
 	sealed, _ := base64.StdEncoding.DecodeString(i.Sealed) // a damaged value fails to decrypt below
 	for _, private := range teamKeys {
 		if seal, err := private.Open(sealed); err == nil {
-			return join.Image{Seal: secret.Of(string(seal)), Signing: i.Key}, true
+			return join.Image{Seal: secret.FromString(string(seal)), Signing: i.Key}, true
 		}
 	}
 	return join.Image{}, false

@@ -102,7 +102,7 @@ const maxEnvelope = 1 << 20
 // parseKeys parses the output of formatKeys, and skips anything that is not a private key.
 func parseKeys(text []byte) (keys []*depot.Key) {
 	for line := range strings.FieldsSeq(string(text[:min(len(text), maxEnvelope)])) {
-		if key, err := depot.ParseKey(secret.Of(line)); err == nil {
+		if key, err := depot.ParseKey(secret.FromString(line)); err == nil {
 			keys = append(keys, key)
 		}
 	}

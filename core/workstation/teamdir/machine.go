@@ -90,7 +90,7 @@ func (l *Link) Program() string {
 		return l.ProxyCommand
 	}
 	text := "--transport " + l.Transport
-	for _, pair := range l.transport().Pairs() {
+	for _, pair := range l.transport().OptionPairs() {
 		text += " --transport-option " + strconv.Quote(pair)
 	}
 	return text
@@ -98,7 +98,7 @@ func (l *Link) Program() string {
 
 // Destination converts the link to an ssh destination and flags.
 func (l *Link) Destination() (string, sshconfig.Flags) {
-	flags := sshconfig.Flags{Port: l.Port, Jump: l.Jump, Transport: l.Transport, TransportOptions: l.transport().Pairs()}
+	flags := sshconfig.Flags{Port: l.Port, Jump: l.Jump, Transport: l.Transport, TransportOptions: l.transport().OptionPairs()}
 	if l.HostKeyAlias != "" {
 		flags.Options = append(flags.Options, "HostKeyAlias="+l.HostKeyAlias)
 	}

@@ -73,7 +73,7 @@ func (m *Mirror) withLedger(ctx context.Context, run func(*ledger) error) error 
 		return err
 	}
 	defer lock.Close()
-	if err := filelock.Wait(ctx, lock, ledgerLockTimeout, 10*time.Millisecond); err != nil {
+	if err := filelock.WaitLock(ctx, lock, ledgerLockTimeout, 10*time.Millisecond); err != nil {
 		return err
 	}
 	return run(m.readLedger())

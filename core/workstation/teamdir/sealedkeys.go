@@ -84,7 +84,7 @@ func openSealedKey(f []byte, computer *depot.Key) *depot.Key {
 	if err != nil {
 		return nil
 	}
-	private, _ := depot.ParseKey(secret.Of(string(text)))
+	private, _ := depot.ParseKey(secret.FromString(string(text)))
 	return private
 }
 

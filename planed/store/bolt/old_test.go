@@ -73,12 +73,12 @@ func TestFormat1StoreIsUpgraded(t *testing.T) {
 	now := time.Date(2026, 1, 2, 3, 10, 0, 0, time.UTC)
 	s := open(t, path, Options{Now: func() time.Time { return now }})
 	ctx := t.Context()
-	who, err := s.Principal(ctx, secret.Of("fs_dana").Digest(), now)
+	who, err := s.Principal(ctx, secret.FromString("fs_dana").Digest(), now)
 	if err != nil || who.Role != wire.RoleOwner {
 		t.Fatalf("Principal: got who %v, error %v; want who.Role = wire.RoleOwner and no error", who, err)
 	}
 
-	if who, err = s.Principal(ctx, secret.Of("ft_ci").Digest(), now); err != nil || who.Person != "mo" {
+	if who, err = s.Principal(ctx, secret.FromString("ft_ci").Digest(), now); err != nil || who.Person != "mo" {
 		t.Fatalf(`Principal: got who %v, error %v; want who.Person = "mo" and no error`, who, err)
 	}
 
@@ -87,7 +87,7 @@ func TestFormat1StoreIsUpgraded(t *testing.T) {
 		t.Fatalf(`Machine: got %+v, error %v; want Owner = "mo", Name = "box" and no error`, m, err)
 	}
 
-	by := machine.By{Actor: "person:dana", Person: "dana", Owner: true, Session: secret.Of("fs_dana").Digest()}
+	by := machine.By{Actor: "person:dana", Person: "dana", Owner: true, Session: secret.FromString("fs_dana").Digest()}
 	if did, err := s.ChangePerson(ctx, store.PersonChange{By: by, At: now, Name: "mo", Lock: true}); err != nil || did.Sessions != 1 || len(did.Tokens) != 1 {
 		t.Fatalf("ChangePerson: got did %v, error %v; want did.Sessions = 1, 1 entry in did.Tokens and no error", did, err)
 	}
@@ -153,7 +153,7 @@ func TestFormat2StoreSupportsRotation(t *testing.T) { // R26
 		}
 	}
 
-	first := rotation.Holding{Version: 1, Digest: secret.Of("fg_first").Digest()}
+	first := rotation.Holding{Version: 1, Digest: secret.FromString("fg_first").Digest()}
 	steer(func(st *rotation.State) ([]audit.Event, error) { return st.Adopt(first, nil, now) })
 	steer(func(st *rotation.State) ([]audit.Event, error) {
 		return st.Start(rotation.Begin{By: "person:dana"}, now)

@@ -64,7 +64,7 @@ func extractDSN(file []byte) (secret.Text, error) {
 	case hasMisplacedPassword(text):
 		return secret.Text{}, errors.New("invalid connection string: wrong separator before password=; separate settings with spaces, or in a URL with ? and &")
 	}
-	return secret.Of(text), nil
+	return secret.FromString(text), nil
 }
 
 // hasMisplacedPassword reports whether pgx would read a password as part of another setting, as in

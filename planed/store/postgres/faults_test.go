@@ -152,7 +152,7 @@ func TestOutdatedStandbyRefusesNobody(t *testing.T) { // R19
 
 func TestMigrationsRunOnceAndNameOldestPlaned(t *testing.T) {
 	dsn := pgtest.NewDatabase(t).DSN()
-	if _, err := Open(t.Context(), secret.Of(dsn), Options{longTimeouts: true}); !errors.Is(err, ErrEmpty) {
+	if _, err := Open(t.Context(), secret.FromString(dsn), Options{longTimeouts: true}); !errors.Is(err, ErrEmpty) {
 		t.Fatalf("Open: got %v, want ErrEmpty", err)
 	}
 
@@ -160,7 +160,7 @@ func TestMigrationsRunOnceAndNameOldestPlaned(t *testing.T) {
 		var wg sync.WaitGroup
 		for range 4 {
 			wg.Go(func() {
-				if s, err := Open(t.Context(), secret.Of(dsn), Options{Create: true, longTimeouts: true, migrations: append(embedded(), more...)}); err != nil {
+				if s, err := Open(t.Context(), secret.FromString(dsn), Options{Create: true, longTimeouts: true, migrations: append(embedded(), more...)}); err != nil {
 					t.Error(err)
 				} else {
 					s.Close()
@@ -178,7 +178,7 @@ func TestMigrationsRunOnceAndNameOldestPlaned(t *testing.T) {
 	admit(t, old, 1)[0].want(t, open(t, dsn, Options{}), machinecred.Current)
 
 	together(adding, `UPDATE plane SET oldest = version`)
-	if _, err := Open(t.Context(), secret.Of(dsn), Options{longTimeouts: true}); !errors.As(err, new(*store.NewerError)) || unavailable(err) {
+	if _, err := Open(t.Context(), secret.FromString(dsn), Options{longTimeouts: true}); !errors.As(err, new(*store.NewerError)) || unavailable(err) {
 		t.Errorf("a planed that is too old starts: %v", err)
 	}
 	if _, err := b.checkIn(old, time.Now()); !unavailable(err) {

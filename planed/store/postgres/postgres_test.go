@@ -32,7 +32,7 @@ func open(t testing.TB, dsn string, o Options) *Store {
 func openWithTimeouts(t testing.TB, dsn string, o Options) *Store {
 	t.Helper()
 	o.Create, o.gatherFor = true, cmp.Or(o.gatherFor, time.Millisecond)
-	s, err := Open(t.Context(), secret.Of(dsn), o)
+	s, err := Open(t.Context(), secret.FromString(dsn), o)
 	must(t, err)
 	t.Cleanup(s.disconnect)
 	return s

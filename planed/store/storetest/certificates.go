@@ -18,13 +18,13 @@ import (
 func credentialKinds(t *testing.T, fx Fixture) { // R23, R27
 	ctx := t.Context()
 	s := fx.Open(t)
-	a, err := s.Admit(ctx, machine.Admission{By: Owner, Installation: secret.New("").Digest(), Credential: secret.Of("fm_1").Digest(), Name: "box"}, Base)
+	a, err := s.Admit(ctx, machine.Admission{By: Owner, Installation: secret.New("").Digest(), Credential: secret.FromString("fm_1").Digest(), Name: "box"}, Base)
 	if err != nil {
 		t.Fatal(err)
 	}
 
-	id, one, two := a.Row.ID, secret.Of("fm_1").Digest(), secret.Of("fm_2").Digest()
-	key, thiefs := secret.Of("key").Digest(), secret.Of("thief's").Digest()
+	id, one, two := a.Row.ID, secret.FromString("fm_1").Digest(), secret.FromString("fm_2").Digest()
+	key, thiefs := secret.FromString("key").Digest(), secret.FromString("thief's").Digest()
 	seq := uint64(0)
 
 	checkIn := func(by machine.Proof) machinecred.Validity {

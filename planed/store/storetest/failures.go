@@ -116,7 +116,7 @@ func nextSuccessOfJobResolvesFailure(t *testing.T, f Fixture) {
 		t.Helper()
 		r.single(b, id, by, func(o *wire.OrderSubmission) {
 			if key != "" {
-				o.Replaces = secret.Of(key).Digest().Hex()
+				o.Replaces = secret.FromString(key).Digest().Hex()
 			}
 		})
 		r.runs(b, id, exit)

@@ -21,7 +21,7 @@ func submit(t *testing.T, s store.Store, b *Box, id string, by machine.By, chang
 	sub := &wire.OrderSubmission{
 		Machine:   b.ID,
 		ID:        id,
-		Content:   secret.Of(id).Digest().Hex(),
+		Content:   secret.FromString(id).Digest().Hex(),
 		ExpiresAt: wire.Time{Time: Base.Add(time.Hour)},
 		Sealed:    []byte("sealed " + id),
 	}
@@ -202,7 +202,7 @@ func sameOrderIsSubmittedOnce(t *testing.T, f Fixture) { // R38
 		t.Errorf("unexpected result when another person submits the same order: %v", err)
 	}
 
-	sub.Content = secret.Of("other").Digest().Hex()
+	sub.Content = secret.FromString("other").Digest().Hex()
 	if _, _, err := s.SubmitOrder(t.Context(), sub, Member, Base); !errors.Is(err, order.ErrTaken) {
 		t.Error(err)
 	}
@@ -224,7 +224,7 @@ func laterOrderReplacesEarlierOnes(t *testing.T, f Fixture) { // R38
 
 	join(t, s, "dana", wire.RoleOwner, "SHA256:d")
 	b := newBox(t, s, Owner)
-	nightly := func(sub *wire.OrderSubmission) { sub.Replaces = secret.Of("nightly").Digest().Hex() }
+	nightly := func(sub *wire.OrderSubmission) { sub.Replaces = secret.FromString("nightly").Digest().Hex() }
 	for i := range 3 {
 		submit(t, s, b, fmt.Sprint("night-", i), Owner, nightly)
 	}

@@ -268,7 +268,7 @@ func strangerCannotUseUpID(t *testing.T, f Fixture) {
 	join(t, r.s, "ola", wire.RoleMember, "SHA256:o")
 	r.tell(b, signer)
 
-	other := func(o *wire.OrderSubmission) { o.Content = secret.Of("other").Digest().Hex() }
+	other := func(o *wire.OrderSubmission) { o.Content = secret.FromString("other").Digest().Hex() }
 	r.single(b, "refused", Other, other)
 	r.gets(b, "refused")
 	r.report(b, "refused", &wire.OrderReport{State: wire.OrderRefused, Code: wire.OrderSignerUnknown})

@@ -169,7 +169,7 @@ func (b *Box) send(t *testing.T, s store.Store, sec secret.Text, at time.Time) s
 
 func (b *Box) raw(t *testing.T, s store.Store, sec secret.Text, seq uint64, at time.Time) (store.CheckInResult, error) {
 	t.Helper()
-	digest := secret.Of(fmt.Sprintf("%+v %v", b.Body, b.Body.Readiness)).Digest()
+	digest := secret.FromString(fmt.Sprintf("%+v %v", b.Body, b.Body.Readiness)).Digest()
 	return s.CheckIn(t.Context(), store.CheckIn{
 		Machine: b.ID,
 		CheckIn: machine.CheckIn{

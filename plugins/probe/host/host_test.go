@@ -181,7 +181,7 @@ func TestFindsCrontabLineOfPlainManager(t *testing.T) { // R30
 	w := world.New(t, "it's here")
 	w.Bin("crontab", "t=$(dirname \"$0\")/../state/tab\ncase $1 in -l) cat \"$t\" || { echo no crontab for dana >&2; exit 1; } ;; *) cat >\"$t\" ;; esac\n")
 	w.Bin("busctl", "exit 1\n")
-	w.Host.F.Scope, w.Host.F.ServiceNeeds = sdk.ScopeUser, plain.Describe("1").Needs
+	w.Host.HostFacts.Scope, w.Host.HostFacts.ServiceNeeds = sdk.ScopeUser, plain.Describe("1").Needs
 
 	codes := func() string {
 		found, err := Probe{}.Probe(t.Context(), w.Host)

@@ -78,7 +78,7 @@ func TestPassesConformanceChecks(t *testing.T) { // R29
 		t.Skip("plistutil is not installed")
 	}
 	w := world.New(t, "agent")
-	w.Host.F.OS, w.Host.F.Init = "darwin", "launchd"
+	w.Host.HostFacts.OS, w.Host.HostFacts.Init = "darwin", "launchd"
 	w.Bin("launchctl", launchctlFake)
 	t.Cleanup(func() { _ = Manager{}.Stop(context.Background(), w.Host, w.Spec()) })
 	for _, c := range conformance.Service(within(t, 2*time.Minute), Manager{}, w.Env(Describe("1"))) {

@@ -61,7 +61,7 @@ func TestPassesConformanceChecks(t *testing.T) { // R29, R34
 func start(t *testing.T, w *world.World) sdk.Status {
 	t.Helper()
 	ctx := within(t, time.Minute)
-	r, err := Manager{}.Render(ctx, w.Host.F, w.Spec())
+	r, err := Manager{}.Render(ctx, w.Host.HostFacts, w.Spec())
 	if err != nil {
 		t.Fatal(err)
 	}
@@ -207,7 +207,7 @@ func TestReusedProcessIDIsNotMistakenForAgent(t *testing.T) {
 func TestConcurrentStartsRunOneAgent(t *testing.T) {
 	w := newWorld(t, "plain")
 	ctx := within(t, time.Minute)
-	r, err := Manager{}.Render(ctx, w.Host.F, w.Spec())
+	r, err := Manager{}.Render(ctx, w.Host.HostFacts, w.Spec())
 	if err != nil {
 		t.Fatal(err)
 	}
@@ -336,7 +336,7 @@ func TestUnwritableCrontabDoesNotPreventStart(t *testing.T) { // R30
 				if err := os.Remove(filepath.Join(w.Dir, "bin", "crontab")); err != nil {
 					t.Fatal(err)
 				}
-				w.Host.Path = filepath.Join(w.Dir, "bin") + ":" + withoutCrontab(t)
+				w.Host.SearchPath = filepath.Join(w.Dir, "bin") + ":" + withoutCrontab(t)
 			}
 
 			tab := filepath.Join(w.Dir, "state", "crontab")
@@ -456,7 +456,7 @@ func TestCronLineStartsTheService(t *testing.T) {
 
 func TestScriptIsPortable(t *testing.T) {
 	w := newWorld(t, "plain")
-	r, err := Manager{}.Render(within(t, time.Second), w.Host.F, w.Spec())
+	r, err := Manager{}.Render(within(t, time.Second), w.Host.HostFacts, w.Spec())
 	if err != nil {
 		t.Fatal(err)
 	}

@@ -83,7 +83,7 @@ esac
 func TestPassesConformanceChecks(t *testing.T) { // R29
 	tier.NeedLinux(t) // the fake systemctl reads /proc
 	w := world.New(t, "agent")
-	w.Host.F.Init = "systemd"
+	w.Host.HostFacts.Init = "systemd"
 	w.Bin("systemctl", systemctlFake)
 	t.Cleanup(func() { _ = Manager{}.Stop(context.Background(), w.Host, w.Spec()) })
 	for _, c := range conformance.Service(within(t, 2*time.Minute), Manager{}, w.Env(Describe("1"))) {
@@ -195,7 +195,7 @@ func TestSystemdAcceptsUnit(t *testing.T) {
 			s := w.Spec()
 			for _, scope := range []sdk.Scope{sdk.ScopeUser, sdk.ScopeSystem} {
 				s.Scope, s.User = scope, "root"
-				r, err := Manager{}.Render(context.Background(), w.Host.F, s)
+				r, err := Manager{}.Render(context.Background(), w.Host.HostFacts, s)
 				if err != nil {
 					t.Fatal(err)
 				}

@@ -309,7 +309,7 @@ func (w *world) client() *planeclient.Client {
 	client, err := planeclient.New(planeclient.Options{
 		URL:      workstation.URL(),
 		RootsPEM: workstation.RootsPEM(),
-		Token:    secret.Of(session),
+		Token:    secret.FromString(session),
 		Context:  w.network.context(),
 	})
 	w.check(err)

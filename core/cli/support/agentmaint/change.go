@@ -20,7 +20,7 @@ import (
 // change may have begun, and repeating it would do harm, OverSSH must return a different error.
 type Change interface {
 	// OverSSH changes a machine that has a link.
-	OverSSH(ctx context.Context, one *fanout.One) (fanout.Outcome, error)
+	OverSSH(ctx context.Context, one *fanout.MachineCall) (fanout.Outcome, error)
 	// AsOrder returns the order for a machine with this agent.
 	AsOrder(agent wire.MachineAgent) (Order, error)
 }
@@ -75,12 +75,12 @@ func (o *Options) Run(ctx context.Context, c *factory.Call, sel *fanout.Selectio
 		return r.run(ctx, func() ([]lookup.Machine, error) { return sel.Machines(ctx, c, r.findMachine) })
 	}
 
-	find := fanout.Linked
+	find := fanout.FindLinked
 	switch {
 	case o.Find != nil:
 		find = o.Find
 	case sel.Spec.Destructive:
-		find = fanout.LinkedExactly
+		find = fanout.FindLinkedExactly
 	}
 
 	machines, err := sel.Machines(ctx, c, find)
@@ -110,22 +110,22 @@ func (o *Options) Run(ctx context.Context, c *factory.Call, sel *fanout.Selectio
 		c.Notef("cannot determine the versions: %s", fault.Of(planErr).Msg)
 	}
 
-	preview := func(_ context.Context, one *fanout.One) (fanout.Outcome, error) {
+	preview := func(_ context.Context, one *fanout.MachineCall) (fanout.Outcome, error) {
 		description, changes := planned.Preview(one.Machine)
 		outcome := fanout.TextOutcome(one, description)
 		outcome.Changes = changes
 		return outcome, nil
 	}
 
-	sel.Spec.Previews = true
+	sel.Spec.HandlesDryRun = true
 	return sel.Each(ctx, c, machines, WithLink(preview), nil)
 }
 
 // WithLink returns work that fails on a machine without a link, and otherwise calls do().
-func WithLink(do fanout.Do) fanout.Do {
-	return func(ctx context.Context, one *fanout.One) (fanout.Outcome, error) {
+func WithLink(do fanout.MachineFunc) fanout.MachineFunc {
+	return func(ctx context.Context, one *fanout.MachineCall) (fanout.Outcome, error) {
 		if one.Link == nil {
-			return fanout.Outcome{}, fanout.NoDestination(one.Call, one.Machine)
+			return fanout.Outcome{}, fanout.NoDestinationError(one.Call, one.Machine)
 		}
 		return do(ctx, one)
 	}

@@ -29,7 +29,7 @@ type Steps func(ctx context.Context, in *install.Env, link localstate.Link) (*wi
 
 // NewInstaller returns an Installer for the selected machines. A dry run needs no login.
 func (o *Options) NewInstaller(e *installenv.Env, sel *fanout.Selection) (*Installer, error) {
-	in := &Installer{orOrder: o.On, showsSteps: !o.On && !sel.Many()}
+	in := &Installer{orOrder: o.On, showsSteps: !o.On && !sel.IsList()}
 	if sel.DryRun {
 		return in, nil
 	}
@@ -48,7 +48,7 @@ func (o *Options) NewInstaller(e *installenv.Env, sel *fanout.Selection) (*Insta
 }
 
 // Do runs the steps on one machine. "done" is the word for a success, such as "updated".
-func (in *Installer) Do(ctx context.Context, one *fanout.One, done string, change Steps) (fanout.Outcome, error) {
+func (in *Installer) Do(ctx context.Context, one *fanout.MachineCall, done string, change Steps) (fanout.Outcome, error) {
 	own := *in.env
 	if in.showsSteps {
 		progress := installenv.ShowProgress(one.Call.Call, &own)

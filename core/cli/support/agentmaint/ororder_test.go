@@ -11,12 +11,12 @@ import (
 )
 
 func TestDryRunPromisesNoOrderToAnOldAgent(t *testing.T) {
-	r := orOrder{change: needsBatches{}, sel: fanout.Spec{Does: "restart"}.List(), rows: map[string]wire.Machine{"old": {}}}
-	outcome, err := r.wouldDo(t.Context(), &fanout.One{Machine: lookup.Machine{ID: "old", Link: &localstate.Link{}}})
+	r := orOrder{change: needsBatches{}, sel: fanout.Spec{Verb: "restart"}.ListSelection(), rows: map[string]wire.Machine{"old": {}}}
+	outcome, err := r.wouldDo(t.Context(), &fanout.MachineCall{Machine: lookup.Machine{ID: "old", Link: &localstate.Link{}}})
 	if want := "would restart, only if SSH works"; err != nil || outcome.Description != want {
 		t.Errorf("with a link: got %q and %v, want %q", outcome.Description, err, want)
 	}
-	if _, err := r.wouldDo(t.Context(), &fanout.One{Machine: lookup.Machine{ID: "old"}}); err == nil {
+	if _, err := r.wouldDo(t.Context(), &fanout.MachineCall{Machine: lookup.Machine{ID: "old"}}); err == nil {
 		t.Error("without a link: want an error")
 	}
 }

@@ -11,7 +11,7 @@ import (
 
 // Pacing holds the flags for wire.Pacing.
 type Pacing struct {
-	canary, parallel command.Share
+	canary, parallel command.CountOrPercent
 	maxFailed        int
 	// parallelTyped is true only if --parallel is on the command line. The "parallel" setting in the configuration
 	// limits SSH connections, and must not pace a batch.

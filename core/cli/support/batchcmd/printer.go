@@ -20,7 +20,7 @@ func (p printer) NameFailures(failed []batch.Target) bool {
 	if p.call.WantsJSON() {
 		return false
 	}
-	causes := fanout.CausesOn(p.call)
+	causes := fanout.NewFailurePrinter(p.call)
 	for _, m := range failed {
 		causes.Add(fanout.FailureOf(m.Machine, m.Err))
 	}

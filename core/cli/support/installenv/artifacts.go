@@ -20,7 +20,7 @@ func (e *Env) Artifacts() (*addplugins.Composer, error) {
 // artifactKey returns the key that signs an artifact with plugins.
 func (e *Env) artifactKey() (ssh.Signer, func(), error) {
 	plane, _ := e.Call.Factory.Plane() // a user who is not logged in can install too
-	key, release, err := keyring.Login(e.Call.Call, "--sign-key", e.SignKey, plane)
+	key, release, err := keyring.OpenLoginKey(e.Call.Call, "--sign-key", e.SignKey, plane)
 	if err == nil && keyring.NeedsTouch(key) {
 		e.Call.Notef("touch your security key %s to sign the agent with its plugins", ssh.FingerprintSHA256(key.PublicKey()))
 	}

@@ -17,40 +17,40 @@ import (
 // key's fingerprint (R2).
 func AskHostKey(c *command.Call) func(context.Context, hostkey.SeenKey) (bool, error) {
 	return func(ctx context.Context, m hostkey.SeenKey) (bool, error) {
-		release, err := promptlock.Take(ctx, c.Stdin)
+		release, err := promptlock.Acquire(ctx, c.Stdin)
 		if err != nil {
 			return false, err
 		}
 		defer release()
 
 		what := ""
-		if m.Jump {
+		if m.IsJumpHost {
 			what = "jump host "
 		}
 
-		if len(m.Replaces) == 0 {
-			c.Stderr.Plain().Printf("The host key of %s%s is not pinned yet:\n  %s\n", what, m.HostKeyID, hostkey.Describe(m.Key))
+		if len(m.ReplacedPins) == 0 {
+			c.Stderr.WithoutJSON().Printf("The host key of %s%s is not pinned yet:\n  %s\n", what, m.HostKeyID, hostkey.Describe(m.Key))
 		} else {
 			warnOfChangedKey(c, m)
 		}
 
 		for _, e := range m.Evidence {
-			c.Stderr.Plain().Printf("  %s\n", e)
+			c.Stderr.WithoutJSON().Printf("  %s\n", e)
 		}
 
-		c.Stderr.Plain().Printf("Compare it with the key on the host. Does it match (yes/no/fingerprint)? ")
-		for lines := bufio.NewScanner(textfile.Until(ctx, c.Stdin)); lines.Scan(); {
+		c.Stderr.WithoutJSON().Printf("Compare it with the key on the host. Does it match (yes/no/fingerprint)? ")
+		for lines := bufio.NewScanner(textfile.WithContext(ctx, c.Stdin)); lines.Scan(); {
 			words := strings.Fields(lines.Text()) // the user may paste a whole line of ssh-keygen -l output
 			pasted := slices.IndexFunc(words, func(w string) bool { return strings.HasPrefix(w, "SHA256:") })
 			switch answer := strings.ToLower(strings.Join(words, " ")); {
 			case answer == "" || answer == "n" || answer == "no":
 				return false, nil
-			case answer == "yes", pasted >= 0 && hostkey.SameFingerprint(words[pasted], m.Key):
+			case answer == "yes", pasted >= 0 && hostkey.HasFingerprint(words[pasted], m.Key):
 				return true, nil
 			case pasted >= 0:
-				c.Stderr.Plain().Printf("That fingerprint does not match. On the host, run: ssh-keygen -lf %s\n", hostkey.PublicFile(m.Key))
+				c.Stderr.WithoutJSON().Printf("That fingerprint does not match. On the host, run: ssh-keygen -lf %s\n", hostkey.DefaultPublicKeyPath(m.Key))
 			}
-			c.Stderr.Plain().Printf("Please type yes, no or the fingerprint: ")
+			c.Stderr.WithoutJSON().Printf("Please type yes, no or the fingerprint: ")
 		}
 
 		return false, ctx.Err()
@@ -58,9 +58,9 @@ func AskHostKey(c *command.Call) func(context.Context, hostkey.SeenKey) (bool, e
 }
 
 func warnOfChangedKey(c *command.Call, m hostkey.SeenKey) {
-	out := c.Stderr.Plain()
+	out := c.Stderr.WithoutJSON()
 	out.Printf("WARNING: the host key of %s has changed.\nUnless the host was reinstalled, someone may be intercepting your connection.\n", m.HostKeyID)
-	for _, pin := range m.Replaces {
+	for _, pin := range m.ReplacedPins {
 		out.Printf("  old: %s %s\n", pin.Type, pin.Fingerprint)
 	}
 	out.Printf("  new: %s\n", hostkey.Describe(m.Key))

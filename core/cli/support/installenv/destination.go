@@ -32,7 +32,7 @@ func (d *Destination) ConfirmFlags() command.Flags {
 		command.Strings(&d.Fingerprints, "fingerprint", "confirm the host key `SHA256:…`, or HOP=SHA256:… for a jump host"),
 		command.Choice(&d.trust, trustFlag, "", "accept `EVIDENCE` as confirmation of a host key: known_hosts, cert-authority or unchanged",
 			"known_hosts", "cert-authority", "unchanged"),
-	}.For("SSH")
+	}.InHelpSection("SSH")
 }
 
 const trustFlag = "trust"
@@ -55,14 +55,14 @@ func (d *Destination) Check(c *command.Call, hosts ...string) error {
 func (d *Destination) Confirmation(c *command.Call) (ssh.Confirmation, error) {
 	fingerprints, err := hostkey.ParseFingerprints(d.Fingerprints)
 	again := func(fingerprint string) string {
-		return c.Again(command.Without(trustFlag), command.WithAnother("fingerprint", fingerprint))
+		return c.RerunCommand(command.Without(trustFlag), command.WithAnother("fingerprint", fingerprint))
 	}
-	return ssh.Confirmation{Fingerprints: fingerprints, Trust: d.trust, Command: again}, err
+	return ssh.Confirmation{Fingerprints: fingerprints, Trust: d.trust, RetryCommand: again}, err
 }
 
 // Find interprets a HOST argument, which can be the name of a machine.
 func (d *Destination) Find(ctx context.Context, c *factory.Call, word string) (factory.HostArgument, error) {
-	return factory.FindHost(ctx, c, word, d.Ssh.Absolute())
+	return factory.FindHost(ctx, c, word, d.Ssh.WithAbsolutePaths())
 }
 
 // ScopeFlag returns --scope.
@@ -77,7 +77,7 @@ func SudoFlag(into *bool) command.Flag {
 
 // CheckScope rejects an invalid value of --scope.
 func CheckScope(scope string) error {
-	if scope != "" && scope != agentpath.User && scope != agentpath.System {
+	if scope != "" && scope != agentpath.ScopeUser && scope != agentpath.ScopeSystem {
 		return fault.Usagef("--scope must be user or system, not %q", scope)
 	}
 	return nil

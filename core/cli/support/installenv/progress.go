@@ -45,7 +45,7 @@ const spinnerDelay = 200 * time.Millisecond
 const maxText = 72
 
 func newProgress(c *command.Call) *progress {
-	return &progress{w: c.Stderr.Plain(), quiet: c.WantsJSON(), terminal: moves(c.Stderr, c.Getenv("TERM"), cmdflags.GlobalsOf(c).Verbose)}
+	return &progress{w: c.Stderr.WithoutJSON(), quiet: c.WantsJSON(), terminal: moves(c.Stderr, c.Getenv("TERM"), cmdflags.GlobalsOf(c).Verbose)}
 }
 
 // moves reports whether to show an animated progress line. -v disables the line, because verbose messages
@@ -85,7 +85,7 @@ func (p *progress) notice(format string, args ...any) {
 		return
 	}
 
-	text := printable.Fit(command.Sprintf(format, args...), maxText)
+	text := printable.Truncate(command.Sprintf(format, args...), maxText)
 	p.mu.Lock()
 	defer p.mu.Unlock()
 

@@ -32,8 +32,8 @@ func (c checkedTransport) Dial(ctx context.Context, t sdk.Target) (conn net.Conn
 	if err := plugin.CheckOptions(d, t.Options); err != nil {
 		return nil, false, err
 	}
-	if !(sshconfig.Transport{Name: d.Name}).IsOwn() { // fleet's own transports check the way themselves
-		if err := plugin.CheckWays(d, t); err != nil {
+	if !(sshconfig.Transport{Name: d.Name}).IsBuiltIn() { // fleet's own transports check the way themselves
+		if err := plugin.CheckConnectMethods(d, t); err != nil {
 			return nil, false, err
 		}
 	}
@@ -51,7 +51,7 @@ func (d ownDirect) Dial(ctx context.Context, t sdk.Target) (conn net.Conn, detac
 	return conn, true, err
 }
 
-// Dir returns "". Only transports that use jump hosts need a directory, to hold their ssh-agent sockets.
-func (ownDirect) Dir() string { return "" }
+// SocketDir returns "". Only transports that use jump hosts need a directory, to hold their ssh-agent sockets.
+func (ownDirect) SocketDir() string { return "" }
 
 func (ownDirect) Close() error { return nil }

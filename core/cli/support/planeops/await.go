@@ -59,20 +59,20 @@ func notYet(m wire.Machine, want string, limit time.Duration) error {
 	name := phrase.MachineName(m.Name, m.ID)
 	if m.Lifecycle.State == wire.LifecycleStopped && (want == wire.Ready || want == wire.Present) {
 		return fault.New(fault.NotYet, "not_yet", "after %v, %s is still not %s: its agent is %s",
-			limit, name, want, phrase.Clean(phrase.DescribeLifecycle(m.Lifecycle))).
+			limit, name, want, phrase.Sanitize(phrase.DescribeLifecycle(m.Lifecycle))).
 			WithHint("fleet start %s", command.Quote(name))
 	}
 
 	f := fault.New(fault.NotYet, "not_yet", "after %v, %s is still not %s: %s",
-		limit, name, want, phrase.Clean(cmp.Or(phrase.WhyNoWork(m), "it is present and accepting work")))
+		limit, name, want, phrase.Sanitize(cmp.Or(phrase.WhyNoWork(m), "it is present and accepting work")))
 	var remedies []string
 	for _, b := range m.Readiness.Blockers {
 		if want != wire.Ready || !b.Blocks() {
 			continue
 		}
-		f.Msg += fmt.Sprintf("; %s: %s", phrase.Clean(b.Code), phrase.Clean(b.Detail))
+		f.Msg += fmt.Sprintf("; %s: %s", phrase.Sanitize(b.Code), phrase.Sanitize(b.Detail))
 		if b.Remedy != "" {
-			remedies = append(remedies, phrase.Clean(phrase.RemedyOf(b, name)))
+			remedies = append(remedies, phrase.Sanitize(phrase.BlockerRemedy(b, name)))
 		}
 	}
 

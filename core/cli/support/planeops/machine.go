@@ -13,9 +13,9 @@ import (
 )
 
 // FindAtPlane returns a function that looks up a MACHINE argument at the plane.
-func FindAtPlane(client *planeclient.Client) fanout.Find {
+func FindAtPlane(client *planeclient.Client) fanout.FindFunc {
 	return func(ctx context.Context, c *factory.Call, word string) (lookup.Machine, error) {
-		m, err := fanout.Undisputed(ctx, c, client, word)
+		m, err := fanout.FindUndisputed(ctx, c, client, word)
 		return lookup.Machine{ID: m.ID, Name: m.Name}, err
 	}
 }

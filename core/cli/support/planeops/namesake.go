@@ -55,13 +55,13 @@ func (n Namesake) String() string {
 	if n.Link != nil {
 		where += "at " + n.Link.Host + ", "
 	}
-	return phrase.Clean(fmt.Sprintf("%s is also named %s (%sowner %s, %s)", n.ID, n.Name, where, n.Owner, n.Presence))
+	return phrase.Sanitize(fmt.Sprintf("%s is also named %s (%sowner %s, %s)", n.ID, n.Name, where, n.Owner, n.Presence))
 }
 
 // Advice describes the machine, and says how to make the name unique.
 func (n Namesake) Advice() string {
 	return fmt.Sprintf("%s; refer to the machines by ID, or rename one with fleet rename; if %[2]s no longer exists, run: fleet delete %[2]s",
-		n, phrase.Clean(n.ID))
+		n, phrase.Sanitize(n.ID))
 }
 
 // KnownLinks loads this workstation's SSH links for Namesakes. Errors are ignored, because the links are optional.

@@ -26,7 +26,7 @@ func RequireAnswers(ctx context.Context, p *planeclient.Client, id, kind string)
 	}
 	name := phrase.MachineName(m.Name, m.ID)
 	return fault.New(fault.Refused, tooold.CodeAgent,
-		"the agent of %s (version %s) or the plane is too old for this request", name, phrase.Clean(m.Agent.Version)).
+		"the agent of %s (version %s) or the plane is too old for this request", name, phrase.Sanitize(m.Agent.Version)).
 		WithHint("fleet update %s", command.Quote(name))
 }
 
@@ -34,7 +34,7 @@ func RequireAnswers(ctx context.Context, p *planeclient.Client, id, kind string)
 func WhenAnswered(m wire.Machine) string {
 	switch {
 	case m.Lifecycle.State == wire.LifecycleStopped:
-		return "the agent is " + phrase.Clean(phrase.DescribeLifecycle(m.Lifecycle)) + " and will respond when it is running again"
+		return "the agent is " + phrase.Sanitize(phrase.DescribeLifecycle(m.Lifecycle)) + " and will respond when it is running again"
 	case m.Presence != wire.Present:
 		return "the machine has not checked in recently and will respond when it reaches the plane"
 	}
@@ -45,7 +45,7 @@ func WhenAnswered(m wire.Machine) string {
 // limit.
 func AwaitAnswer(
 	ctx context.Context,
-	o *fanout.One,
+	o *fanout.MachineCall,
 	m wire.Machine,
 	limit time.Duration,
 	answered func(wire.Machine) bool,

@@ -15,7 +15,7 @@ import (
 func ParseSince(value string, now time.Time) (time.Time, error) {
 	since, err := ParseTime("--since", value, now)
 	if err == nil && since.After(now) {
-		err = fault.Usagef("--since: %s is in the future", phrase.Clean(value))
+		err = fault.Usagef("--since: %s is in the future", phrase.Sanitize(value))
 	}
 	return since, err
 }
@@ -30,8 +30,8 @@ func ParseTime(flag, text string, now time.Time) (time.Time, error) {
 	}
 
 	t, err := parsetime.Parse(text, time.Local)
-	if errors.Is(err, parsetime.ErrForm) {
-		return time.Time{}, fault.Usagef("%s: %q is neither a duration such as 2d nor a time such as 2026-01-31T08:00:00Z", flag, phrase.Clean(text))
+	if errors.Is(err, parsetime.ErrFormat) {
+		return time.Time{}, fault.Usagef("%s: %q is neither a duration such as 2d nor a time such as 2026-01-31T08:00:00Z", flag, phrase.Sanitize(text))
 	}
 	if err != nil {
 		return time.Time{}, fault.Usagef("%s: %w", flag, err)

@@ -56,8 +56,8 @@ func (l *reconnectingTarget) ConnState(ctx context.Context) wire.ConnState {
 	return agentclient.StateOf(ctx, l.current.Load().Target)
 }
 
-// Attend is called by reach.Agent.Attend.
-func (l *reconnectingTarget) Attend(p reach.Person) { l.opener.person.Store(&p) }
+// SetPerson is called by reach.Agent.SetPerson.
+func (l *reconnectingTarget) SetPerson(p reach.Person) { l.opener.person.Store(&p) }
 
 func (l *reconnectingTarget) ID() string   { return l.current.Load().ID() }
 func (l *reconnectingTarget) Name() string { return l.current.Load().Name() }
@@ -177,7 +177,7 @@ func (m *opener) forgetFailures() {
 func (m *opener) notef(c *command.Call, format string, args ...any) {
 	m.announced.Store(true)
 	if person := m.person.Load(); person != nil {
-		(*person).Status(fmt.Sprintf(format, args...))
+		(*person).SetStatus(fmt.Sprintf(format, args...))
 	} else {
 		c.Notef("fleet: "+format, args...)
 	}

@@ -20,7 +20,7 @@ func needsLogin(err error) bool {
 
 // offersLogin reports whether a new login would fix an error, and a person can agree to it.
 func (m *opener) offersLogin(ctx context.Context, c *factory.Call, err error) bool {
-	return needsLogin(err) && fanout.Selected(ctx) == nil && canOfferLogin(c)
+	return needsLogin(err) && fanout.SelectedMachines(ctx) == nil && canOfferLogin(c)
 }
 
 func canOfferLogin(c *factory.Call) bool {
@@ -29,7 +29,7 @@ func canOfferLogin(c *factory.Call) bool {
 
 // withLogin calls try(). If only the login is missing, it offers to log in, and tries again.
 func (m *opener) withLogin(ctx context.Context, c *factory.Call, try func() error) error {
-	if canOfferLogin(c) && fanout.Selected(ctx) == nil {
+	if canOfferLogin(c) && fanout.SelectedMachines(ctx) == nil {
 		c.Factory.SkipLoginOffer()
 	}
 	if err := try(); !m.offersLogin(ctx, c, err) || !m.agreesToLogin(ctx, c.Call) {
@@ -37,7 +37,7 @@ func (m *opener) withLogin(ctx context.Context, c *factory.Call, try func() erro
 	}
 
 	err := c.Factory.RenewLogin()
-	m.mayLogIn.Store(reach.Unreachable(err))
+	m.mayLogIn.Store(reach.IsUnreachable(err))
 	if err != nil {
 		return err
 	}
@@ -53,7 +53,7 @@ func (m *opener) agreesToLogin(ctx context.Context, c *command.Call) bool {
 		return true
 	}
 	if person := m.person.Load(); person != nil {
-		return (*person).Agrees(ctx, loginReason, loginAction)
+		return (*person).Confirm(ctx, loginReason, loginAction)
 	}
 	return confirmLogin(ctx, c)
 }

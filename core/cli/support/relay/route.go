@@ -27,7 +27,7 @@ type situation struct {
 	hasDepot bool
 
 	many bool // the machine is part of a selection
-	few  bool // the selection is small, and its command sets fanout.Spec.RelaysFew
+	few  bool // the selection is small, and its command sets fanout.Spec.RelaysSmallSelection
 
 	scripted    bool // a job, a token, a limited key, --strict or --no-input
 	hasTerminal bool // the process has a controlling terminal
@@ -67,8 +67,8 @@ func (m *opener) situationOf(c *factory.Call, machine lookup.Machine, many bool)
 	flags := cmdflags.RelayOptionsOf(c.Call)
 	s := situation{
 		viaDepot:    flags.ViaDepot,
-		orDepot:     flags.OrDepot,
-		notOrDepot:  flags.OrDepotSet && !flags.OrDepot,
+		orDepot:     flags.FallBackToDepot,
+		notOrDepot:  flags.FallBackGiven && !flags.FallBackToDepot,
 		hasLink:     machine.Link != nil,
 		many:        many,
 		few:         m.few,
@@ -90,5 +90,5 @@ func (m *opener) situationOf(c *factory.Call, machine lookup.Machine, many bool)
 
 // wantsRelay reports whether the command reaches a machine over a relay.
 func (m *opener) wantsRelay(ctx context.Context, c *factory.Call, machine lookup.Machine) bool {
-	return chooseRoute(m.situationOf(c, machine, fanout.Selected(ctx) != nil)) == overRelay
+	return chooseRoute(m.situationOf(c, machine, fanout.SelectedMachines(ctx) != nil)) == overRelay
 }

@@ -24,7 +24,7 @@ const (
 
 // findMany implements reach.Reach.FindMany. It offers to log in if the links are not enough.
 func (m *opener) findMany(ctx context.Context, c *factory.Call, selection *fanout.Selection) ([]lookup.Machine, error) {
-	m.dialsLater = selection.Many() || selection.DryRun
+	m.dialsLater = selection.IsList() || selection.DryRun
 	machines, err := selection.Machines(ctx, c, m.findWithLogin)
 	needsPlane := err != nil || slices.ContainsFunc(machines, func(m lookup.Machine) bool { return m.Link == nil })
 	if selection.LoginExpired && needsPlane && canOfferLogin(c) && confirmLogin(ctx, c.Call) {
@@ -37,7 +37,7 @@ func (m *opener) findMany(ctx context.Context, c *factory.Call, selection *fanou
 	}
 
 	m.interactive = c.Interactive()
-	m.few = selection.Spec.RelaysFew && len(machines) <= maxFew
+	m.few = selection.Spec.RelaysSmallSelection && len(machines) <= maxFew
 	var unlinked []*lookup.Machine
 	for i, machine := range machines {
 		if machine.Link == nil && machine.LeftOut == nil {
@@ -45,11 +45,11 @@ func (m *opener) findMany(ctx context.Context, c *factory.Call, selection *fanou
 		}
 	}
 
-	if len(unlinked) == 0 || chooseRoute(m.situationOf(c, *unlinked[0], selection.Many())) != overRelay {
+	if len(unlinked) == 0 || chooseRoute(m.situationOf(c, *unlinked[0], selection.IsList())) != overRelay {
 		return machines, nil
 	}
 
-	if !selection.Many() {
+	if !selection.IsList() {
 		unlinked[0].Relayed = true
 		return machines, nil
 	}
@@ -64,7 +64,7 @@ func planRelays(ctx context.Context, c *factory.Call, machines []*lookup.Machine
 		return err
 	}
 
-	if p.Login().HasLimitedKey() && !cmdflags.RelayOptionsOf(c.Call).OrDepot {
+	if p.Login().HasLimitedKey() && !cmdflags.RelayOptionsOf(c.Call).FallBackToDepot {
 		leaveUnreached(c, machines)
 		return nil
 	}
@@ -101,7 +101,7 @@ func whyNoRelay(machine lookup.Machine, presence string, isStored bool, planeErr
 		return errAway(machine, presence)
 	case isStored: // it works without the plane
 		return nil
-	case needsLogin(planeErr), reach.Unreachable(planeErr):
+	case needsLogin(planeErr), reach.IsUnreachable(planeErr):
 		return errWithoutPlane(machine, planeErr)
 	}
 	return nil // a token may be unable to read machines; the order then shows whether the machine is absent
@@ -109,7 +109,7 @@ func whyNoRelay(machine lookup.Machine, presence string, isStored bool, planeErr
 
 // readPresence returns the presence of the machines by ID. After an error, some are missing.
 func readPresence(ctx context.Context, c *factory.Call, machines []*lookup.Machine) (map[string]string, error) {
-	_, client, err := c.Factory.ConnectUnasked()
+	_, client, err := c.Factory.ConnectWithoutPrompt()
 	if err != nil {
 		return nil, err
 	}
@@ -174,20 +174,20 @@ func confirmRelays(ctx context.Context, c *factory.Call, awaited []*lookup.Machi
 		labels = append(labels, machine.Label())
 	}
 
-	switch consentFor(len(awaited), cmdflags.RelayOptionsOf(c.Call).OrDepot, c.Interactive() && !c.WantsJSON()) {
+	switch consentFor(len(awaited), cmdflags.RelayOptionsOf(c.Call).FallBackToDepot, c.Interactive() && !c.WantsJSON()) {
 	case refuse:
 		leaveUnreached(c, awaited)
 	case askUser:
-		c.Notef("fleet: no link to %s; --reachable skips machines without a link", fanout.Counted(labels))
-		c.Notef("for many machines, an order is cheaper: %s", fanout.RunInstead(c.Call, labels))
-		err := c.Agree(ctx, false, fmt.Sprintf("Open %d relayed connections through the depot? [y/N] ", len(awaited)))
+		c.Notef("fleet: no link to %s; --reachable skips machines without a link", fanout.NamesWithCount(labels))
+		c.Notef("for many machines, an order is cheaper: %s", fanout.RunCommandHint(c.Call, labels))
+		err := c.RequireConsent(ctx, false, fmt.Sprintf("Open %d relayed connections through the depot? [y/N] ", len(awaited)))
 		if fault.CodeOf(err) == "not_confirmed" {
 			return fault.Of(err).WithHint("add --reachable to skip these machines, or --or-depot to connect without this question")
 		}
 		return err
 	case proceed:
 		if c.Interactive() {
-			c.Notef("fleet: asking %s to connect through the depot; --reachable skips machines without a link", fanout.Counted(labels))
+			c.Notef("fleet: asking %s to connect through the depot; --reachable skips machines without a link", fanout.NamesWithCount(labels))
 		}
 	}
 
@@ -198,6 +198,6 @@ func confirmRelays(ctx context.Context, c *factory.Call, awaited []*lookup.Machi
 func leaveUnreached(c *factory.Call, machines []*lookup.Machine) {
 	for _, machine := range machines {
 		machine.Relayed = false
-		machine.LeftOut = suggestRelay(c, fanout.NoDestination(c, *machine))
+		machine.LeftOut = suggestRelay(c, fanout.NoDestinationError(c, *machine))
 	}
 }

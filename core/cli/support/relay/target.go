@@ -153,7 +153,7 @@ func (t *target) readOrderOnce(ctx context.Context, first bool, fromDepot error)
 		return t.endedError(errUnused)
 	}
 
-	p, client, err := t.call.Factory.ConnectUnasked()
+	p, client, err := t.call.Factory.ConnectWithoutPrompt()
 	if needsLogin(err) && fault.CodeOf(fromDepot) == "depot_refused" {
 		return err
 	} else if err != nil {
@@ -198,7 +198,7 @@ func (t *target) watchOrder(ctx context.Context, first bool) error {
 			return why
 		}
 
-		if !needsLogin(planeErr) && !reach.Unreachable(planeErr) {
+		if !needsLogin(planeErr) && !reach.IsUnreachable(planeErr) {
 			answered = true
 			planeErr = nil
 		}
@@ -227,7 +227,7 @@ func (t *target) watchOrder(ctx context.Context, first bool) error {
 
 // askPlane reads the relay's order. It connects each time, because the person may have logged in meanwhile.
 func (t *target) askPlane(ctx context.Context, timeout time.Duration) (wire.OrderRecord, error) {
-	p, client, err := t.call.Factory.ConnectUnasked()
+	p, client, err := t.call.Factory.ConnectWithoutPrompt()
 	if err != nil {
 		return wire.OrderRecord{}, err
 	}

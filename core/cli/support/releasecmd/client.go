@@ -32,7 +32,7 @@ func WithClient(c *factory.Call, via reach.Reach, signKey string, use func(*batc
 			return err
 		}
 
-		c.Factory.Fetch(client.Plane)
+		c.Factory.RefetchTeam(client.Plane)
 		if client.Plane.Team().ListDigest == before.ListDigest {
 			return err
 		}

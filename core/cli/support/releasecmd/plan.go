@@ -36,7 +36,7 @@ const question = "Continue (yes/no)? "
 // Confirm prints doubts as warnings. At a terminal it then asks, unless "yes" is set.
 func Confirm(ctx context.Context, c *command.Call, doubts []string, yes bool) error {
 	noteAll(c, "fleet: warning:", doubts)
-	return c.Agree(ctx, yes, question)
+	return c.RequireConsent(ctx, yes, question)
 }
 
 // YesFlag returns --yes, for a command that asks about a doubtful plan.
@@ -100,7 +100,7 @@ func Foretell(plan *release.Plan) error {
 // Apply carries out a plan that Show has printed. At a terminal, it first asks about a doubtful plan, unless "yes" is set.
 func Apply(ctx context.Context, c *command.Call, plan *release.Plan, yes bool) (release.Sent, error) {
 	if len(plan.Doubts) > 0 {
-		if err := c.Agree(ctx, yes, question); err != nil {
+		if err := c.RequireConsent(ctx, yes, question); err != nil {
 			return release.Sent{}, err
 		}
 	}

@@ -22,7 +22,7 @@ import (
 
 // Following says how a command reports on a batch.
 type Following struct {
-	Quiet       bool // see fanout.Report.Silence
+	Quiet       bool // see fanout.Report.SetQuiet
 	Many, Group bool // see follow.NewReport
 	Detach      bool
 }
@@ -43,7 +43,7 @@ func Follow(ctx context.Context, client *batchcmd.Client, snapshot *release.Snap
 
 	report := follow.NewReport(c, follow.MachinesOf(sent.Targets), how.Many || len(sent.Targets) > 1, how.Group)
 	if how.Quiet && !how.Detach {
-		report.Silence()
+		report.SetQuiet()
 	} else {
 		noteExpiry(c.Call, sent)
 	}

@@ -18,7 +18,7 @@ import (
 func Read(c *command.Call, name string) ([]byte, error) {
 	source := c.Input()
 	if name != "-" {
-		f, err := textfile.Open(c.File(name))
+		f, err := textfile.Open(c.ResolvePath(name))
 		if err != nil {
 			return nil, fmt.Errorf("cannot read the script: %w", err)
 		}

@@ -18,7 +18,7 @@ var interpreters = []string{"sh", "bash", "dash", "zsh", "python", "python3", "p
 
 // Suggest prints a hint to use --script if a command failed and names a script on this workstation. It returns err.
 func Suggest(c *command.Call, err error) error {
-	sendsFiles := slices.ContainsFunc(c.Typed(), func(f command.TypedFlag) bool { return f.Name == "script" || f.Name == "file" })
+	sendsFiles := slices.ContainsFunc(c.TypedFlags(), func(f command.TypedFlag) bool { return f.Name == "script" || f.Name == "file" })
 	if c.Strict || sendsFiles || len(c.Rest) == 0 || !mayLackFile(err) {
 		return err
 	}
@@ -31,7 +31,7 @@ func Suggest(c *command.Call, err error) error {
 		return err
 	}
 
-	again := c.Again(command.WithValue("script", words[0]), command.WithRest("with only the script's arguments after --", words[1:]...))
+	again := c.RerunCommand(command.WithValue("script", words[0]), command.WithRest("with only the script's arguments after --", words[1:]...))
 	c.Notef("hint: %s is on this workstation, and fleet did not copy it; to send it and run it:\n      %s", words[0], again)
 	return err
 }
@@ -53,11 +53,11 @@ func isLocalScript(c *command.Call, word string) bool {
 		return false
 	}
 
-	if st, err := os.Stat(c.File(word)); err != nil || !st.Mode().IsRegular() {
+	if st, err := os.Stat(c.ResolvePath(word)); err != nil || !st.Mode().IsRegular() {
 		return false
 	}
 
-	f, err := os.Open(c.File(word))
+	f, err := os.Open(c.ResolvePath(word))
 	if err != nil {
 		return false
 	}

@@ -40,7 +40,7 @@ func TestSuggest(t *testing.T) {
 		{"--script b.py -- a.sh", notFound, ""},
 	} {
 		app := &command.App{Name: "t", Commands: []*command.Command{{
-			Name: "exec", Max: 1, Rest: command.RestRequired, Flags: command.Flags{command.String(new(string), "script", "", "")},
+			Name: "exec", MaxArgs: 1, Rest: command.RestRequired, Flags: command.Flags{command.String(new(string), "script", "", "")},
 			Run: func(_ context.Context, c *command.Call) error { return Suggest(c, x.result) },
 		}}}
 		var out bytes.Buffer

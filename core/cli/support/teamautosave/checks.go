@@ -35,7 +35,7 @@ func CheckMaySeal(ctx context.Context, c *factory.Call, p *localstate.Plane, cli
 	if settings == nil || settings.Depot == nil || settings.Depot.Bucket != "" {
 		return p.Lists().CheckLatestOfTeam(ctx, client, nil)
 	}
-	d, err := c.Factory.DepotAt(settings.Depot.Location())
+	d, err := c.Factory.OpenDepot(settings.Depot.Location())
 	if err != nil {
 		return err
 	}

@@ -25,7 +25,7 @@ func OfferLabels(ctx context.Context, c *command.Call, p *localstate.Plane, disp
 	slices.SortFunc(disputes, func(a, b team.LabelDispute) int { return nameset.Compare(a.Name, b.Name) })
 	c.Notef("fleet: a team selects machines by signed labels, but these labels exist only at the plane:")
 	for _, d := range disputes {
-		c.Notef("  %s  %s", d.Name, phrase.Pairs(d.Unsigned()))
+		c.Notef("  %s  %s", d.Name, phrase.FormatPairs(d.Unsigned()))
 	}
 
 	var agreed bool
@@ -56,7 +56,7 @@ func OfferAllLabels(ctx context.Context, c *factory.Call, s team.Session, mayAsk
 	}
 
 	var disputes []team.LabelDispute
-	_, client, err := c.Factory.ConnectUnasked()
+	_, client, err := c.Factory.ConnectWithoutPrompt()
 	if err == nil {
 		disputes, err = team.LabelDisputes(ctx, s.Plane, client)
 	}

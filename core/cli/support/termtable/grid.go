@@ -102,7 +102,7 @@ func (t *Grid) Follow(previous *Grid) {
 // Add adds a row, and makes the text of its cells safe to print.
 func (t *Grid) Add(cells ...Cell) {
 	for i := range cells {
-		cells[i].Text = phrase.Clean(cells[i].Text)
+		cells[i].Text = phrase.Sanitize(cells[i].Text)
 	}
 	t.Rows = append(t.Rows, cells)
 }
@@ -247,7 +247,7 @@ func (t *Grid) Write(s Screen) error {
 		at := 0 // the cursor position; padding is deferred to avoid trailing spaces
 		want := 0
 		for i, c := range cells {
-			text := printable.Fit(c.Text, widths[i])
+			text := printable.Truncate(c.Text, widths[i])
 			if text != "" {
 				if i > 0 {
 					want = max(want, at+gap)

@@ -17,7 +17,7 @@ const (
 )
 
 // LongList prints a list of any length in constant memory: as a table, as JSON Lines, or as the same JSON
-// document that Call.Print would print. After an error, the document is left unterminated, so that no program
+// document that Call.PrintJSON would print. After an error, the document is left unterminated, so that no program
 // mistakes a partial list for a complete one.
 type LongList[T any] struct {
 	// Head is the enclosing document for --json. Its last field must be an empty array, into which the rows
@@ -97,7 +97,7 @@ func (l *LongList[T]) encodeUnscoped(row any) error {
 	if l.json {
 		return l.enc.Encode(machineRow{m, ref})
 	}
-	l.text.Write(phrase.AppendRef(m.AppendJSON(l.text.AvailableBuffer()), ref))
+	l.text.Write(phrase.AppendMachineRef(m.AppendJSON(l.text.AvailableBuffer()), ref))
 	return l.text.WriteByte('\n')
 }
 
@@ -119,7 +119,7 @@ func (l *LongList[T]) addElement(row *T) error {
 
 func (l *LongList[T]) flush() error {
 	if len(l.unprinted) == 0 {
-		_, err := l.text.WriteTo(l.call.Stdout.Lines())
+		_, err := l.text.WriteTo(l.call.Stdout.ProgramOutputWriter())
 		return err
 	}
 
@@ -146,7 +146,7 @@ func (l *LongList[T]) End(err error, empty string) error {
 		}
 		return err
 	case l.json && l.count == 0:
-		return l.call.Print(l.Head)
+		return l.call.PrintJSON(l.Head)
 	case l.json:
 		l.text.WriteString("\n  ]\n}\n")
 	case !l.call.JSONLines && l.count == 0:

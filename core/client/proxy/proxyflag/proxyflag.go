@@ -28,7 +28,7 @@ func (o *Options) Flags() command.Flags {
 		command.String(&o.file, "proxy-file", "", "`FILE` with a proxy URL that contains a password, or - for standard input").SetAnywhere(&o.fileSet),
 		command.String(&o.direct, "no-proxy", "",
 			"`HOSTS` that the machine reaches directly; overrides NO_PROXY from the account's login environment").SetAnywhere(&o.directSet),
-	}.For("the proxy")
+	}.InHelpSection("the proxy")
 }
 
 // ReadsInput reports whether Read takes the URL from standard input.
@@ -64,7 +64,7 @@ func (o *Options) Read(c *command.Call, required bool) (choice proxy.Choice, err
 		return choice, nil
 	}
 
-	choice.Value = secret.Of(strings.TrimSpace(text))
+	choice.Value = secret.FromString(strings.TrimSpace(text))
 	if o.directSet {
 		choice.NoProxy = new(o.direct)
 	}
@@ -81,6 +81,6 @@ func readFile(c *command.Call, name string) (string, error) {
 		b, err := io.ReadAll(io.LimitReader(textfile.NewReader(c.Input()), proxy.MaxText+1))
 		return string(b), err
 	}
-	b, err := textfile.ReadFile(c.File(name), proxy.MaxText)
+	b, err := textfile.ReadFile(c.ResolvePath(name), proxy.MaxText)
 	return string(b), err
 }

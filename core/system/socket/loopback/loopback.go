@@ -40,8 +40,8 @@ const (
 	maxUnauthenticated = 256
 )
 
-// Refusal is the response to every client without a valid token.
-const Refusal = "HTTP/1.1 401 Unauthorized\r\nConnection: close\r\nContent-Length: 34\r\nContent-Type: application/json\r\n\r\n" +
+// RefusalResponse is the response to every client without a valid token.
+const RefusalResponse = "HTTP/1.1 401 Unauthorized\r\nConnection: close\r\nContent-Length: 34\r\nContent-Type: application/json\r\n\r\n" +
 	`{"error":{"code":"unauthorized"}}` + "\n"
 
 // Stream is a connection that supports half-close.
@@ -51,39 +51,39 @@ type Stream interface {
 }
 
 // Conn is a client's connection to the server. Until Admit accepts one of its requests, Write replaces the
-// server's response with the fixed Refusal text.
+// server's response with the fixed RefusalResponse text.
 type Conn struct {
 	Stream
 	admitted        atomic.Bool // the client has sent a valid token
 	unauthenticated *UnauthenticatedConns
 
-	mu      sync.Mutex
-	refused bool // the Refusal was sent
+	mu          sync.Mutex
+	refusalSent bool // the RefusalResponse was sent
 }
 
 // Close ends the connection.
 func (c *Conn) Close() error {
-	defer c.unauthenticated.forget(c) // deferred, because c must count toward maxUnauthenticated until it is closed
+	defer c.unauthenticated.untrack(c) // deferred, because c must count toward maxUnauthenticated until it is closed
 	return c.Stream.Close()
 }
 
 // UnauthenticatedConns tracks the connections that have not sent a valid token yet. Each port has its own set. The zero
 // value is ready to use.
 type UnauthenticatedConns struct {
-	mu    sync.Mutex
-	conns list.List // the connections (*Conn), the oldest first
-	at    map[*Conn]*list.Element
+	mu            sync.Mutex
+	conns         list.List // the connections (*Conn), the oldest first
+	elementByConn map[*Conn]*list.Element
 }
 
-// Guard wraps c in a Conn and tracks it until it is admitted or closed. If too many connections are
-// being tracked, Guard closes the oldest.
-func (u *UnauthenticatedConns) Guard(c Stream) *Conn {
+// Track wraps c in a Conn and tracks it until it is admitted or closed. If too many connections are
+// being tracked, Track closes the oldest.
+func (u *UnauthenticatedConns) Track(c Stream) *Conn {
 	g := &Conn{Stream: c, unauthenticated: u}
 	u.mu.Lock()
-	if u.at == nil {
-		u.at = map[*Conn]*list.Element{}
+	if u.elementByConn == nil {
+		u.elementByConn = map[*Conn]*list.Element{}
 	}
-	u.at[g] = u.conns.PushBack(g)
+	u.elementByConn[g] = u.conns.PushBack(g)
 	full := u.conns.Len() > maxUnauthenticated
 	u.mu.Unlock()
 
@@ -106,12 +106,12 @@ func (u *UnauthenticatedConns) MakeRoom() bool {
 	return true
 }
 
-func (u *UnauthenticatedConns) forget(c *Conn) {
+func (u *UnauthenticatedConns) untrack(c *Conn) {
 	u.mu.Lock()
 	defer u.mu.Unlock()
-	if e := u.at[c]; e != nil {
+	if e := u.elementByConn[c]; e != nil {
 		u.conns.Remove(e)
-		delete(u.at, c)
+		delete(u.elementByConn, c)
 	}
 }
 
@@ -123,9 +123,9 @@ func (c *Conn) Write(p []byte) (int, error) {
 	c.mu.Lock()
 	defer c.mu.Unlock()
 
-	if !c.refused {
-		c.refused = true
-		if _, err := io.WriteString(c.Stream, Refusal); err != nil {
+	if !c.refusalSent {
+		c.refusalSent = true
+		if _, err := io.WriteString(c.Stream, RefusalResponse); err != nil {
 			return 0, err
 		}
 		c.CloseWrite()
@@ -136,7 +136,7 @@ func (c *Conn) Write(p []byte) (int, error) {
 
 func (c *Conn) Read(p []byte) (int, error) {
 	c.mu.Lock()
-	over := c.refused
+	over := c.refusalSent
 	c.mu.Unlock()
 	if over {
 		return 0, io.EOF
@@ -144,7 +144,7 @@ func (c *Conn) Read(p []byte) (int, error) {
 	return c.Stream.Read(p)
 }
 
-type key struct{}
+type connContextKey struct{}
 
 // Configure sets srv's timeouts and header limit. It also makes each request's Conn available to Admit,
 // through the request context.
@@ -153,7 +153,7 @@ func Configure(srv *http.Server) {
 	srv.DisableGeneralOptionsHandler = true
 	srv.ConnContext = func(ctx context.Context, c net.Conn) context.Context {
 		if c, ok := c.(*Conn); ok {
-			return context.WithValue(ctx, key{}, c)
+			return context.WithValue(ctx, connContextKey{}, c)
 		}
 		return ctx
 	}
@@ -161,23 +161,23 @@ func Configure(srv *http.Server) {
 
 // Admit is called by the server for each request with a valid token. It accepts the request unless the request
 // comes from a browser or has a non-loopback Host header. After the first accepted request, the client gets
-// the responses of the server instead of the Refusal. If the connection is not a Conn, such as a UNIX socket,
+// the responses of the server instead of the RefusalResponse. If the connection is not a Conn, such as a UNIX socket,
 // Admit accepts every request.
 func Admit(r *http.Request) bool {
-	c, ok := r.Context().Value(key{}).(*Conn)
+	c, ok := r.Context().Value(connContextKey{}).(*Conn)
 	if !ok {
 		return true
 	}
-	if !local(r) {
+	if !isLocalRequest(r) {
 		return false
 	}
 	c.admitted.Store(true)
-	c.unauthenticated.forget(c)
+	c.unauthenticated.untrack(c)
 	return true
 }
 
-// local reports whether r is a non-browser request whose Host header is localhost or a loopback address.
-func local(r *http.Request) bool {
+// isLocalRequest reports whether r is a non-browser request whose Host header is localhost or a loopback address.
+func isLocalRequest(r *http.Request) bool {
 	for name := range r.Header {
 		if name == "Origin" || name == "Referer" || strings.HasPrefix(name, "Sec-Fetch-") {
 			return false

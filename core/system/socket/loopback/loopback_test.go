@@ -15,7 +15,7 @@ func TestOldestUnauthenticatedConnIsClosedAtLimit(t *testing.T) {
 	for range maxUnauthenticated + 1 {
 		client, server := net.Pipe()
 		defer client.Close()
-		defer u.Guard(pipe{server}).Close()
+		defer u.Track(pipe{server}).Close()
 		ends = append(ends, client)
 	}
 

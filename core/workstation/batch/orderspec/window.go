@@ -127,8 +127,8 @@ func parseTime(text string, now time.Time) (t time.Time, relative bool, err erro
 	if d, err := span.Parse(text); err == nil {
 		return now.Add(d), true, nil
 	}
-	t, err = parsetime.ParseUnique(text, now.Location())
-	if !errors.Is(err, parsetime.ErrForm) {
+	t, err = parsetime.ParseUnambiguous(text, now.Location())
+	if !errors.Is(err, parsetime.ErrFormat) {
 		return t, false, err
 	}
 	return t, false, fmt.Errorf("%q is neither a duration such as 90s, 12h or 30d, nor a time such as '2027-01-31 22:00' or 2027-01-31T22:00:00Z", text)

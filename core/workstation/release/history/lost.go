@@ -222,7 +222,7 @@ func (r *Release) GapError(g Gap) *fault.Error {
 }
 
 // changedDepotStep precedes the steps that give up a missing version.
-var changedDepotStep = remedy.Look("if the team changed its depot, copy the releases from the previous one; see", "help", "depot", "copy-from")
+var changedDepotStep = remedy.Inspect("if the team changed its depot, copy the releases from the previous one; see", "help", "depot", "copy-from")
 
 // AcceptGapStep returns the hint to run fleet release sync --accept-gap, which closes all gaps.
 func (r *Release) AcceptGapStep() remedy.Step {
@@ -239,7 +239,7 @@ func (r *Release) AskMember(missing error) error {
 			members = append(members, key.Comment)
 		}
 	}
-	return fault.Of(missing).WithSteps(changedDepotStep, r.AcceptGapStep().By("a member with full access ("+phrase.Names(members)+")"))
+	return fault.Of(missing).WithSteps(changedDepotStep, r.AcceptGapStep().PerformedBy("a member with full access ("+phrase.JoinNames(members)+")"))
 }
 
 // NumberToRemember returns the revision number that this workstation should store as the latest that it has seen.

@@ -68,7 +68,9 @@ func IsOrderOf(o wire.OrderRecord, release string) bool {
 
 // hasOwnName reports whether the machine chose its own name, and no user has confirmed it yet. Such a name cannot be
 // trusted.
-func (m *Machine) hasOwnName() bool { return m.Labels[naming.UnconfirmedLabel] == naming.OwnName }
+func (m *Machine) hasOwnName() bool {
+	return m.Labels[naming.UnconfirmedLabel] == naming.SelfChosenName
+}
 
 // NeverJoins reports whether the machine's admission has expired unused.
 func (m *Machine) NeverJoins() bool { return m.Report.Admission != nil && m.Report.Admission.Expired }

@@ -236,7 +236,7 @@ func (r *Release) CheckExists() error {
 	if r.Exists() || !r.IsComplete() {
 		return nil
 	}
-	return fault.New(fault.NotFound, wire.CodeNotFound, "the team has no release %s", r.Name).WithSteps(remedy.Look("to list the releases", "release", "ls"))
+	return fault.New(fault.NotFound, wire.CodeNotFound, "the team has no release %s", r.Name).WithSteps(remedy.Inspect("to list the releases", "release", "ls"))
 }
 
 // OrderLifetime is how long a release's orders wait for their machines, unless --expires is given. If the depot is an S3
@@ -245,7 +245,7 @@ const OrderLifetime = wire.MaxOrderLifetime
 
 // ErrNoVersion returns the error for a version name that the release does not have.
 func (r *Release) ErrNoVersion(version string) error {
-	return fault.New(fault.NotFound, wire.CodeNotFound, "%s has no version %q", r.Name, version).WithSteps(remedy.Look("", "release", "ls", r.Name))
+	return fault.New(fault.NotFound, wire.CodeNotFound, "%s has no version %q", r.Name, version).WithSteps(remedy.Inspect("", "release", "ls", r.Name))
 }
 
 // LastNamed returns the latest version with this name since the release was last removed, or nil.

@@ -34,7 +34,7 @@ func ChooseAgain(r *history.Release, typed history.Selection, newEntries bool) (
 		a := pin(r, m, all.Assign(m))
 		if a.Target == nil {
 			return nil, fault.New(fault.NotFound, wire.CodeNotFound, "release %s has no good version that targets %s", r.Name, m.DisplayName()).
-				WithSteps(remedy.Look("", "release", "ls", r.Name))
+				WithSteps(remedy.Inspect("", "release", "ls", r.Name))
 		}
 
 		if err := cmp.Or(r.CheckUsable(a.Target), r.CheckAfterGaps(a.Target)); err != nil {
@@ -44,13 +44,13 @@ func ChooseAgain(r *history.Release, typed history.Selection, newEntries bool) (
 		state := stateOf(r, m, a)
 		if state.Lost && !newEntries {
 			return nil, fault.New(fault.Refused, history.CodeMissing,
-				"machine %s is at version %s, which is missing from the depot", m.DisplayName(), phrase.Clean(state.Has.String())).
+				"machine %s is at version %s, which is missing from the depot", m.DisplayName(), phrase.Sanitize(state.Has.String())).
 				WithSteps(remedy.Fix("publish that version again, or roll the machine back to "+a.Target.Version, "release", "back", r.Name, m.DisplayName()))
 		}
 
 		if !state.Lost && state.current() == nil && state.Has.Number > a.Target.Mark().Number {
 			return nil, fault.New(fault.Refused, wire.OrderReleaseOlder,
-				"%s has %s, which is newer than its target version", m.DisplayName(), phrase.Clean(state.Has.String())).
+				"%s has %s, which is newer than its target version", m.DisplayName(), phrase.Sanitize(state.Has.String())).
 				WithSteps(remedy.Fix("to roll it back to "+a.Target.Version, "release", "back", r.Name, m.DisplayName()))
 		}
 
@@ -58,7 +58,7 @@ func ChooseAgain(r *history.Release, typed history.Selection, newEntries bool) (
 			return nil, errFrozenEmpty(r, m)
 		}
 		if state.frozen && state.Has.Version != "" && !state.Lost && state.current() == nil {
-			return nil, fault.New(fault.Refused, "frozen", "%s is frozen at %s, which is no longer in use", m.DisplayName(), phrase.Clean(state.Has.String())).
+			return nil, fault.New(fault.Refused, "frozen", "%s is frozen at %s, which is no longer in use", m.DisplayName(), phrase.Sanitize(state.Has.String())).
 				WithSteps(remedy.Fix("publish that version again and specify the machine by name"))
 		}
 		chosen = append(chosen, state)

@@ -49,7 +49,7 @@ func ChooseRollbackTo(r *history.Release, version string, typed history.Selectio
 	}
 	if history.IsGood(rollback.From) && rollback.From.Version == version {
 		return rollback, fault.New(fault.Refused, "already_back", "%s is already the version for %s", rollback.From.Mark(), typed).
-			WithSteps(remedy.Look("to see the machines", "release", "ls", r.Name))
+			WithSteps(remedy.Inspect("to see the machines", "release", "ls", r.Name))
 	}
 
 	machines := r.MachinesOf(rollback.For)
@@ -58,7 +58,7 @@ func ChooseRollbackTo(r *history.Release, version string, typed history.Selectio
 	})
 	if rollback.To == nil {
 		return rollback, fault.New(fault.Refused, "version_not_good", "%s=%s is not a good version for all of %s", r.Name, version, typed).
-			WithSteps(remedy.Look("", "release", "ls", r.Name))
+			WithSteps(remedy.Inspect("", "release", "ls", r.Name))
 	}
 
 	if err := r.CheckNotHeld(rollback.To); err != nil {
@@ -182,7 +182,7 @@ func narrowBack(r *history.Release, typed history.Selection) (from *history.Revi
 		if from != nil && from.Mark() != leaves.Mark() && !from.Restores(leaves) {
 			return nil, typed, fault.Usagef("the machines are at different versions: %s is at %s, and %s is at %s",
 				machines[0].DisplayName(), from.Version, m.DisplayName(), leaves.Version).
-				WithSteps(remedy.Look("select machines that have the same version; to see them", "release", "ls", r.Name))
+				WithSteps(remedy.Inspect("select machines that have the same version; to see them", "release", "ls", r.Name))
 		}
 
 		if from != nil && history.IsGood(from) && from.Mark() == leaves.Mark() {
@@ -222,7 +222,7 @@ func versionBefore(r *history.Release, from *history.Revision, machines []*histo
 	if inForce && from.TakesBack != 0 {
 		return nil, fault.New(fault.Refused, "already_back", "%s was already rolled back to %s", r.Name, from.Version).
 			WithSteps(
-				remedy.Look("to see the machines", "release", "ls", r.Name),
+				remedy.Inspect("to see the machines", "release", "ls", r.Name),
 				remedy.Fix("for any other version, publish it again with fleet run --release"),
 			)
 	}

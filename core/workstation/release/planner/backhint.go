@@ -21,9 +21,9 @@ type BackHint struct {
 
 // Step returns the rollback as a step. Its text is the prefix, followed by words such as "roll k1, k2 back from v3 to v2".
 func (h *BackHint) Step(prefix string) remedy.Step {
-	text := fmt.Sprintf("%s roll %s back from %s to %s", prefix, phrase.Names(h.Machines), h.From, h.To)
+	text := fmt.Sprintf("%s roll %s back from %s to %s", prefix, phrase.JoinNames(h.Machines), h.From, h.To)
 	if h.hasEmpty {
-		text = fmt.Sprintf("%s install %s instead of %s on %s", prefix, h.To, h.From, phrase.Names(h.Machines))
+		text = fmt.Sprintf("%s install %s instead of %s on %s", prefix, h.To, h.From, phrase.JoinNames(h.Machines))
 	}
 	return remedy.Fix(text, append([]string{"release", "back"}, h.Args...)...)
 }
@@ -146,5 +146,5 @@ func rollbackStep(r *history.Release, v *history.Revision) remedy.Step {
 	if back := hintBack(r, v); back != nil {
 		return back.Step("to")
 	}
-	return remedy.Look("to see the machines with "+v.Version, "release", "ls", r.Name)
+	return remedy.Inspect("to see the machines with "+v.Version, "release", "ls", r.Name)
 }

@@ -49,7 +49,7 @@ func Diagnose(r *history.Release, sets Sets, sum *Summary) {
 		switch {
 		case p.wouldDowngrade(m):
 			shown.Obstacle = errDowngrade(r, m)
-			shown.Why = "ran the later version " + phrase.Clean(r.FormerVersion(m.Machine).Version) + " under its former ID"
+			shown.Why = "ran the later version " + phrase.Sanitize(r.FormerVersion(m.Machine).Version) + " under its former ID"
 		case needsFrozenVersion && r.FrozenAt(m.Machine) == nil && !shown.OnItsWay:
 			shown.Obstacle = errFrozenEmpty(r, m.Machine)
 		case missesCopy(r, m) && !shown.OnItsWay:

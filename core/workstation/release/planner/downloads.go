@@ -105,7 +105,7 @@ func WholeDownloadNotes(size int64, useful []string, machines []Holding) (notes 
 
 	for _, why := range slices.Sorted(maps.Keys(names)) {
 		notes = append(notes, fmt.Sprintf("%s the whole version (%s before compression), because %s: %s",
-			phrase.Count(len(names[why]), "machine downloads", "machines download"), phrase.DecimalSize(size), why, nameset.Text(names[why], 5)))
+			phrase.Count(len(names[why]), "machine downloads", "machines download"), phrase.DecimalSize(size), why, nameset.Summarize(names[why], 5)))
 	}
 
 	return notes

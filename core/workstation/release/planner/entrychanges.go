@@ -140,9 +140,9 @@ func CheckOnlyAdds(r *history.Release, sets Sets, v *history.Revision, differing
 		again = append(again, "--again", names)
 	}
 
-	return nil, fault.New(fault.Refused, CodeDiffers, "the version has different per-machine files for %s", phrase.Names(changed)).
+	return nil, fault.New(fault.Refused, CodeDiffers, "the version has different per-machine files for %s", phrase.JoinNames(changed)).
 		WithSteps(
-			remedy.Fix("to replace them first", again...).Then(sync...),
+			remedy.Fix("to replace them first", again...).ThenRun(sync...),
 			remedy.Fix("to add only the new files, leave the changed ones out of the directory"),
 		)
 }

@@ -21,7 +21,7 @@ func (p *Planner) wouldDowngrade(m MachineState) bool {
 func errDowngrade(r *history.Release, m MachineState) *fault.Error {
 	return fault.New(fault.Refused, wire.OrderReleaseOlder,
 		"%s still has %s and its per-machine file from before it was admitted again, and %s would downgrade it",
-		m.DisplayName(), phrase.Clean(r.FormerVersion(m.Machine).String()), m.Target.Version).
+		m.DisplayName(), phrase.Sanitize(r.FormerVersion(m.Machine).String()), m.Target.Version).
 		WithSteps(
 			remedy.Fix("publish a new version of "+r.Name),
 			remedy.Fix("or downgrade the machine", "release", "sync", r.Name, "--again", m.DisplayName()),

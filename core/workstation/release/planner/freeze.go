@@ -161,14 +161,14 @@ func (p *Preview) AddExceptions(r *history.Release, d *Delivery) {
 
 // FrozenEffect returns the preview's entry for a machine that gets no order because it is frozen.
 func FrozenEffect(m *history.Machine, release string) Effect {
-	version := cmp.Or(m.Installed(release).Version, m.Labels[releasestate.FrozenAtPrefix+release], phrase.Clean(m.Forgotten(release).Version), "no version")
+	version := cmp.Or(m.Installed(release).Version, m.Labels[releasestate.FrozenAtPrefix+release], phrase.Sanitize(m.Forgotten(release).Version), "no version")
 	return Effect{Action: Skipped, Reason: "frozen at " + version}
 }
 
 // errAllFrozen returns the error for publishing a version whose machines are all frozen.
 func errAllFrozen(v *history.Revision, machines []*history.Machine) error {
 	return fault.New(fault.Refused, "frozen", "%s was not published because all its machines are frozen: %s",
-		v.Mark(), phrase.Names(history.NamesOf(machines))).
+		v.Mark(), phrase.JoinNames(history.NamesOf(machines))).
 		WithSteps(
 			remedy.Fix("to override the freeze once, specify the machines by name"),
 			remedy.Fix("to unfreeze", slices.Concat([]string{"label"}, nameset.Fold(history.NamesOf(machines)), []string{releasestate.FreezeLabel + "-"})...),
@@ -245,7 +245,7 @@ func RejoinSteps(r *history.Release, machines []MachineState) (steps []remedy.St
 	}
 
 	for _, c := range changes {
-		text := fmt.Sprintf("%s stays on %s until the next version; to switch to the same version as the other machines", c.from.Mark(), phrase.Names(names[c]))
+		text := fmt.Sprintf("%s stays on %s until the next version; to switch to the same version as the other machines", c.from.Mark(), phrase.JoinNames(names[c]))
 		steps = append(steps, remedy.Fix(text, slices.Concat([]string{"release", "back", r.Name}, nameset.Fold(names[c]), []string{"--to", c.to.Version})...))
 	}
 

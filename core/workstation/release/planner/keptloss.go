@@ -46,7 +46,7 @@ func CheckNotAllLost(r *history.Release) error {
 		return nil
 	}
 	return fault.New(fault.Refused, history.CodeMissing,
-		"the depot has lost all versions of %s, which is still installed on %s", r.Name, phrase.Names(history.NamesOf(keepers))).
+		"the depot has lost all versions of %s, which is still installed on %s", r.Name, phrase.JoinNames(history.NamesOf(keepers))).
 		WithSteps(
 			remedy.Fix("publish a version of "+r.Name+" again, with --each if it had per-machine files"),
 			remedy.Remove("if you no longer need it", "release", "rm", r.Name).
@@ -78,7 +78,7 @@ func checkEachNotLost(r *history.Release, v *history.Revision, machines []*histo
 		return nil
 	}
 	return fault.New(fault.Refused, history.CodeMissing,
-		"the depot has lost the per-machine files that %s uses on %s", r.Name, phrase.Names(history.NamesOf(needing))).
+		"the depot has lost the per-machine files that %s uses on %s", r.Name, phrase.JoinNames(history.NamesOf(needing))).
 		WithSteps(remedy.Fix("publish this version with --each and the directory that contains them"))
 }
 
@@ -107,7 +107,7 @@ func mayLackPromotion(r *history.Release, m MachineState) bool {
 // lostVersionOf returns a placeholder for a machine's lost version, from which a rollback can start.
 func lostVersionOf(r *history.Release, m *history.Machine) *history.Revision {
 	has := m.Installed(r.Name)
-	return &history.Revision{VersionDoc: history.VersionDoc{Header: history.Header{Release: r.Name, Number: has.Number}, Version: phrase.Clean(has.Version)}}
+	return &history.Revision{VersionDoc: history.VersionDoc{Header: history.Header{Release: r.Name, Number: has.Number}, Version: phrase.Sanitize(has.Version)}}
 }
 
 // hasLostBack reports whether the machine was probably rolled back from "target" by a rollback that the depot has since
@@ -177,7 +177,7 @@ func hintBackFromLost(r *history.Release, machines ...*history.Machine) *BackHin
 	if back == nil || back.To == has.Version {
 		return nil
 	}
-	back.From = phrase.Clean(has.Version)
+	back.From = phrase.Sanitize(has.Version)
 	return back
 }
 
@@ -198,13 +198,13 @@ func checkLatestNotLost(r *history.Release, rollback Rollback) error {
 		}
 
 		same := history.Filter(r.Machines, func(other *history.Machine) bool { return other.Installed(r.Name).Number == has.Number })
-		first := remedy.Fix("to replace the lost version, publish a new version for " + phrase.Names(history.NamesOf(same)))
+		first := remedy.Fix("to replace the lost version, publish a new version for " + phrase.JoinNames(history.NamesOf(same)))
 		if back := hintBackFromLost(r, same...); back != nil {
 			first = back.Step("to")
 		}
 
 		return fault.Usagef("%s has version %s, which is missing from the depot; specify which machines to roll back",
-			m.DisplayName(), phrase.Clean(has.String())).
+			m.DisplayName(), phrase.Sanitize(has.String())).
 			WithSteps(first, rollbackStep(r, rollback.From))
 	}
 
@@ -217,7 +217,7 @@ func checkNoKeeper(r *history.Release, machines []*history.Machine) error {
 	for _, m := range keepersOfLost(r) {
 		if slices.Contains(machines, m) {
 			return fault.New(fault.Refused, history.CodeMissing, "version %s is missing from the depot, and no other version targets %s",
-				phrase.Clean(m.Installed(r.Name).String()), m.DisplayName()).
+				phrase.Sanitize(m.Installed(r.Name).String()), m.DisplayName()).
 				WithSteps(remedy.Fix("publish a version for that machine with fleet run --release"))
 		}
 	}

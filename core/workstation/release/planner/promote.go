@@ -71,7 +71,7 @@ func ChoosePromotion(r *history.Release, version string, typed *history.Selectio
 		p.For = history.AnyOf(own)
 	default:
 		return p, fault.New(fault.Refused, wire.OrderReplaced, "every machine already has a target version newer than %s", v.Mark()).
-			WithSteps(remedy.Look("", "release", "ls", r.Name))
+			WithSteps(remedy.Inspect("", "release", "ls", r.Name))
 	}
 
 	resolvesName := typed != nil && isAmbiguous(r, v)
@@ -88,7 +88,7 @@ func ChoosePromotion(r *history.Release, version string, typed *history.Selectio
 		}
 		if other.Base == v && other.State == history.Unproven && slices.ContainsFunc(selected, waits) {
 			return p, fault.New(fault.NotYet, "not_yet", "a promotion of %s is in progress", v.Mark()).
-				WithSteps(remedy.Look("", "order", "wait", other.Submitter+":"+other.BatchID()))
+				WithSteps(remedy.Inspect("", "order", "wait", other.Submitter+":"+other.BatchID()))
 		}
 	}
 
@@ -125,7 +125,7 @@ func describeRings(r *history.Release, machines []*history.Machine) (rings []str
 
 	for _, v := range all {
 		if len(names[v]) > 0 {
-			rings = append(rings, v.Version+" on "+phrase.Names(nameset.Fold(names[v])))
+			rings = append(rings, v.Version+" on "+phrase.JoinNames(nameset.Fold(names[v])))
 		}
 	}
 
@@ -142,7 +142,7 @@ func judgePilots(r *history.Release, v *history.Revision) (warnings []string, _ 
 
 	if !healthOf(r)[v.Number].Holds() {
 		if len(failing) > 0 {
-			warnings = append(warnings, fmt.Sprintf("the health check for %s is failing on %s", v.Mark(), phrase.Names(failing)))
+			warnings = append(warnings, fmt.Sprintf("the health check for %s is failing on %s", v.Mark(), phrase.JoinNames(failing)))
 		}
 		return warnings, nil
 	}
@@ -155,9 +155,9 @@ func judgePilots(r *history.Release, v *history.Revision) (warnings []string, _ 
 	}
 
 	return nil, fault.New(fault.Refused, "version_not_good",
-		"cannot promote %s because its health check is failing on every machine that has it: %s", v.Mark(), phrase.Names(failing)).
+		"cannot promote %s because its health check is failing on every machine that has it: %s", v.Mark(), phrase.JoinNames(failing)).
 		WithSteps(
-			remedy.Look("to see what to do", "overview"),
+			remedy.Inspect("to see what to do", "overview"),
 			remedy.Fix("if the version is not the cause, fix the machine, or "+tryByName),
 		)
 }
@@ -193,7 +193,7 @@ func checkPromotable(r *history.Release, v *history.Revision) error {
 		return r.CheckFiles(v)
 	}
 
-	return fault.New(fault.Refused, "version_not_good", "cannot promote %s, because it %s", v.Mark(), why).WithSteps(remedy.Look("", "release", "ls", r.Name))
+	return fault.New(fault.Refused, "version_not_good", "cannot promote %s, because it %s", v.Mark(), why).WithSteps(remedy.Inspect("", "release", "ls", r.Name))
 }
 
 // PromoteOptions says how quickly and when the machines of a promotion get the version.

@@ -41,7 +41,7 @@ func AddDropped(r *history.Release, plan *Preview, draft Publication) {
 	}
 
 	plan.Warnings = append(plan.Warnings, fmt.Sprintf("once %s is good, these machines will leave %s: %s",
-		draft.Version, r.Name, phrase.Names(history.NamesOf(dropped))))
+		draft.Version, r.Name, phrase.JoinNames(history.NamesOf(dropped))))
 	if !draft.Only {
 		plan.Warnings = append(plan.Warnings,
 			"to publish versions that keep the other machines in the release, an administrator must first run: fleet team upgrade")

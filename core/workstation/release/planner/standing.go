@@ -135,13 +135,13 @@ func (s MachineState) current() *history.Revision {
 func (s MachineState) why() string {
 	switch {
 	case s.Order != nil && s.Order.Code == "" && s.Order.Exit != nil:
-		return fmt.Sprintf("%s ended with exit code %d", phrase.Clean(s.Order.Release.Version), *s.Order.Exit)
+		return fmt.Sprintf("%s ended with exit code %d", phrase.Sanitize(s.Order.Release.Version), *s.Order.Exit)
 	case s.Order != nil:
-		return phrase.Clean(s.Order.Release.Version) + " " + phrase.OrderState(*s.Order)
+		return phrase.Sanitize(s.Order.Release.Version) + " " + phrase.OrderState(*s.Order)
 	case s.ShownState() == releasestate.Frozen:
 		return ""
 	case s.State == releasestate.Failed:
-		return "has " + phrase.Clean(s.Has.Version) + ", which is not good"
+		return "has " + phrase.Sanitize(s.Has.Version) + ", which is not good"
 	case s.Lost && !s.Has.CheckStopped:
 		return "keeps a version that the depot has lost"
 	case s.State == releasestate.Ahead:

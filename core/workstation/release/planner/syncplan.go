@@ -71,7 +71,7 @@ func (p *Planner) Sync() (plan SyncPlan, _ error) {
 			switch {
 			case d.Action == Skipped:
 				plan.miss(m, fault.New(fault.Refused, "label_disputed", "nothing was changed because %s", d.Reason).
-					WithSteps(remedy.Fix(phrase.PullHint), remedy.Look("if they still differ", "overview")))
+					WithSteps(remedy.Fix(phrase.PullHint), remedy.Inspect("if they still differ", "overview")))
 			case d.Action == CancelsOrder:
 				plan.Cancellations = append(plan.Cancellations, Cancellation{d, m})
 			case d.Action == Leaves && !canForget(r, m):
@@ -229,7 +229,7 @@ func (p *Planner) ExplainRest(preview *Preview, plan SyncPlan) {
 
 	for _, a := range findAmbiguities(p.r) {
 		if slices.ContainsFunc(a.clash.Machines, p.Concerns) {
-			preview.Hints = append(preview.Hints, remedy.Look(a.Problem+"; to settle it, see", "release", "ls", p.r.Name))
+			preview.Hints = append(preview.Hints, remedy.Inspect(a.Problem+"; to settle it, see", "release", "ls", p.r.Name))
 		}
 	}
 

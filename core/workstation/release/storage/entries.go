@@ -131,7 +131,7 @@ func (s *EntrySet) NoteUnknown() {
 	}
 	if len(unknown) > 0 {
 		s.shelf.Client.Progress.Notef("fleet: no machine has these names yet, so their per-machine files are kept for later: %s",
-			phrase.Names(slices.SortedFunc(maps.Keys(unknown), nameset.Compare)))
+			phrase.JoinNames(slices.SortedFunc(maps.Keys(unknown), nameset.Compare)))
 	}
 }
 

@@ -53,8 +53,8 @@ func readerOf(t *testing.T, entries string, o wire.OrderRecord) *evidenceReader 
 }
 
 func TestOnlyResultsSignedByTeamMachinesCount(t *testing.T) { // R53
-	key, _ := machinekey.Derive(secret.Of("seed"), "one")
-	other, _ := machinekey.Derive(secret.Of("seed"), "two")
+	key, _ := machinekey.Derive(secret.FromString("seed"), "one")
+	other, _ := machinekey.Derive(secret.FromString("seed"), "two")
 	machine := wire.NewMachineID()
 	inTeam := fmt.Sprintf("{%q: {}}", machine)
 	for name, c := range map[string]struct {

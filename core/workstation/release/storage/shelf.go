@@ -259,7 +259,7 @@ func (s *Shelf) hasNoKeys() bool {
 func (s *Shelf) noKeyError() error {
 	steps := remedy.FromText(cmp.Or(s.Client.Depot.KeyAdvice, phrase.PullHint))
 	if !s.isReader() {
-		steps = append(steps, remedy.Look("jobs never receive that key; a job can see the machines' versions with", "release", "ls"))
+		steps = append(steps, remedy.Inspect("jobs never receive that key; a job can see the machines' versions with", "release", "ls"))
 	}
 	return fault.New(fault.Refused, "no_team_key", "%w", history.ErrNoTeamKey).WithSteps(steps...)
 }

@@ -33,7 +33,7 @@ func abandonedOutput(o wire.OrderRecord) *wire.MissingOutput {
 // abandon prints the JSON of a batch that fleet has stopped following, and returns cause. The orders continue, so a
 // script needs the batch ID and the results so far (R59). No task may be running.
 func (s *watching) abandon(cause error) error {
-	if !s.json || s.Report.Broken() != nil {
+	if !s.json || s.Report.WriteErr() != nil {
 		return cause
 	}
 
@@ -60,6 +60,6 @@ func (s *watching) abandon(cause error) error {
 		s.report(m)
 	}
 
-	s.Report.Abandon(name)
+	s.Report.FinishEarly(name)
 	return cause
 }

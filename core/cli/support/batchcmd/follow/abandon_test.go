@@ -24,7 +24,7 @@ type endless struct{}
 
 func (endless) Reaches(lookup.Machine) bool { return true }
 
-func (endless) Print(ctx context.Context, one *fanout.One, _ string) error {
+func (endless) Print(ctx context.Context, one *fanout.MachineCall, _ string) error {
 	fmt.Fprintln(one.Out, "half")
 	<-ctx.Done()
 	return ctx.Err()

@@ -14,7 +14,7 @@ import (
 func (s *watching) noteBatchAhead(ctx context.Context, m *watched) {
 	own := m.Order
 	isBehind := waitsForAny(own, wire.OrderWaitsTurn, wire.OrderWaitsPaused)
-	if s.json || s.Report.IsSilenced() || !isBehind || !s.firstTime("batch ahead") {
+	if s.json || s.Report.IsQuiet() || !isBehind || !s.firstTime("batch ahead") {
 		return
 	}
 

@@ -29,13 +29,13 @@ func NextCheckIn(row wire.Machine, pollInterval time.Duration) string {
 
 // noteCheckIn tells a user at a terminal, once per watch, that an order waits only for its machine's next check-in.
 func (s *watching) noteCheckIn(ctx context.Context, m *watched) {
-	isShown := s.Machines != nil && !s.json && !s.Report.IsSilenced()
+	isShown := s.Machines != nil && !s.json && !s.Report.IsQuiet()
 	if !isShown || s.said["check-in"] || !s.awaitsCheckIn(m) {
 		return
 	}
 
 	s.said["check-in"] = true
-	if !command.IsTerminal(s.Report.Notes().Stderr) {
+	if !command.IsTerminal(s.Report.NoteCall().Stderr) {
 		return
 	}
 

@@ -172,7 +172,7 @@ func (d *download) get(ctx context.Context) ([]byte, error) {
 }
 
 // print writes the output from an offset on, until the command ends.
-func (d *Depot) print(ctx context.Context, one *fanout.One, id string, at int64) error {
+func (d *Depot) print(ctx context.Context, one *fanout.MachineCall, id string, at int64) error {
 	stream, err := d.begin(ctx, one.ID, id, depot.Output)
 	if err != nil {
 		return err

@@ -90,7 +90,7 @@ func (s *shelf) reader() *Depot {
 func (s *shelf) print(from int64) (printed string, err error) {
 	var out strings.Builder
 	call := &command.Call{Stdout: command.NewText(&out), Stderr: command.NewText(&out), Getenv: func(string) string { return "" }}
-	one := fanout.Alone(factory.CallOf(call), lookup.Machine{ID: "m"})
+	one := fanout.NewMachineCall(factory.CallOf(call), lookup.Machine{ID: "m"})
 	err = s.reader().print(s.t.Context(), one, "o", from)
 	return out.String(), err
 }
@@ -134,7 +134,7 @@ func TestHostileDepotCanOnlyWithhold(t *testing.T) {
 
 func TestUnsignedOutputIsRefusedOnceKeyIsRecorded(t *testing.T) { // R39
 	s := newShelf(t)
-	key, err := machinekey.Derive(secret.Of("seed"), s.audience)
+	key, err := machinekey.Derive(secret.FromString("seed"), s.audience)
 	if err != nil {
 		t.Fatal(err)
 	}

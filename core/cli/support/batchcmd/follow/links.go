@@ -24,7 +24,7 @@ type Source interface {
 	// Reaches reports whether it is worth calling Print for the machine.
 	Reaches(m lookup.Machine) bool
 	// Print writes the output of an order that has started to one.Out and one.Err, until the command ends.
-	Print(ctx context.Context, one *fanout.One, order string) error
+	Print(ctx context.Context, one *fanout.MachineCall, order string) error
 }
 
 const (
@@ -88,7 +88,7 @@ func (l *Links) hasReached(machine string) bool {
 }
 
 // connect returns the machine's agent, and the function that releases it.
-func (l *Links) connect(ctx context.Context, one *fanout.One) (agent *reach.Agent, release func(), err error) {
+func (l *Links) connect(ctx context.Context, one *fanout.MachineCall) (agent *reach.Agent, release func(), err error) {
 	select {
 	case l.connecting <- struct{}{}:
 		defer func() { <-l.connecting }()
@@ -97,7 +97,7 @@ func (l *Links) connect(ctx context.Context, one *fanout.One) (agent *reach.Agen
 	}
 
 	if err = l.checkWorthTrying(one); err == nil {
-		agent, err = l.via.AgentOf(sudo.Quietly(ctx), one)
+		agent, err = l.via.OpenAgentFor(sudo.Quietly(ctx), one)
 	}
 	if err == nil {
 		err = awaitReady(ctx, agent, l.needsSSH(one))
@@ -124,11 +124,11 @@ func (l *Links) connect(ctx context.Context, one *fanout.One) (agent *reach.Agen
 const refusalCountsFor = 24 * time.Hour
 
 // needsSSH reports whether no depot has the machine's output.
-func (l *Links) needsSSH(one *fanout.One) bool { return l.OnlyWay || l.NoUpload[one.ID] }
+func (l *Links) needsSSH(one *fanout.MachineCall) bool { return l.OnlyWay || l.NoUpload[one.ID] }
 
 // checkWorthTrying returns an error if SSH would probably refuse the login, and the order does not need SSH.
-func (l *Links) checkWorthTrying(one *fanout.One) error {
-	if one.Link == nil || (l.needsSSH(one) && !one.Link.Sudo()) { // each failed sudo can send mail to root
+func (l *Links) checkWorthTrying(one *fanout.MachineCall) error {
+	if one.Link == nil || (l.needsSSH(one) && !one.Link.UsesSudo()) { // each failed sudo can send mail to root
 		return nil
 	}
 
@@ -137,7 +137,7 @@ func (l *Links) checkWorthTrying(one *fanout.One) error {
 	case err != nil: // opening the link reports it
 	case p.Login().HasLimitedKey():
 		return fault.New(fault.Unreachable, wire.CodeAuthFailed, "a limited key cannot log in over SSH")
-	case one.Link.Sudo() && p.Links().RefusedWithin(*one.Link, refusalCountsFor):
+	case one.Link.UsesSudo() && p.Links().RefusedWithin(*one.Link, refusalCountsFor):
 		return fault.New(fault.Unreachable, wire.CodeSudoPassword, "sudo failed during your last SSH login").
 			WithSteps(remedy.Fix("to log in", "sessions", one.Label()))
 	case p.Links().RefusedWithin(*one.Link, refusalCountsFor):
@@ -173,7 +173,7 @@ func awaitReady(ctx context.Context, agent *reach.Agent, isOnlyWay bool) error {
 
 // PickUp tells the machine's agent to ask the plane for orders now, and reports whether the order has started. An older
 // agent refuses the request.
-func (l *Links) PickUp(ctx context.Context, one *fanout.One, order string) (started bool, err error) {
+func (l *Links) PickUp(ctx context.Context, one *fanout.MachineCall, order string) (started bool, err error) {
 	agent, release, err := l.connect(l.optional(ctx, one, order), one)
 	if err != nil {
 		return false, err
@@ -186,7 +186,7 @@ func (l *Links) PickUp(ctx context.Context, one *fanout.One, order string) (star
 }
 
 // Cancel tells the machine's agent never to start an order. An older agent refuses the request.
-func (l *Links) Cancel(ctx context.Context, one *fanout.One, order string) error {
+func (l *Links) Cancel(ctx context.Context, one *fanout.MachineCall, order string) error {
 	agent, release, err := l.connect(ctx, one)
 	if err != nil {
 		return err
@@ -198,7 +198,7 @@ func (l *Links) Cancel(ctx context.Context, one *fanout.One, order string) error
 }
 
 // Unblocked implements Waker.
-func (l *Links) Unblocked(ctx context.Context, one *fanout.One, order string) bool {
+func (l *Links) Unblocked(ctx context.Context, one *fanout.MachineCall, order string) bool {
 	agent, release, err := l.connect(l.optional(ctx, one, order), one)
 	if err != nil {
 		return false
@@ -229,7 +229,7 @@ func Session(ctx context.Context, agent *reach.Agent, order string) (wire.Sessio
 }
 
 // print writes the output of an order from an offset on, and returns the offset up to which it has written.
-func (l *Links) print(ctx context.Context, one *fanout.One, order string, from int64) (at int64, err error) {
+func (l *Links) print(ctx context.Context, one *fanout.MachineCall, order string, from int64) (at int64, err error) {
 	agent, release, err := l.connect(ctx, one)
 	if err != nil {
 		return from, err

@@ -68,11 +68,11 @@ func (s *watching) noteMissingOutput() {
 		if len(names[missing.Code]) > 1 {
 			failure = failure.WithSteps(outputStep(s.Batch))
 		}
-		NoteFailure(s.Report.Notes().Call, "fleet: "+phrase.Names(names[missing.Code]), failure)
+		NoteFailure(s.Report.NoteCall().Call, "fleet: "+phrase.JoinNames(names[missing.Code]), failure)
 	}
 }
 
-func outputStep(name string) remedy.Step { return remedy.Look("to get it", "order", "output", name) }
+func outputStep(name string) remedy.Step { return remedy.Inspect("to get it", "order", "output", name) }
 
 // CodeGaps is the code for output of which the machine deleted or skipped a part.
 const CodeGaps = "output_missing"

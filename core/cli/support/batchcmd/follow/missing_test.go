@@ -47,8 +47,8 @@ func TestDepotIsTriedForAsLongAsOutputCanCome(t *testing.T) {
 // depotDown is a Source whose depot does not come back.
 type depotDown struct{}
 
-func (depotDown) Reaches(lookup.Machine) bool                      { return true }
-func (depotDown) Print(context.Context, *fanout.One, string) error { return errDepotDown }
+func (depotDown) Reaches(lookup.Machine) bool                              { return true }
+func (depotDown) Print(context.Context, *fanout.MachineCall, string) error { return errDepotDown }
 
 func TestMissingOutputIsNamedWithCauseAndCommand(t *testing.T) {
 	for asJSON, want := range map[bool]string{
@@ -93,7 +93,7 @@ type gapThen struct{ err error }
 
 func (gapThen) Reaches(lookup.Machine) bool { return true }
 
-func (g gapThen) Print(_ context.Context, one *fanout.One, _ string) error {
+func (g gapThen) Print(_ context.Context, one *fanout.MachineCall, _ string) error {
 	return cmp.Or(newOutputWriter(one, 0).write(depot.Part{Offset: 7}), g.err)
 }
 

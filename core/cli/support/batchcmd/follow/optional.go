@@ -17,11 +17,11 @@ import (
 const resultPollInterval = time.Second
 
 // optional marks a connection as optional if the depot may get the order's output.
-func (l *Links) optional(ctx context.Context, one *fanout.One, order string) context.Context {
+func (l *Links) optional(ctx context.Context, one *fanout.MachineCall, order string) context.Context {
 	if !l.Depot.Reaches(one.Machine) {
 		return ctx
 	}
-	return sshconfig.Optional(ctx, func(ctx context.Context) bool { return l.awaitResult(ctx, one.ID, order) })
+	return sshconfig.WithOptional(ctx, func(ctx context.Context) bool { return l.awaitResult(ctx, one.ID, order) })
 }
 
 // awaitResult waits until the order's result is available without SSH. It returns false if ctx ends first, or if the
@@ -41,7 +41,7 @@ func (l *Links) awaitResult(ctx context.Context, machine, order string) bool {
 
 // canSkip reports whether the depot has the result, after it was faster than another machine's Match exec program.
 // Otherwise a batch would start and stop the program for each machine.
-func (l *Links) canSkip(ctx context.Context, one *fanout.One, order string) bool {
+func (l *Links) canSkip(ctx context.Context, one *fanout.MachineCall, order string) bool {
 	if !l.abandoned.Load() {
 		return false
 	}

@@ -91,7 +91,7 @@ func TestOutputTriesSSHAtMostOnce(t *testing.T) {
 
 				discard := command.NewText(io.Discard)
 				call := factory.CallOf(&command.Call{Stdout: discard, Stderr: discard, Getenv: func(string) string { return "" }})
-				one := fanout.Alone(call, lookup.Machine{ID: "m", Link: new(localstate.Link)})
+				one := fanout.NewMachineCall(call, lookup.Machine{ID: "m", Link: new(localstate.Link)})
 				err := Outputs{Plane: s, Links: links, Depot: links.Depot}.Print(t.Context(), one, "o")
 				if (err == nil) != tt.uploaded || got != tt.want {
 					t.Errorf("got %d attempts (%v), want %d", got, err, tt.want)

@@ -42,7 +42,7 @@ func unsignedError(o wire.OrderRecord) error {
 		WithSteps(
 			localstate.PullStep,
 			remedy.Fix("the plane may be compromised, or one of its replicas is too old for signed results: ask its operator to update planed"),
-			remedy.Look("if the agent was rolled back or reinstalled, connect to it once", "sessions", name),
+			remedy.Inspect("if the agent was rolled back or reinstalled, connect to it once", "sessions", name),
 			remedy.Fix("without SSH: run agentd id --audience on the machine, then pass its output as ADDRESS", "host", "audience", name, "ADDRESS").
 				WithPlaceholder(),
 		)
@@ -67,7 +67,7 @@ func refusalSteps(o wire.OrderRecord) []remedy.Step {
 	case wire.OrderNotAllowed:
 		return []remedy.Step{
 			remedy.Fix("the key is limited, and is not allowed to use this command, one of its arguments or options, or this machine"),
-			remedy.Look("to see what it may run, and on which machines", "team", "status"),
+			remedy.Inspect("to see what it may run, and on which machines", "team", "status"),
 			remedy.Fix("for a key outside a team, ask the user who added it to " + name),
 		}
 	case wire.OrderSignerExpired:
@@ -84,21 +84,21 @@ func refusalSteps(o wire.OrderRecord) []remedy.Step {
 	case wire.OrderUnreadable, wire.OrderNotForMachine, wire.OrderJournalLost:
 		return []remedy.Step{
 			localstate.PullStep,
-			remedy.Look("the machine was reinstalled or lost its encryption key; connect to it once, then submit the order with a new ID", "sessions", name),
-			remedy.Look("if the machine has the blocker journal_lost, this prints a fix that works without a connection", "show", name),
+			remedy.Inspect("the machine was reinstalled or lost its encryption key; connect to it once, then submit the order with a new ID", "sessions", name),
+			remedy.Inspect("if the machine has the blocker journal_lost, this prints a fix that works without a connection", "show", name),
 			remedy.Fix("without SSH: run agentd id --audience on the machine, then pass its output as ADDRESS on your workstation",
 				"host", "audience", name, "ADDRESS").WithPlaceholder(),
 		}
 	case wire.OrderForgotten:
-		return []remedy.Step{remedy.Look("the machine lost its record of the order; if its disk is reset on reboot, see", "show", name)}
+		return []remedy.Step{remedy.Inspect("the machine lost its record of the order; if its disk is reset on reboot, see", "show", name)}
 	case wire.CodeDiskForgets:
-		return []remedy.Step{remedy.Look("the machine's disk is reset on reboot, which would lose the order; for the fix, see", "show", name)}
+		return []remedy.Step{remedy.Inspect("the machine's disk is reset on reboot, which would lose the order; for the fix, see", "show", name)}
 	case wire.CodeNotAtBoot:
-		return []remedy.Step{remedy.Look("the agent would not start after the reboot; for the fix, see", "show", name)}
+		return []remedy.Step{remedy.Inspect("the agent would not start after the reboot; for the fix, see", "show", name)}
 	case wire.OrderCannotReboot:
 		return []remedy.Step{remedy.Fix("--reboot requires an agent that runs as root, or a sudoers rule such as: ACCOUNT ALL=(root) NOPASSWD: /sbin/reboot")}
 	case wire.OrderReleaseOlder:
-		return []remedy.Step{remedy.Look("the machine has a later version of the release; to see it", "show", name)}
+		return []remedy.Step{remedy.Inspect("the machine has a later version of the release; to see it", "show", name)}
 	case wire.OrderReleaseAhead:
 		return []remedy.Step{
 			remedy.Fix("the version was signed more than an hour ahead of the plane's clock; correct the clock of the workstation that published it"),
@@ -108,11 +108,11 @@ func refusalSteps(o wire.OrderRecord) []remedy.Step {
 			remedy.Fix("the order was signed more than an hour ahead of the plane's clock; correct the clock of the workstation that signed it"),
 		}
 	case wire.OrderReleasesFull:
-		return []remedy.Step{remedy.Look("a machine can have at most "+strconv.Itoa(wire.MaxReleases)+" releases; to see them", "show", name)}
+		return []remedy.Step{remedy.Inspect("a machine can have at most "+strconv.Itoa(wire.MaxReleases)+" releases; to see them", "show", name)}
 	case wire.OrderEachUnreadable:
 		return []remedy.Step{remedy.Fix("the per-machine file was encrypted for a key that the machine no longer has; send it again with --each")}
 	case wire.OrderWorkspaceMissing:
-		return []remedy.Step{remedy.Look("to list the workspaces", "workspace", "ls", name)}
+		return []remedy.Step{remedy.Inspect("to list the workspaces", "workspace", "ls", name)}
 	}
 
 	return nil

@@ -14,7 +14,7 @@ import (
 )
 
 // DepotStep tells a user without a depot how to get one.
-var DepotStep = remedy.Look("to get output without SSH", "help", "depot")
+var DepotStep = remedy.Inspect("to get output without SSH", "help", "depot")
 
 // Outputs is the Source that uses SSH where it works, and the depot otherwise. If a connection is lost, the depot
 // continues at the byte where it ended.
@@ -28,7 +28,7 @@ type Outputs struct {
 func (o Outputs) Reaches(m lookup.Machine) bool { return o.Links.Reaches(m) || o.Depot.Reaches(m) }
 
 // Print implements Source.
-func (o Outputs) Print(ctx context.Context, one *fanout.One, order string) error {
+func (o Outputs) Print(ctx context.Context, one *fanout.MachineCall, order string) error {
 	if !o.Depot.Reaches(one.Machine) {
 		return o.printAcrossBoots(ctx, one, order)
 	}
@@ -49,7 +49,7 @@ func (o Outputs) Print(ctx context.Context, one *fanout.One, order string) error
 }
 
 // countedStdout writes to One.Out, and adds to One.StdoutBytes.
-type countedStdout struct{ one *fanout.One }
+type countedStdout struct{ one *fanout.MachineCall }
 
 func (c countedStdout) Write(p []byte) (int, error) {
 	n, err := c.one.Out.Write(p)
@@ -59,12 +59,14 @@ func (c countedStdout) Write(p []byte) (int, error) {
 
 // outputWriter writes each byte of an order's output once, and says where some are missing.
 type outputWriter struct {
-	one     *fanout.One
+	one     *fanout.MachineCall
 	at      int64 // the offset of the next byte to write
 	queries agentclient.QueryFilter
 }
 
-func newOutputWriter(one *fanout.One, at int64) *outputWriter { return &outputWriter{one: one, at: at} }
+func newOutputWriter(one *fanout.MachineCall, at int64) *outputWriter {
+	return &outputWriter{one: one, at: at}
+}
 
 func (w *outputWriter) write(part depot.Part) error {
 	if part.Offset > w.at {

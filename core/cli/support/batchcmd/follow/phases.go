@@ -23,7 +23,7 @@ const (
 
 // printAcrossBoots is like Links.print. If SSH loses a machine whose order has phases, it keeps trying until the order has
 // ended or the machine is silent, because a reboot or an undo is likely to bring the machine back.
-func (o Outputs) printAcrossBoots(ctx context.Context, one *fanout.One, order string) error {
+func (o Outputs) printAcrossBoots(ctx context.Context, one *fanout.MachineCall, order string) error {
 	at, err := o.Links.print(ctx, one, order, 0)
 	hasPhases := false
 	for left := triesAfterEnd; err != nil && !errors.Is(err, ErrNoSession) && left > 0 && o.Links.hasReached(one.ID); {
@@ -73,7 +73,7 @@ func NotePhases(c *command.Call, o wire.OrderRecord) {
 }
 
 // causeStep returns the hint that shows the output of a failed order or batch.
-func causeStep(name string) remedy.Step { return remedy.Look("to see why", "order", "output", name) }
+func causeStep(name string) remedy.Step { return remedy.Inspect("to see why", "order", "output", name) }
 
 // printsOutputOf reports whether the user gets the whole output of a target.
 func (s *watching) printsOutputOf(m *watched) bool { return s.Source != nil && m.missing == nil }
