@@ -27,13 +27,13 @@ func (a *Agent) loadProxy() {
 
 // newProxySource is for processes that have the environment of the agent's service.
 func newProxySource(data string) *proxy.Source {
-	return &proxy.Source{Data: data, Service: proxy.FromEnv(os.Getenv)}
+	return &proxy.Source{DataDir: data, ServiceSetting: proxy.FromEnv(os.Getenv)}
 }
 
 // usesProxy reports whether requests for the plane's URL go through a proxy.
 func (a *Agent) usesProxy() bool {
 	p, _ := a.credentials.Plane()
-	return p != nil && a.proxy.Load().UsedFor(p.URL)
+	return p != nil && a.proxy.Load().IsUsedFor(p.URL)
 }
 
 func (a *Agent) setUpProxyWatch() {

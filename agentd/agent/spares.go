@@ -34,7 +34,7 @@ var backedUpFiles = []statebackup.File{
 	{Name: certificate.CurrentFile, IsValid: certificate.IsKeyFile, Witnesses: []string{certificate.PreviousFile, credential.ReplacedFile}},
 	{Name: agentpath.InstallationFile, IsValid: isInstallationID, Witnesses: []string{credential.ReplacedFile}},
 	{Name: agentpath.SigningKeyFile, IsValid: isSeed},
-	{Name: proxy.File, IsValid: json.Valid},
+	{Name: proxy.SettingFile, IsValid: json.Valid},
 	{Name: agentpath.ServiceFile, IsValid: json.Valid},
 	{Name: agentpath.LoginFile, IsValid: json.Valid},
 	{Name: agentpath.RemovedSignersFile, IsValid: json.Valid},

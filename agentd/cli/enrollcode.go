@@ -26,7 +26,7 @@ func (e *enrollment) awaitApproval(ctx context.Context, roots string, request en
 
 	options := planeclient.Options{URL: e.planeURL, RootsPEM: roots, Proxy: e.proxy.effectiveSetting(), Joining: true}
 	if gate != nil {
-		options.Gate = secret.FromString(gate.Value)
+		options.GateToken = secret.FromString(gate.Value)
 	}
 
 	client, err := planeclient.New(options)

@@ -25,7 +25,7 @@ func (e *enrollment) snapshot(ctx context.Context) enrollState {
 
 	digest := sha256.New()
 	for _, name := range []string{
-		agentpath.ServiceFile, agentpath.NoRelaysFile, proxy.File, enroll.SignersFile,
+		agentpath.ServiceFile, agentpath.NoRelaysFile, proxy.SettingFile, enroll.SignersFile,
 		agentpath.SignersFile, agentpath.OrderSignersFile, agentpath.LimitedSignersFile,
 	} {
 		content, _ := artifact.ReadFile(filepath.Join(e.dirs.Data, name), maxKeyFile) // most are optional

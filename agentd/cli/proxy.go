@@ -30,7 +30,7 @@ func proxyCommand() *command.Command {
 		Sub: []*command.Command{
 			{Name: "show", Summary: "print the stored proxy, without its password", Flags: command.JSONFlags(false), Run: inDirs(showProxy)},
 			{Name: "set", Summary: "test a proxy, save it, and start using it immediately",
-				Flags: command.JSONFlags(false).With(set.proxy.Flags()...).With(proxyflag.Force(&set.force), proxyflag.Next(&set.next)), Run: inDirs(set.run)},
+				Flags: command.JSONFlags(false).With(set.proxy.Flags()...).With(proxyflag.ForceFlag(&set.force), proxyflag.NextFlag(&set.next)), Run: inDirs(set.run)},
 			{Name: "detect", Summary: "save the proxy from this login's environment, unless a user chose another setting", Run: inDirs(detectProxy)},
 		}}
 }
@@ -55,7 +55,7 @@ func proxyDoc(s *proxy.Setting, d agentpath.Dirs) wire.Proxy {
 		return wire.Proxy{Schema: wire.SchemaProxy}
 	}
 	p, _ := credential.Open(credential.Dir(d.Data)).Plane()
-	return wire.Proxy{Schema: wire.SchemaProxy, Stored: true, URL: s.Address(), NoProxy: s.NoProxy, Used: s.Address() != "" && (p == nil || s.UsedFor(p.URL))}
+	return wire.Proxy{Schema: wire.SchemaProxy, Stored: true, URL: s.Address(), NoProxy: s.NoProxy, Used: s.Address() != "" && (p == nil || s.IsUsedFor(p.URL))}
 }
 
 func (opts *proxySetOptions) run(ctx context.Context, c *command.Call, d agentpath.Dirs) error {

@@ -94,7 +94,7 @@ func TestTerminalSession(t *testing.T) { // R34
 				"-c",
 				`trap 'stty size' WINCH; trap 'echo interrupted; exit 9' INT; echo "$TERM"; read word; echo "word is $word"; while :; do sleep 0.05; done`,
 			}},
-			agentclient.Attachment{Stdout: &out, Stdin: in, Sizes: sizes, Size: agentclient.Size{Rows: 24, Cols: 80}})
+			agentclient.Attachment{Stdout: &out, Stdin: in, Resizes: sizes, InitialSize: agentclient.Size{Rows: 24, Cols: 80}})
 		if err == nil && exit.Code != 9 {
 			err = fmt.Errorf("%+v", exit)
 		}
@@ -220,7 +220,7 @@ func TestCompressedScrollbackIsWholeAfterRestartAndExit(t *testing.T) { // R34
 		t.Fatal(err)
 	}
 	hasAllLines := func() bool {
-		text, isWhole, err := m.client().Text(ctx(t), s.ID)
+		text, isWhole, err := m.client().Transcript(ctx(t), s.ID)
 		return err == nil && isWhole && string(text) == want.String()
 	}
 	m.waitFor("the text from the session host", hasAllLines)
@@ -230,7 +230,7 @@ func TestCompressedScrollbackIsWholeAfterRestartAndExit(t *testing.T) { // R34
 	var shown output
 	ended := make(chan error, 1)
 	go func() {
-		_, _, err := m.client().Attach(ctx(t), s.ID, 0, agentclient.Attachment{Stdout: &shown, Terminal: true, Skipped: func(_, _ int64) {}})
+		_, _, err := m.client().Attach(ctx(t), s.ID, 0, agentclient.Attachment{Stdout: &shown, IsTerminal: true, OnOutputSkipped: func(_, _ int64) {}})
 		ended <- err
 	}()
 	m.waitFor("the scrollback in a terminal", func() bool {

@@ -199,7 +199,7 @@ func TestWriteToFullDiskKeepsOldFile(t *testing.T) {
 	free := m.fill()
 	defer free()
 
-	_, err := m.client().Write(ctx(t), file, agentclient.Put{}, strings.NewReader(strings.Repeat("new", 1<<20)))
+	_, err := m.client().Write(ctx(t), file, agentclient.WriteOptions{}, strings.NewReader(strings.Repeat("new", 1<<20)))
 	if f := fault.Of(err); err == nil || f.Code != wire.CodeDiskFull {
 		t.Errorf("Write: got %v, want an error with code wire.CodeDiskFull", err)
 	}

@@ -200,7 +200,7 @@ func TestInterruptedWriteKeepsOldFile(t *testing.T) {
 
 	c := m.client()
 	broken := errors.New("input failed")
-	if _, err := c.Write(ctx(t), file, agentclient.Put{}, io.MultiReader(strings.NewReader(strings.Repeat("new", 100_000)),
+	if _, err := c.Write(ctx(t), file, agentclient.WriteOptions{}, io.MultiReader(strings.NewReader(strings.Repeat("new", 100_000)),
 		readerFunc(func([]byte) (int, error) { return 0, broken }))); !errors.Is(err, broken) {
 		t.Errorf("Write: got %v, want error %v", err, broken)
 	}
@@ -212,7 +212,7 @@ func TestInterruptedWriteKeepsOldFile(t *testing.T) {
 
 	half := make(chan struct{})
 	sent := false
-	_, err := c.Write(ctx(t), file, agentclient.Put{}, readerFunc(func(p []byte) (int, error) {
+	_, err := c.Write(ctx(t), file, agentclient.WriteOptions{}, readerFunc(func(p []byte) (int, error) {
 		if sent {
 			m.kill() // after half of the content was sent
 			close(half)
@@ -232,7 +232,7 @@ func TestInterruptedWriteKeepsOldFile(t *testing.T) {
 	}
 
 	m.start()
-	if _, err := c.Write(ctx(t), file, agentclient.Put{}, strings.NewReader("new")); err != nil {
+	if _, err := c.Write(ctx(t), file, agentclient.WriteOptions{}, strings.NewReader("new")); err != nil {
 		t.Error(err)
 	}
 

@@ -215,7 +215,7 @@ func TestOutputOnDiskIsLimited(t *testing.T) { // R34
 
 	var got counting
 	missing := int64(0)
-	exit, at, err := c.Attach(ctx(t), s.ID, 0, agentclient.Attachment{Stdout: &got, Lost: func(from, to int64) { missing += to - from }})
+	exit, at, err := c.Attach(ctx(t), s.ID, 0, agentclient.Attachment{Stdout: &got, OnOutputLost: func(from, to int64) { missing += to - from }})
 	if err != nil || exit.Code != 0 || at != size || missing == 0 || int64(got)+missing != size {
 		t.Errorf("%+v, %v: got %d bytes, %d are missing, of %d", exit, err, got, missing, size)
 	}

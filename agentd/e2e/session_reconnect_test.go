@@ -123,8 +123,8 @@ func TestLargeOutputSurvivesLostConnections(t *testing.T) { // R34
 	t.Cleanup(c.Close)
 
 	lost, notices := 0, 0
-	a := agentclient.Attachment{Stdout: got, Lost: func(from, to int64) { t.Errorf("output from %d to %d is lost", from, to) },
-		Notice: func(string) { notices++ }}
+	a := agentclient.Attachment{Stdout: got, OnOutputLost: func(from, to int64) { t.Errorf("output from %d to %d is lost", from, to) },
+		OnNotice: func(string) { notices++ }}
 	for got.at < size/2 { // each attachment starts where the last one ended
 		a.ReconnectTimeout = -1
 		exit, at, err := c.Attach(ctx, s.ID, got.at, a)

@@ -178,7 +178,7 @@ func TestSessionWithTerminal(t *testing.T) {
 		Argv: []string{"sh", "-c", "stty size; tty; echo $TERM; read x; echo got $x"},
 		PTY:  &wire.PTY{Term: "xterm", Rows: 33, Cols: 77},
 	},
-		agentclient.Attachment{Stdout: &out, Stdin: strings.NewReader("typed\n"), Size: agentclient.Size{Rows: 33, Cols: 77}})
+		agentclient.Attachment{Stdout: &out, Stdin: strings.NewReader("typed\n"), InitialSize: agentclient.Size{Rows: 33, Cols: 77}})
 	if err != nil || exit.Code != 0 {
 		t.Fatalf("Run: got exit %+v, error %v, output %q; want exit code 0 and no error", exit, err, out.String())
 	}
@@ -245,7 +245,7 @@ func TestKilledAgentLosesNoOutput(t *testing.T) { // R34
 
 	go func() {
 		_, exit, err := c.Run(ctx(t), wire.SessionRequest{Argv: []string{"cat"}},
-			agentclient.Attachment{Stdin: &slowReader{r: &in, hold: in.Len() / 4, until: killed}, Stdout: got, Notice: func(string) { notices++ }})
+			agentclient.Attachment{Stdin: &slowReader{r: &in, hold: in.Len() / 4, until: killed}, Stdout: got, OnNotice: func(string) { notices++ }})
 		if err == nil && exit.Code != 0 {
 			err = fmt.Errorf("exit %+v", exit)
 		}
@@ -464,7 +464,7 @@ func TestEndOfSessionDoesNotLookLikeLostConnection(t *testing.T) {
 	for range 40 {
 		var out counting
 		_, exit, err := c.Run(ctx(t), wire.SessionRequest{Argv: []string{"head", "-c", "3000000", "/dev/zero"}},
-			agentclient.Attachment{Stdout: &out, Notice: func(string) { notices++ }})
+			agentclient.Attachment{Stdout: &out, OnNotice: func(string) { notices++ }})
 		if err != nil || exit.Code != 0 || out != 3_000_000 {
 			t.Fatalf("Run: got error %v, exit %+v, output %v; want exit code 0, output 3_000_000 and no error", err, exit, out)
 		}
@@ -488,7 +488,7 @@ func TestClientMayAttachWhileSessionEnds(t *testing.T) { // R34
 		wg.Go(func() {
 			for range 40 {
 				_, exit, err := c.Run(ctx(t), wire.SessionRequest{Argv: []string{"there is no such program"}},
-					agentclient.Attachment{Notice: func(n string) { t.Error(n) }})
+					agentclient.Attachment{OnNotice: func(n string) { t.Error(n) }})
 				if err != nil || exit.Code != 127 {
 					t.Errorf("Run: got exit %+v, error %v; want exit code 127 and no error", exit, err)
 				}

@@ -89,7 +89,7 @@ func TestWatchContinuesAfterLostConnections(t *testing.T) { // R35
 	const n = 3000
 	name := func(i int) wire.Bytes { return wire.Bytes(fmt.Sprintf("%04d-%s", i, strings.Repeat("n", 40))) }
 	seen, notices := 0, []string{}
-	err := c.Watch(ctx(t), agentclient.Watching{Path: dir, Notice: func(text string) { notices = append(notices, text) }}, func(ev wire.WatchEvent) error {
+	err := c.Watch(ctx(t), agentclient.WatchOptions{Path: dir, OnNotice: func(text string) { notices = append(notices, text) }}, func(ev wire.WatchEvent) error {
 		switch {
 		case ev.Event == wire.WatchReady:
 			for i := range n {
@@ -112,7 +112,7 @@ func TestWatchContinuesAfterLostConnections(t *testing.T) { // R35
 	}
 
 	var events []string
-	err = m.client().Watch(ctx(t), agentclient.Watching{Path: dir, Initial: true}, func(ev wire.WatchEvent) error {
+	err = m.client().Watch(ctx(t), agentclient.WatchOptions{Path: dir, ReportExisting: true}, func(ev wire.WatchEvent) error {
 		if ev.Event != wire.WatchExists {
 			events = append(events, strings.TrimSpace(ev.Event+" "+ev.Reason))
 		}
@@ -143,7 +143,7 @@ func TestWatchEndsWhenAgentExits(t *testing.T) {
 	m, _, _ := installed(t)
 	m.start()
 
-	err := m.client().Watch(ctx(t), agentclient.Watching{Path: m.root, Shallow: true, ReconnectTimeout: -1}, func(ev wire.WatchEvent) error {
+	err := m.client().Watch(ctx(t), agentclient.WatchOptions{Path: m.root, Shallow: true, ReconnectTimeout: -1}, func(ev wire.WatchEvent) error {
 		if ev.Event != wire.WatchReady {
 			return nil
 		}
@@ -189,7 +189,7 @@ func changeBurst(t testing.TB, m *machine, n int) (came, overflows int, took tim
 	ctx, cancel := context.WithTimeout(t.Context(), hangAfter)
 	defer cancel()
 
-	err = m.client().Watch(ctx, agentclient.Watching{Path: dir, Initial: true}, func(ev wire.WatchEvent) error {
+	err = m.client().Watch(ctx, agentclient.WatchOptions{Path: dir, ReportExisting: true}, func(ev wire.WatchEvent) error {
 		switch ev.Event {
 		case wire.WatchReady:
 			if began.IsZero() {
@@ -244,7 +244,7 @@ func BenchmarkWatchNotice(b *testing.B) {
 		return os.Mkdir(fmt.Sprintf("%s/a/b/c/%d", dir, i), 0o700)
 	}
 
-	err := m.client().Watch(b.Context(), agentclient.Watching{Path: dir}, func(ev wire.WatchEvent) error {
+	err := m.client().Watch(b.Context(), agentclient.WatchOptions{Path: dir}, func(ev wire.WatchEvent) error {
 		if ev.Event == wire.WatchCreated {
 			took = append(took, float64(time.Since(began).Microseconds())/1000)
 			time.Sleep(time.Millisecond) // measure one change at a time

@@ -61,7 +61,7 @@ type Approved struct {
 // expired.
 func AwaitApproval(ctx context.Context, p planeclient.Approver, r Request) (Approved, error) {
 	cred := secret.New("fm_")
-	request := planeclient.ApprovalRequest{Installation: r.Installation.Digest(), Credential: cred.Digest(), Report: r.Report, Notice: r.Noticef}
+	request := planeclient.ApprovalRequest{Installation: r.Installation.Digest(), Credential: cred.Digest(), Report: r.Report, OnNotice: r.Noticef}
 	code := join.NewCode()
 	if r.AudienceKey != (order.AudienceKey{}) {
 		sealed, err := code.SealAudienceKey(r.AudienceKey)
@@ -71,7 +71,7 @@ func AwaitApproval(ctx context.Context, p planeclient.Approver, r Request) (Appr
 		request.SealedAudienceKey = sealed
 	}
 
-	request.Show = func(a wire.EnrollAnswer) {
+	request.ShowCode = func(a wire.EnrollAnswer) {
 		var shown join.Code
 		shown.Short, _ = wire.NormalCode(a.Code)
 		if a.KeepsAudienceKey && request.SealedAudienceKey != nil {

@@ -118,7 +118,7 @@ func TestAwaitReportsWhyWaitingEnded(t *testing.T) {
 				t.Errorf("%s: await: got %v, want a fault with exit %v and message containing %q", name, err, c.exit, c.want)
 			}
 
-			if d := time.Since(start); d > 600*time.Second+planeclient.ApprovalOvertime {
+			if d := time.Since(start); d > 600*time.Second+planeclient.ApprovalGracePeriod {
 				t.Errorf("%s: waiting time: got %s, want at most 10 minutes plus the overtime", name, d)
 			}
 

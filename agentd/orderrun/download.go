@@ -76,7 +76,7 @@ func (h *host) downloadFiles(ctx context.Context, dir string) error {
 
 	route := depot.Route{Proxy: proxy.Setting{URL: secret.FromString(p.Proxy), NoProxy: p.NoProxy}, ProxyRoots: p.ProxyRoots}
 	if p.Keys != nil {
-		source := proxy.Source{Data: string(p.Keys.Data), Service: route.Proxy}
+		source := proxy.Source{DataDir: string(p.Keys.Data), ServiceSetting: route.Proxy}
 		route.CurrentProxy = source.Current
 	}
 

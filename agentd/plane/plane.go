@@ -135,7 +135,7 @@ func dial(ctx context.Context, network, addr string) (net.Conn, error) {
 	// Send no TCP keepalive probes. They would wake up a laptop, and the next check-in notices a dead
 	// connection anyway.
 	d := net.Dialer{Timeout: connectTimeout, KeepAliveConfig: net.KeepAliveConfig{Enable: false}, KeepAlive: -1}
-	c, err := dialer.Or(&d)(ctx, network, addr)
+	c, err := dialer.FromContextOr(&d)(ctx, network, addr)
 	if err != nil {
 		if hint := macprivacy.NetworkHint(runtime.GOOS, err); hint != "" {
 			err = fmt.Errorf("%w (%s)", err, hint)
@@ -304,7 +304,7 @@ func (c *Client) Reach(ctx context.Context) error {
 		return err
 	}
 
-	c.Receipts.Present(req.Header)
+	c.Receipts.AddToRequest(req.Header)
 	resp, err := c.http.Do(req)
 	if err != nil {
 		return c.explainError(err)
@@ -331,7 +331,7 @@ func (c *Client) do(ctx context.Context, method, path string, cred credential.Cr
 
 	req.Header.Set("Content-Type", "application/json")
 	req.Header.Set("User-Agent", "fleet-agent")
-	c.Receipts.Present(req.Header)
+	c.Receipts.AddToRequest(req.Header)
 	if mark != "" {
 		req.Header.Set(wire.HeaderCheckIn, mark)
 	}
@@ -388,7 +388,7 @@ func (c *Client) exchange(client *http.Client, req *http.Request, limit int) (re
 	if err != nil {
 		// A failed connection is not used again (R17). But if the proxy refused a new tunnel, an open one may be the only way
 		// to receive a new proxy setting.
-		if proxy.Failure(err) == nil {
+		if proxy.AsProxyError(err) == nil {
 			c.Close()
 		}
 		return response{}, c.explainError(err)
@@ -407,7 +407,7 @@ func (c *Client) exchange(client *http.Client, req *http.Request, limit int) (re
 	}
 
 	c.shortForm.isConnOpen.Store(!resp.Close)
-	c.Receipts.Take(resp.Header)
+	c.Receipts.UpdateFromResponse(resp.Header)
 	return response{resp.StatusCode, resp.Header, b}, nil
 }
 
@@ -503,7 +503,7 @@ func (c *Client) wrapNetworkError(err error) error {
 
 // explainError describes the most common failures in words that tell a person what to check.
 func (c *Client) explainError(err error) error {
-	if cause := proxy.Failure(err); cause != nil {
+	if cause := proxy.AsProxyError(err); cause != nil {
 		return newNetworkError(cause.Error(), cause)
 	}
 
@@ -527,8 +527,8 @@ func (c *Client) explainError(err error) error {
 
 func wrongCertificateError(problem string, cause error) error {
 	text := "the server is not the plane: its certificate " + problem
-	if cert := planecert.Rejected(cause); cert != nil && !planecert.IsFromPlane(cert) {
-		text += " (issuer: " + planecert.Issuer(cert) + "); " + planecert.InspectionHint
+	if cert := planecert.RejectedCertificate(cause); cert != nil && !planecert.IsFromPlane(cert) {
+		text += " (issuer: " + planecert.IssuerName(cert) + "); " + planecert.InspectionHint
 	}
 	return newNetworkError(text, cause)
 }

@@ -91,7 +91,7 @@ func (c *Client) sendShort(ctx context.Context, cred credential.Credential, chec
 	req.Header.Set("User-Agent", "") // net/http then sends none
 	expectsOpen := c.shortForm.isConnOpen.Load()
 	if !expectsOpen {
-		c.Receipts.Present(req.Header)
+		c.Receipts.AddToRequest(req.Header)
 	}
 
 	got, err := c.exchange(c.http, req, wire.MaxAnswer)

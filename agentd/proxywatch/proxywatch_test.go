@@ -19,12 +19,12 @@ import (
 // status returns the error for a proxy's response to CONNECT.
 func status(code int) error {
 	transport := proxy.Setting{URL: secret.FromString("http://127.0.0.1:1")}.Apply(new(http.Transport), "")
-	return proxy.Failure(transport.OnProxyConnectResponse(context.Background(), nil, nil, &http.Response{StatusCode: code}))
+	return proxy.AsProxyError(transport.OnProxyConnectResponse(context.Background(), nil, nil, &http.Response{StatusCode: code}))
 }
 
 func TestWatcherSwitchesOnlyFromBrokenToWorkingSetting(t *testing.T) {
-	down := proxy.Failure(&net.OpError{Op: "proxyconnect", Err: syscall.ECONNREFUSED})
-	socksLogin := proxy.Failure(&net.OpError{Op: "socks connect", Err: errors.New("username/password authentication failed")})
+	down := proxy.AsProxyError(&net.OpError{Op: "proxyconnect", Err: syscall.ECONNREFUSED})
+	socksLogin := proxy.AsProxyError(&net.OpError{Op: "socks connect", Err: errors.New("username/password authentication failed")})
 	type outcome struct {
 		current, next     int // connections in an hour
 		adopted, rejected bool
@@ -57,7 +57,7 @@ func TestWatcherSwitchesOnlyFromBrokenToWorkingSetting(t *testing.T) {
 				w := &Watcher{DataDir: t.TempDir(), Log: hclog.NewNullLogger(), OnRejectionChange: func() {}, OnAdopted: func() { got.adopted = true }}
 				w.CurrentSetting = func() (proxy.Setting, bool) { return proxy.Setting{}, !c.direct }
 				w.ReachPlane = func(_ context.Context, s proxy.Setting) error {
-					if s.Chosen {
+					if s.IsExplicit {
 						got.next++
 						return c.next
 					}
@@ -67,7 +67,7 @@ func TestWatcherSwitchesOnlyFromBrokenToWorkingSetting(t *testing.T) {
 				w.Init()
 
 				if !c.noNext {
-					if err := (proxy.Setting{Chosen: true}).StoreNext(w.DataDir); err != nil {
+					if err := (proxy.Setting{IsExplicit: true}).StoreNext(w.DataDir); err != nil {
 						t.Fatal(err)
 					}
 				}

@@ -18,7 +18,7 @@ type proxyChooser struct {
 // tryEach calls connect() with each permitted setting, until one reaches the depot at the URL.
 func (r *proxyChooser) tryEach(url string, connect func(proxy.Setting) error) (err error) {
 	setting, isStored, _ := r.source.Read() // the agent reports an unreadable file
-	if isStored || !setting.UsedFor(url) {
+	if isStored || !setting.IsUsedFor(url) {
 		return connect(setting)
 	}
 

@@ -24,12 +24,12 @@ func TestRoutesOfTwoConnections(t *testing.T) {
 		{"the service's proxy is needed", via, nil, "proxy", "direct proxy proxy"},
 		{"NO_PROXY exempts the depot", proxy.Setting{URL: via.URL, NoProxy: "depot.test"}, nil, "proxy", "direct direct"},
 		{"a stored proxy fails", proxy.Setting{}, &via, "direct", "proxy proxy"},
-		{"the proxy is turned off", via, &proxy.Setting{Chosen: true}, "proxy", "direct direct"},
+		{"the proxy is turned off", via, &proxy.Setting{IsExplicit: true}, "proxy", "direct direct"},
 	} {
 		t.Run(c.name, func(t *testing.T) {
-			r := proxyChooser{source: proxy.Source{Data: t.TempDir(), Service: c.service}}
+			r := proxyChooser{source: proxy.Source{DataDir: t.TempDir(), ServiceSetting: c.service}}
 			if c.stored != nil {
-				if err := c.stored.Store(r.source.Data); err != nil {
+				if err := c.stored.Store(r.source.DataDir); err != nil {
 					t.Fatal(err)
 				}
 			}
@@ -37,7 +37,7 @@ func TestRoutesOfTwoConnections(t *testing.T) {
 			var tried []string
 			connect := func(s proxy.Setting) error {
 				route := "direct"
-				if s.UsedFor(url) {
+				if s.IsUsedFor(url) {
 					route = "proxy"
 				}
 				tried = append(tried, route)

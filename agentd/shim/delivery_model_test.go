@@ -263,10 +263,10 @@ func (h *machine) follow(ctx context.Context, f follower) (*received, error) {
 		})
 	}
 
-	a := agentclient.Attachment{ReconnectTimeout: testTimeout, Stdout: get(outputspool.Stdout), Stderr: get(outputspool.Stderr), Lost: func(from, to int64) {
+	a := agentclient.Attachment{ReconnectTimeout: testTimeout, Stdout: get(outputspool.Stdout), Stderr: get(outputspool.Stderr), OnOutputLost: func(from, to int64) {
 		s.lost = true
 		s.got = append(s.got, make([]uint16, to-from)...)
-	}, Connected: func(is bool) {
+	}, OnConnectionChange: func(is bool) {
 		if !is {
 			s.reported++
 		}

@@ -284,15 +284,15 @@ func (m *typingRun) openWindow() *typingWindow {
 		close(w.keys)
 	}
 
-	keyboard := &agentclient.Keyboard{Discarding: w.notice, Discarded: func() {}, Recovered: func() {}}
+	keyboard := &agentclient.Keyboard{OnDiscardStart: w.notice, OnDiscardEnd: func() {}, OnRecovered: func() {}}
 	if m.AwaitsRelay {
-		keyboard.Drain = w.drain
+		keyboard.DiscardTypeahead = w.drain
 	}
 
 	m.wg.Go(func() {
 		client := agentclient.New(m)
 		defer client.Close()
-		client.Attach(ctx, "s_1", 0, agentclient.Attachment{Stdin: w, Stdout: w, Keyboard: keyboard, Watched: true, ReconnectTimeout: agentclient.Forever})
+		client.Attach(ctx, "s_1", 0, agentclient.Attachment{Stdin: w, Stdout: w, Keyboard: keyboard, IsWatchedByUser: true, ReconnectTimeout: agentclient.Forever})
 	})
 
 	return w

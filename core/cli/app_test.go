@@ -116,7 +116,7 @@ func TestShortHelpExplainsEachUsualFlagOnOneLine(t *testing.T) {
 }
 
 func TestGuessedCommandGetsRealCommandLine(t *testing.T) {
-	for guess, step := range guesses {
+	for guess, step := range guessedCommandHints {
 		filled := strings.Replace(step.Command, "MACHINE", "box", 1)
 		lines := map[string]string{guess: step.Command, guess + " box": filled, "help " + guess: step.Command}
 		if strings.Contains(guess, " --") { // a flag has no help page of its own

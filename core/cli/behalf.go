@@ -13,16 +13,16 @@ import (
 	"fleet.example/fleet/core/ssh/sshconfig"
 )
 
-// runFor implements mux.RunFor.
-func runFor(ctx context.Context, client reach.MuxClient, p sshconfig.UserEnv, args []string, std command.IO) int {
+// runInMux implements mux.RunForClient.
+func runInMux(ctx context.Context, client reach.MuxClient, p sshconfig.UserEnv, args []string, std command.IO) int {
 	all := commands(installenv.Build{}, reach.ForMuxClient(client, p))
-	runForClient(client, all)
-	app := program(std.Getenv, "", all)
+	applyMuxRules(client, all)
+	app := newApp(std.Getenv, "", all)
 	app.WrapRun = func(ctx context.Context, c *command.Call, run func(context.Context) error) error {
-		if !allows(c.Mux(), c) { // before the mux reads a job's files, or asks the depot
+		if !muxMayRun(c.Mux(), c) { // before the mux reads a job's files, or asks the depot
 			return errDeclined
 		}
-		return teamautosave.Around(ctx, c, run)
+		return teamautosave.WrapCommand(ctx, c, run)
 	}
 	return app.MainContext(ctx, args, std)
 }
@@ -30,17 +30,17 @@ func runFor(ctx context.Context, client reach.MuxClient, p sshconfig.UserEnv, ar
 // errDeclined tells the client to run the command itself. Its text is never shown.
 var errDeclined = errors.New("the mux does not run this command")
 
-// runForClient wraps each command so that, inside the mux, it obeys its Mux field: whether the mux may run it, and at
+// applyMuxRules wraps each command so that, inside the mux, it obeys its Mux field: whether the mux may run it, and at
 // which point the mux takes over from the client.
-func runForClient(client reach.MuxClient, commands []*command.Command) {
+func applyMuxRules(client reach.MuxClient, commands []*command.Command) {
 	for _, cmd := range commands {
-		runForClient(client, cmd.Sub)
-		runForClient(client, cmd.OptionalSub)
+		applyMuxRules(client, cmd.Sub)
+		applyMuxRules(client, cmd.OptionalSub)
 		cmd.RunRaw = nil
 		rule, run := cmd.Mux, cmd.Run
 
 		cmd.Run = func(ctx context.Context, c *command.Call) error {
-			if !allows(rule, c) {
+			if !muxMayRun(rule, c) {
 				return errDeclined
 			}
 			if rule.CommitPoint == command.CommitOnOutput {
@@ -55,8 +55,8 @@ func runForClient(client reach.MuxClient, commands []*command.Command) {
 	}
 }
 
-// allows reports whether the mux may run this call of a command.
-func allows(rule command.Mux, c *command.Call) bool {
+// muxMayRun reports whether the mux may run this call of a command.
+func muxMayRun(rule command.Mux, c *command.Call) bool {
 	globals := cmdflags.GlobalsOf(c)
 	switch {
 	case rule.CommitPoint == command.NotInMux, globals.NoMux, globals.Verbose, c.Getenv(factory.InviteVariable) != "":

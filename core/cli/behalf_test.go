@@ -80,7 +80,7 @@ func TestOrderOfCommandsDoesNotChangeWhatMuxRuns(t *testing.T) {
 			slices.Reverse(table)
 		}
 
-		runForClient(idleClient{}, table)
+		applyMuxRules(idleClient{}, table)
 		for _, cmd := range all {
 			cmd.Run(t.Context(), &command.Call{Args: []string{"box"}, Stdout: command.NewText(io.Discard), Getenv: noVariables})
 		}

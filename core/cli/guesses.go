@@ -12,16 +12,16 @@ var aliases = map[string][]string{
 	"user":         {"person"},
 }
 
-// guesses maps commands that users expect, such as "reboot", to the real command lines. They are hints rather than
+// guessedCommandHints maps commands that users expect, such as "reboot", to the real command lines. They are hints rather than
 // aliases, so that the names stay available for fleet-NAME programs on PATH.
-var guesses = map[string]remedy.Step{
-	"add":              addMachine,
-	"join":             addMachine,
-	"enroll":           addMachine,
+var guessedCommandHints = map[string]remedy.Step{
+	"add":              addMachineHint,
+	"join":             addMachineHint,
+	"enroll":           addMachineHint,
 	"init":             remedy.Fix("to set up a server", "setup", "USER@HOST").WithPlaceholder(),
-	"hosts":            listMachines,
-	"machines":         listMachines,
-	"nodes":            listMachines,
+	"hosts":            listMachinesHint,
+	"machines":         listMachinesHint,
+	"nodes":            listMachinesHint,
 	"reboot":           remedy.Fix("to reboot a machine and wait for it", "run", "MACHINE", "--reboot", "--", "true").WithPlaceholder(),
 	"ping":             remedy.Inspect("to see when each machine last checked in", "ls"),
 	"top":              remedy.Inspect("to see each machine's load and free memory", "ls", "-o", "wide"),
@@ -42,6 +42,6 @@ var guesses = map[string]remedy.Step{
 	"team ls":          remedy.Inspect("to list the members", "team", "status"),
 }
 
-var addMachine = remedy.Fix("to add a machine over SSH, use fleet install HOST; without SSH", "admit", "MACHINE").WithPlaceholder()
+var addMachineHint = remedy.Fix("to add a machine over SSH, use fleet install HOST; without SSH", "admit", "MACHINE").WithPlaceholder()
 
-var listMachines = remedy.Inspect("to list the machines", "ls")
+var listMachinesHint = remedy.Inspect("to list the machines", "ls")

@@ -25,22 +25,22 @@ var sections = []struct {
 	}},
 }
 
-// basic lists the commands that the guides use most. fleet help shows only these.
-var basic = []string{
+// basicCommands lists the commands that the guides use most. fleet help shows only these.
+var basicCommands = []string{
 	"setup", "login", "install", "admit", "image", "approve", "label", "uninstall", "delete", "overview", "ls", "show", "checks", "events", "web",
 	"run", "release", "order", "exec", "shell", "cp", "forward", "sessions", "attach", "workspace", "update", "rotate", "team", "plugin",
 }
 
-// arrange gives each command its heading, and sorts the commands for the help. Commands that are in no section come
+// sortIntoSections gives each command its heading, and sorts the commands for the help. Commands that are in no section come
 // last.
-func arrange(commands []*command.Command) []*command.Command {
+func sortIntoSections(commands []*command.Command) []*command.Command {
 	var arranged []*command.Command
 	for _, section := range sections {
 		for _, name := range section.commands {
 			i := slices.IndexFunc(commands, func(c *command.Command) bool { return c.Name == name })
 			cmd := commands[i]
 			cmd.Group = section.heading
-			cmd.Basic = slices.Contains(basic, name)
+			cmd.Basic = slices.Contains(basicCommands, name)
 			arranged = append(arranged, cmd)
 			commands = slices.Delete(commands, i, i+1)
 		}

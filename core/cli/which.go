@@ -43,8 +43,8 @@ To remove a machine:
   fleet uninstall     removes the agent, and the record at the plane
   fleet delete        removes only the record, if the machine is lost or dead`}
 
-// neighbors has one line for each command that is easy to mistake for another.
-var neighbors = map[string]string{
+// similarCommandNotes has one line for each command that is easy to mistake for another.
+var similarCommandNotes = map[string]string{
 	"exec":      "For machines that may be offline, and for rollouts, use fleet run.",
 	"run":       "To work on a machine that is online, use fleet exec or fleet cp.",
 	"sessions":  "For the results of fleet run, use fleet order ls.",
@@ -60,14 +60,14 @@ var neighbors = map[string]string{
 	"update":    "Without SSH, use --or-order. Commands such as fleet shell have --or-depot.",
 }
 
-// nameNeighbors prepends each command's line from neighbors to its help text. "prefix" holds the names of the parent
+// addSimilarCommandNotes prepends each command's line from neighbors to its help text. "prefix" holds the names of the parent
 // commands.
-func nameNeighbors(prefix string, commands []*command.Command) {
+func addSimilarCommandNotes(prefix string, commands []*command.Command) {
 	for _, c := range commands {
 		name := prefix + c.Name
-		if line, found := neighbors[name]; found {
+		if line, found := similarCommandNotes[name]; found {
 			c.Help = line + "\n\n" + strings.TrimLeft(c.Help, "\n")
 		}
-		nameNeighbors(name+" ", slices.Concat(c.Sub, c.OptionalSub))
+		addSimilarCommandNotes(name+" ", slices.Concat(c.Sub, c.OptionalSub))
 	}
 }

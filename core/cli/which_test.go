@@ -15,7 +15,7 @@ func TestHelpLeadsToTheChoiceOfCommands(t *testing.T) {
 }
 
 func TestHelpNamesTheNeighborOnOneLine(t *testing.T) {
-	for name, line := range neighbors {
+	for name, line := range similarCommandNotes {
 		if page := help(t, strings.Fields(name)...); !strings.Contains(page, "\n"+line+"\n") {
 			t.Errorf("fleet help %s lacks the line %q:\n%s", name, line, page)
 		}

@@ -130,7 +130,7 @@ type Client struct {
 
 // NewClient returns a client, which the caller must close. Without a pin, the system's roots verify the depot.
 func NewClient(url, pin string, route Route) *Client {
-	return newClient(url, pin, route, dialer.Or(&net.Dialer{Timeout: connectTimeout}))
+	return newClient(url, pin, route, dialer.FromContextOr(&net.Dialer{Timeout: connectTimeout}))
 }
 
 func newClient(url, pin string, route Route, dial dialFunc) *Client {
@@ -285,12 +285,12 @@ func (c *Client) unreachable(ctx context.Context, err error) error {
 			own = proxyError{
 				error: refusal.error,
 				forbids: refusal.forbids &&
-					proxy.Forbids(both.plane), // if port 443 is allowed, the depot may only be restarting
+					proxy.IsForbidden(both.plane), // if port 443 is allowed, the depot may only be restarting
 				rejectsCredentials: refusal.rejectsCredentials || proxy.RejectsCredentials(both.plane), // Squid checks the port before the password
 			}
 		}
 		err = fmt.Errorf("%w; port %s also failed: %v", own, planePort, describeFailure(both.plane))
-	case ctx.Err() == nil || proxy.Failure(err) != nil:
+	case ctx.Err() == nil || proxy.AsProxyError(err) != nil:
 		err = describeFailure(err)
 		if refusal, is := err.(proxyError); is && c.skipsPort {
 			err = proxyError{error: refusal.error} // port 443 may be allowed
@@ -306,9 +306,9 @@ func (c *Client) unreachable(ctx context.Context, err error) error {
 
 // describeFailure returns a printable error of the right kind for a network error.
 func describeFailure(err error) error {
-	switch failure := proxy.Failure(err); {
+	switch failure := proxy.AsProxyError(err); {
 	case failure != nil:
-		return proxyError{failure, proxy.Forbids(err), proxy.RejectsCredentials(err)}
+		return proxyError{failure, proxy.IsForbidden(err), proxy.RejectsCredentials(err)}
 	case errors.Is(err, context.Canceled):
 		return ErrSilent
 	case errors.As(err, new(*tls.CertificateVerificationError)):

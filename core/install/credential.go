@@ -33,7 +33,7 @@ func (op *installer) credentialAndProxy(ctx context.Context) (bool, string, erro
 		return false, "", err
 	}
 
-	args, in := op.opts.Proxy.Command()
+	args, in := op.opts.Proxy.AgentdArgs()
 	script := hostshell.Script{Args: append([]string{op.inst.Dirs.Data, op.version}, args...), Body: `
 data=$1 version=$2
 shift 2

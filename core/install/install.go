@@ -196,7 +196,7 @@ func (op *installer) match(ctx context.Context) (bool, string, error) {
 		return false, "", err
 	}
 
-	if err := agentclient.Match(id, row.ID, op.inst.Facts.UID); err != nil {
+	if err := agentclient.VerifyIdentity(id, row.ID, op.inst.Facts.UID); err != nil {
 		return false, "", err
 	}
 	if row.Presence != wire.Present {

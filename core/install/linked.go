@@ -126,7 +126,7 @@ func (m *linked) match(ctx context.Context) (id wire.Identity, err error) {
 		if id, err = m.inst.Identity(ctx); err != nil {
 			return false, "", err
 		}
-		if err := agentclient.Match(id, m.link.Machine, m.inst.Facts.UID); err != nil {
+		if err := agentclient.VerifyIdentity(id, m.link.Machine, m.inst.Facts.UID); err != nil {
 			return false, "", err
 		}
 		m.inst.Machine = m.link.Machine

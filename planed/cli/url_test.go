@@ -93,7 +93,7 @@ func TestInvalidStatementsAreRefused(t *testing.T) { // R26, R37
 		"cut":               {cut, wire.CodeBadRequest, "not a valid statement"},
 		"a drill":           {wire.RotationRequest{Action: wire.RotationStart, Drill: true}, wire.CodeBadRequest, "cannot be rotated in a drill"},
 	} {
-		_, err := c.SteerRotation(t.Context(), wire.MaterialURL, try.req)
+		_, err := c.UpdateRotation(t.Context(), wire.MaterialURL, try.req)
 		t.Run(name, func(t *testing.T) { refusedWith(t, err, try.code, try.words) })
 	}
 
@@ -139,10 +139,10 @@ func TestNextStatementIsAboveVersionsOfMachines(t *testing.T) { // R26
 	}
 
 	to := "https://127.0.0.1:1"
-	_, err = c.SteerRotation(t.Context(), wire.MaterialURL, begins(t, key, wire.NamespaceMaterial, p.moves(42, to)))
+	_, err = c.UpdateRotation(t.Context(), wire.MaterialURL, begins(t, key, wire.NamespaceMaterial, p.moves(42, to)))
 	refusedWith(t, err, wire.CodeConflict, "the next version is 41")
 
-	r, err := c.SteerRotation(t.Context(), wire.MaterialURL, begins(t, key, wire.NamespaceMaterial, p.moves(41, to)))
+	r, err := c.UpdateRotation(t.Context(), wire.MaterialURL, begins(t, key, wire.NamespaceMaterial, p.moves(41, to)))
 	if err != nil || r.To != 41 || r.Next != 42 {
 		t.Fatalf("SteerRotation: got %+v, error %v; want To = 41, Next = 42 and no error", r, err)
 	}
@@ -215,7 +215,7 @@ func TestURLRotationSurvivesKillAtEveryStep(t *testing.T) { // R26
 	}
 
 	req := begins(t, key, wire.NamespaceMaterial, p.moves(2, to))
-	if _, err := c.SteerRotation(t.Context(), wire.MaterialURL, req); err != nil {
+	if _, err := c.UpdateRotation(t.Context(), wire.MaterialURL, req); err != nil {
 		t.Fatal(err)
 	}
 
@@ -284,7 +284,7 @@ func TestURLRotationSurvivesKillAtEveryStep(t *testing.T) { // R26
 // at returns a client with the same session at another URL.
 func (p *plane) at(url string, c *planeclient.Client) *planeclient.Client {
 	p.t.Helper()
-	there, err := c.At(url)
+	there, err := c.WithURL(url)
 	if err != nil {
 		p.t.Fatal(err)
 	}

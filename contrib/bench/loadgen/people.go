@@ -96,7 +96,7 @@ func (r *run) give(ctx context.Context, task string) error {
 	return r.command(ctx, func(c *planeclient.Client) error {
 		ctx := context.WithoutCancel(ctx) // always wait for the answer, so that every accepted order is recorded
 		if task != orderTask {
-			_, err := c.Ask(ctx, id, task)
+			_, err := c.QueueRequest(ctx, id, task)
 			return err
 		}
 		o, err := c.SubmitOrder(ctx, &wire.OrderSubmission{Machine: id, ID: wire.NewOrderID(), Content: secret.New("").Digest().Hex(),

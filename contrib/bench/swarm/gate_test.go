@@ -137,7 +137,7 @@ func TestGateRotationLosesNoCheckIn(t *testing.T) { // R26
 
 	began := time.Now()
 	failed := s.Failed.Load()
-	if _, err := client.SteerRotation(t.Context(), wire.MaterialGate, wire.RotationRequest{Action: wire.RotationStart}); err != nil {
+	if _, err := client.UpdateRotation(t.Context(), wire.MaterialGate, wire.RotationRequest{Action: wire.RotationStart}); err != nil {
 		t.Fatal(err)
 	}
 
@@ -220,7 +220,7 @@ func TestGateRotationSurvivesKilledPlane(t *testing.T) { // R26
 			old = token(t, file)
 		}
 		if err == nil && r.State != wire.RotationRunning && r.State != wire.RotationAborted && r.Version == old.Version {
-			r, err = client.SteerRotation(ctx, wire.MaterialGate, wire.RotationRequest{Action: wire.RotationStart})
+			r, err = client.UpdateRotation(ctx, wire.MaterialGate, wire.RotationRequest{Action: wire.RotationStart})
 		}
 		if err == nil && r.State != wire.RotationRunning {
 			if r.State != wire.RotationDone || r.Version != old.Version+1 {

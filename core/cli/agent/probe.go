@@ -38,7 +38,7 @@ through the plane and waits for the machine's next check-ins.`,
 		MaxArgs: -1,
 		Flags: command.JSONFlags(true).With(
 			command.Bool(&opts.throughPlane, "request", "ask through the plane, even if the machine has a link"),
-			command.Duration(&opts.timeout, "timeout", planeops.AnswerWait, "give up on a machine after `D`; 0 means no limit"),
+			command.Duration(&opts.timeout, "timeout", planeops.DefaultAnswerTimeout, "give up on a machine after `D`; 0 means no limit"),
 		).With(probeSpec.Flags()...),
 		Run: factory.Run(func(ctx context.Context, c *factory.Call) error { return runProbe(ctx, c, via, opts) }),
 	}
@@ -93,7 +93,7 @@ func probeOverSSH(ctx context.Context, one *fanout.MachineCall, via reach.Reach,
 		readiness.State = wire.Ready
 	}
 
-	return probed(one, readiness), nil
+	return probeOutcome(one, readiness), nil
 }
 
 func probeThroughPlane(ctx context.Context, one *fanout.MachineCall, limit time.Duration) (fanout.Outcome, error) {
@@ -102,11 +102,11 @@ func probeThroughPlane(ctx context.Context, one *fanout.MachineCall, limit time.
 		return fanout.Outcome{}, err
 	}
 
-	if err := planeops.RequireAnswers(ctx, plane, one.ID, wire.RequestProbe); err != nil {
+	if err := planeops.RequireRequestSupport(ctx, plane, one.ID, wire.RequestProbe); err != nil {
 		return fanout.Outcome{}, err
 	}
 
-	latest, err := plane.Ask(ctx, one.ID, wire.RequestProbe)
+	latest, err := plane.QueueRequest(ctx, one.ID, wire.RequestProbe)
 	if err != nil {
 		return fanout.Outcome{}, err
 	}
@@ -122,10 +122,10 @@ func probeThroughPlane(ctx context.Context, one *fanout.MachineCall, limit time.
 		return fanout.Outcome{}, err
 	}
 
-	return probed(one, latest.Readiness), nil
+	return probeOutcome(one, latest.Readiness), nil
 }
 
-func probed(one *fanout.MachineCall, r wire.MachineReadiness) fanout.Outcome {
+func probeOutcome(one *fanout.MachineCall, r wire.MachineReadiness) fanout.Outcome {
 	doc := wire.Probed{Schema: wire.SchemaProbed, Machine: one.ID, State: r.State, Blockers: append([]wire.Blocker{}, r.Blockers...)}
 	return fanout.Outcome{Document: doc, Description: phrase.Sanitize(phrase.DescribeReadiness(r)), PrintText: func(c *command.Call) error {
 		w, flush := c.Stdout.Buffered()

@@ -38,7 +38,7 @@ func proxyShowCommand(b installenv.Build) *command.Command {
 		Summary:   "print the stored proxy of machines, without its password",
 		MaxArgs:   -1,
 		Flags:     command.JSONFlags(true).With(proxySpec.Flags()...),
-		Run:       factory.Run(installenv.With(b, runProxyShow)),
+		Run:       factory.Run(installenv.WithEnv(b, runProxyShow)),
 	}
 }
 
@@ -80,11 +80,11 @@ An order waits for earlier orders, because one of them may install the new proxy
 setting no longer works, add --repair. The change then runs at the next check-in, even beside a
 stuck download, and cancels the proxy changes that are still waiting.
 
-` + agentmaint.Help,
+` + agentmaint.OrOrderHelp,
 		MaxArgs: -1,
-		Flags: slices.Concat(command.JSONFlags(true), opts.proxy.Flags().With(proxyflag.Force(&opts.force), proxyflag.Next(&opts.next), repair),
+		Flags: slices.Concat(command.JSONFlags(true), opts.proxy.Flags().With(proxyflag.ForceFlag(&opts.force), proxyflag.NextFlag(&opts.next), repair),
 			proxySpec.Flags(), opts.orOrder.Flags()),
-		Run: factory.Run(installenv.With(b, opts.run)),
+		Run: factory.Run(installenv.WithEnv(b, opts.run)),
 	}
 }
 
@@ -97,7 +97,7 @@ func (opts *proxySetOptions) run(ctx context.Context, e *installenv.Env, c *fact
 	if err != nil {
 		return err
 	}
-	args, input := choice.Command()
+	args, input := choice.AgentdArgs()
 	if opts.force {
 		args = append(args, "--force")
 	}
@@ -114,28 +114,28 @@ func (opts *proxySetOptions) run(ctx context.Context, e *installenv.Env, c *fact
 		return err
 	}
 
-	change := proxyCall{installer: installer, args: args, input: input, next: opts.next}
-	opts.orOrder.Batch = newProxyBatchID()
+	change := proxyCall{installer: installer, args: args, input: input, setsNextProxy: opts.next}
+	opts.orOrder.BatchID = newProxyBatchID()
 	if opts.repair {
-		change.repair = newProxyRepair(c, opts.orOrder.Batch)
+		change.repair = newProxyRepair(c, opts.orOrder.BatchID)
 		defer change.repair.close()
 	} else if !opts.next {
-		opts.orOrder.TurnHint = "if that work is stuck on the old proxy, run this command again with --repair"
+		opts.orOrder.QueueHint = "if that work is stuck on the old proxy, run this command again with --repair"
 	}
 	return opts.orOrder.Run(ctx, c, sel, change)
 }
 
 // proxyCall runs agentd proxy on a machine. It implements agentmaint.Change.
 type proxyCall struct {
-	installer *install.Env
-	args      []string
-	input     []byte
-	next      bool
-	repair    *proxyRepair // nil without --repair
+	installer     *install.Env
+	args          []string
+	input         []byte
+	setsNextProxy bool
+	repair        *proxyRepair // nil without --repair
 }
 
 func (p proxyCall) AsOrder(agent wire.MachineAgent) (agentmaint.Order, error) {
-	if p.next && !slices.Contains(agent.Answers, wire.FeatureNextProxy) { // an older plane does not pass the feature on
+	if p.setsNextProxy && !slices.Contains(agent.Answers, wire.FeatureNextProxy) { // an older plane does not pass the feature on
 		return agentmaint.Order{}, tooold.Agent("", "for --next").WithHint("upgrade the server first, then the agent with fleet update")
 	}
 

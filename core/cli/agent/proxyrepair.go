@@ -21,8 +21,8 @@ func newProxyBatchID() string { return proxyBatchPrefix + strings.TrimPrefix(wir
 // proxyRepair cancels the waiting proxy changes that would otherwise run after a repair, and undo it. Its failures are only
 // warnings, because a repair over SSH does not need the plane. It is safe for concurrent use.
 type proxyRepair struct {
-	call  *factory.Call
-	batch string // the ID of the repair's own orders
+	call    *factory.Call
+	batchID string // the ID of the repair's own orders
 
 	mu     sync.Mutex
 	client *batchcmd.Client // nil if it could not be opened
@@ -30,15 +30,15 @@ type proxyRepair struct {
 }
 
 func newProxyRepair(c *factory.Call, batch string) *proxyRepair {
-	r := &proxyRepair{call: c, batch: batch}
+	r := &proxyRepair{call: c, batchID: batch}
 	var err error
 	if r.client, err = batchcmd.OpenForRelays(c, reach.OverLinks(), ""); err != nil {
-		r.giveUp(err)
+		r.warnAndDisable(err)
 	}
 	return r
 }
 
-func (r *proxyRepair) giveUp(err error) {
+func (r *proxyRepair) warnAndDisable(err error) {
 	r.failed = true
 	r.call.Notef("warning: cannot look for earlier proxy changes: %s", err)
 }
@@ -66,14 +66,14 @@ func (r *proxyRepair) cancelEarlier(ctx context.Context, machines ...string) {
 		filter.Machine = machines[0]
 	}
 	err := r.client.Results.EachOrder(ctx, filter, func(o wire.OrderRecord, _ int) error {
-		isEarlierChange := o.Batch != r.batch && strings.HasPrefix(o.Batch, proxyBatchPrefix)
+		isEarlierChange := o.Batch != r.batchID && strings.HasPrefix(o.Batch, proxyBatchPrefix)
 		if isEarlierChange && slices.Contains(machines, o.Machine) {
 			r.cancel(ctx, o)
 		}
 		return nil
 	})
 	if err != nil {
-		r.giveUp(err)
+		r.warnAndDisable(err)
 	}
 }
 

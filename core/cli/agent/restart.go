@@ -29,7 +29,7 @@ func restartCommand(via reach.Reach) *command.Command {
 		ArgsUsage: "MACHINE…|SELECTOR",
 		Summary:   "restart the agent of a machine",
 		Help: "Running sessions continue. If the agent is not running, fleet starts it, unless a user stopped it. In that case, use fleet start.\n\n" +
-			agentmaint.Help,
+			agentmaint.OrOrderHelp,
 		MaxArgs: -1,
 		Flags:   slices.Concat(command.JSONFlags(true), restartSpec.Flags(), opts.orOrder.Flags()),
 		Run:     factory.Run(opts.run),
@@ -71,12 +71,12 @@ func restartAgent(ctx context.Context, agent *reach.Agent) (*wire.AgentStatus, e
 	return awaitRestart(ctx, agent.Client, before)
 }
 
-// restartWait is how long fleet waits for a restarted agent.
-const restartWait = 30 * time.Second
+// restartTimeout is how long fleet waits for a restarted agent.
+const restartTimeout = 30 * time.Second
 
 // awaitRestart waits until the new agent process answers.
 func awaitRestart(ctx context.Context, a *agentclient.Client, before *wire.AgentStatus) (*wire.AgentStatus, error) {
-	ctx, cancel := context.WithTimeout(ctx, restartWait)
+	ctx, cancel := context.WithTimeout(ctx, restartTimeout)
 	defer cancel()
 
 	for {
@@ -84,7 +84,7 @@ func awaitRestart(ctx context.Context, a *agentclient.Client, before *wire.Agent
 		if err == nil && s.RestartedSince(before) {
 			return s, nil
 		}
-		if agentclient.LoginRefused(err) {
+		if agentclient.IsLoginRefused(err) {
 			return nil, err
 		}
 

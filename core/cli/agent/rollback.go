@@ -30,10 +30,10 @@ func rollbackCommand(b installenv.Build) *command.Command {
 returns to the current one. A second rollback undoes the first, so in a script that may be
 rerun, select the machines with --agent-version and the version you are rolling back from.
 
-` + agentmaint.Help,
+` + agentmaint.OrOrderHelp,
 		MaxArgs: -1,
 		Flags:   slices.Concat(command.JSONFlags(true), rollbackSpec.Flags(), opts.orOrder.Flags()),
-		Run:     factory.Run(installenv.With(b, opts.run)),
+		Run:     factory.Run(installenv.WithEnv(b, opts.run)),
 	}
 }
 

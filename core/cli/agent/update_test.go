@@ -19,7 +19,7 @@ func TestUpdateThatWaitsShowsEachStepOnce(t *testing.T) {
 		in := &install.Env{Setup: steps.Setup{Report: func(s wire.Step) { shown = append(shown, s.Name+" "+s.Status) }}}
 		attempts := 0
 
-		_, err := whenIdle(t.Context(), in, time.Minute, func(context.Context) (*wire.Install, error) {
+		_, err := retryUntilIdle(t.Context(), in, time.Minute, func(context.Context) (*wire.Install, error) {
 			in.Report(wire.Step{Name: "connect", Status: wire.StepOK})
 			if attempts++; attempts < 4 {
 				in.Report(wire.Step{Name: "idle", Status: wire.StepFailed})

@@ -18,7 +18,7 @@ import (
 
 // AsOrder returns the order that updates a machine with this agent.
 func (p *updatePlan) AsOrder(agent wire.MachineAgent) (agentmaint.Order, error) {
-	step, err := p.step(agent)
+	step, err := p.versionStepFor(agent)
 	if err != nil {
 		return agentmaint.Order{}, err
 	}
@@ -28,30 +28,30 @@ func (p *updatePlan) AsOrder(agent wire.MachineAgent) (agentmaint.Order, error) 
 	}
 
 	var order agentmaint.Order
-	mayRemove := !reportsPlugins(agent) && len(p.opts.losses.Remove) > 0
+	mayRemove := !reportsPlugins(agent) && len(p.opts.acceptedLosses.Remove) > 0
 	if len(step.changes()) == 0 && !mayRemove && !p.opts.overwrite {
-		order.Needless = "already runs " + step.to.String()
+		order.SkipReason = "already runs " + step.to.String()
 	}
-	if order.Needless != "" && !agentmaint.IsNewAgent(agent) {
+	if order.SkipReason != "" && !agentmaint.IsNewAgent(agent) {
 		return order, nil
 	}
 
 	order.Kind = wire.KindUpdate
 	order.Replaces = "fleet-update"
-	order.Complete = func(o *agentmaint.Order) error { return p.complete(o, agent, step) }
-	if order.Needless != "" {
+	order.Complete = func(o *agentmaint.Order) error { return p.completeOrder(o, agent, step) }
+	if order.SkipReason != "" {
 		return order, nil
 	}
 
-	return order, cmp.Or(agentmaint.RequireNewAgent(agent), p.checkNow(agent))
+	return order, cmp.Or(agentmaint.RequireNewAgent(agent), p.checkNowSupported(agent))
 }
 
-// checkNow returns an error if the user passed --now, and the plane or the agent cannot do that through an order. The plane
+// checkNowSupported returns an error if the user passed --now, and the plane or the agent cannot do that through an order. The plane
 // comes first, because an old one does not pass on the agent's feature.
-func (p *updatePlan) checkNow(agent wire.MachineAgent) error {
+func (p *updatePlan) checkNowSupported(agent wire.MachineAgent) error {
 	switch {
-	case p.planeRefusal != nil:
-		return p.planeRefusal
+	case p.nowUnsupportedErr != nil:
+		return p.nowUnsupportedErr
 	case p.opts.now && !slices.Contains(agent.Answers, wire.FeatureUpdateNow):
 		return tooold.Agent("", "for --now without SSH").
 			WithHint("run the update without --now; it starts once the machine's sessions have exited")
@@ -76,12 +76,12 @@ func reportsPlugins(agent wire.MachineAgent) bool {
 	return slices.Contains(agent.Answers, wire.FeaturePlugins)
 }
 
-// complete adds the update command and the artifact to an order. The artifact travels through the depot.
+// completeOrder adds the update command and the artifact to an order. The artifact travels through the depot.
 //
 // This workstation has verified the artifact, so the order tells the machine which keys to trust for it. The order also
 // forbids a downgrade unless the user asked for one, because the plane could deliver it after a newer update.
-func (p *updatePlan) complete(order *agentmaint.Order, agent wire.MachineAgent, step versionStep) error {
-	if err := p.checkNow(agent); err != nil { // AsOrder does not check an order that only replaces a waiting one
+func (p *updatePlan) completeOrder(order *agentmaint.Order, agent wire.MachineAgent, step versionStep) error {
+	if err := p.checkNowSupported(agent); err != nil { // AsOrder does not check an order that only replaces a waiting one
 		return err
 	}
 
@@ -108,18 +108,18 @@ func (p *updatePlan) complete(order *agentmaint.Order, agent wire.MachineAgent, 
 	}
 
 	if reportsPlugins(agent) {
-		args = append(args, p.opts.losses.Args()...)
+		args = append(args, p.opts.acceptedLosses.Args()...)
 	}
 
 	args = append(args, filepath.Base(manifest))
-	script := agentmaint.PlainUpdate
-	if p.opts.stayUp > 0 {
-		script = agentmaint.WatchedUpdate
-		args = slices.Insert(args, 0, p.opts.stayUp.String())
+	script := agentmaint.UpdateScript
+	if p.opts.minUptime > 0 {
+		script = agentmaint.WatchedUpdateScript
+		args = slices.Insert(args, 0, p.opts.minUptime.String())
 	}
 
 	if !reportsPlugins(agent) {
-		script = agentmaint.RequireKnownPlugins + script
+		script = agentmaint.RequireKnownPluginsScript + script
 		args = slices.Insert(args, 0, p.knownPlugins(agent, art))
 	}
 
@@ -127,14 +127,14 @@ func (p *updatePlan) complete(order *agentmaint.Order, agent wire.MachineAgent, 
 	work.Replaces = order.Replaces
 	work.Alone = !p.opts.now
 	order.Work = work
-	order.Bring = batch.ChooseFiles(manifest, manifest+".sig", archive)
+	order.LocalFiles = batch.ChooseFiles(manifest, manifest+".sig", archive)
 	return nil
 }
 
 // knownPlugins lists the plugins that the update accounts for, because the artifact includes them or the user is
-// removing them. It is the argument for agentmaint.RequireKnownPlugins.
+// removing them. It is the argument for agentmaint.RequireKnownPluginsScript.
 func (p *updatePlan) knownPlugins(agent wire.MachineAgent, art *artifact.Artifact) string {
-	names := slices.DeleteFunc(slices.Clone(p.opts.losses.Remove), func(name string) bool { return name == "service-"+agent.ServiceManager })
+	names := slices.DeleteFunc(slices.Clone(p.opts.acceptedLosses.Remove), func(name string) bool { return name == "service-"+agent.ServiceManager })
 	for _, plugin := range art.Plugins {
 		names = append(names, plugin.Name)
 	}
@@ -146,7 +146,7 @@ func (p *updatePlan) archiveOf(art *artifact.Artifact) (string, error) {
 	if art.Path != "" {
 		return filepath.Abs(art.Path)
 	}
-	if archive, saved := p.saved[art.ID]; saved {
+	if archive, saved := p.archiveByHash[art.ID]; saved {
 		return archive, nil
 	}
 
@@ -157,7 +157,7 @@ func (p *updatePlan) archiveOf(art *artifact.Artifact) (string, error) {
 
 	archive, err := addplugins.Save(art, cache)
 	if err == nil {
-		p.saved[art.ID] = archive
+		p.archiveByHash[art.ID] = archive
 	}
 
 	return archive, err

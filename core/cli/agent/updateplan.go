@@ -29,17 +29,17 @@ func (s versionStep) downgrades() bool { return artifact.Newer(s.from.Version, s
 
 func (s versionStep) changes() []wire.FieldChange { return s.from.Changes(s.to.Contents) }
 
-// updatePlan implements agentmaint.Planned. It knows the versions of an update once Plan has succeeded.
+// updatePlan implements agentmaint.PlannedChange. It knows the versions of an update once Plan has succeeded.
 type updatePlan struct {
 	opts      *updateOptions
 	env       *installenv.Env
 	installer *agentmaint.Installer
 
-	agents    map[string]wire.MachineAgent // by machine ID
-	artifacts *addplugins.Composer
-	saved     map[string]string // the archives that were saved for orders, by content hash
+	agentByMachine map[string]wire.MachineAgent // by machine ID
+	artifacts      *addplugins.Composer
+	archiveByHash  map[string]string // the archives that were saved for orders, by content hash
 
-	planeRefusal error // why the plane cannot take an order with --now
+	nowUnsupportedErr error // why the plane cannot take an order with --now
 }
 
 // Plan loads the available artifacts, and stores what the plane knows about each agent. It does not connect to any
@@ -48,22 +48,22 @@ func (p *updatePlan) Plan(ctx context.Context, agents map[string]wire.MachineAge
 	if p.artifacts, err = p.env.Artifacts(); err != nil {
 		return err
 	}
-	p.agents = agents
-	p.saved = map[string]string{}
-	for _, name := range p.opts.losses.Remove {
-		if !mayHave(agents, name) {
+	p.agentByMachine = agents
+	p.archiveByHash = map[string]string{}
+	for _, name := range p.opts.acceptedLosses.Remove {
+		if !mayHavePlugin(agents, name) {
 			p.env.Call.Notef("warning: none of the machines has the plugin %s", name)
 		}
 	}
 
 	if p.opts.now {
-		p.planeRefusal = p.checkPlaneForNow(ctx) // machines that SSH reaches do not need the feature
+		p.nowUnsupportedErr = p.checkPlaneForNow(ctx) // machines that SSH reaches do not need the feature
 	}
 	return nil
 }
 
-// mayHave reports whether an agent has the plugin, or does not report its plugins.
-func mayHave(agents map[string]wire.MachineAgent, plugin string) bool {
+// mayHavePlugin reports whether an agent has the plugin, or does not report its plugins.
+func mayHavePlugin(agents map[string]wire.MachineAgent, plugin string) bool {
 	for _, agent := range agents {
 		if !reportsPlugins(agent) || artifact.ContentsOf(agent).Has(plugin) {
 			return true
@@ -72,19 +72,19 @@ func mayHave(agents map[string]wire.MachineAgent, plugin string) bool {
 	return false
 }
 
-// step returns the versions for a machine with this agent. If the error is nil, both are known, and the update is allowed.
-func (p *updatePlan) step(agent wire.MachineAgent) (versionStep, error) {
+// versionStepFor returns the versions for a machine with this agent. If the error is nil, both are known, and the update is allowed.
+func (p *updatePlan) versionStepFor(agent wire.MachineAgent) (versionStep, error) {
 	if !artifact.SupportedPlatform(agent.OS, agent.Arch) {
 		return versionStep{}, errNoPlatform
 	}
 
-	to, err := p.artifacts.WithAll(agent.OS, agent.Arch, p.opts.losses.Remove...)
+	to, err := p.artifacts.WithAll(agent.OS, agent.Arch, p.opts.acceptedLosses.Remove...)
 	if err != nil {
 		return versionStep{}, err
 	}
 
 	from := artifact.ContentsOf(agent)
-	if err := from.CheckKept(to.Contents, agent.ServiceManager, p.opts.losses); err != nil {
+	if err := from.CheckKept(to.Contents, agent.ServiceManager, p.opts.acceptedLosses); err != nil {
 		return versionStep{}, err
 	}
 
@@ -95,7 +95,7 @@ var errNoPlatform = errors.New("the machine has not reported its platform")
 
 // describeDryRun says what a dry run would do to a machine.
 func (p *updatePlan) describeDryRun(m lookup.Machine) string {
-	step, err := p.step(p.agents[m.ID])
+	step, err := p.versionStepFor(p.agentByMachine[m.ID])
 	switch {
 	case err == errNoPlatform:
 		return "would update"
@@ -122,12 +122,12 @@ func (p *updatePlan) OverSSH(ctx context.Context, one *fanout.MachineCall) (fano
 	return outcome, err
 }
 
-// plainUpdate matches the commands that the installer suggests for a deferred update.
-var plainUpdate = regexp.MustCompile(`fleet update \S+( --now| --wait)+`)
+// updateCommandPattern matches the commands that the installer suggests for a deferred update.
+var updateCommandPattern = regexp.MustCompile(`fleet update \S+( --now| --wait)+`)
 
 // withTypedCommand makes a hint's commands repeat the user's machines and flags, so that following it keeps --canary.
 func withTypedCommand(c *command.Call, hint string) string {
-	return plainUpdate.ReplaceAllStringFunc(hint, func(plain string) string {
+	return updateCommandPattern.ReplaceAllStringFunc(hint, func(plain string) string {
 		var added []command.Change
 		for _, name := range strings.Split(plain, " --")[1:] {
 			added = append(added, command.With(name))
@@ -138,12 +138,12 @@ func withTypedCommand(c *command.Call, hint string) string {
 
 // Preview says what a dry run would do to a machine, in words and for JSON.
 func (p *updatePlan) Preview(m lookup.Machine) (string, []wire.FieldChange) {
-	step, _ := p.step(p.agents[m.ID])
+	step, _ := p.versionStepFor(p.agentByMachine[m.ID])
 	return p.describeDryRun(m), step.changes()
 }
 
-// namedDowngrades limits how many machines the downgrade warning names.
-const namedDowngrades = 5
+// maxNamedDowngrades limits how many machines the downgrade warning names.
+const maxNamedDowngrades = 5
 
 // Confirm warns if the update would downgrade machines. At a terminal it asks whether to continue; a script only gets
 // the warning.
@@ -151,7 +151,7 @@ func (p *updatePlan) Confirm(ctx context.Context, machines []lookup.Machine) err
 	c := p.env.Call
 	var older []string
 	for _, m := range machines {
-		if step, _ := p.step(p.agents[m.ID]); step.downgrades() {
+		if step, _ := p.versionStepFor(p.agentByMachine[m.ID]); step.downgrades() {
 			older = append(older, fmt.Sprintf("%s from %s to %s", m.Label(), step.from, step.to))
 		}
 	}
@@ -160,8 +160,8 @@ func (p *updatePlan) Confirm(ctx context.Context, machines []lookup.Machine) err
 		return nil
 	}
 
-	named := strings.Join(older[:min(len(older), namedDowngrades)], ", ")
-	if len(older) > namedDowngrades {
+	named := strings.Join(older[:min(len(older), maxNamedDowngrades)], ", ")
+	if len(older) > maxNamedDowngrades {
 		named += ", …"
 	}
 

@@ -138,7 +138,7 @@ func (opts *buildOptions) addLock(ctx context.Context, b installenv.Build, c *fa
 		}
 	}
 
-	ask := func(ctx context.Context, path string) (sdk.Description, string, error) {
+	describe := func(ctx context.Context, path string) (sdk.Description, string, error) {
 		e, err := installenv.New(b, c)
 		if err != nil {
 			return sdk.Description{}, "", err
@@ -146,7 +146,7 @@ func (opts *buildOptions) addLock(ctx context.Context, b installenv.Build, c *fa
 		return e.Catalog.Describe(ctx, path)
 	}
 
-	links, err := lockAndLink(ctx, tmp, opts.version, opts.goos+"/"+opts.goarch, opts.vendorPlugins, files, ask)
+	links, err := lockAndLink(ctx, tmp, opts.version, opts.goos+"/"+opts.goarch, opts.vendorPlugins, files, describe)
 	if err != nil {
 		return nil, err
 	}
@@ -164,14 +164,14 @@ type builtDoc struct {
 	Manifest string `json:"manifest"`
 }
 
-// onMachine reports whether a plugin runs on machines. Transport plugins run only on
+// runsOnMachines reports whether a plugin runs on machines. Transport plugins run only on
 // workstations.
-func onMachine(d sdk.Description) bool { return d.Kind != sdk.KindTransport }
+func runsOnMachines(d sdk.Description) bool { return d.Kind != sdk.KindTransport }
 
 // lockAndLink creates symbolic links and a lock file for the first-party plugins in dir. It then adds the vendor
 // plugins to the lock file. It returns the symbolic links as a map from name to target.
-func lockAndLink(ctx context.Context, dir, version, platform string, vendors []string, files map[string][]byte, ask describes) (map[string]string, error) {
-	own := slices.DeleteFunc(firstparty.Descriptions(version), func(d sdk.Description) bool { return !onMachine(d) })
+func lockAndLink(ctx context.Context, dir, version, platform string, vendors []string, files map[string][]byte, describe describeFunc) (map[string]string, error) {
+	own := slices.DeleteFunc(firstparty.Descriptions(version), func(d sdk.Description) bool { return !runsOnMachines(d) })
 	if err := lock.Link(dir, firstparty.Program, own); err != nil {
 		return nil, err
 	}
@@ -183,7 +183,7 @@ func lockAndLink(ctx context.Context, dir, version, platform string, vendors []s
 	}
 
 	for _, v := range vendors {
-		entry, err := describeVendor(ctx, ask, v, platform, files[filepath.Base(v)])
+		entry, err := describeVendor(ctx, describe, v, platform, files[filepath.Base(v)])
 		if err != nil {
 			return nil, err
 		}
@@ -217,17 +217,17 @@ func lockAndLink(ctx context.Context, dir, version, platform string, vendors []s
 	return links, nil
 }
 
-// describes is the type of a function that runs a plugin to get its description and SHA-256 hash.
-type describes func(ctx context.Context, path string) (sdk.Description, string, error)
+// describeFunc is the type of a function that runs a plugin to get its description and SHA-256 hash.
+type describeFunc func(ctx context.Context, path string) (sdk.Description, string, error)
 
 // describeVendor returns the lock file entry for a vendor plugin. "content" holds the plugin's executable. To
 // get the description, describeVendor runs the plugin with time and output limits. If the plugin is built for
 // another platform, the description is read from PATH.describe.json instead.
-func describeVendor(ctx context.Context, ask describes, path, platform string, content []byte) (lock.Entry, error) {
+func describeVendor(ctx context.Context, describe describeFunc, path, platform string, content []byte) (lock.Entry, error) {
 	hash := sha256.Sum256(content)
 	e := lock.Entry{File: filepath.Base(path), SHA256: hex.EncodeToString(hash[:])}
 	if platform == runtime.GOOS+"/"+runtime.GOARCH {
-		d, sum, err := ask(ctx, path)
+		d, sum, err := describe(ctx, path)
 		if err != nil {
 			return e, err
 		}
@@ -246,7 +246,7 @@ func describeVendor(ctx context.Context, ask describes, path, platform string, c
 		}
 	}
 
-	if d := e.Description; !onMachine(d) || d.FileName() != e.File {
+	if d := e.Description; !runsOnMachines(d) || d.FileName() != e.File {
 		return e, fault.Usagef("the plugin in %s reports its name as %s; --with accepts only probes and service managers whose file name matches their reported name", path, d.FileName())
 	}
 

@@ -48,10 +48,10 @@ func addImage(ctx context.Context, c *factory.Call, p *localstate.Plane, name st
 	key := join.NewImageKey()
 	switch {
 	case waiting.JoinTokens:
-		b.Gate, err = joinTokenFile(ctx, client, name, key)
+		b.Gate, err = newJoinTokenFile(ctx, client, name, key)
 	case waiting.Gated:
 		c.Notef("the plane is too old for join tokens, so this image works only until the gate token is rotated")
-		b.Gate, err = gateFile(ctx, keyring.Admitter{Client: client, Call: c.Call, Plane: p})
+		b.Gate, err = fetchGateTokenFile(ctx, keyring.Admitter{Client: client, Call: c.Call, Plane: p})
 	}
 	if err != nil {
 		return fmt.Errorf("cannot get a token for the image: %w", err)
@@ -61,9 +61,9 @@ func addImage(ctx context.Context, c *factory.Call, p *localstate.Plane, name st
 	return team.AddImage(ctx, factory.TeamSession(c, p, ""), name, key)
 }
 
-// joinTokenFile registers a new join token for an image, and returns it in the format of a gate token file. It does so
+// newJoinTokenFile registers a new join token for an image, and returns it in the format of a gate token file. It does so
 // even if the plane has no gate token, so that the image keeps working if one is added later.
-func joinTokenFile(ctx context.Context, client *planeclient.Client, name string, key join.ImageKey) ([]byte, error) {
+func newJoinTokenFile(ctx context.Context, client *planeclient.Client, name string, key join.ImageKey) ([]byte, error) {
 	public, err := key.Public()
 	if err != nil {
 		return nil, err
@@ -73,11 +73,11 @@ func joinTokenFile(ctx context.Context, client *planeclient.Client, name string,
 	return []byte(wire.JoinGate(token.Reveal()).Line()), err
 }
 
-// gateFile fetches the gate token, and returns it in its file format.
+// fetchGateTokenFile fetches the gate token, and returns it in its file format.
 //
 // The plane reveals the token only when admitting a machine, so that the audit log names the user and --require-touch
-// applies. gateFile therefore admits a dummy machine with a credential that nobody has, and deletes it again.
-func gateFile(ctx context.Context, plane keyring.Admitter) ([]byte, error) {
+// applies. fetchGateTokenFile therefore admits a dummy machine with a credential that nobody has, and deletes it again.
+func fetchGateTokenFile(ctx context.Context, plane keyring.Admitter) ([]byte, error) {
 	unknown := secret.New("").Digest().Hex()
 	answer, err := plane.Admit(ctx, wire.AdmitRequest{InstallationDigest: unknown, CredentialDigest: unknown, Name: "gate-token-for-image", ExpiresS: 1})
 	if err != nil {

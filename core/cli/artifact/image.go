@@ -38,7 +38,7 @@ machine. Images require a team.`,
 		MaxArgs:    1,
 		Positional: []*string{&opts.image},
 		Flags:      opts.flags(),
-		Run: factory.Run(installenv.With(b, func(ctx context.Context, e *installenv.Env, c *factory.Call) error {
+		Run: factory.Run(installenv.WithEnv(b, func(ctx context.Context, e *installenv.Env, c *factory.Call) error {
 			if opts.image == "" {
 				return fault.Usagef("the image name is empty")
 			}

@@ -52,7 +52,7 @@ func showImages(ctx context.Context, c *factory.Call, p *localstate.Plane) error
 	}
 
 	doc := imagesDoc{schemaImages, []imageDoc{}}
-	grid := &termtable.Grid{Head: []string{"NAME", "MADE", "BY", "STATE"}, Flex: []int{0, 2}}
+	grid := &termtable.Grid{Header: []string{"NAME", "MADE", "BY", "STATE"}, TruncatableColumns: []int{0, 2}}
 	for _, i := range images {
 		state := "in use"
 		if i.Retired {
@@ -71,5 +71,5 @@ func showImages(ctx context.Context, c *factory.Call, p *localstate.Plane) error
 		return nil
 	}
 
-	return grid.Write(termtable.Of(c.Call))
+	return grid.Write(termtable.ScreenOf(c.Call))
 }

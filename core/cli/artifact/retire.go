@@ -40,7 +40,7 @@ func runRetire(ctx context.Context, c *factory.Call) error {
 	}
 
 	// Continue even if the team does not know the image, because the plane may still have its join token.
-	ended, planeErr := endJoinTokens(ctx, c, name)
+	ended, planeErr := revokeJoinTokens(ctx, c, name)
 	if err != nil && ended == 0 {
 		return err
 	}
@@ -60,8 +60,8 @@ func runRetire(ctx context.Context, c *factory.Call) error {
 	return showImages(ctx, c, p)
 }
 
-// endJoinTokens revokes the join tokens of all images with this name, and returns how many it revoked.
-func endJoinTokens(ctx context.Context, c *factory.Call, name string) (ended int, err error) {
+// revokeJoinTokens revokes the join tokens of all images with this name, and returns how many it revoked.
+func revokeJoinTokens(ctx context.Context, c *factory.Call, name string) (ended int, err error) {
 	_, client, err := c.Factory.Connect()
 	if err != nil {
 		return 0, err
@@ -76,7 +76,7 @@ func endJoinTokens(ctx context.Context, c *factory.Call, name string) (ended int
 		if token.Name != name {
 			continue
 		}
-		if err := client.EndImageToken(ctx, token.Digest); err != nil {
+		if err := client.RevokeImageToken(ctx, token.Digest); err != nil {
 			return ended, err
 		}
 		ended++

@@ -23,7 +23,7 @@ func trustCommand(b installenv.Build) *command.Command {
 		Summary:    "trust artifacts signed with a key",
 		MinArgs:    1,
 		MaxArgs:    1,
-		Run:        factory.Run(installenv.With(b, runTrust)),
+		Run:        factory.Run(installenv.WithEnv(b, runTrust)),
 	})
 }
 

@@ -18,12 +18,12 @@ func verifyCommand(b installenv.Build) *command.Command {
 		MinArgs:    1,
 		MaxArgs:    1,
 		Flags:      command.JSONFlags(false),
-		Run:        factory.Run(installenv.With(b, runVerify)),
+		Run:        factory.Run(installenv.WithEnv(b, runVerify)),
 	}
 }
 
 func runVerify(_ context.Context, e *installenv.Env, c *factory.Call) error {
-	signers, err := e.Signers()
+	signers, err := e.ArtifactSigners()
 	if err != nil {
 		return err
 	}

@@ -69,26 +69,26 @@ func runAudit(ctx context.Context, c *factory.Call, opts auditOptions) error {
 		filter.Machine = m.ID
 	}
 
-	names := auditNames{}
+	names := machineNames{}
 	out := termtable.NewLongList(c.Call, func(entries []wire.AuditEntry) *termtable.Grid {
-		names.learn(ctx, client, entries)
+		names.lookUp(ctx, client, entries)
 		return auditGrid(entries, names)
 	})
 	setHead := func(head wire.AuditHead) {
-		out.Head = wire.Audit{Schema: wire.SchemaAudit, Head: head, Entries: []wire.AuditEntry{}}
+		out.Envelope = wire.Audit{Schema: wire.SchemaAudit, Head: head, Entries: []wire.AuditEntry{}}
 	}
-	err = client.EachEntryUpToHead(ctx, filter, setHead, out.Add)
-	return out.End(err, "no entries")
+	err = client.EachAuditEntryUpToHead(ctx, filter, setHead, out.Add)
+	return out.Finish(err, "no entries")
 }
 
 // machinePrefix begins an actor or a subject that is a machine.
 const machinePrefix = "machine:"
 
-// auditNames holds the present names of machines, by ID. A deleted machine has none.
-type auditNames map[string]string
+// machineNames holds the present names of machines, by ID. A deleted machine has none.
+type machineNames map[string]string
 
-// learn looks up the names of the machines that the entries mention. If that fails, the table shows their IDs.
-func (n auditNames) learn(ctx context.Context, client *planeclient.Client, entries []wire.AuditEntry) {
+// lookUp looks up the names of the machines that the entries mention. If that fails, the table shows their IDs.
+func (n machineNames) lookUp(ctx context.Context, client *planeclient.Client, entries []wire.AuditEntry) {
 	var ids []string
 	for _, e := range entries {
 		for _, party := range []string{e.Actor, e.Subject} {
@@ -108,7 +108,7 @@ func (n auditNames) learn(ctx context.Context, client *planeclient.Client, entri
 
 // auditGrid formats audit entries as a table. It shows a machine's ID instead of its name if the name is missing or not
 // unique.
-func auditGrid(entries []wire.AuditEntry, names auditNames) *termtable.Grid {
+func auditGrid(entries []wire.AuditEntry, names machineNames) *termtable.Grid {
 	bearers := map[string]int{}
 	for _, name := range names {
 		bearers[name]++
@@ -122,7 +122,7 @@ func auditGrid(entries []wire.AuditEntry, names auditNames) *termtable.Grid {
 		return party
 	}
 
-	g := &termtable.Grid{Head: []string{"SEQ", "AT", "ACTOR", "ACTION", "SUBJECT", "DETAIL"}, Flex: []int{2, 4}, Spare: []int{5}}
+	g := &termtable.Grid{Header: []string{"SEQ", "AT", "ACTOR", "ACTION", "SUBJECT", "DETAIL"}, TruncatableColumns: []int{2, 4}, TruncateFirst: []int{5}}
 	for _, e := range entries {
 		detail := map[string]string{}
 		for key, value := range e.Detail {

@@ -51,7 +51,7 @@ func TestAuditChainAcceptsOnlyRecordedRemovals(t *testing.T) {
 		"with a gap": {append(append([]wire.AuditEntry(nil), log[:2]...), log[3:]...),
 			wire.AuditHead{}, "found entry 4 instead of entry 3"},
 	} {
-		chain := auditChain{known: c.known}
+		chain := auditChain{previousHead: c.known}
 		var err error
 		for _, e := range c.log {
 			if err = chain.add(e); err != nil {
@@ -59,7 +59,7 @@ func TestAuditChainAcceptsOnlyRecordedRemovals(t *testing.T) {
 			}
 		}
 		if err == nil {
-			err = chain.end(headOf(c.log[len(c.log)-1]))
+			err = chain.verifyComplete(headOf(c.log[len(c.log)-1]))
 		}
 		if (err == nil) != (c.words == "") || err != nil && !strings.Contains(err.Error(), c.words) {
 			t.Errorf("%s: verifying the chain: got %v, want the result and message of this case", name, err)

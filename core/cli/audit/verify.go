@@ -39,13 +39,13 @@ func runVerify(ctx context.Context, c *factory.Call, opts verifyOptions) error {
 
 	var chain auditChain
 	if !opts.reset {
-		chain.known = plane.AuditHead()
+		chain.previousHead = plane.AuditHead()
 	}
-	last, err := client.EachEntry(ctx, planeclient.AuditFilter{}, func(e wire.AuditEntry, _ int) error { return chain.add(e) })
+	last, err := client.EachAuditEntry(ctx, planeclient.AuditFilter{}, func(e wire.AuditEntry, _ int) error { return chain.add(e) })
 	if err != nil {
 		return err
 	}
-	if err := chain.end(last); err != nil {
+	if err := chain.verifyComplete(last); err != nil {
 		return err
 	}
 	if err := plane.SetAuditHead(ctx, chain.head); err != nil {
@@ -57,24 +57,24 @@ func runVerify(ctx context.Context, c *factory.Call, opts verifyOptions) error {
 func printVerified(c *command.Call, chain auditChain) error {
 	if c.WantsJSON() {
 		doc := wire.AuditVerified{Schema: wire.SchemaVerified, OK: true, Head: chain.head}
-		if chain.known.Seq > 0 {
-			doc.Before = &chain.known
+		if chain.previousHead.Seq > 0 {
+			doc.Before = &chain.previousHead
 		}
-		if chain.removed.Seq > 0 {
-			doc.Removed = &chain.removed
+		if chain.lastPruned.Seq > 0 {
+			doc.Removed = &chain.lastPruned
 		}
 		return c.PrintJSON(doc)
 	}
 
 	before := "first verification on this workstation"
-	if chain.known.Seq > 0 {
-		before = fmt.Sprintf("it contains entry %d, where the previous verification ended", chain.known.Seq)
+	if chain.previousHead.Seq > 0 {
+		before = fmt.Sprintf("it contains entry %d, where the previous verification ended", chain.previousHead.Seq)
 	}
 
-	if n := chain.removed.Seq; n > 0 {
+	if n := chain.lastPruned.Seq; n > 0 {
 		before += fmt.Sprintf("; the plane's operator removed the entries up to %d", n)
 	}
 
-	_, err := c.Stdout.Printf("%d entries, the chain is valid; %s\nhead %s\n", chain.head.Seq-chain.removed.Seq, before, chain.head.Hash)
+	_, err := c.Stdout.Printf("%d entries, the chain is valid; %s\nhead %s\n", chain.head.Seq-chain.lastPruned.Seq, before, chain.head.Hash)
 	return err
 }

@@ -20,9 +20,9 @@ import (
 // placeholder in the help text, such as MACHINE, determines where to look. A failed lookup silently returns no
 // candidates, because an error message would disrupt the line being typed.
 
-// Values returns the candidates for the word that is being typed. "files" is true if the shell should offer local
+// Candidates returns the candidates for the word that is being typed. "files" is true if the shell should offer local
 // files too.
-func Values(ctx context.Context, call *command.Call, s command.CompletionSlot) (found []command.Candidate, files bool) {
+func Candidates(ctx context.Context, call *command.Call, s command.CompletionSlot) (found []command.Candidate, files bool) {
 	c := factory.CallOf(call)
 	argument := s.Flag == ""
 	switch {
@@ -36,7 +36,7 @@ func Values(ctx context.Context, call *command.Call, s command.CompletionSlot) (
 		return slices.DeleteFunc(completeMachines(ctx, c, s.Word, ""), func(m command.Candidate) bool { return slices.Contains(c.Args, m.Word) }), false
 	case s.AcceptsAny("ORDER"), s.Flag == "batch":
 		return completeOrders(ctx, c), false
-	case s.AcceptsAny("PERSON"), s.AcceptsAny("NAME") && namesPerson(s.Command):
+	case s.AcceptsAny("PERSON"), s.AcceptsAny("NAME") && takesPersonName(s.Command):
 		return completePeople(ctx, c), false
 	case s.AcceptsAny("FINGERPRINT") && s.Flag != "team-admin":
 		return completeKeys(ctx, c, s.Command), false
@@ -69,8 +69,8 @@ func hasMachines(c *command.Call) bool {
 	return len(c.Args) > 0 || c.FirstGiven(fanout.SelectionFlags()) != ""
 }
 
-// wordsAtPlane asks the plane for the names or labels that start with prefix.
-func wordsAtPlane(
+// fetchCompletions asks the plane for the names or labels that start with prefix.
+func fetchCompletions(
 	ctx context.Context,
 	c *factory.Call,
 	ask func(*planeclient.Client, context.Context, string) (wire.Words, error),
@@ -92,7 +92,7 @@ func wordsAtPlane(
 // completeMachines returns the matching machine names with suffix appended. If the plane does not answer, the
 // names come from the local links.
 func completeMachines(ctx context.Context, c *factory.Call, prefix, suffix string) (found []command.Candidate) {
-	names, err := wordsAtPlane(ctx, c, (*planeclient.Client).Names, prefix)
+	names, err := fetchCompletions(ctx, c, (*planeclient.Client).Names, prefix)
 	if err != nil {
 		for _, l := range reach.StoredLinks(c) {
 			names = append(names, l.Name)
@@ -112,7 +112,7 @@ func completeMachines(ctx context.Context, c *factory.Call, prefix, suffix strin
 func completeLabels(ctx context.Context, c *factory.Call, word string) (found []command.Candidate) {
 	start := strings.LastIndexByte(word, ',') + 1
 	term := word[start:]
-	labels, _ := wordsAtPlane(ctx, c, (*planeclient.Client).Labels, strings.Replace(term, "!=", "=", 1))
+	labels, _ := fetchCompletions(ctx, c, (*planeclient.Client).Labels, strings.Replace(term, "!=", "=", 1))
 	for _, label := range labels {
 		key, value, _ := strings.Cut(label, "=")
 		switch {
@@ -153,7 +153,7 @@ func completeCopyArg(ctx context.Context, c *factory.Call, word string) (found [
 
 	entries, _ := os.ReadDir(".")
 	for _, e := range entries {
-		if name := e.Name(); fitsName(name, word) {
+		if name := e.Name(); matchesTypedName(name, word) {
 			if st, err := os.Stat(name); err == nil && st.IsDir() {
 				name += "/"
 			}
@@ -164,9 +164,9 @@ func completeCopyArg(ctx context.Context, c *factory.Call, word string) (found [
 	return found, false
 }
 
-// fitsName reports whether a file name starts with the typed text. Hidden files match only once the leading
+// matchesTypedName reports whether a file name starts with the typed text. Hidden files match only once the leading
 // dot is typed.
-func fitsName(name, typed string) bool {
+func matchesTypedName(name, typed string) bool {
 	return strings.HasPrefix(name, typed) && (typed != "" || !strings.HasPrefix(name, ".")) && !strings.Contains(name, "/")
 }
 

@@ -57,8 +57,8 @@ func completeWorkspaces(ctx context.Context, c *factory.Call) (found []command.C
 const (
 	// maxListedBytes limits the memory used for one directory listing.
 	maxListedBytes = 4 << 20
-	// maxFollowed is the largest number of matches for which symlinks are resolved. Each one costs a request.
-	maxFollowed = 2
+	// maxResolvedSymlinks is the largest number of matches for which symlinks are resolved. Each one costs a request.
+	maxResolvedSymlinks = 2
 )
 
 // completePaths returns the remote paths that start with the typed text. It prepends "lead" to each result.
@@ -80,7 +80,7 @@ func completePaths(ctx context.Context, c *factory.Call, machine, lead, typed st
 
 		types, size := map[string]string{}, 0
 		err := a.List(ctx, dir, func(f wire.FileInfo) error {
-			if fitsName(string(f.Name), start) {
+			if matchesTypedName(string(f.Name), start) {
 				types[string(f.Name)] = f.Type
 				size += len(f.Name) + len(f.Type)
 			}
@@ -94,7 +94,7 @@ func completePaths(ctx context.Context, c *factory.Call, machine, lead, typed st
 		}
 
 		for name, kind := range types {
-			if kind == wire.FileSymlink && len(types) <= maxFollowed {
+			if kind == wire.FileSymlink && len(types) <= maxResolvedSymlinks {
 				if target, err := a.Stat(ctx, dir+name, true); err == nil {
 					kind = target.Type
 				}

@@ -13,14 +13,14 @@ import (
 	"fleet.example/fleet/core/workstation/localstate"
 )
 
-// namesPerson reports whether a command's NAME argument refers to an existing user.
-func namesPerson(command string) bool {
+// takesPersonName reports whether a command's NAME argument refers to an existing user.
+func takesPersonName(command string) bool {
 	return strings.HasPrefix(command, "person ") || command == "team rm" || command == "team add"
 }
 
-// atPlane calls "ask" with a plane client and the short timeout for completion. It does nothing if the user is not
+// withPlaneClient calls "ask" with a plane client and the short timeout for completion. It does nothing if the user is not
 // logged in.
-func atPlane(ctx context.Context, c *factory.Call, ask func(context.Context, *localstate.Plane, *planeclient.Client)) {
+func withPlaneClient(ctx context.Context, c *factory.Call, ask func(context.Context, *localstate.Plane, *planeclient.Client)) {
 	p, client, err := c.Factory.ConnectWithoutPrompt()
 	if err != nil {
 		return
@@ -32,7 +32,7 @@ func atPlane(ctx context.Context, c *factory.Call, ask func(context.Context, *lo
 
 // completeOrders returns the IDs of recent batches. A colleague's batch is returned as USER:ID.
 func completeOrders(ctx context.Context, c *factory.Call) (found []command.Candidate) {
-	atPlane(ctx, c, func(ctx context.Context, p *localstate.Plane, client *planeclient.Client) {
+	withPlaneClient(ctx, c, func(ctx context.Context, p *localstate.Plane, client *planeclient.Client) {
 		batches, _ := client.Batches(ctx, "")
 		for _, b := range batches {
 			word := b.ID
@@ -67,7 +67,7 @@ func keyHolders(ctx context.Context, p *localstate.Plane, client *planeclient.Cl
 }
 
 func completePeople(ctx context.Context, c *factory.Call) (found []command.Candidate) {
-	atPlane(ctx, c, func(ctx context.Context, p *localstate.Plane, client *planeclient.Client) {
+	withPlaneClient(ctx, c, func(ctx context.Context, p *localstate.Plane, client *planeclient.Client) {
 		for _, name := range slices.Compact(slices.Sorted(maps.Values(keyHolders(ctx, p, client)))) {
 			found = append(found, command.Candidate{Word: name})
 		}
@@ -78,11 +78,11 @@ func completePeople(ctx context.Context, c *factory.Call) (found []command.Candi
 // completeKeys returns the keys of the user that the first argument names. For fleet signers, it returns the signers
 // of the named machines, or else everybody's keys.
 func completeKeys(ctx context.Context, c *factory.Call, name string) (found []command.Candidate) {
-	atPlane(ctx, c, func(ctx context.Context, p *localstate.Plane, client *planeclient.Client) {
+	withPlaneClient(ctx, c, func(ctx context.Context, p *localstate.Plane, client *planeclient.Client) {
 		holders := keyHolders(ctx, p, client)
 		keys := slices.Sorted(maps.Keys(holders))
 		switch {
-		case namesPerson(name):
+		case takesPersonName(name):
 			keys = slices.DeleteFunc(keys, func(key string) bool { return holders[key] != c.Arg(0) })
 		case len(c.Args) > 0:
 			keys = signersOf(ctx, client, c.Args)

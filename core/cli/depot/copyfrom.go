@@ -43,7 +43,7 @@ func (opts *copyFromOptions) run(ctx context.Context, c *factory.Call) error {
 		return err
 	}
 
-	plane, err := teamautosave.Plane(c)
+	plane, err := teamautosave.RequireTeamPlane(c)
 	if err != nil {
 		return err
 	}
@@ -64,11 +64,11 @@ func (opts *copyFromOptions) run(ctx context.Context, c *factory.Call) error {
 	key := factory.SigningKey(c, plane, opts.signKey)
 	defer key.Close()
 
-	m := &move{call: c, plane: plane, key: key, from: from, to: *to}
+	m := &depotMove{call: c, plane: plane, key: key, from: from, to: *to}
 	if err := m.copy(ctx); err != nil {
 		return err
 	}
-	if len(m.copied.Releases) == 0 {
+	if len(m.lastCopy.Releases) == 0 {
 		c.Notef("no releases to copy from %s", opts.url)
 	}
 

@@ -39,5 +39,5 @@ func UseInvited(ctx context.Context, c *factory.Call, plane *localstate.Plane, i
 		return v.Settings.Depot.Location() == location, nil
 	}
 
-	return true, choose(c, plane, location)
+	return true, saveChoice(c, plane, location)
 }

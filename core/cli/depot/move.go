@@ -23,17 +23,17 @@ import (
 // copyReservationLifetime is how long the reservation for a copy lasts.
 const copyReservationLifetime = 24 * time.Hour
 
-// move is a change from one depot to another.
-type move struct {
+// depotMove is a change from one depot to another.
+type depotMove struct {
 	call     *factory.Call
 	plane    *localstate.Plane
 	key      batch.Key
 	from, to depot.Location
-	copied   storage.Copied // the result of the latest copy
+	lastCopy storage.Copied // the result of the latest copy
 }
 
 // previousDepot returns the team's depot, or else the user's, or nil.
-func (m *move) previousDepot() (*depot.Location, error) {
+func (m *depotMove) previousDepot() (*depot.Location, error) {
 	if v := m.plane.Team(); v != nil && v.Settings != nil && v.Settings.Depot != nil {
 		return new(v.Settings.Depot.Location()), nil
 	}
@@ -41,7 +41,7 @@ func (m *move) previousDepot() (*depot.Location, error) {
 }
 
 // mayMoveTeam is false for a member who can only follow an administrator's choice.
-func (m *move) mayMoveTeam() bool {
+func (m *depotMove) mayMoveTeam() bool {
 	v := m.plane.Team()
 	if !v.Mode().HasChain() {
 		return true
@@ -50,8 +50,8 @@ func (m *move) mayMoveTeam() bool {
 	return own.Admin
 }
 
-// share saves the choice for the team, and tells both depots. teamautosave.Around retries and reports a failure.
-func (m *move) share(ctx context.Context) {
+// shareWithTeam saves the choice for the team, and tells both depots. teamautosave.WrapCommand retries and reports a failure.
+func (m *depotMove) shareWithTeam(ctx context.Context) {
 	if m.plane.Team() == nil || teamautosave.SaveNow(ctx, m.call, m.plane) != nil {
 		return
 	}
@@ -61,7 +61,7 @@ func (m *move) share(ctx context.Context) {
 }
 
 // copy copies the releases and batch records that m.to is missing.
-func (m *move) copy(ctx context.Context) error {
+func (m *depotMove) copy(ctx context.Context) error {
 	from, err := m.call.Factory.OpenDepot(m.from)
 	if err != nil {
 		return err
@@ -76,7 +76,7 @@ func (m *move) copy(ctx context.Context) error {
 
 	v := m.plane.Team()
 	bar := &progressBar{call: m.call.Call}
-	m.copied, err = storage.Copy{
+	m.lastCopy, err = storage.Copy{
 		From: from.Shelf(string(v.Chain.Identity)),
 		To:   to.Shelf(string(v.Chain.Identity)),
 		Reserve: func() (depot.Reservation, error) {
@@ -89,8 +89,8 @@ func (m *move) copy(ctx context.Context) error {
 	}.Run(ctx)
 	bar.erase()
 
-	if len(m.copied.Releases) > 0 {
-		m.call.Notef("copied releases: %s", strings.Join(m.copied.Releases, ", "))
+	if len(m.lastCopy.Releases) > 0 {
+		m.call.Notef("copied releases: %s", strings.Join(m.lastCopy.Releases, ", "))
 	}
 	return localstate.DepotFault(err)
 }
@@ -105,12 +105,12 @@ func freeBytes(ctx context.Context, d *localstate.Depot) int64 {
 	return math.MaxInt64
 }
 
-func (m *move) warnOfUncopied(cause error) {
+func (m *depotMove) warnOfUncopied(cause error) {
 	c := m.call
 	c.Notef("fleet: warning: cannot copy all releases and batch records: %s", fault.Of(cause).Msg)
 
-	releases := m.copied.Unfinished
-	if !m.copied.Listed {
+	releases := m.lastCopy.Unfinished
+	if !m.lastCopy.Listed {
 		known, _, _ := storage.ReadNumbers(&batch.Client{Finder: &batch.Finder{Plane: m.plane}, Dirs: c.Factory.Dirs})
 		releases = slices.Sorted(maps.Keys(known))
 	}
@@ -121,12 +121,12 @@ func (m *move) warnOfUncopied(cause error) {
 	c.Notef("hint: to finish the copy later, run: %s", m.copyCommand())
 }
 
-func (m *move) copyCommand() string {
+func (m *depotMove) copyCommand() string {
 	return "fleet depot copy-from " + command.Quote(argsFor(m.from)...)
 }
 
-// advice returns the notes that follow a move. It never recommends an abandoned depot, which is dead or may be compromised.
-func (m *move) advice(isAbandoned, usedGit bool) []string {
+// followUpNotes returns the notes that follow a move. It never recommends an abandoned depot, which is dead or may be compromised.
+func (m *depotMove) followUpNotes(isAbandoned, usedGit bool) []string {
 	notes := []string{"fleet: output and fetched files stay in the previous depot; waiting orders still use it"}
 	losesRelays := m.to.Bucket != "" && m.from.Bucket == ""
 	if losesRelays {

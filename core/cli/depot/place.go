@@ -28,7 +28,7 @@ func (opts *locationOptions) flags() command.Flags {
 
 func (opts *locationOptions) location(getenv func(string) string) (location depot.Location, err error) {
 	if bucket, isBucket := strings.CutPrefix(opts.url, "s3://"); isBucket {
-		return opts.bucket(bucket, getenv)
+		return opts.bucketLocation(bucket, getenv)
 	}
 	if opts.endpoint != "" || opts.region != "" {
 		return location, fault.Usagef("--endpoint and --region need s3://BUCKET")
@@ -44,8 +44,8 @@ func (opts *locationOptions) location(getenv func(string) string) (location depo
 	return location, nil
 }
 
-// bucket returns the depot location for BUCKET[/PREFIX].
-func (opts *locationOptions) bucket(name string, getenv func(string) string) (location depot.Location, err error) {
+// bucketLocation returns the depot location for BUCKET[/PREFIX].
+func (opts *locationOptions) bucketLocation(name string, getenv func(string) string) (location depot.Location, err error) {
 	location.Bucket, location.Prefix, _ = strings.Cut(strings.TrimSuffix(name, "/"), "/")
 	location.Region = cmp.Or(opts.region, s3.Region(getenv))
 	plain, _ := regexp.MatchString(`^[\w-][\w.-]*(/[\w-][\w.-]*)*/?$`, name)

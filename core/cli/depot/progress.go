@@ -10,9 +10,9 @@ import (
 
 // progressBar shows a copy's progress on a terminal.
 type progressBar struct {
-	call  *command.Call
-	shown *mpb.Progress
-	bar   *mpb.Bar
+	call      *command.Call
+	container *mpb.Progress
+	bar       *mpb.Bar
 }
 
 func (p *progressBar) show(copied, total int64) {
@@ -21,17 +21,17 @@ func (p *progressBar) show(copied, total int64) {
 		return
 	}
 
-	if p.shown == nil {
-		p.shown = mpb.New(mpb.WithOutput(c.Stderr.Raw()))
-		p.bar = p.shown.New(total, mpb.BarStyle().Padding(" "), mpb.BarWidth(36), mpb.BarRemoveOnComplete(),
+	if p.container == nil {
+		p.container = mpb.New(mpb.WithOutput(c.Stderr.Raw()))
+		p.bar = p.container.New(total, mpb.BarStyle().Padding(" "), mpb.BarWidth(36), mpb.BarRemoveOnComplete(),
 			mpb.PrependDecorators(decor.Name("copying")), mpb.AppendDecorators(decor.CountersKibiByte("% .1f / % .1f")))
 	}
 	p.bar.SetCurrent(copied)
 }
 
 func (p *progressBar) erase() {
-	if p.shown != nil {
+	if p.container != nil {
 		p.bar.Abort(true)
-		p.shown.Wait()
+		p.container.Wait()
 	}
 }

@@ -55,7 +55,7 @@ differ.`,
 			command.Bool(&opts.forRelays, "for-meetings", "on this workstation, use this built-in depot only for relayed connections, alongside a bucket"),
 			command.String(&opts.signKey, "sign-key", "", "sign with the SSH key in `FILE` instead of your login key"),
 		),
-		Run: factory.Run(installenv.With(b, opts.run)),
+		Run: factory.Run(installenv.WithEnv(b, opts.run)),
 	}
 }
 
@@ -86,7 +86,7 @@ func (opts *useOptions) run(ctx context.Context, e *installenv.Env, c *factory.C
 	if err := testDepot(ctx, c, d, key); err != nil {
 		return localstate.DepotFault(err)
 	}
-	if err := opts.switchTo(ctx, &move{call: c, plane: plane, key: key, to: location}); err != nil {
+	if err := opts.switchTo(ctx, &depotMove{call: c, plane: plane, key: key, to: location}); err != nil {
 		return err
 	}
 
@@ -100,14 +100,14 @@ func (opts *useOptions) run(ctx context.Context, e *installenv.Env, c *factory.C
 }
 
 // switchTo selects m.to. If that moves the team, it brings the releases along.
-func (opts *useOptions) switchTo(ctx context.Context, m *move) error {
+func (opts *useOptions) switchTo(ctx context.Context, m *depotMove) error {
 	c := m.call
 	from, err := m.previousDepot()
 	if err != nil {
 		return err
 	}
 	if from == nil || !m.mayMoveTeam() {
-		return choose(c, m.plane, m.to)
+		return saveChoice(c, m.plane, m.to)
 	}
 	m.from = *from
 
@@ -117,7 +117,7 @@ func (opts *useOptions) switchTo(ctx context.Context, m *move) error {
 		if copies && m.from.URL != m.to.URL {
 			c.Notef("hint: the pin is unchanged, so fleet copies nothing; if the previous depot has newer releases, run: %s", m.copyCommand())
 		}
-		return choose(c, m.plane, m.to)
+		return saveChoice(c, m.plane, m.to)
 	}
 
 	usedGit := mode.HasChain() && !mode.InDepot()
@@ -127,7 +127,7 @@ func (opts *useOptions) switchTo(ctx context.Context, m *move) error {
 		// whether a colleague has already moved the team.
 		copyErr = team.ExchangeAt(ctx, factory.TeamSession(c, m.plane, opts.signKey), m.to)
 		if now, _ := m.previousDepot(); now != nil && *now == m.to {
-			return choose(c, m.plane, m.to)
+			return saveChoice(c, m.plane, m.to)
 		}
 	}
 
@@ -143,10 +143,10 @@ func (opts *useOptions) switchTo(ctx context.Context, m *move) error {
 		return ctx.Err()
 	}
 
-	if err := choose(c, m.plane, m.to); err != nil {
+	if err := saveChoice(c, m.plane, m.to); err != nil {
 		return err
 	}
-	m.share(ctx)
+	m.shareWithTeam(ctx)
 
 	if copies && copyErr == nil { // a colleague may have published meanwhile
 		copyErr = m.copy(ctx)
@@ -156,15 +156,15 @@ func (opts *useOptions) switchTo(ctx context.Context, m *move) error {
 	}
 
 	isAbandoned := opts.noCopy || errors.Is(copyErr, depot.ErrUnreachable)
-	for _, note := range m.advice(isAbandoned, usedGit) {
+	for _, note := range m.followUpNotes(isAbandoned, usedGit) {
 		c.Notef("%s", note)
 	}
 
 	return ctx.Err()
 }
 
-// choose stores the choice for this workstation, and for the plane's team if it has one.
-func choose(c *factory.Call, plane *localstate.Plane, location depot.Location) error {
+// saveChoice stores the choice for this workstation, and for the plane's team if it has one.
+func saveChoice(c *factory.Call, plane *localstate.Plane, location depot.Location) error {
 	if err := c.Factory.Dirs.KeepDepot(location); err != nil {
 		return err
 	}

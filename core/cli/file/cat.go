@@ -11,7 +11,7 @@ import (
 
 type catOptions struct {
 	path     remotePath
-	from     int64
+	offset   int64
 	bytes    int64
 	bytesSet bool
 }
@@ -24,9 +24,9 @@ func catCommand(via reach.Reach) *command.Command {
 		Summary:   "print a file",
 		Help:      "If the connection drops, fleet reconnects and continues. It fails if the file changes while it is being read. For a log that is only appended to, fleet prints the content that existed at the start.",
 		MinArgs:   1, MaxArgs: 1,
-		Positional: []*string{&opts.path.word},
+		Positional: []*string{&opts.path.raw},
 		Flags: command.Flags{
-			command.Int(&opts.from, "from", 0, "start at byte `N`"),
+			command.Int(&opts.offset, "from", 0, "start at byte `N`"),
 			command.Int(&opts.bytes, "bytes", -1, "print at most `N` bytes").SetAnywhere(&opts.bytesSet),
 			opts.path.workspace.Flag(),
 			command.JSONErrorsFlag(),
@@ -40,8 +40,8 @@ func (opts *catOptions) check(c *command.Call) error {
 	if err := opts.path.check(false); err != nil {
 		return err
 	}
-	if opts.from < 0 {
-		return fault.Usagef("--from must be at least 0, not %d", opts.from)
+	if opts.offset < 0 {
+		return fault.Usagef("--from must be at least 0, not %d", opts.offset)
 	}
 	if opts.bytesSet && opts.bytes < 0 {
 		return fault.Usagef("--bytes must be at least 0, not %d", opts.bytes)
@@ -58,6 +58,6 @@ func runCat(ctx context.Context, c *factory.Call, via reach.Reach, opts catOptio
 		return err
 	}
 	defer agent.Close()
-	_, err = agent.Read(ctx, path, opts.from, opts.bytes, c.Stdout.Raw())
+	_, err = agent.Read(ctx, path, opts.offset, opts.bytes, c.Stdout.Raw())
 	return quietOnClosedPipe(err)
 }

@@ -32,7 +32,7 @@ func TestGroupSize(t *testing.T) {
 		t.Run(c.name, func(t *testing.T) {
 			var transfers []*transfer
 			for word := range strings.FieldsSeq(c.sources) {
-				transfers = append(transfers, &transfer{src: copyEnd{copyArg: parseCopyArg(word)}, resumes: word == "unfinished"})
+				transfers = append(transfers, &transfer{src: copyEnd{copyArg: parseCopyArg(word)}, isResuming: word == "unfinished"})
 			}
 			if got := groupSize(transfers); got != c.want {
 				t.Errorf("got %d, want %d", got, c.want)
@@ -44,7 +44,7 @@ func TestGroupSize(t *testing.T) {
 func TestRewindKeepsWhatWasFlushed(t *testing.T) {
 	group := &transfer{}
 	for _, name := range []string{"a", "b", "c", "d", "e"} {
-		group.items = append(group.items, &transfer{src: copyEnd{copyArg: copyArg{path: name}, resolved: name}})
+		group.items = append(group.items, &transfer{src: copyEnd{copyArg: copyArg{path: name}, resolvedPath: name}})
 	}
 
 	for _, attempt := range []struct {
@@ -60,10 +60,10 @@ func TestRewindKeepsWhatWasFlushed(t *testing.T) {
 		{"unreported problems", "e", 3, 3, 1},
 		{"second checkpoint", "e", 1, 1, 2},
 	} {
-		group.failed += 2
+		group.failedCount += 2
 		group.problems = append(group.problems, wire.CopyProblem{}, wire.CopyProblem{})
 		group.setCheckpoint(filecopy.Checkpoint{Next: attempt.next, Totals: filecopy.Result{Files: 1}, Problems: attempt.problems})
-		group.rewind()
+		group.resetToCheckpoint()
 
 		var got wire.Copy
 		group.addTo(&got, filecopy.Result{})
@@ -74,7 +74,7 @@ func TestRewindKeepsWhatWasFlushed(t *testing.T) {
 }
 
 func TestRetryWaitsForCheckpoint(t *testing.T) {
-	refusal := func(code string) error { return agentclient.Refusal(wire.ErrorDetail{Code: code}) }
+	refusal := func(code string) error { return agentclient.ErrorFromDetail(wire.ErrorDetail{Code: code}) }
 
 	for _, c := range []struct {
 		name            string

@@ -297,9 +297,9 @@ func (m *copyModel) run() (*wire.Copy, error) {
 
 	end := func(path string, isLocal bool) copyEnd {
 		if isLocal {
-			return copyEnd{copyArg: parseCopyArg(path), resolved: path}
+			return copyEnd{copyArg: parseCopyArg(path), resolvedPath: path}
 		}
-		return copyEnd{copyArg: parseCopyArg("box:" + path), resolved: path, agent: agent}
+		return copyEnd{copyArg: parseCopyArg("box:" + path), resolvedPath: path, agent: agent}
 	}
 	dst := end(m.to, m.route == "download")
 	dst.placement = wire.TreeInside

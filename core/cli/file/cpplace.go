@@ -15,7 +15,7 @@ import (
 
 // copyArg is a SRC or DST argument of fleet cp.
 type copyArg struct {
-	word    string // the argument as the user typed it
+	raw     string // the argument as the user typed it
 	machine string // "" for a local path
 	path    string
 }
@@ -29,9 +29,9 @@ func parseCopyArg(word string) copyArg {
 	colon := strings.IndexByte(word, ':')
 	slash := strings.IndexByte(word, '/')
 	if colon <= 0 || (slash >= 0 && slash < colon) {
-		return copyArg{word: word, path: word}
+		return copyArg{raw: word, path: word}
 	}
-	return copyArg{word: word, machine: word[:colon], path: word[colon+1:]}
+	return copyArg{raw: word, machine: word[:colon], path: word[colon+1:]}
 }
 
 // MachineOfPath returns the machine of an argument MACHINE:PATH, and "" for a local path.
@@ -51,8 +51,8 @@ func (p copyArg) base() string {
 	return last
 }
 
-// copyArguments parses and checks SRC… and DST. It does not contact any machine.
-func copyArguments(args []string, bySelector, recursive bool) (sources []copyArg, dst copyArg, err error) {
+// parseCopyArgs parses and checks SRC… and DST. It does not contact any machine.
+func parseCopyArgs(args []string, bySelector, recursive bool) (sources []copyArg, dst copyArg, err error) {
 	sourceArgs := args[:len(args)-1]
 	dst = parseCopyArg(args[len(args)-1])
 	if bySelector {
@@ -69,7 +69,7 @@ func copyArguments(args []string, bySelector, recursive bool) (sources []copyArg
 		}
 		name := src.base()
 		if other, taken := byName[name]; taken && name != "." {
-			return nil, dst, fault.Usagef("%q and %q would have the same name in %q", other, word, dst.word)
+			return nil, dst, fault.Usagef("%q and %q would have the same name in %q", other, word, dst.raw)
 		}
 		byName[name] = word
 		sources = append(sources, src)
@@ -108,19 +108,19 @@ func fetchCommand(c *command.Call, sources []string, dir string) string {
 
 // selectedDestination checks that DST has the form :PATH. It returns DST as a path on selectedMachine.
 func selectedDestination(dst copyArg) (copyArg, error) {
-	path, ok := strings.CutPrefix(dst.word, ":")
+	path, ok := strings.CutPrefix(dst.raw, ":")
 	if !ok {
-		return dst, fault.Usagef("with a selector, DST must be :PATH, not %q", dst.word).
+		return dst, fault.Usagef("with a selector, DST must be :PATH, not %q", dst.raw).
 			WithHint("to copy to this path on each selected machine, use %s", command.Quote(":"+dst.path))
 	}
 
-	return copyArg{word: dst.word, machine: selectedMachine, path: path}, nil
+	return copyArg{raw: dst.raw, machine: selectedMachine, path: path}, nil
 }
 
 // checkCopyArgs checks the arguments and the local files before fleet connects to a machine.
 func checkCopyArgs(src, dst copyArg, recursive bool) error {
 	if src.isLocal() && dst.isLocal() {
-		return fault.Usagef("neither %q nor %q is on a machine", src.word, dst.word).WithHint("write MACHINE:PATH for a file on a machine")
+		return fault.Usagef("neither %q nor %q is on a machine", src.raw, dst.raw).WithHint("write MACHINE:PATH for a file on a machine")
 	}
 	if err := cmp.Or(src.checkForm(), dst.checkForm()); err != nil {
 		return err
@@ -148,7 +148,7 @@ func (p copyArg) checkForm() error {
 	switch {
 	case p.isLocal() && p.path == "":
 		return fault.Usagef("a path is empty")
-	case p.isLocal(), strings.HasPrefix(p.word, ":"):
+	case p.isLocal(), strings.HasPrefix(p.raw, ":"):
 		return nil
 	}
 	return lookup.CheckWord(p.machine)

@@ -17,16 +17,16 @@ import (
 // copyProgress shows the progress of a copy on the last line of a terminal. It removes that line
 // before anything else is printed. Its methods are safe for concurrent use.
 type copyProgress struct {
-	w     io.Writer // the terminal, or nil to print nothing
-	began time.Time
+	w         io.Writer // the terminal, or nil to print nothing
+	startedAt time.Time
 
 	// The goroutine that draws the progress bar reads these fields.
 	size         atomic.Int64 // total bytes when copying only files; negative if unknown
 	files, bytes atomic.Int64
 
-	mu    sync.Mutex
-	shown *mpb.Progress
-	bar   *mpb.Bar
+	mu        sync.Mutex
+	container *mpb.Progress
+	bar       *mpb.Bar
 }
 
 func newCopyProgress(c *command.Call) *copyProgress {
@@ -38,11 +38,11 @@ func newCopyProgress(c *command.Call) *copyProgress {
 	return p
 }
 
-// total sets the size of the copy, which is known only if no directory is copied.
-func (p *copyProgress) total(size int64) { p.size.Store(size) }
+// setTotal sets the size of the copy, which is known only if no directory is copied.
+func (p *copyProgress) setTotal(size int64) { p.size.Store(size) }
 
-// at records how many files and bytes have been copied so far, and updates the display.
-func (p *copyProgress) at(files, bytes int64) {
+// update records how many files and bytes have been copied so far, and updates the display.
+func (p *copyProgress) update(files, bytes int64) {
 	p.mu.Lock()
 	defer p.mu.Unlock()
 
@@ -53,14 +53,14 @@ func (p *copyProgress) at(files, bytes int64) {
 	}
 
 	size := p.size.Load()
-	if p.shown == nil {
-		p.shown = mpb.New(mpb.WithOutput(p.w), mpb.WithRefreshRate(100*time.Millisecond))
+	if p.container == nil {
+		p.container = mpb.New(mpb.WithOutput(p.w), mpb.WithRefreshRate(100*time.Millisecond))
 		if size > 0 {
-			p.bar = p.shown.New(size, mpb.BarStyle().Lbound("[").Filler("=").Tip(">").Padding(" ").Rbound("]"),
+			p.bar = p.container.New(size, mpb.BarStyle().Lbound("[").Filler("=").Tip(">").Padding(" ").Rbound("]"),
 				mpb.BarWidth(36), mpb.BarRemoveOnComplete(), mpb.PrependDecorators(decor.Name("  ")),
 				mpb.AppendDecorators(decor.Any(p.describe), decor.Percentage(decor.WC{W: 6})))
 		} else {
-			p.bar = p.shown.New(0, mpb.SpinnerStyle("|", "/", "-", "\\").PositionLeft(), mpb.BarWidth(4), mpb.BarFillerTrim(),
+			p.bar = p.container.New(0, mpb.SpinnerStyle("|", "/", "-", "\\").PositionLeft(), mpb.BarWidth(4), mpb.BarFillerTrim(),
 				mpb.PrependDecorators(decor.Name("  ")), mpb.AppendDecorators(decor.Any(p.describe)))
 		}
 	}
@@ -72,18 +72,18 @@ func (p *copyProgress) at(files, bytes int64) {
 
 func (p *copyProgress) describe(decor.Statistics) string {
 	bytes, size := p.bytes.Load(), p.size.Load()
-	rate := decor.SizeB1024(float64(bytes) / max(time.Since(p.began).Seconds(), 0.1))
+	rate := decor.SizeB1024(float64(bytes) / max(time.Since(p.startedAt).Seconds(), 0.1))
 	if size > 0 {
 		return fmt.Sprintf(" % .1f / % .1f  % .1f/s", decor.SizeB1024(bytes), decor.SizeB1024(size), rate)
 	}
 	return fmt.Sprintf(" %d files  % .1f  % .1f/s", p.files.Load(), decor.SizeB1024(bytes), rate)
 }
 
-// done erases the progress line.
-func (p *copyProgress) done() {
+// erase erases the progress line.
+func (p *copyProgress) erase() {
 	p.mu.Lock()
-	shown, bar := p.shown, p.bar
-	p.shown, p.bar = nil, nil
+	shown, bar := p.container, p.bar
+	p.container, p.bar = nil, nil
 	p.mu.Unlock()
 	if shown != nil {
 		bar.Abort(true)

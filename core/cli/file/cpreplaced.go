@@ -15,13 +15,13 @@ import (
 // the destination is newer than the mark, it was replaced. Inode numbers cannot show this, because file systems reuse
 // them immediately.
 
-// maxListed limits how many directories isReplaced reads.
-const maxListed = 32
+// maxListedDirs limits how many directories isReplaced reads.
+const maxListedDirs = 32
 
-var errRemains = errors.New("the destination contains a partial copy")
+var errPartialCopyFound = errors.New("the destination contains a partial copy")
 
 // isReplaced reports whether nothing is left in the destination from a copy made at copiedAt. It looks only at the
-// first maxListed directories, and returns false if it cannot read one.
+// first maxListedDirs directories, and returns false if it cannot read one.
 //
 // If the destination contains no files, it counts as replaced only if the copy had finished ("reachedEnd"), because an
 // interrupted copy may have created nothing but directories.
@@ -31,15 +31,15 @@ func (e copyEnd) isReplaced(ctx context.Context, copiedAt time.Time, reachedEnd 
 	}
 
 	hasFiles := false
-	dirs := []string{e.resolved}
-	for i := 0; i < min(len(dirs), maxListed); i++ {
+	dirs := []string{e.resolvedPath}
+	for i := 0; i < min(len(dirs), maxListedDirs); i++ {
 		err := e.list(ctx, dirs[i], func(name string, isDir bool, modified time.Time) error {
 			switch {
 			case !modified.After(copiedAt), strings.HasPrefix(name, ".fleet-tmp-"):
-				return errRemains
+				return errPartialCopyFound
 			case !isDir:
 				hasFiles = true
-			case len(dirs) < maxListed:
+			case len(dirs) < maxListedDirs:
 				dirs = append(dirs, dirs[i]+"/"+name)
 			}
 			return nil
@@ -54,14 +54,14 @@ func (e copyEnd) isReplaced(ctx context.Context, copiedAt time.Time, reachedEnd 
 
 func (e copyEnd) modifiedAt(ctx context.Context) (time.Time, error) {
 	if e.isLocal() {
-		info, err := os.Stat(e.resolved)
+		info, err := os.Stat(e.resolvedPath)
 		if err != nil {
 			return time.Time{}, err
 		}
 		return info.ModTime(), nil
 	}
 
-	info, err := e.agent.Stat(ctx, e.resolved, true)
+	info, err := e.agent.Stat(ctx, e.resolvedPath, true)
 	if err != nil {
 		return time.Time{}, err
 	}

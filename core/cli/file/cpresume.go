@@ -25,15 +25,15 @@ import (
 const (
 	marksDir     = "unfinished-copies" // in the state directory
 	markLifetime = 30 * 24 * time.Hour
-	// endSuffix is appended to a mark's content if the copy ran to the end but some files failed.
-	endSuffix = " ended"
+	// reachedEndSuffix is appended to a mark's content if the copy ran to the end but some files failed.
+	reachedEndSuffix = " ended"
 )
 
-// copyMark is the path of the mark for one source and destination, or "" if the copy has none. The file records whether
+// resumeMark is the path of the mark for one source and destination, or "" if the copy has none. The file records whether
 // the copy goes into DST or becomes DST (see copyEnd.placement).
-type copyMark string
+type resumeMark string
 
-func (m copyMark) write(placement string) error {
+func (m resumeMark) write(placement string) error {
 	if m == "" {
 		return nil
 	}
@@ -47,21 +47,21 @@ func (m copyMark) write(placement string) error {
 }
 
 // read returns the mark's content, or "" if there is no unfinished copy.
-func (m copyMark) read() string {
+func (m resumeMark) read() string {
 	placement, _ := durable.ReadPrivate(string(m), 64)
 	return string(placement)
 }
 
-// copyMarks has the marks of one command. It is safe for concurrent use.
-type copyMarks struct {
+// resumeMarks has the marks of one command. It is safe for concurrent use.
+type resumeMarks struct {
 	dir string // "" if the command leaves no marks
 
 	mu  sync.Mutex
-	all []copyMark
+	all []resumeMark
 }
 
 // open sets the directory for marks, and deletes expired ones.
-func (m *copyMarks) open(f *factory.Factory) {
+func (m *resumeMarks) open(f *factory.Factory) {
 	state, err := f.Dirs.State()
 	if err != nil { // a container without a home directory can still copy, just without marks
 		return
@@ -76,34 +76,34 @@ func (m *copyMarks) open(f *factory.Factory) {
 }
 
 // apply gives a transfer its mark, and makes it continue an unfinished copy.
-func (m *copyMarks) apply(ctx context.Context, t *transfer) {
+func (m *resumeMarks) apply(ctx context.Context, t *transfer) {
 	if m.dir == "" {
 		return
 	}
 
-	key := sha256.Sum256(fmt.Appendf(nil, "%q %q %q %t", t.src.location(), t.src.base(), t.dst.location(), strings.HasSuffix(t.dst.path, "/")))
-	t.mark = copyMark(filepath.Join(m.dir, fmt.Sprintf("%x", key[:16])))
+	key := sha256.Sum256(fmt.Appendf(nil, "%q %q %q %t", t.src.canonicalName(), t.src.base(), t.dst.canonicalName(), strings.HasSuffix(t.dst.path, "/")))
+	t.mark = resumeMark(filepath.Join(m.dir, fmt.Sprintf("%x", key[:16])))
 
 	m.mu.Lock()
 	m.all = append(m.all, t.mark)
 	m.mu.Unlock()
 
-	placement, reachedEnd := strings.CutSuffix(t.mark.read(), endSuffix)
-	t.resumes = placement != ""
+	placement, reachedEnd := strings.CutSuffix(t.mark.read(), reachedEndSuffix)
+	t.isResuming = placement != ""
 	if placement == wire.TreeNamed && t.dst.placement == "" {
 		hasOldTimes := reachedEnd || !t.inPlace // a file that is written in place gets its time last
 		if info, err := os.Stat(string(t.mark)); err == nil && hasOldTimes && t.dst.isReplaced(ctx, info.ModTime(), reachedEnd) {
-			t.resumes = false
-			t.note(fmt.Sprintf("%s was replaced after the unfinished copy; starting a new copy into it", t.dst.word))
+			t.isResuming = false
+			t.printNote(fmt.Sprintf("%s was replaced after the unfinished copy; starting a new copy into it", t.dst.raw))
 			return
 		}
 		t.dst.placement = placement
-		t.note(fmt.Sprintf("resuming the unfinished copy of %s as %s", t.src.word, t.dst.word))
+		t.printNote(fmt.Sprintf("resuming the unfinished copy of %s as %s", t.src.raw, t.dst.raw))
 	}
 }
 
 // finish removes the marks if the command's result is nil, and returns that result.
-func (m *copyMarks) finish(result error) error {
+func (m *resumeMarks) finish(result error) error {
 	if result == nil {
 		for _, mark := range m.all {
 			mark.remove()
@@ -113,12 +113,12 @@ func (m *copyMarks) finish(result error) error {
 }
 
 // remove deletes the mark. It ignores errors, because a leftover mark only makes the next run write to the same place.
-func (m copyMark) remove() { os.Remove(string(m)) }
+func (m resumeMark) remove() { os.Remove(string(m)) }
 
-// location returns a canonical name for a source or destination, so that different spellings of a path share a mark.
-func (e copyEnd) location() string {
+// canonicalName returns a canonical name for a source or destination, so that different spellings of a path share a mark.
+func (e copyEnd) canonicalName() string {
 	if !e.isLocal() {
-		return e.agent.MachineCall.ID + ":" + filepath.Clean(strings.TrimPrefix(e.resolved, "~/"))
+		return e.agent.MachineCall.ID + ":" + filepath.Clean(strings.TrimPrefix(e.resolvedPath, "~/"))
 	}
 	if absolute, err := filepath.Abs(e.path); err == nil {
 		return absolute

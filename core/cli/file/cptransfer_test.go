@@ -20,15 +20,15 @@ func TestCopyWithoutProgressGivesUp(t *testing.T) {
 		reaches  func(attempt int) int64
 		attempts int
 	}{
-		"compared":  {func(int) int64 { return 1 << 30 }, 1 + uselessTries},
-		"new twice": {func(n int) int64 { return min(int64(n), 3) << 30 }, 3 + uselessTries},
+		"compared":  {func(int) int64 { return 1 << 30 }, 1 + minStalledAttempts},
+		"new twice": {func(n int) int64 { return min(int64(n), 3) << 30 }, 3 + minStalledAttempts},
 		// Only every fourth attempt gets further than any earlier attempt.
 		"hardly": {func(n int) int64 {
 			if n%4 == 0 && n <= 40 {
 				return int64(n)
 			}
 			return 1
-		}, 40 + uselessTries},
+		}, 40 + minStalledAttempts},
 	} {
 		t.Run(name, func(t *testing.T) {
 			synctest.Test(t, func(t *testing.T) {
@@ -36,11 +36,11 @@ func TestCopyWithoutProgressGivesUp(t *testing.T) {
 				copying := &transfer{call: &command.Call{Stderr: command.NewText(io.Discard)}, display: &copyProgress{}}
 
 				// Each attempt fails after one minute. x.reaches returns how many bytes it has copied by then.
-				_, err := copying.repeat(t.Context(), func(context.Context, bool) (agentclient.CopyOutcome, error) {
+				_, err := copying.runWithRetries(t.Context(), func(context.Context, bool) (agentclient.CopyOutcome, error) {
 					attempts++
 					time.Sleep(time.Minute)
 					copying.setProgress(0, x.reaches(attempts))
-					return agentclient.CopyOutcome{Begun: true}, errors.New("the cable broke")
+					return agentclient.CopyOutcome{WasAccepted: true}, errors.New("the cable broke")
 				})
 
 				if f := fault.Of(err); f == nil || f.Exit != fault.Unreachable || attempts != x.attempts {
@@ -55,8 +55,8 @@ func TestInterruptedCopySaysHowToResume(t *testing.T) {
 	ctx, cancel := context.WithCancel(t.Context())
 	cancel()
 	for begun, want := range map[bool]string{true: resumeHint, false: ""} {
-		_, err := new(transfer).repeat(ctx, func(context.Context, bool) (agentclient.CopyOutcome, error) {
-			return agentclient.CopyOutcome{Begun: begun}, ctx.Err()
+		_, err := new(transfer).runWithRetries(ctx, func(context.Context, bool) (agentclient.CopyOutcome, error) {
+			return agentclient.CopyOutcome{WasAccepted: begun}, ctx.Err()
 		})
 		if f := fault.Of(err); f.Exit != fault.Interrupted || f.Msg != "interrupted" || f.Hint != want {
 			t.Errorf("begun %t: %#v", begun, f)
@@ -83,7 +83,7 @@ func TestReplacedDestinationIsRecognized(t *testing.T) {
 		if err := fill.Run(); err != nil {
 			t.Fatal(err)
 		}
-		end := copyEnd{resolved: fill.Dir}
+		end := copyEnd{resolvedPath: fill.Dir}
 		if got := end.isReplaced(t.Context(), time.Now().Add(-time.Hour), c.reachedEnd); got != c.want {
 			t.Errorf("%+v: got %t", c, got)
 		}

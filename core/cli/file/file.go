@@ -33,12 +33,12 @@ func fileCommand(via reach.Reach) *command.Command {
 
 // remotePath holds what every subcommand of fleet file takes: MACHINE:PATH and -w.
 type remotePath struct {
-	word      string
+	raw       string
 	workspace reach.WorkspaceFlag
 }
 
 func (p remotePath) split() (machine, path string, ok bool) {
-	machine, path, ok = strings.Cut(p.word, ":")
+	machine, path, ok = strings.Cut(p.raw, ":")
 	return machine, path, ok && machine != ""
 }
 
@@ -48,8 +48,8 @@ func (p remotePath) check(mayBeHome bool) error {
 	if ok {
 		return cmp.Or(lookup.CheckWord(machine), p.workspace.Check())
 	}
-	word := strings.Trim(p.word, ":")
-	f := fault.Usagef("%q is not MACHINE:PATH", p.word)
+	word := strings.Trim(p.raw, ":")
+	f := fault.Usagef("%q is not MACHINE:PATH", p.raw)
 	if mayBeHome {
 		return f.WithHint("for the home directory on the machine, add a colon after the machine's name (%s:)", printable.Line(word))
 	}
@@ -59,7 +59,7 @@ func (p remotePath) check(mayBeHome bool) error {
 // checkNamesFile rejects an empty PATH, which would refer to the home directory instead of a file.
 func (p remotePath) checkNamesFile(c *command.Call) error {
 	if _, path, _ := p.split(); path == "" {
-		return fault.Usagef("%q: PATH is missing", p.word).WithHint("usage: %s", c.Usage)
+		return fault.Usagef("%q: PATH is missing", p.raw).WithHint("usage: %s", c.Usage)
 	}
 	return nil
 }

@@ -23,17 +23,17 @@ type lsOptions struct {
 	directoryItself bool
 }
 
-// listAtMost is the maximum number of directory entries that --json can list. They are all held in memory.
-const listAtMost = 1 << 20
+// maxJSONEntries is the maximum number of directory entries that --json can list. They are all held in memory.
+const maxJSONEntries = 1 << 20
 
-// sortAtMost limits how many directory entries are sorted. A longer listing is printed unsorted as it arrives.
-const sortAtMost = 20_000
+// maxSortedEntries limits how many directory entries are sorted. A longer listing is printed unsorted as it arrives.
+const maxSortedEntries = 20_000
 
-// listBytes and sortBytes limit the memory, in bytes, for a --json listing and for a sorted listing. Limiting
+// maxJSONBytes and maxSortedBytes limit the memory, in bytes, for a --json listing and for a sorted listing. Limiting
 // the number of entries is not enough, because a compromised machine can send very long names.
 const (
-	listBytes = 512 << 20
-	sortBytes = 64 << 20
+	maxJSONBytes   = 512 << 20
+	maxSortedBytes = 64 << 20
 )
 
 func lsCommand(via reach.Reach) *command.Command {
@@ -42,9 +42,9 @@ func lsCommand(via reach.Reach) *command.Command {
 		Name:      "ls",
 		ArgsUsage: "MACHINE:[PATH]",
 		Summary:   "list a directory, or show the attributes of a file",
-		Help:      "With --jsonl, or with " + strconv.Itoa(sortAtMost) + " entries or more, the list is not sorted.",
+		Help:      "With --jsonl, or with " + strconv.Itoa(maxSortedEntries) + " entries or more, the list is not sorted.",
 		MinArgs:   1, MaxArgs: 1,
-		Positional: []*string{&opts.path.word},
+		Positional: []*string{&opts.path.raw},
 		Flags: command.ListFlags().With(
 			command.Bool(&opts.directoryItself, "d", "show the attributes of a directory, not its entries").Alias("directory"),
 			opts.path.workspace.Flag(),
@@ -108,12 +108,12 @@ func (l *listing) add(entry wire.FileInfo) error {
 	}
 
 	l.unprinted = append(l.unprinted, entry)
-	l.unprintedBytes += memoryOf(entry)
-	if len(l.unprinted) > listAtMost || l.unprintedBytes > listBytes {
-		return fault.New(fault.Failure, wire.CodeTooLarge, "the directory has more than %d entries, or its listing is too large", listAtMost).
+	l.unprintedBytes += estimateMemory(entry)
+	if len(l.unprinted) > maxJSONEntries || l.unprintedBytes > maxJSONBytes {
+		return fault.New(fault.Failure, wire.CodeTooLarge, "the directory has more than %d entries, or its listing is too large", maxJSONEntries).
 			WithHint("use --jsonl")
 	}
-	if l.call.JSON || (len(l.unprinted) < sortAtMost && l.unprintedBytes < sortBytes) {
+	if l.call.JSON || (len(l.unprinted) < maxSortedEntries && l.unprintedBytes < maxSortedBytes) {
 		return nil
 	}
 
@@ -124,8 +124,8 @@ func (l *listing) add(entry wire.FileInfo) error {
 	return err
 }
 
-// memoryOf estimates the memory of an entry, in bytes.
-func memoryOf(i wire.FileInfo) int {
+// estimateMemory estimates the memory of an entry, in bytes.
+func estimateMemory(i wire.FileInfo) int {
 	return 256 + len(i.Schema) + len(i.Name) + len(i.Path) + len(i.Type) + len(i.Mode) + len(i.Target) + len(i.ETag) + len(i.User) + len(i.Group)
 }
 
@@ -134,7 +134,7 @@ func printFiles(c *command.Call, list []wire.FileInfo) error {
 		return nil
 	}
 
-	g := &termtable.Grid{Head: []string{"MODE", "OWNER", "SIZE", "MODIFIED", "NAME"}, Flex: []int{4}}
+	g := &termtable.Grid{Header: []string{"MODE", "OWNER", "SIZE", "MODIFIED", "NAME"}, TruncatableColumns: []int{4}}
 	for _, i := range list {
 		name := string(i.Name)
 		shade := termtable.Plain
@@ -154,5 +154,5 @@ func printFiles(c *command.Call, list []wire.FileInfo) error {
 			termtable.Cell{Text: i.ModifiedAt.Local().Format(time.DateTime)}, termtable.Cell{Text: name, Shade: shade})
 	}
 
-	return g.Write(termtable.Of(c))
+	return g.Write(termtable.ScreenOf(c))
 }

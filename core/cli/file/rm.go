@@ -24,7 +24,7 @@ func rmCommand(via reach.Reach) *command.Command {
 		ArgsUsage: "MACHINE:PATH",
 		Summary:   "remove a file, a link or an empty directory",
 		MinArgs:   1, MaxArgs: 1,
-		Positional: []*string{&opts.path.word},
+		Positional: []*string{&opts.path.raw},
 		Flags: command.Flags{
 			command.Bool(&opts.recursive, "r", "remove a directory with all its contents").Alias("recursive"),
 			opts.match.flag(),

@@ -14,10 +14,10 @@ import (
 )
 
 type watchOptions struct {
-	path    remotePath
-	initial bool
-	shallow bool
-	from    string
+	path        remotePath
+	initial     bool
+	shallow     bool
+	resumeToken string
 }
 
 func watchCommand(via reach.Reach) *command.Command {
@@ -42,12 +42,12 @@ Each directory uses one of the account's inotify watches (fs.inotify.max_user_wa
 kernel does not report changes made through a memory mapping, or by another host on a shared
 file system.`,
 		MinArgs: 1, MaxArgs: 1,
-		Positional: []*string{&opts.path.word},
+		Positional: []*string{&opts.path.raw},
 		Flags: command.Flags{
 			command.Bool(new(bool), "jsonl", "print JSON Lines, one for each change").Alias("json"), // see command.Call.JSONLines
 			command.Bool(&opts.initial, "initial", "first print the existing files"),
 			command.Bool(&opts.shallow, "shallow", "do not watch subdirectories"),
-			command.String(&opts.from, "from", "", "resume after the event with this `TOKEN`"),
+			command.String(&opts.resumeToken, "from", "", "resume after the event with this `TOKEN`"),
 			opts.path.workspace.Flag(),
 		},
 		Run: factory.Run(func(ctx context.Context, c *factory.Call) error { return runWatch(ctx, c, via, opts) }),
@@ -66,7 +66,7 @@ func runWatch(ctx context.Context, c *factory.Call, via reach.Reach, opts watchO
 	defer agent.Close()
 
 	printer := eventPrinter{agent.MachineCall}
-	watching := agentclient.Watching{Path: path, Shallow: opts.shallow, Initial: opts.initial, From: opts.from, Notice: printer.note}
+	watching := agentclient.WatchOptions{Path: path, Shallow: opts.shallow, ReportExisting: opts.initial, ResumeToken: opts.resumeToken, OnNotice: printer.printNote}
 	err = agent.Watch(ctx, watching, printer.print)
 	return quietOnClosedPipe(err)
 }
@@ -74,7 +74,7 @@ func runWatch(ctx context.Context, c *factory.Call, via reach.Reach, opts watchO
 // eventPrinter prints the events of a watch on one machine.
 type eventPrinter struct{ one *fanout.MachineCall }
 
-func (p eventPrinter) note(text string) {
+func (p eventPrinter) printNote(text string) {
 	p.one.Notef("fleet: %s: %s", phrase.MachineName(p.one.Name, p.one.ID), text)
 }
 
@@ -87,7 +87,7 @@ func (p eventPrinter) print(ev wire.WatchEvent) error {
 
 	switch ev.Event {
 	case wire.WatchReady:
-		p.note("ready: watching " + string(ev.Root))
+		p.printNote("ready: watching " + string(ev.Root))
 		return nil
 	case wire.WatchEnded:
 		return nil // the error is printed when the command ends

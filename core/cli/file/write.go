@@ -35,7 +35,7 @@ func writeCommand(via reach.Reach) *command.Command {
 			"directories are created, and are private if the file is.",
 		MinArgs: 1, MaxArgs: 1,
 		ReadsInput: true,
-		Positional: []*string{&opts.path.word},
+		Positional: []*string{&opts.path.raw},
 		Flags: command.JSONFlags(false).With(
 			command.String(&opts.mode, "mode", "", "set the octal `MODE`").SetAnywhere(&opts.modeSet),
 			command.Choice(&opts.onConflict, "on-conflict", wire.ConflictReplace, "`WHAT` to do if the file exists: replace, merge-json or fail",
@@ -82,7 +82,7 @@ func runWrite(ctx context.Context, c *factory.Call, via reach.Reach, opts writeO
 	}
 	defer agent.Close()
 
-	put := agentclient.Put{Mode: opts.mode, OnConflict: opts.onConflict, Match: opts.match.etag, Parents: true}
+	put := agentclient.WriteOptions{Mode: opts.mode, OnConflict: opts.onConflict, IfMatch: opts.match.etag, CreateParents: true}
 	if opts.inPlace {
 		put.OnConflict = wire.ConflictInPlace
 	}

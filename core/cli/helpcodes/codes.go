@@ -14,7 +14,7 @@ type Code struct{ Name, Meaning, Remedy string }
 
 // Codes returns all codes, sorted by name.
 func Codes() (all []Code) {
-	for _, row := range rows(codeTable) {
+	for _, row := range parseTable(codeTable) {
 		all = append(all, Code{row[0], row[1], row[2]})
 	}
 	return all
@@ -28,7 +28,7 @@ func CodeTopic() command.Topic {
 		Text: `fleet help code CODE explains a code and what to do about it. fleet help code lists all codes.
 Codes never change, but their messages can. A code that contains a dot, such as acme.licence,
 comes from a vendor's plugin.`,
-		Index:     func() [][2]string { return index(codeTable) },
+		Index:     func() [][2]string { return topicIndex(codeTable) },
 		EntryPage: explainCode,
 	}
 }
@@ -39,5 +39,5 @@ func explainCode(name string) (string, error) {
 			return command.Wrap(name+": "+code.Meaning, "") + "\n\n" + command.Wrap("What to do: "+code.Remedy, "") + "\n", nil
 		}
 	}
-	return "", unknown("code", codeTable, name)
+	return "", unknownNameError("code", codeTable, name)
 }

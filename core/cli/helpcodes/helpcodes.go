@@ -18,8 +18,8 @@ import (
 	"fleet.example/fleet/core/protocol/wire"
 )
 
-// rows splits a table into rows of three cells.
-func rows(table string) (all [][3]string) {
+// parseTable splits a table into rows of three cells.
+func parseTable(table string) (all [][3]string) {
 	for line := range strings.Lines(table) {
 		var row [3]string
 		copy(row[:], strings.SplitN(strings.TrimSpace(line), " | ", len(row)))
@@ -28,18 +28,18 @@ func rows(table string) (all [][3]string) {
 	return all
 }
 
-// index returns the value of command.Topic.Index for a table.
-func index(table string) (all [][2]string) {
-	for _, row := range rows(table) {
+// topicIndex returns the value of command.Topic.Index for a table.
+func topicIndex(table string) (all [][2]string) {
+	for _, row := range parseTable(table) {
 		all = append(all, [2]string{row[0], row[1]})
 	}
 	return all
 }
 
-// unknown returns the error for a name that is not in a topic's table.
-func unknown(topic, table, name string) error {
+// unknownNameError returns the error for a name that is not in a topic's table.
+func unknownNameError(topic, table, name string) error {
 	var names []string
-	for _, row := range rows(table) {
+	for _, row := range parseTable(table) {
 		names = append(names, row[0])
 	}
 	hint := "fleet help " + topic + " lists them"

@@ -12,7 +12,7 @@ var (
 	//go:embed schemas.txt
 	schemaTable string
 	//go:embed shapes.json
-	shapes string // a Shape for each schema
+	shapesJSON string // a Shape for each schema
 )
 
 // Schema describes one kind of document.
@@ -23,7 +23,7 @@ type Schema struct {
 
 // Schemas returns all schemas, sorted by name.
 func Schemas() (all []Schema) {
-	for _, row := range rows(schemaTable) {
+	for _, row := range parseTable(schemaTable) {
 		all = append(all, Schema{row[0], row[1], row[2] == "machine"})
 	}
 	return all
@@ -53,7 +53,7 @@ func SchemaTopic() command.Topic {
 NAME is the value of the document's "schema" field, such as fleet.machine/v1, or just the middle
 part, such as machine. Later versions may add fields, but never rename a field or change its
 type. With --jsonl, list commands print one item per line.`,
-		Index:     func() [][2]string { return index(schemaTable) },
+		Index:     func() [][2]string { return topicIndex(schemaTable) },
 		EntryPage: jsonSchema,
 	}
 }
@@ -65,7 +65,7 @@ func jsonSchema(name string) (string, error) {
 	}
 
 	var all map[string]Shape
-	if err := json.Unmarshal([]byte(shapes), &all); err != nil {
+	if err := json.Unmarshal([]byte(shapesJSON), &all); err != nil {
 		return "", err
 	}
 
@@ -82,5 +82,5 @@ func jsonSchema(name string) (string, error) {
 		return page.String(), err
 	}
 
-	return "", unknown("schema", schemaTable, name)
+	return "", unknownNameError("schema", schemaTable, name)
 }

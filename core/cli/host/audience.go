@@ -31,7 +31,7 @@ this command with an ADDRESS that begins with renewed-. fleet verifies that valu
 old encryption key and the signing key, so you do not need access to the machine.`,
 		MinArgs: 2,
 		MaxArgs: 2,
-		Run:     factory.Run(installenv.With(b, runAudience)),
+		Run:     factory.Run(installenv.WithEnv(b, runAudience)),
 	})
 }
 

@@ -61,7 +61,7 @@ func runImport(ctx context.Context, c *factory.Call, opts importOptions) error {
 		return fault.Usagef("these links belong to the plane %q", doc.Plane).WithHint("add --plane %s", command.Quote(doc.Plane))
 	}
 
-	added, existed := newLinks(c.Call, links, doc.Links)
+	added, existed := filterNewLinks(c.Call, links, doc.Links)
 	if err := plane.Links().SaveAll(ctx, added); err != nil {
 		return err
 	}
@@ -69,9 +69,9 @@ func runImport(ctx context.Context, c *factory.Call, opts importOptions) error {
 	return nil
 }
 
-// newLinks returns the imported links that would not replace an existing one. An old export may point to a directory
-// that now holds a different machine; newLinks skips such links with a message.
-func newLinks(c *command.Call, existing, given []localstate.Link) (added []localstate.Link, existed int) {
+// filterNewLinks returns the imported links that would not replace an existing one. An old export may point to a directory
+// that now holds a different machine; filterNewLinks skips such links with a message.
+func filterNewLinks(c *command.Call, existing, given []localstate.Link) (added []localstate.Link, existed int) {
 	linked := map[string]bool{}
 	holders := map[[3]string]string{}
 	for _, l := range existing {

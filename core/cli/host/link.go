@@ -40,7 +40,7 @@ In a team, the new link replaces the team's link, unless you pass --local.`,
 		Positional: []*string{&opts.machine, &opts.host},
 		Flags: command.JSONFlags(false).With(opts.destination.SSHFlags()...).
 			With(installenv.SudoFlag(&opts.sudo), command.Bool(&opts.local, "local", "do not save the link in the team's directory")),
-		Run: factory.Run(installenv.With(b, opts.run)),
+		Run: factory.Run(installenv.WithEnv(b, opts.run)),
 	}
 }
 
@@ -73,7 +73,7 @@ func (opts *linkOptions) run(ctx context.Context, e *installenv.Env, c *factory.
 		return err
 	}
 
-	l, err := in.Link(ctx, m.ID, opts.host, opts.destination.Ssh.WithAbsolutePaths(), opts.sudo || former.UsesSudo())
+	l, err := in.Link(ctx, m.ID, opts.host, opts.destination.SSH.WithAbsolutePaths(), opts.sudo || former.UsesSudo())
 	if err == nil && opts.local {
 		err = p.Changes().Drop(localstate.TeamChange{Kind: localstate.ChangeLink, Subject: m.ID})
 	}
@@ -83,16 +83,16 @@ func (opts *linkOptions) run(ctx context.Context, e *installenv.Env, c *factory.
 
 	return c.PrintResult(phrase.WithMachineRef(l.Machine, l.Name, linkDoc{wire.SchemaLink, l}), err, func() error {
 		c.Stdout.Printf("%s  %s  %s\n", l.Machine, l.Name, l.Host)
-		for _, old := range attachedElsewhere(ctx, c, l) {
+		for _, old := range connectionsByOtherRoutes(ctx, c, l) {
 			c.Notef("running commands still use the connection to %s (clients: %d); new commands use %s", old.Host, old.Clients, l.Host)
 		}
 		return nil
 	})
 }
 
-// attachedElsewhere returns the active shared connections that reach l's machine through a different SSH
+// connectionsByOtherRoutes returns the active shared connections that reach l's machine through a different SSH
 // destination.
-func attachedElsewhere(ctx context.Context, c *factory.Call, l localstate.Link) []wire.MuxConnection {
+func connectionsByOtherRoutes(ctx context.Context, c *factory.Call, l localstate.Link) []wire.MuxConnection {
 	ctx, cancel := context.WithTimeout(ctx, 5*time.Second)
 	defer cancel()
 

@@ -46,7 +46,7 @@ func runLs(_ context.Context, c *factory.Call) error {
 		return nil
 	}
 
-	if err := linkGrid(links, time.Now()).Write(termtable.Of(c.Call)); err != nil {
+	if err := linkGrid(links, time.Now()).Write(termtable.ScreenOf(c.Call)); err != nil {
 		return err
 	}
 
@@ -61,7 +61,7 @@ func runLs(_ context.Context, c *factory.Call) error {
 }
 
 func linkGrid(links []localstate.Link, now time.Time) *termtable.Grid {
-	g := &termtable.Grid{Head: []string{"NAME", "HOST", "LAST", "WHEN", "MACHINE"}, Flex: []int{0, 1, 4}}
+	g := &termtable.Grid{Header: []string{"NAME", "HOST", "LAST", "WHEN", "MACHINE"}, TruncatableColumns: []int{0, 1, 4}}
 	for _, l := range links {
 		when := "-"
 		shade := termtable.Bad

@@ -27,7 +27,7 @@ func TestAdmissionFilesArePrivateAndNeverOverwritten(t *testing.T) { // R7
 		admission := &join.Admission{Name: "box"}
 		_, writeErr := opts.writeFile(admission)
 
-		st, statErr := os.Stat(opts.file("box"))
+		st, statErr := os.Stat(opts.admissionPath("box"))
 		if err := errors.Join(writeErr, statErr); err != nil {
 			t.Fatal(err)
 		}

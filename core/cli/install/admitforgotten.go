@@ -53,7 +53,7 @@ func (plan *readmissionPlan) addForgotten(ctx context.Context) error {
 	}
 
 	if silent := plan.readmitter.NotAsking(forgotten); len(silent) > 1 { // a whole site may be offline
-		plan.failures = append(slices.DeleteFunc(plan.failures, isNotAsking), errManyNotAsking(silent))
+		plan.failures = append(slices.DeleteFunc(plan.failures, isNoReadmissionRequest), errManyNotAsking(silent))
 	}
 	return nil
 }

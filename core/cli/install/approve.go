@@ -21,13 +21,13 @@ import (
 )
 
 type approveOptions struct {
-	code     string
-	identity identityOptions
-	yes      bool
-	waiting  bool
-	from     string
-	replace  bool
-	catchUp  releasecmd.CatchUp
+	code        string
+	identity    identityOptions
+	yes         bool
+	listWaiting bool
+	devicesFile string
+	replace     bool
+	catchUp     releasecmd.CatchUp
 }
 
 func approveCommand(b installenv.Build) *command.Command {
@@ -59,21 +59,21 @@ unconfirmed=serial, and receive no per-machine files from --each unless you pass
 		MaxArgs:    1,
 		Positional: []*string{&opts.code},
 		Flags: command.ListFlags().With(opts.identity.flags()...).With(
-			command.Bool(&opts.waiting, "waiting", "list the image copies that are waiting for approval"),
-			command.String(&opts.from, "from", "", "admit the waiting copies whose serial numbers are in the CSV `FILE`"),
+			command.Bool(&opts.listWaiting, "waiting", "list the image copies that are waiting for approval"),
+			command.String(&opts.devicesFile, "from", "", "admit the waiting copies whose serial numbers are in the CSV `FILE`"),
 			command.Bool(&opts.replace, "replace", "replace the existing machine with the same name"),
 			command.Bool(&opts.yes, "yes", "approve without a prompt"),
 		).With(opts.catchUp.Flags()...),
-		Run: factory.Run(installenv.With(b, opts.run)),
+		Run: factory.Run(installenv.WithEnv(b, opts.run)),
 	}
 }
 
 func (opts *approveOptions) check() error {
 	name := opts.identity.name
 	switch {
-	case opts.code == "" && opts.from == "" && !opts.waiting:
+	case opts.code == "" && opts.devicesFile == "" && !opts.listWaiting:
 		return fault.Usagef("CODE is missing").WithHint("for copies of a disk image, run: fleet approve --waiting")
-	case opts.code != "" && opts.from != "", opts.waiting && opts.code+opts.from != "":
+	case opts.code != "" && opts.devicesFile != "", opts.listWaiting && opts.code+opts.devicesFile != "":
 		return fault.Usagef("use only one of CODE, --from and --waiting")
 	case opts.code == "" && name != "":
 		return fault.Usagef("--name needs a CODE")
@@ -95,7 +95,7 @@ func (opts *approveOptions) run(ctx context.Context, e *installenv.Env, c *facto
 	if err != nil {
 		return err
 	}
-	if opts.code == "" || requestCode(opts.code) != "" {
+	if opts.code == "" || normalizeRequestCode(opts.code) != "" {
 		return opts.runForCopies(ctx, e, c.Call, labels)
 	}
 
@@ -115,19 +115,19 @@ func (opts *approveOptions) run(ctx context.Context, e *installenv.Env, c *facto
 // approveCode approves a machine on which a user has run agentd enroll.
 func (opts *approveOptions) approveCode(ctx context.Context, plane keyring.Admitter, code join.Code, labels map[string]string) error {
 	c, p := plane.Call, plane.Plane
-	waits, err := plane.LookAtCode(ctx, code.Short)
+	waits, err := plane.EnrollmentByCode(ctx, code.Short)
 	if err != nil {
-		return withBegunApproval(p, code, err)
+		return withInterruptedHint(p, code, err)
 	}
 
-	shared, err := openExchange(p, code, waits)
+	shared, err := openKeyExchange(p, code, waits)
 	if err != nil {
 		return err
 	}
 
-	n := newcomer{name: opts.identity.name, labels: labels}
+	n := newMachine{name: opts.identity.name, labels: labels}
 	if opts.replace {
-		if n, err = newcomerFor(ctx, plane, n.name, labels, true); err != nil {
+		if n, err = planNewMachine(ctx, plane, n.name, labels, true); err != nil {
 			return err
 		}
 		n.noteOldPlugins(c.Notef)
@@ -138,12 +138,12 @@ func (opts *approveOptions) approveCode(ctx context.Context, plane keyring.Admit
 	}
 
 	if !opts.yes {
-		if err := askToAdmit(ctx, c, code.Short, waits.Report); err != nil {
+		if err := confirmAdmission(ctx, c, code.Short, waits.Report); err != nil {
 			return err
 		}
 	}
 
-	if err := shared.begin(p, code, cmp.Or(n.name, waits.Report.Host)); err != nil {
+	if err := shared.savePending(p, code, cmp.Or(n.name, waits.Report.Host)); err != nil {
 		return err
 	}
 
@@ -157,16 +157,16 @@ func (opts *approveOptions) approveCode(ctx context.Context, plane keyring.Admit
 	}
 	if err == nil {
 		err = p.Changes().NoteFirstLabels(did.Machine, n.labels)
-		if err == nil && n.name != "" && refuseKnown(p, did.Machine) == nil {
+		if err == nil && n.name != "" && checkNewMachineID(p, did.Machine) == nil {
 			err = p.Changes().NoteName(did.Machine, n.name)
 		}
 
-		shared.keepAudienceKey(c, p, did.Machine, n.name)
+		shared.storeAudienceKey(c, p, did.Machine, n.name)
 		err = cmp.Or(err, p.Admissions().EndApproval(code.Short))
 
 		// If no name was given, the machine will suggest its host name in its first check-in.
 		m := wire.Machine{ID: did.Machine, Name: cmp.Or(did.Name, waits.Report.Host), Owner: did.Owner}
-		old := newReplacer(factory.CallOf(c), p, plane.Client, asker(c, opts.yes, func() {}), &opts.catchUp)
+		old := newReplacer(factory.CallOf(c), p, plane.Client, newConfirmFunc(c, opts.yes, func() {}), &opts.catchUp)
 		err = cmp.Or(old.resolveNameClashes(ctx, m, install.Options{Name: n.name}, c.Notef), err)
 		opts.catchUp.AwaitJoin = func(ctx context.Context) { awaitFirstCheckIn(ctx, plane, m) }
 		sendListAndReleases(ctx, plane, &opts.catchUp, []lookup.Machine{{ID: m.ID, Name: did.Name}})
@@ -190,8 +190,8 @@ func sendApproval(ctx context.Context, plane keyring.Admitter, req wire.CodeRequ
 	return plane.Approve(ctx, req)
 }
 
-// askToAdmit returns an error unless the user agrees at the prompt.
-func askToAdmit(ctx context.Context, c *command.Call, code string, report wire.EnrollReport) error {
+// confirmAdmission returns an error unless the user agrees at the prompt.
+func confirmAdmission(ctx context.Context, c *command.Call, code string, report wire.EnrollReport) error {
 	if !c.Interactive() || c.WantsJSON() {
 		return fault.Usagef("cannot prompt for approval").WithHint("the machine reports: %s; use --yes to approve it", describeReport(report))
 	}

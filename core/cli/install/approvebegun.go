@@ -14,32 +14,32 @@ import (
 // This file resumes an interrupted approval of a machine that booted from an image. The local record of that approval
 // may hold the only copy of the machine's keys (R7).
 
-// markBegun attaches the records of interrupted approvals to the waiting machines.
+// attachInterrupted attaches the records of interrupted approvals to the waiting machines.
 //
 // The interrupted run may already have recorded a machine's serial number for the team, so that the number now looks
-// taken. markBegun clears that obstacle if the team's entry can be the machine's own: it has the name from the record,
+// taken. attachInterrupted clears that obstacle if the team's entry can be the machine's own: it has the name from the record,
 // or no name yet.
-func (w waitingCopies) markBegun(begun map[string]localstate.Approval) {
+func (w waitingCopies) attachInterrupted(begun map[string]localstate.Approval) {
 	for i := range w.copies {
 		one := &w.copies[i]
 		approval, found := begun[one.Code().Short]
-		if !found || one.retired {
+		if !found || one.imageRetired {
 			continue
 		}
-		one.begun = &approval
+		one.interruptedApproval = &approval
 		key := serialKey(one.Serial)
-		if holder := w.used[key]; w.claims[key] == 1 && (holder == approval.Name || wire.IsMachineID(holder)) {
-			one.obstacle = ""
+		if holder := w.nameBySerial[key]; w.countBySerial[key] == 1 && (holder == approval.Name || wire.IsMachineID(holder)) {
+			one.blockedReason = ""
 		}
 	}
 }
 
-// repeats reports whether the name, labels and --replace match those of an interrupted approval.
-func repeats(b *localstate.Approval, name string, labels map[string]string, replace bool) bool {
+// matchesApproval reports whether the name, labels and --replace match those of an interrupted approval.
+func matchesApproval(b *localstate.Approval, name string, labels map[string]string, replace bool) bool {
 	recorded := maps.Clone(b.Labels)
 	maps.DeleteFunc(recorded, func(key, _ string) bool {
 		_, given := labels[key]
-		inherited := replace && (isSetting(key) || slices.Contains(b.Moved, key))
+		inherited := replace && (isTimingLabel(key) || slices.Contains(b.Moved, key))
 		return inherited && !given
 	})
 	return name == b.Name && replace == (b.Replaces != "") && maps.Equal(labels, recorded)
@@ -47,7 +47,7 @@ func repeats(b *localstate.Approval, name string, labels map[string]string, repl
 
 // checkNotAdmitted returns an error if the interrupted approval already reached the plane. It is then too late to
 // approve the machine with a different name or labels.
-func (a *approval) checkNotAdmitted(ctx context.Context, b *localstate.Approval) error {
+func (a *approvalRun) checkNotAdmitted(ctx context.Context, b *localstate.Approval) error {
 	list, err := a.plane.Machines(ctx, wire.MachineFilter{Names: b.Name})
 	isCopy := func(m wire.Machine) bool { return m.ID != b.Replaces && m.Labels[labelSerial] == b.Labels[labelSerial] }
 	if err != nil || !slices.ContainsFunc(list.Machines, isCopy) {
@@ -55,14 +55,14 @@ func (a *approval) checkNotAdmitted(ctx context.Context, b *localstate.Approval)
 	}
 	return fault.New(fault.Refused, wire.CodeConflict,
 		"an interrupted approval already admitted this machine as %s (%s); finish it by rerunning it with the same arguments",
-		newcomer{name: b.Name, old: b.Replaces}.describe(), phrase.FormatPairs(b.Labels)).
+		newMachine{name: b.Name, replacedID: b.Replaces}.describe(), phrase.FormatPairs(b.Labels)).
 		WithHint("you can then change the name and labels with fleet rename and fleet label")
 }
 
-// isStuck reports whether err means that this machine's interrupted approval cannot be resumed. The other machines
+// cannotResume reports whether err means that this machine's interrupted approval cannot be resumed. The other machines
 // should still be approved.
-func (one imageCopy) isStuck(err error) bool {
-	if err == nil || one.begun == nil {
+func (one imageCopy) cannotResume(err error) bool {
+	if err == nil || one.interruptedApproval == nil {
 		return false
 	}
 	exit := fault.Of(err).Exit

@@ -16,11 +16,11 @@ func TestBegunApprovalEndsOnlyItsOwnHold(t *testing.T) { // R7
 		claims   int
 		obstacle bool
 	}{{"kiosk-1", 1, false}, {"kiosk-1", 2, true}, {"", 2, true}, {"kiosk-2", 1, true}} {
-		one := imageCopy{Request: join.Request{Serial: "SN-1"}, obstacle: "held"}
-		w := waitingCopies{copies: []imageCopy{one}, used: map[string]string{"SN-1": test.holder}, claims: map[string]int{"SN-1": test.claims}}
-		w.markBegun(map[string]localstate.Approval{one.Code().Short: {Name: "kiosk-1"}})
-		if got := w.copies[0]; got.begun == nil || (got.obstacle != "") != test.obstacle {
-			t.Errorf("%+v: the hold is %q", test, got.obstacle)
+		one := imageCopy{Request: join.Request{Serial: "SN-1"}, blockedReason: "held"}
+		w := waitingCopies{copies: []imageCopy{one}, nameBySerial: map[string]string{"SN-1": test.holder}, countBySerial: map[string]int{"SN-1": test.claims}}
+		w.attachInterrupted(map[string]localstate.Approval{one.Code().Short: {Name: "kiosk-1"}})
+		if got := w.copies[0]; got.interruptedApproval == nil || (got.blockedReason != "") != test.obstacle {
+			t.Errorf("%+v: the hold is %q", test, got.blockedReason)
 		}
 	}
 }
@@ -38,7 +38,7 @@ func TestCorrectedArgumentsRepeatNoApproval(t *testing.T) { // R7
 		{"k1", nil, true, false},
 		{"k1", b.Labels, false, false},
 	} {
-		if repeats(b, test.name, test.labels, test.replace) != test.want {
+		if matchesApproval(b, test.name, test.labels, test.replace) != test.want {
 			t.Errorf("wrong result for %+v", test)
 		}
 	}
@@ -52,7 +52,7 @@ func TestApprovedCopyCannotTakeIDOfKnownMachine(t *testing.T) { // R7
 
 	for id, want := range map[string]string{wire.NewMachineID(): "", known: "machine_known"} {
 		for _, begun := range []*localstate.Approval{nil, {Name: "kiosk"}} {
-			err := checkAdmitted(p, choice{imageCopy: imageCopy{begun: begun}}, wire.AdmitAnswer{Machine: id, Status: wire.AdmitNew})
+			err := checkAdmitted(p, chosenCopy{imageCopy: imageCopy{interruptedApproval: begun}}, wire.AdmitAnswer{Machine: id, Status: wire.AdmitNew})
 			if fault.CodeOf(err) != want {
 				t.Errorf("resumed %t: got %v, want code %q", begun != nil, err, want)
 			}
@@ -62,8 +62,8 @@ func TestApprovedCopyCannotTakeIDOfKnownMachine(t *testing.T) { // R7
 
 func TestCodeApprovesNoCopyOfRetiredImage(t *testing.T) { // R7
 	for retired, want := range map[bool]string{false: "", true: "image_retired"} {
-		one := imageCopy{retired: retired, begun: &localstate.Approval{Name: "kiosk"}} // resuming needs no plane
-		a := &approval{approveOptions: &approveOptions{code: one.Code().Short}}
+		one := imageCopy{imageRetired: retired, interruptedApproval: &localstate.Approval{Name: "kiosk"}} // resuming needs no plane
+		a := &approvalRun{approveOptions: &approveOptions{code: one.Code().Short}}
 		a.identity.name = "kiosk"
 		a.catchUp.WithEach = true
 

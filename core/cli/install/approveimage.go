@@ -25,26 +25,26 @@ import (
 // itself, and admits exactly the credential and keys in it, so the plane cannot substitute another machine (R7).
 
 const (
-	// arrivalWait is how long fleet waits for the machines' first check-ins, so that the user's next command finds them
+	// arrivalTimeout is how long fleet waits for the machines' first check-ins, so that the user's next command finds them
 	// present.
-	arrivalWait = 45 * time.Second
+	arrivalTimeout = 45 * time.Second
 	// admitGrace is how long fleet keeps waiting for the plane's response after Ctrl-C, so that it can record an
 	// admitted machine.
 	admitGrace = 5 * time.Second
 )
 
-// requestCode returns the code of a join.Request in its normal form, or "" for another argument.
-func requestCode(typed string) string {
+// normalizeRequestCode returns the code of a join.Request in its normal form, or "" for another argument.
+func normalizeRequestCode(typed string) string {
 	if letters, ok := wire.CodeLetters(typed); ok && len(letters) == join.RequestCodeLength {
 		return letters
 	}
 	return ""
 }
 
-// choice is a copy that the user wants to admit.
-type choice struct {
+// chosenCopy is a copy that the user wants to admit.
+type chosenCopy struct {
 	imageCopy
-	newcomer
+	newMachine
 }
 
 const schemaApprovals = "fleet.approvals/v1"
@@ -67,20 +67,20 @@ type approvalDoc struct {
 	wire.MachineRef
 }
 
-// approval is one run of fleet approve for copies.
-type approval struct {
+// approvalRun is one run of fleet approve for copies.
+type approvalRun struct {
 	*approveOptions
-	plane   keyring.Admitter
-	labels  map[string]string // of --label
-	choices []choice
-	found   waitingCopies
-	doc     approvalsDoc
+	plane         keyring.Admitter
+	labels        map[string]string // of --label
+	choices       []chosenCopy
+	waitingCopies waitingCopies
+	doc           approvalsDoc
 }
 
 func (opts *approveOptions) runForCopies(ctx context.Context, e *installenv.Env, c *command.Call, labels map[string]string) (err error) {
 	var devices []device
-	if opts.from != "" {
-		if devices, err = readDevices(c.ResolvePath(opts.from), c.Notef); err != nil {
+	if opts.devicesFile != "" {
+		if devices, err = readDevices(c.ResolvePath(opts.devicesFile), c.Notef); err != nil {
 			return err
 		}
 	}
@@ -90,17 +90,17 @@ func (opts *approveOptions) runForCopies(ctx context.Context, e *installenv.Env,
 		return err
 	}
 
-	a := &approval{approveOptions: opts, plane: keyring.Admitter{Client: client, Call: c, Plane: p}, labels: labels,
+	a := &approvalRun{approveOptions: opts, plane: keyring.Admitter{Client: client, Call: c, Plane: p}, labels: labels,
 		doc: approvalsDoc{Schema: schemaApprovals, Admitted: []approvalDoc{}, Blocked: []copyDoc{}, Absent: []string{}}}
 	waiting, err := findCopies(ctx, a.plane)
-	a.found = waiting
+	a.waitingCopies = waiting
 
 	switch {
 	case err != nil:
 		return err
-	case opts.waiting:
+	case opts.listWaiting:
 		return waiting.show(c)
-	case opts.from != "":
+	case opts.devicesFile != "":
 		err = a.chooseListed(ctx, waiting, devices)
 	default:
 		err = a.chooseByCode(ctx, waiting)
@@ -113,11 +113,11 @@ func (opts *approveOptions) runForCopies(ctx context.Context, e *installenv.Env,
 		return err
 	}
 
-	return a.report(a.admitAll(ctx))
+	return a.printResult(a.admitAll(ctx))
 }
 
-func (a *approval) chooseByCode(ctx context.Context, waiting waitingCopies) error {
-	code := requestCode(a.code)
+func (a *approvalRun) chooseByCode(ctx context.Context, waiting waitingCopies) error {
+	code := normalizeRequestCode(a.code)
 	i := slices.IndexFunc(waiting.copies, func(one imageCopy) bool { return one.Code().Short == code })
 	if i < 0 {
 		return fault.New(fault.NotFound, wire.CodeNotFound, "no machine started from an image is waiting for approval with this code").
@@ -127,19 +127,19 @@ func (a *approval) chooseByCode(ctx context.Context, waiting waitingCopies) erro
 	one := waiting.copies[i]
 	name := cmp.Or(a.identity.name, one.Serial)
 	switch {
-	case one.retired:
+	case one.imageRetired:
 		return fault.New(fault.Refused, "image_retired", "the machine is a copy of the retired image %s", one.image).
 			WithHint("flash it with a new image, or put a file from fleet admit on its boot partition")
 	case name == "" || checkNaming(name, nil) != nil:
 		return fault.Usagef("--name is required, because the machine's serial number is not a valid name")
-	case one.obstacle != "" && one.Serial != "":
-		a.plane.Call.Notef("warning: %s; only use a code from the machine's own screen or log", one.obstacle)
+	case one.blockedReason != "" && one.Serial != "":
+		a.plane.Call.Notef("warning: %s; only use a code from the machine's own screen or log", one.blockedReason)
 	}
 
-	return a.choose(ctx, one, name, nil)
+	return a.addChoice(ctx, one, name, nil)
 }
 
-func (a *approval) chooseListed(ctx context.Context, waiting waitingCopies, devices []device) error {
+func (a *approvalRun) chooseListed(ctx context.Context, waiting waitingCopies, devices []device) error {
 	bySerial := map[string][]imageCopy{}
 	for _, one := range waiting.copies {
 		bySerial[serialKey(one.Serial)] = append(bySerial[serialKey(one.Serial)], one)
@@ -147,22 +147,22 @@ func (a *approval) chooseListed(ctx context.Context, waiting waitingCopies, devi
 
 	for _, d := range devices {
 		key := serialKey(d.serial)
-		if len(bySerial[key]) == 0 && waiting.used[key] == "" {
+		if len(bySerial[key]) == 0 && waiting.nameBySerial[key] == "" {
 			a.doc.Absent = append(a.doc.Absent, d.serial)
 		}
 
 		for _, one := range bySerial[key] {
-			if one.obstacle == "" {
-				err := a.choose(ctx, one, d.name, d.labels)
+			if one.blockedReason == "" {
+				err := a.addChoice(ctx, one, d.name, d.labels)
 				if err == nil {
 					continue
 				}
 
 				switch {
 				case fault.CodeOf(err) == localstate.CodeNameTaken:
-					one.obstacle = "another machine is named " + d.name
-				case one.isStuck(err):
-					one.obstacle = fault.Of(err).Msg
+					one.blockedReason = "another machine is named " + d.name
+				case one.cannotResume(err):
+					one.blockedReason = fault.Of(err).Msg
 				default:
 					return fmt.Errorf("line %d: %w", d.line, err)
 				}
@@ -180,7 +180,7 @@ func (a *approval) chooseListed(ctx context.Context, waiting waitingCopies, devi
 
 // noteUnlisted reports the waiting machines that are not in the --from file. It points out serial numbers that differ
 // only in leading zeros, which spreadsheets drop, but does not treat them as matches.
-func (a *approval) noteUnlisted(copies []imageCopy) {
+func (a *approvalRun) noteUnlisted(copies []imageCopy) {
 	absent := map[string]string{}
 	for _, serial := range a.doc.Absent {
 		absent[strings.TrimLeft(serial, "0")] = serial
@@ -197,7 +197,7 @@ func (a *approval) noteUnlisted(copies []imageCopy) {
 	}
 }
 
-func (a *approval) choose(ctx context.Context, one imageCopy, name string, listed map[string]string) error {
+func (a *approvalRun) addChoice(ctx context.Context, one imageCopy, name string, listed map[string]string) error {
 	labels := map[string]string{}
 	maps.Copy(labels, a.labels)
 	maps.Copy(labels, listed)
@@ -208,9 +208,9 @@ func (a *approval) choose(ctx context.Context, one imageCopy, name string, liste
 		labels[naming.UnconfirmedLabel] = labelSerial
 	}
 
-	if b := one.begun; b != nil {
-		if repeats(b, name, labels, a.replace) { // skip the name check, because the interrupted run may have admitted it
-			a.choices = append(a.choices, choice{one, newcomer{name: b.Name, labels: b.Labels, old: b.Replaces, moved: b.Moved}})
+	if b := one.interruptedApproval; b != nil {
+		if matchesApproval(b, name, labels, a.replace) { // skip the name check, because the interrupted run may have admitted it
+			a.choices = append(a.choices, chosenCopy{one, newMachine{name: b.Name, labels: b.Labels, replacedID: b.Replaces, movedLabelKeys: b.Moved}})
 			return nil
 		}
 		if err := a.checkNotAdmitted(ctx, b); err != nil {
@@ -218,17 +218,17 @@ func (a *approval) choose(ctx context.Context, one imageCopy, name string, liste
 		}
 	}
 
-	n, err := newcomerFor(ctx, a.plane, name, labels, a.replace)
+	n, err := planNewMachine(ctx, a.plane, name, labels, a.replace)
 	if err == nil {
 		n.noteOldPlugins(a.plane.Call.Notef)
-		a.choices = append(a.choices, choice{one, n})
+		a.choices = append(a.choices, chosenCopy{one, n})
 	}
 
 	return err
 }
 
 // confirm returns an error unless the user agrees to all choices.
-func (a *approval) confirm(ctx context.Context) error {
+func (a *approvalRun) confirm(ctx context.Context) error {
 	c := a.plane.Call
 	var forgetful []string
 	for _, one := range a.choices {
@@ -272,13 +272,13 @@ func (a *approval) confirm(ctx context.Context) error {
 // admitAll admits the chosen machines, and sends them the member list and releases. It stops at the first failure, but
 // still sends those orders to the machines admitted so far. With --from, it skips an interrupted approval that cannot
 // be resumed.
-func (a *approval) admitAll(ctx context.Context) (err error) {
+func (a *approvalRun) admitAll(ctx context.Context) (err error) {
 	var machines []lookup.Machine
 	var codes []string
 	for _, one := range a.choices {
 		id, failure := one.admitAndReplace(ctx, a.plane, func() (string, error) { return a.admit(ctx, one) })
-		if a.from != "" && one.isStuck(failure) {
-			one.obstacle = fault.Of(failure).Msg
+		if a.devicesFile != "" && one.cannotResume(failure) {
+			one.blockedReason = fault.Of(failure).Msg
 			a.doc.Blocked = append(a.doc.Blocked, one.doc())
 			continue
 		}
@@ -290,7 +290,7 @@ func (a *approval) admitAll(ctx context.Context) (err error) {
 
 		codes = append(codes, one.Code().Short)
 		machines = append(machines, lookup.Machine{ID: id, Name: one.name})
-		a.doc.Admitted = append(a.doc.Admitted, approvalDoc{Machine: id, Name: one.name, Serial: one.Serial, Replaces: one.old,
+		a.doc.Admitted = append(a.doc.Admitted, approvalDoc{Machine: id, Name: one.name, Serial: one.Serial, Replaces: one.replacedID,
 			MachineRef: wire.RefTo(id, one.name)})
 	}
 
@@ -305,7 +305,7 @@ func (a *approval) admitAll(ctx context.Context) (err error) {
 	return err
 }
 
-func (a *approval) admit(ctx context.Context, one choice) (string, error) {
+func (a *approvalRun) admit(ctx context.Context, one chosenCopy) (string, error) {
 	if ctx.Err() != nil {
 		return "", ctx.Err()
 	}
@@ -314,10 +314,10 @@ func (a *approval) admit(ctx context.Context, one choice) (string, error) {
 	code := one.Code().Short
 	if err := p.Admissions().BeginApproval(code, localstate.Approval{
 		Name:     one.name,
-		Request:  one.sealed,
+		Request:  one.sealedRequest,
 		Labels:   one.labels,
-		Replaces: one.old,
-		Moved:    one.moved,
+		Replaces: one.replacedID,
+		Moved:    one.movedLabelKeys,
 	}); err != nil {
 		return "", err
 	}
@@ -327,8 +327,8 @@ func (a *approval) admit(ctx context.Context, one choice) (string, error) {
 	defer context.AfterFunc(ctx, func() { time.AfterFunc(admitGrace, cancel) })()
 
 	answer, err := a.plane.Admit(graceCtx, wire.AdmitRequest{InstallationDigest: one.Installation.Hex(), CredentialDigest: one.Credential.Hex(),
-		Name: one.name, Labels: one.newcomer.labels, Scope: "system"})
-	if err != nil && one.begun != nil { // the earlier attempt may have admitted it
+		Name: one.name, Labels: one.newMachine.labels, Scope: "system"})
+	if err != nil && one.interruptedApproval != nil { // the earlier attempt may have admitted it
 		return "", err
 	}
 	if err == nil {
@@ -341,7 +341,7 @@ func (a *approval) admit(ctx context.Context, one choice) (string, error) {
 		return "", err
 	}
 
-	err = p.Changes().NoteFirstLabels(answer.Machine, one.newcomer.labels)
+	err = p.Changes().NoteFirstLabels(answer.Machine, one.newMachine.labels)
 	if err == nil {
 		err = p.Machines().KeepKey(answer.Machine, one.Signing)
 	}
@@ -363,20 +363,20 @@ func isRefusal(err error) bool {
 }
 
 // checkAdmitted returns an error unless the plane's machine is new, or comes from an interrupted approval of this copy.
-func checkAdmitted(p *localstate.Plane, one choice, answer wire.AdmitAnswer) error {
-	if answer.Status != wire.AdmitNew && one.begun == nil {
+func checkAdmitted(p *localstate.Plane, one chosenCopy, answer wire.AdmitAnswer) error {
+	if answer.Status != wire.AdmitNew && one.interruptedApproval == nil {
 		return fault.New(fault.Refused, wire.CodeConflict, "this installation is already registered at the plane as %q", answer.Machine).
 			WithHint("either a colleague just approved it, or the image was copied from a machine that had already booted")
 	}
-	if known, err := p.Machines().AudienceKey(answer.Machine); err == nil && one.begun != nil && known.Value == one.AudienceKey.String() {
+	if known, err := p.Machines().AudienceKey(answer.Machine); err == nil && one.interruptedApproval != nil && known.Value == one.AudienceKey.String() {
 		return p.Changes().Note(localstate.TeamChange{Kind: localstate.ChangeAudienceKey, Subject: answer.Machine})
 	}
-	return refuseKnown(p, answer.Machine)
+	return checkNewMachineID(p, answer.Machine)
 }
 
 // awaitCheckIns waits for the admitted machines to check in, and sets CheckedIn for those that do so in time.
-func (a *approval) awaitCheckIns(ctx context.Context) {
-	ctx, cancel := context.WithTimeout(ctx, arrivalWait)
+func (a *approvalRun) awaitCheckIns(ctx context.Context) {
+	ctx, cancel := context.WithTimeout(ctx, arrivalTimeout)
 	defer cancel()
 
 	for ; ctx.Err() == nil; sleep(ctx, time.Second) {
@@ -401,11 +401,11 @@ func sleep(ctx context.Context, d time.Duration) {
 	}
 }
 
-// report prints the result. It returns "failure" if that is not nil, or else an error for any machines that still need
+// printResult prints the result. It returns "failure" if that is not nil, or else an error for any machines that still need
 // attention.
-func (a *approval) report(failure error) error {
+func (a *approvalRun) printResult(failure error) error {
 	c := a.plane.Call
-	err := cmp.Or(failure, a.leftOver())
+	err := cmp.Or(failure, a.unapprovedError())
 	if c.WantsJSON() {
 		return a.printJSON(err)
 	}
@@ -434,7 +434,7 @@ func (a *approval) report(failure error) error {
 
 // printJSON prints the result with any error inside the document, because some machines may have been admitted despite
 // the error.
-func (a *approval) printJSON(err error) error {
+func (a *approvalRun) printJSON(err error) error {
 	if err == nil {
 		return a.plane.Call.PrintJSON(a.doc)
 	}
@@ -446,11 +446,11 @@ func (a *approval) printJSON(err error) error {
 	return &command.Exit{Status: f.Exit}
 }
 
-func (a *approval) leftOver() error {
+func (a *approvalRun) unapprovedError() error {
 	switch {
 	case len(a.doc.Blocked) > 0:
 		return fault.New(fault.Refused, "held", "%s held", phrase.Count(len(a.doc.Blocked), "request is", "requests are")).
-			WithHint("%s", cmp.Or(strings.Join(a.found.nextSteps(a.doc.Blocked), "\n"), "flash these machines with a current image"))
+			WithHint("%s", cmp.Or(strings.Join(a.waitingCopies.nextSteps(a.doc.Blocked), "\n"), "flash these machines with a current image"))
 	case len(a.doc.Admitted) == 0 && len(a.doc.Absent) > 0:
 		return fault.New(fault.NotYet, "not_waiting", "none of the machines in the file is waiting for approval").
 			WithHint("power on the machines, then run the command again")

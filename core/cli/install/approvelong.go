@@ -10,16 +10,16 @@ import (
 	"fleet.example/fleet/core/workstation/localstate"
 )
 
-// exchange holds the keys that the user and the machine exchange through the plane, protected by the secret part of a
+// keyExchange holds the keys that the user and the machine exchange through the plane, protected by the secret part of a
 // long code (R7). It is zero for a short code.
-type exchange struct {
+type keyExchange struct {
 	audienceKey  order.AudienceKey
 	sealedSigner []byte // the login key, for the machine
 }
 
-// openExchange decrypts the machine's encryption key with the long code, and encrypts the user's login key for the
+// openKeyExchange decrypts the machine's encryption key with the long code, and encrypts the user's login key for the
 // machine. It runs before the approval, so that a mistyped code admits nothing.
-func openExchange(p *localstate.Plane, code join.Code, waits wire.Enrollment) (x exchange, err error) {
+func openKeyExchange(p *localstate.Plane, code join.Code, waits wire.Enrollment) (x keyExchange, err error) {
 	if !code.IsLong() {
 		return x, nil
 	}
@@ -48,18 +48,18 @@ func longCodeUnsupported(code join.Code) error {
 		WithHint("approve with the short code, then record the encryption key that the machine prints: fleet approve %s", wire.ShowCode(code.Short))
 }
 
-// begin saves the machine's encryption key locally before the approval, because the plane discards it once the machine
+// savePending saves the machine's encryption key locally before the approval, because the plane discards it once the machine
 // is approved.
-func (x exchange) begin(p *localstate.Plane, code join.Code, name string) error {
+func (x keyExchange) savePending(p *localstate.Plane, code join.Code, name string) error {
 	if x.sealedSigner == nil {
 		return nil
 	}
 	return p.Admissions().BeginApproval(code.Short, localstate.Approval{Name: name, AudienceKey: x.audienceKey.String()})
 }
 
-// withBegunApproval adds a hint if a code is no longer waiting because its approval was interrupted. The machine's ID
+// withInterruptedHint adds a hint if a code is no longer waiting because its approval was interrupted. The machine's ID
 // was in the lost response, so fleet cannot finish by itself; the hint gives the command that stores the saved key.
-func withBegunApproval(p *localstate.Plane, code join.Code, err error) error {
+func withInterruptedHint(p *localstate.Plane, code join.Code, err error) error {
 	all, _ := p.Admissions().BegunApprovals() // they only improve the hint
 	begun := all[code.Short]
 	if begun.AudienceKey == "" || fault.Of(err).Exit != fault.NotFound {
@@ -69,9 +69,9 @@ func withBegunApproval(p *localstate.Plane, code join.Code, err error) error {
 		command.Quote("fleet", "host", "audience", begun.Name, begun.AudienceKey))
 }
 
-// keepAudienceKey stores the approved machine's encryption key, or prints the command that does so. "name" is the name that
+// storeAudienceKey stores the approved machine's encryption key, or prints the command that does so. "name" is the name that
 // the user gave, or "".
-func (x exchange) keepAudienceKey(c *command.Call, p *localstate.Plane, machine, name string) {
+func (x keyExchange) storeAudienceKey(c *command.Call, p *localstate.Plane, machine, name string) {
 	if x.sealedSigner == nil {
 		return
 	}
@@ -79,7 +79,7 @@ func (x exchange) keepAudienceKey(c *command.Call, p *localstate.Plane, machine,
 	audienceKey := localstate.AudienceKey{Name: name, Value: x.audienceKey.String()}
 	known, err := p.Machines().AudienceKey(machine)
 	if err == nil && known.Value != audienceKey.Value { // the same installation can be approved twice
-		err = refuseKnown(p, machine)
+		err = checkNewMachineID(p, machine)
 	}
 	if err == nil {
 		err = p.Machines().KeepAudienceKey(machine, audienceKey)

@@ -16,21 +16,21 @@ import (
 	"fleet.example/fleet/core/workstation/localstate"
 )
 
-// byCode stands in for the plane client during an install without a login session. It shows a code, and the
+// codeAdmitter stands in for the plane client during an install without a login session. It shows a code, and the
 // plane admits the machine when a logged-in user approves that code (R7). Every machine is therefore
 // still admitted by a logged-in user (R8).
-type byCode struct {
-	client        *planeclient.Client
-	call          *command.Call
-	clearProgress func() // removes the progress line before a message
-	report        wire.EnrollReport
-	got           wire.EnrollPollAnswer
+type codeAdmitter struct {
+	client         *planeclient.Client
+	call           *command.Call
+	clearProgress  func() // removes the progress line before a message
+	report         wire.EnrollReport
+	approvalAnswer wire.EnrollPollAnswer
 }
 
-// withoutSession returns the selected plane and an unauthenticated client, so that an install can be approved with a
-// code. "was" is the error from the attempt to connect normally. withoutSession returns that error unchanged if fleet
+// anonymousClient returns the selected plane and an unauthenticated client, so that an install can be approved with a
+// code. "was" is the error from the attempt to connect normally. anonymousClient returns that error unchanged if fleet
 // cannot prompt, or if the problem is anything other than a missing login.
-func withoutSession(c *factory.Call, was error) (*localstate.Plane, *planeclient.Client, error) {
+func anonymousClient(c *factory.Call, was error) (*localstate.Plane, *planeclient.Client, error) {
 	f := fault.Of(was)
 	if f == nil || f.Code != wire.CodeLoginRequired || c.Factory.Identity.HasToken() || !c.Interactive() {
 		return nil, nil, was
@@ -44,10 +44,10 @@ func withoutSession(c *factory.Call, was error) (*localstate.Plane, *planeclient
 }
 
 // Introduce stores the machine's description of itself, which is shown to the approver.
-func (b *byCode) Introduce(r wire.EnrollReport) { b.report = r }
+func (b *codeAdmitter) Introduce(r wire.EnrollReport) { b.report = r }
 
 // Admit prints an approval code and waits until a logged-in user approves it.
-func (b *byCode) Admit(ctx context.Context, r wire.AdmitRequest) (wire.AdmitAnswer, error) {
+func (b *codeAdmitter) Admit(ctx context.Context, r wire.AdmitRequest) (wire.AdmitAnswer, error) {
 	installation, err := secret.ParseDigest(r.InstallationDigest)
 	if err != nil {
 		return wire.AdmitAnswer{}, err
@@ -59,8 +59,8 @@ func (b *byCode) Admit(ctx context.Context, r wire.AdmitRequest) (wire.AdmitAnsw
 	}
 
 	approve := "fleet approve "
-	b.got, err = planeclient.AwaitApproval(ctx, b.client, planeclient.ApprovalRequest{Installation: installation, Credential: credential, Report: b.report,
-		Show: func(a wire.EnrollAnswer) {
+	b.approvalAnswer, err = planeclient.AwaitApproval(ctx, b.client, planeclient.ApprovalRequest{Installation: installation, Credential: credential, Report: b.report,
+		ShowCode: func(a wire.EnrollAnswer) {
 			b.clearProgress()
 			args := []string{a.Code}
 			if r.Name != "" {
@@ -76,7 +76,7 @@ func (b *byCode) Admit(ctx context.Context, r wire.AdmitRequest) (wire.AdmitAnsw
 			b.call.Notef("code  %s   (or: %s%s)", a.Code, approve, strings.Join(args, " "))
 			b.call.Notef("The code is valid for %d minutes. Waiting …", int(a.ExpiresS/60))
 		},
-		Notice: func(format string, args ...any) { b.clearProgress(); b.call.Notef(format, args...) }})
+		OnNotice: func(format string, args ...any) { b.clearProgress(); b.call.Notef(format, args...) }})
 	if errors.Is(err, planeclient.ErrNoApprovals) {
 		return wire.AdmitAnswer{}, fault.New(fault.NeedPerson, wire.CodeLoginRequired, "the plane accepts approval requests only with a gate token").
 			WithHint("log in with fleet login %s, or copy an artifact to the machine and run agentd enroll --gate-token-file FILE there",
@@ -86,19 +86,19 @@ func (b *byCode) Admit(ctx context.Context, r wire.AdmitRequest) (wire.AdmitAnsw
 		return wire.AdmitAnswer{}, err
 	}
 
-	return wire.AdmitAnswer{Machine: b.got.Machine, Generation: b.got.Generation, Status: wire.AdmitNew, Name: b.got.Name, Owner: b.got.Owner}, nil
+	return wire.AdmitAnswer{Machine: b.approvalAnswer.Machine, Generation: b.approvalAnswer.Generation, Status: wire.AdmitNew, Name: b.approvalAnswer.Name, Owner: b.approvalAnswer.Owner}, nil
 }
 
 // Machine builds a machine record from the approval response, because fetching the real record would need a
 // login session. The installer checks that the agent reports the same machine.
-func (b *byCode) Machine(_ context.Context, id string) (wire.Machine, error) {
-	if id != b.got.Machine || id == "" {
+func (b *codeAdmitter) Machine(_ context.Context, id string) (wire.Machine, error) {
+	if id != b.approvalAnswer.Machine || id == "" {
 		return wire.Machine{}, fault.New(fault.NeedPerson, wire.CodeLoginRequired, "not logged in").WithHint("fleet login %s", command.Quote(b.client.URL()))
 	}
-	return wire.Machine{Schema: wire.SchemaMachine, ID: id, Name: b.got.Name, Owner: b.got.Owner, Labels: map[string]string{}, Presence: wire.Present}, nil
+	return wire.Machine{Schema: wire.SchemaMachine, ID: id, Name: b.approvalAnswer.Name, Owner: b.approvalAnswer.Owner, Labels: map[string]string{}, Presence: wire.Present}, nil
 }
 
 // Delete always fails, because deleting a machine needs a login session.
-func (b *byCode) Delete(context.Context, string) (wire.DeleteAnswer, error) {
+func (b *codeAdmitter) Delete(context.Context, string) (wire.DeleteAnswer, error) {
 	return wire.DeleteAnswer{}, fault.New(fault.NeedPerson, wire.CodeLoginRequired, "not logged in").WithHint("fleet login %s", command.Quote(b.client.URL()))
 }

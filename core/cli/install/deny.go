@@ -18,12 +18,12 @@ func denyCommand(b installenv.Build) *command.Command {
 		MinArgs:   1,
 		MaxArgs:   1,
 		Flags:     command.JSONFlags(false),
-		Run:       factory.Run(installenv.With(b, runDeny)),
+		Run:       factory.Run(installenv.WithEnv(b, runDeny)),
 	}
 }
 
 func runDeny(ctx context.Context, e *installenv.Env, c *factory.Call) error {
-	if requestCode(c.Arg(0)) != "" {
+	if normalizeRequestCode(c.Arg(0)) != "" {
 		return fault.Usagef("cannot deny a machine started from an image: it would request approval again").
 			WithHint("leave it waiting, or run: fleet image retire IMAGE")
 	}

@@ -111,11 +111,11 @@ func parseDevices(text []byte, notef func(string, ...any)) ([]device, error) {
 		}
 
 		repeatsHeader := slices.EqualFunc(columns, cells, func(column, cell string) bool { return column == deviceColumn(cell) })
-		if first := strings.TrimPrefix(cells[0], "\ufeff"); repeatsHeader || isRemark(first, cells[1:]) || strings.TrimSpace(strings.Join(cells, "")) == "" {
+		if first := strings.TrimPrefix(cells[0], "\ufeff"); repeatsHeader || isCommentRow(first, cells[1:]) || strings.TrimSpace(strings.Join(cells, "")) == "" {
 			continue
 		}
 
-		d, err := deviceOf(columns, cells)
+		d, err := parseDevice(columns, cells)
 		d.line, _ = r.FieldPos(0)
 		for _, value := range []string{"the serial number " + serialKey(d.serial), "the name " + d.name} {
 			if err == nil && seen[value] > 0 {
@@ -140,8 +140,8 @@ func parseDevices(text []byte, notef func(string, ...any)) ([]device, error) {
 	return devices, nil
 }
 
-// isRemark reports whether a row is a comment, or Excel's line that names the separator.
-func isRemark(first string, rest []string) bool {
+// isCommentRow reports whether a row is a comment, or Excel's line that names the separator.
+func isCommentRow(first string, rest []string) bool {
 	return strings.HasPrefix(first, "# ") || strings.HasPrefix(first, "sep=") || (strings.HasPrefix(first, "#") && len(rest) == 0)
 }
 
@@ -149,7 +149,7 @@ func deviceColumns(header []string, notef func(string, ...any)) ([]string, error
 	columns := make([]string, len(header))
 	for i, heading := range header {
 		columns[i] = deviceColumn(heading)
-		noteOddLabel(columns[i], notef)
+		warnOfOddLabel(columns[i], notef)
 		switch column := columns[i]; {
 		case column == "" && strings.TrimSpace(heading) != "":
 			notef("ignoring column %q; to use it as a label, name it label.KEY", heading)
@@ -163,10 +163,10 @@ func deviceColumns(header []string, notef func(string, ...any)) ([]string, error
 	return columns, nil
 }
 
-// rounded matches a long number that a spreadsheet has rounded to scientific notation, such as 1.23E+11.
-var rounded = regexp.MustCompile(`^\d([.,]\d+[Ee]\+?|[Ee]\+)\d+$`)
+// roundedNumber matches a long number that a spreadsheet has rounded to scientific notation, such as 1.23E+11.
+var roundedNumber = regexp.MustCompile(`^\d([.,]\d+[Ee]\+?|[Ee]\+)\d+$`)
 
-func deviceOf(columns, cells []string) (device, error) {
+func parseDevice(columns, cells []string) (device, error) {
 	d := device{labels: map[string]string{}}
 	if slices.ContainsFunc(cells, isSerialHeading) && slices.ContainsFunc(cells, func(cell string) bool { return deviceColumn(cell) == "name" }) {
 		return d, errors.New("unexpected second header; all rows must use the columns of the first")
@@ -193,7 +193,7 @@ func deviceOf(columns, cells []string) (device, error) {
 	switch {
 	case d.serial == "":
 		return d, errors.New("the serial number is missing")
-	case rounded.MatchString(d.serial):
+	case roundedNumber.MatchString(d.serial):
 		return d, fmt.Errorf("the spreadsheet rounded the serial number to %s; format the column as text, and enter the number again", d.serial)
 	case join.Describe(d.serial) != strings.Join(strings.Fields(d.serial), " "):
 		return d, fmt.Errorf("the serial number %+.80q is not ASCII, or is longer than %d characters", d.serial, join.MaxDescription)

@@ -104,7 +104,7 @@ func TestSerialNumberApprovesOnlyOneMachine(t *testing.T) { // R7
 	const hardware = "00:1b:44:11:3a:b7"
 	repeated := ask(current, "repeated")
 	entries := []localstate.TeamEntry{{Name: "kiosk-1", Labels: map[string]string{labelSerial: serialKey(hardware)}}}
-	w, unknown := openRequests([]team.Image{record(current, false), record(retired, true), {}}, entries, [][]byte{
+	w, unknown := decryptRequests([]team.Image{record(current, false), record(retired, true), {}}, entries, [][]byte{
 		repeated, repeated, ask(current, "twin"), ask(current, "TWIN"), ask(current, ""), ask(current, hardware),
 		ask(current, "stolen"), ask(retired, "STOLEN"), ask(join.NewImageKey(), "stranger"), []byte("junk"),
 	})
@@ -116,8 +116,8 @@ func TestSerialNumberApprovesOnlyOneMachine(t *testing.T) { // R7
 	}
 
 	for _, one := range w.copies {
-		if one.obstacle != want[one.Serial] {
-			t.Errorf("%q: want %q, got %q", one.Serial, want[one.Serial], one.obstacle)
+		if one.blockedReason != want[one.Serial] {
+			t.Errorf("%q: want %q, got %q", one.Serial, want[one.Serial], one.blockedReason)
 		}
 	}
 }

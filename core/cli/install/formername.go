@@ -13,12 +13,12 @@ import (
 	"fleet.example/fleet/core/workstation/localstate"
 )
 
-// takeFormerName returns the name of the machine that used to be on a reinstalled server, or "". Without it, the new
+// findFormerName returns the name of the machine that used to be on a reinstalled server, or "". Without it, the new
 // machine would be named after the host, and fleet would not see which machine it replaces.
 //
 // A network address can pass to a different device, so the user must either have typed the old machine's ID or confirm
 // at a prompt.
-func (opts *installOptions) takeFormerName(
+func (opts *installOptions) findFormerName(
 	ctx context.Context, e *installenv.Env, p *localstate.Plane, client *planeclient.Client, o install.Options,
 ) (string, error) {
 	typedID := wire.IsMachineID(opts.host)
@@ -27,7 +27,7 @@ func (opts *installOptions) takeFormerName(
 	}
 
 	old, found := formerMachine(ctx, e, p, client, o)
-	prompt := asker(e.Call.Call, opts.yes, func() {})
+	prompt := newConfirmFunc(e.Call.Call, opts.yes, func() {})
 	switch {
 	case !found, typedID && old.ID != opts.host:
 		return "", nil

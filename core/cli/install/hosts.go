@@ -40,20 +40,20 @@ const (
 // hostList collects the hosts of a file in any format. Its error lists all mistakes, so that a user can correct the
 // file in one go, and comes before any host is changed.
 type hostList struct {
-	base           install.Options
-	hosts          []install.Options
-	source         string // where the hosts come from, for errors
-	mistakes       []string
-	unusableNames  []string          // quoted; see nameOption
-	hostAt, nameAt map[string]string // where each host and each name was seen
+	baseOptions            install.Options
+	hosts                  []install.Options
+	source                 string // where the hosts come from, for errors
+	mistakes               []string
+	unusableNames          []string          // quoted; see nameOption
+	hostSeenAt, nameSeenAt map[string]string // where each host and each name was seen
 }
 
 func newHostList(base install.Options) *hostList {
-	return &hostList{base: base, source: "the hosts file", hostAt: map[string]string{}, nameAt: map[string]string{}}
+	return &hostList{baseOptions: base, source: "the hosts file", hostSeenAt: map[string]string{}, nameSeenAt: map[string]string{}}
 }
 
-// refuse records a mistake. "where" is a place such as "line 3".
-func (l *hostList) refuse(where string, err error) {
+// addMistake records a mistake. "where" is a place such as "line 3".
+func (l *hostList) addMistake(where string, err error) {
 	l.mistakes = append(l.mistakes, fmt.Sprintf("%s of %s: %s", where, l.source, err))
 }
 
@@ -77,15 +77,15 @@ func (l *hostList) warnOfUnusableNames(c *command.Call) {
 	}
 }
 
-// full reports whether the list has too many errors or hosts to continue reading.
-func (l *hostList) full() bool { return len(l.mistakes) > maxHostErrors || len(l.hosts) > maxHosts }
+// isFull reports whether the list has too many errors or hosts to continue reading.
+func (l *hostList) isFull() bool { return len(l.mistakes) > maxHostErrors || len(l.hosts) > maxHosts }
 
 // add adds the hosts of a line: HOST [fingerprint=…] [name=…] [label.k=v]. A range in HOST stands for several hosts. The
 // name can have a range of the same length. "own" can have a key file and a jump host for these hosts.
 func (l *hostList) add(where string, words []string, own sshconfig.Flags) {
 	hosts, err := expandHost(words[0])
 	if err != nil {
-		l.refuse(where, err)
+		l.addMistake(where, err)
 		return
 	}
 
@@ -94,7 +94,7 @@ func (l *hostList) add(where string, words []string, own sshconfig.Flags) {
 	at := slices.IndexFunc(options, func(w string) bool { return strings.HasPrefix(strings.ToLower(w), "name=") && strings.Contains(w, "[") })
 	if at >= 0 {
 		if names, err = nameset.Expand(options[at]); err != nil || len(names) != len(hosts) {
-			l.refuse(where, fmt.Errorf("invalid name range %q: must expand to %d names, one per host", options[at], len(hosts)))
+			l.addMistake(where, fmt.Errorf("invalid name range %q: must expand to %d names, one per host", options[at], len(hosts)))
 			return
 		}
 	}
@@ -125,9 +125,9 @@ func expandHost(word string) ([]string, error) {
 }
 
 func (l *hostList) addOne(where, host string, options []string, own sshconfig.Flags) {
-	o := l.base
+	o := l.baseOptions
 	o.Host = host
-	o.Labels = maps.Clone(l.base.Labels)
+	o.Labels = maps.Clone(l.baseOptions.Labels)
 	o.SSH.Jump = cmp.Or(o.SSH.Jump, own.Jump)
 	if own.Identities != nil {
 		o.SSH.Identities = own.Identities
@@ -135,31 +135,31 @@ func (l *hostList) addOne(where, host string, options []string, own sshconfig.Fl
 	}
 
 	if err := checkHost(host); err != nil {
-		l.refuse(where, err)
-	} else if first := l.hostAt[routeName(o)]; first != "" {
-		l.refuse(where, fmt.Errorf("%s is a duplicate of %s", host, first))
+		l.addMistake(where, err)
+	} else if first := l.hostSeenAt[routeName(o)]; first != "" {
+		l.addMistake(where, fmt.Errorf("%s is a duplicate of %s", host, first))
 	}
 
 	given := map[string]bool{}
 	for _, w := range options {
 		key, _, _ := strings.Cut(w, "=")
 		if err := setHostOption(&o, w); err != nil {
-			l.refuse(where, err)
+			l.addMistake(where, err)
 		} else if given[key] && !strings.EqualFold(key, "fingerprint") {
-			l.refuse(where, fmt.Errorf("%s is given twice", key))
+			l.addMistake(where, fmt.Errorf("%s is given twice", key))
 		}
 		given[key] = true
 	}
 
 	if err := checkNaming(o.Name, o.Labels); err != nil {
-		l.refuse(where, err)
+		l.addMistake(where, err)
 	}
-	if first := l.nameAt[o.Name]; o.Name != "" && first != "" {
-		l.refuse(where, fmt.Errorf("%s already uses the name %s", first, o.Name))
+	if first := l.nameSeenAt[o.Name]; o.Name != "" && first != "" {
+		l.addMistake(where, fmt.Errorf("%s already uses the name %s", first, o.Name))
 	}
 
-	l.hostAt[routeName(o)] = where
-	l.nameAt[o.Name] = where
+	l.hostSeenAt[routeName(o)] = where
+	l.nameSeenAt[o.Name] = where
 	l.hosts = append(l.hosts, o)
 }
 
@@ -193,11 +193,11 @@ func parseHosts(r io.Reader, base install.Options) ([]install.Options, error) {
 	list := newHostList(base)
 	s := bufio.NewScanner(textfile.NewReader(r))
 	n := 1
-	for ; !list.full() && s.Scan(); n++ {
+	for ; !list.isFull() && s.Scan(); n++ {
 		where := fmt.Sprintf("line %d", n)
 		words, err := splitHostLine(s.Text())
 		if err != nil {
-			list.refuse(where, err)
+			list.addMistake(where, err)
 		}
 		if len(words) > 0 {
 			list.add(where, words, sshconfig.Flags{})
@@ -216,22 +216,22 @@ func parseHosts(r io.Reader, base install.Options) ([]install.Options, error) {
 	return list.result()
 }
 
-// network matches the ways in which users write several addresses: with a prefix length, a netmask, a dash or a wildcard.
-var network = sync.OnceValue(func() *regexp.Regexp {
+// networkPattern matches the ways in which users write several addresses: with a prefix length, a netmask, a dash or a wildcard.
+var networkPattern = sync.OnceValue(func() *regexp.Regexp {
 	return regexp.MustCompile(`(^|@)\[?([0-9a-fA-F]*[.:][0-9a-fA-F.:]*/[\d.]+|(\d+\.){3}(\d+-[\d.]+|[xX])|[^@]*\*[^@]*)\]?(:\d+)?$`)
 })
 
-// noHosts lists, in lower case, words that appear in a spreadsheet's host column but are not hosts.
-var noHosts = []string{"total", "totals", "subtotal", "sum", "count", "summe", "gesamt", "ergebnis", "totale", "totaal", "n/a", "tbd", "?"}
+// nonHostWords lists, in lower case, words that appear in a spreadsheet's host column but are not hosts.
+var nonHostWords = []string{"total", "totals", "subtotal", "sum", "count", "summe", "gesamt", "ergebnis", "totale", "totaal", "n/a", "tbd", "?"}
 
 // checkHost validates the first word of a line. It rejects invalid SSH destinations and syntax from other
 // inventory formats.
 func checkHost(word string) error {
 	d, err := sshconfig.ParseDestination(word)
 	switch {
-	case network().MatchString(word):
+	case networkPattern().MatchString(word):
 		return fmt.Errorf("%q describes several hosts: list them, or write a range such as 192.0.2.[1-6]", word)
-	case slices.Contains(noHosts, strings.TrimSuffix(strings.ToLower(word), ":")):
+	case slices.Contains(nonHostWords, strings.TrimSuffix(strings.ToLower(word), ":")):
 		return fmt.Errorf("%q looks like a spreadsheet total or placeholder: remove the row, or write ssh://%[1]s if it is a host", word)
 	case err != nil:
 		return err

@@ -234,7 +234,7 @@ func TestInventoryFollowsJumpHost(t *testing.T) {
 	} {
 		variables := inventoryVariables{"ansible_ssh_common_args": []byte(strconv.Quote(args))}
 		route, err := variables.route(ansibleDefaults{}, sshconfig.Flags{})
-		got := fmt.Sprint(route.jump, " ", route.hasOthers)
+		got := fmt.Sprint(route.jump, " ", route.hasOtherArgs)
 		if err != nil {
 			got = "refused"
 		}

@@ -65,7 +65,7 @@ func readInventory(ctx context.Context, c *command.Call, base install.Options, f
 			WithHint("convert it on a host that has Ansible, and pass the result to fleet: ansible-inventory -i FILE --list >hosts.json")
 	}
 
-	text, err := runAnsible(ctx, c, acceptExtension(file), program, "--list", "--inventory="+file)
+	text, err := runAnsible(ctx, c, extensionEnv(file), program, "--list", "--inventory="+file)
 	if err != nil {
 		return nil, fault.Usagef("ansible-inventory cannot read %s: %s", file, err)
 	}
@@ -82,9 +82,9 @@ func readInventory(ctx context.Context, c *command.Call, base install.Options, f
 	return parseInventory(c, base, text, parseAnsibleDefaults(settings))
 }
 
-// acceptExtension returns the environment in which Ansible reads a file such as HOSTS.JSON. By default, it accepts these
+// extensionEnv returns the environment in which Ansible reads a file such as HOSTS.JSON. By default, it accepts these
 // extensions only in lower case.
-func acceptExtension(file string) []string {
+func extensionEnv(file string) []string {
 	ext := filepath.Ext(file)
 	if lower := strings.ToLower(ext); lower != ext && slices.Contains([]string{".json", ".yaml", ".yml"}, lower) {
 		return []string{"ANSIBLE_INVENTORY_PLUGIN_EXTS=" + ext}
@@ -176,8 +176,8 @@ func (g *inventoryGroup) UnmarshalJSON(text []byte) error {
 // inventoryVariables are a host's variables. They can be secrets, so fleet reads only those that it needs.
 type inventoryVariables map[string]json.RawMessage
 
-// text returns the first of the variables that is set.
-func (v inventoryVariables) text(names ...string) (string, error) {
+// firstValue returns the first of the variables that is set.
+func (v inventoryVariables) firstValue(names ...string) (string, error) {
 	for _, name := range names {
 		raw, set := v[name]
 		if !set || string(raw) == "null" {
@@ -207,10 +207,10 @@ func (v inventoryVariables) text(names ...string) (string, error) {
 	return "", nil
 }
 
-// word is like text, for a value that cannot contain a comment. In a [GROUP:vars] section, Ansible makes the rest of the
+// firstValueWithoutComment is like text, for a value that cannot contain a comment. In a [GROUP:vars] section, Ansible makes the rest of the
 // line part of the value.
-func (v inventoryVariables) word(names ...string) (string, error) {
-	text, err := v.text(names...)
+func (v inventoryVariables) firstValueWithoutComment(names ...string) (string, error) {
+	text, err := v.firstValue(names...)
 	if trailingComment().MatchString(text) {
 		return "", fmt.Errorf("%s is %q, because Ansible reads the comment as part of the value; move the comment to its own line", names[len(names)-1], text)
 	}
@@ -229,9 +229,9 @@ var becomeVariables = []string{"ansible_become", "ansible_become_user", "ansible
 
 // becomesRoot reports whether --sudo applies to the host.
 func (v inventoryVariables) becomesRoot() (bool, error) {
-	become, becomeErr := v.text("ansible_become")
-	user, userErr := v.text("ansible_become_user")
-	method, methodErr := v.text("ansible_become_method")
+	become, becomeErr := v.firstValue("ansible_become")
+	user, userErr := v.firstValue("ansible_become_user")
+	method, methodErr := v.firstValue("ansible_become_method")
 	if err := errors.Join(becomeErr, userErr, methodErr); err != nil {
 		return false, err
 	}
@@ -252,7 +252,7 @@ func (v inventoryVariables) route(defaults ansibleDefaults, typed sshconfig.Flag
 	var line strings.Builder
 	var unreadable error
 	for _, name := range sshArgumentSettings {
-		args, err := v.text("ansible_" + name)
+		args, err := v.firstValue("ansible_" + name)
 		if _, isSet := v["ansible_"+name]; !isSet {
 			args = defaults.sshArguments[name]
 		}
@@ -267,7 +267,7 @@ func (v inventoryVariables) route(defaults ansibleDefaults, typed sshconfig.Flag
 	switch {
 	case typesProxy:
 		route.jump = ""
-		route.hasOthers = route.hasOthers || err != nil
+		route.hasOtherArgs = route.hasOtherArgs || err != nil
 	case err != nil:
 		return route, fmt.Errorf("cannot determine how to reach the host, because %w; specify the route with -J, -o ProxyCommand or -F", err)
 	}
@@ -297,7 +297,7 @@ func parseInventory(c *command.Call, base install.Options, text []byte, defaults
 	dropped := map[string]bool{}
 	for _, host := range slices.SortedFunc(maps.Keys(memberships), nameset.Compare) {
 		variables := variablesOf(host, memberships[host], groups, depths)
-		connection, _ := variables.text("ansible_connection")
+		connection, _ := variables.firstValue("ansible_connection")
 		if connection != "" && !strings.HasSuffix(connection, "ssh") && connection != "paramiko" && connection != "smart" {
 			skipped = append(skipped, host)
 			continue
@@ -310,13 +310,13 @@ func parseInventory(c *command.Call, base install.Options, text []byte, defaults
 			}
 		}
 
-		if route, err := variables.route(defaults, base.SSH); err == nil && route.hasOthers {
+		if route, err := variables.route(defaults, base.SSH); err == nil && route.hasOtherArgs {
 			withOptions = append(withOptions, host)
 		}
 		if err := addInventoryHost(list, host, variables, defaults, memberships[host]); err != nil {
-			list.refuse("the host "+host, err)
+			list.addMistake("the host "+host, err)
 		}
-		if list.full() {
+		if list.isFull() {
 			break
 		}
 	}
@@ -343,12 +343,12 @@ func parseInventory(c *command.Call, base install.Options, text []byte, defaults
 // addInventoryHost adds one inventory host to the list. It gives the variables the same precedence as Ansible's ssh
 // connection plugin.
 func addInventoryHost(list *hostList, host string, variables inventoryVariables, defaults ansibleDefaults, groups []string) error {
-	address, addressErr := variables.word("ansible_ssh_host", "ansible_host")
-	user, userErr := variables.word("ansible_ssh_user", "ansible_user")
-	port, portErr := variables.word("ansible_ssh_port", "ansible_port")
-	identity, identityErr := variables.word("ansible_ssh_private_key_file", "ansible_private_key_file")
+	address, addressErr := variables.firstValueWithoutComment("ansible_ssh_host", "ansible_host")
+	user, userErr := variables.firstValueWithoutComment("ansible_ssh_user", "ansible_user")
+	port, portErr := variables.firstValueWithoutComment("ansible_ssh_port", "ansible_port")
+	identity, identityErr := variables.firstValueWithoutComment("ansible_ssh_private_key_file", "ansible_private_key_file")
 
-	route, routeErr := variables.route(defaults, list.base.SSH)
+	route, routeErr := variables.route(defaults, list.baseOptions.SSH)
 	if err := errors.Join(addressErr, userErr, portErr, identityErr, routeErr); err != nil {
 		return err
 	}
@@ -361,7 +361,7 @@ func addInventoryHost(list *hostList, host string, variables inventoryVariables,
 		}
 	}
 
-	if list.base.Sudo {
+	if list.baseOptions.Sudo {
 		becomes, err := variables.becomesRoot()
 		if err != nil {
 			return err
@@ -409,7 +409,7 @@ func groupsOfHosts(groups map[string]inventoryGroup) map[string][]string {
 // other groups, ansible_group_priority and then the name decide.
 func variablesOf(host string, memberOf []string, groups map[string]inventoryGroup, depths map[string]int) inventoryVariables {
 	priority := func(group string) int {
-		text, _ := groups[group].Shared.text("ansible_group_priority")
+		text, _ := groups[group].Shared.firstValue("ansible_group_priority")
 		number, _ := strconv.Atoi(cmp.Or(text, "1"))
 		return number
 	}

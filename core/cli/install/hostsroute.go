@@ -68,16 +68,16 @@ func (a sshArguments) set(flag, value string) {
 	}
 }
 
-// take returns the value of an option, and removes the option.
-func (a sshArguments) take(key string) string {
+// popOption returns the value of an option, and removes the option.
+func (a sshArguments) popOption(key string) string {
 	defer delete(a.options, key)
 	return a.options[key]
 }
 
-// checkRest returns an error if one of the options that take has not consumed could change which host ssh reaches.
-func (a sshArguments) checkRest(hasOwnConfig bool) error {
+// checkRemainingOptions returns an error if one of the options that take has not consumed could change which host ssh reaches.
+func (a sshArguments) checkRemainingOptions(hasOwnConfig bool) error {
 	if hasOwnConfig { // it replaces the file that the inventory names
-		a.take("-F")
+		a.popOption("-F")
 	}
 	for _, key := range []string{"hostname", "proxycommand", "-F"} {
 		if value := a.options[key]; !slices.Contains([]string{"", "none", "/dev/null"}, value) {
@@ -90,10 +90,10 @@ func (a sshArguments) checkRest(hasOwnConfig bool) error {
 // inventoryRoute is what fleet takes from a host's ssh arguments.
 type inventoryRoute struct {
 	jump, user, port string
-	hasOthers        bool // there are further arguments, which do not change the route
+	hasOtherArgs     bool // there are further arguments, which do not change the route
 }
 
-var jumpHosts = sync.OnceValue(func() *regexp.Regexp { return regexp.MustCompile(`^(,?[\w\[][\w.@:/\[\]-]*)*$`) })
+var jumpHostsPattern = sync.OnceValue(func() *regexp.Regexp { return regexp.MustCompile(`^(,?[\w\[][\w.@:/\[\]-]*)*$`) })
 
 // routeOf reads ssh arguments. Its errors do not quote them, because a ProxyCommand can contain a password.
 func routeOf(line string, hasOwnConfig bool) (route inventoryRoute, err error) {
@@ -103,21 +103,21 @@ func routeOf(line string, hasOwnConfig bool) (route inventoryRoute, err error) {
 		return route, errors.New("its ssh arguments are not quoted correctly")
 	}
 
-	route.user = args.take("user")
-	route.port = args.take("port")
-	route.jump = args.take("proxyjump")
+	route.user = args.popOption("user")
+	route.port = args.popOption("port")
+	route.jump = args.popOption("proxyjump")
 	if route.jump == "" {
-		route.jump, route.hasOthers, err = jumpOfProxyCommand(args.take("proxycommand"), hasOwnConfig)
+		route.jump, route.hasOtherArgs, err = jumpOfProxyCommand(args.popOption("proxycommand"), hasOwnConfig)
 	}
-	if err == nil && !jumpHosts().MatchString(route.jump) {
+	if err == nil && !jumpHostsPattern().MatchString(route.jump) {
 		err = errors.New("its jump host is not of the form [USER@]HOST[:PORT]")
 	}
 
-	route.hasOthers = route.hasOthers || len(args.options) > 0
-	return route, cmp.Or(err, args.checkRest(hasOwnConfig))
+	route.hasOtherArgs = route.hasOtherArgs || len(args.options) > 0
+	return route, cmp.Or(err, args.checkRemainingOptions(hasOwnConfig))
 }
 
-var netcat = sync.OnceValue(func() *regexp.Regexp {
+var netcatPattern = sync.OnceValue(func() *regexp.Regexp {
 	return regexp.MustCompile(`^(exec )?(/\S*/)?(nc|ncat|netcat)( -[qw] ?\d+)* %h %p( 2> ?/dev/null)?$`)
 })
 
@@ -134,24 +134,24 @@ func jumpOfProxyCommand(line string, hasOwnConfig bool) (jump string, hasOthers 
 	}
 
 	args := parseSSHArguments(words[1:])
-	forwards := slices.Contains([]string{"%h:%p", "[%h]:%p"}, args.take("-W")) && len(args.operands) == 1
-	runsNetcat := len(args.operands) > 1 && netcat().MatchString(strings.Join(args.operands[1:], " "))
+	forwards := slices.Contains([]string{"%h:%p", "[%h]:%p"}, args.popOption("-W")) && len(args.operands) == 1
+	runsNetcat := len(args.operands) > 1 && netcatPattern().MatchString(strings.Join(args.operands[1:], " "))
 	if !forwards && !runsNetcat {
 		return "", false, unknown
 	}
 
 	host := args.operands[0]
-	user := args.take("user")
+	user := args.popOption("user")
 	if at := strings.LastIndex(host, "@"); at >= 0 {
 		user = cmp.Or(user, host[:at])
 		host = host[at+1:]
 	}
 
-	jump = destinationOf(user, host, args.take("port"))
-	if earlier := args.take("proxyjump"); earlier != "" && earlier != "none" {
+	jump = destinationOf(user, host, args.popOption("port"))
+	if earlier := args.popOption("proxyjump"); earlier != "" && earlier != "none" {
 		jump = earlier + "," + jump
 	}
 
-	args.take("-q")
-	return jump, len(args.options) > 0, args.checkRest(hasOwnConfig)
+	args.popOption("-q")
+	return jump, len(args.options) > 0, args.checkRemainingOptions(hasOwnConfig)
 }

@@ -72,8 +72,8 @@ func openTable(text []byte) (*csv.Reader, []string) {
 	return nil, nil
 }
 
-// noteOddLabel warns of a heading such as label.fleet.frieze or LABEL.ROLE. Headings ignore case, but the keys of labels do not.
-func noteOddLabel(column string, notef func(string, ...any)) {
+// warnOfOddLabel warns of a heading such as label.fleet.frieze or LABEL.ROLE. Headings ignore case, but the keys of labels do not.
+func warnOfOddLabel(column string, notef func(string, ...any)) {
 	key, isLabel := strings.CutPrefix(column, "label.")
 	if !isLabel {
 		return
@@ -98,7 +98,7 @@ func parseTable(c *command.Call, base install.Options, text []byte) ([]install.O
 	columns := make([]string, len(header))
 	for i, heading := range header {
 		columns[i] = tableColumn(heading)
-		noteOddLabel(columns[i], c.Notef)
+		warnOfOddLabel(columns[i], c.Notef)
 		switch {
 		case columns[i] == "" && strings.TrimSpace(heading) != "":
 			c.Notef("ignoring column %q; to use it as a label, name it label.KEY", heading)
@@ -108,7 +108,7 @@ func parseTable(c *command.Call, base install.Options, text []byte) ([]install.O
 	}
 
 	list := newHostList(base)
-	for !list.full() {
+	for !list.isFull() {
 		cells, err := r.Read()
 		if errors.Is(err, io.EOF) {
 			break
@@ -125,9 +125,9 @@ func parseTable(c *command.Call, base install.Options, text []byte) ([]install.O
 
 		switch words, err := list.rowAsFields(columns, cells); {
 		case isHeader(cells):
-			list.refuse(where, errors.New("unexpected second header; all rows must use the columns of the first line"))
+			list.addMistake(where, errors.New("unexpected second header; all rows must use the columns of the first line"))
 		case err != nil:
-			list.refuse(where, err)
+			list.addMistake(where, err)
 		case words != nil:
 			list.add(where, words, sshconfig.Flags{})
 		}

@@ -59,9 +59,9 @@ func checkNaming(name string, labels map[string]string) error {
 	return naming.CheckLabels(labels)
 }
 
-// noteGivenName queues an installed machine's name for the team as confirmed, if the user chose it or accepted it with
+// queueConfirmedName queues an installed machine's name for the team as confirmed, if the user chose it or accepted it with
 // --with-each.
-func noteGivenName(p *localstate.Plane, m *wire.Machine, o install.Options, withEach bool) error {
+func queueConfirmedName(p *localstate.Plane, m *wire.Machine, o install.Options, withEach bool) error {
 	entry, err := p.Entries().Get(m.ID)
 	accepted := withEach && o.Name == "" && (entry.Name == "" || entry.Name == m.Name)
 	if err != nil || (o.Name != m.Name && !accepted) {

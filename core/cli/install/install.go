@@ -39,8 +39,8 @@ type installOptions struct {
 	quiet          bool
 	catchUp        releasecmd.CatchUp
 
-	// document, unless it is nil, gets the JSON document of a single install in place of standard output.
-	document func(*wire.Install)
+	// onDocument, unless it is nil, gets the JSON document of a single install in place of standard output.
+	onDocument func(*wire.Install)
 
 	hostsFile string
 	pace      fanout.Pace
@@ -101,7 +101,7 @@ fleet help hosts explains --hosts, --sudo, --signers, --proxy and --listen.`,
 				command.Bool(&opts.quiet, "quiet", "print only warnings and failures; --json and --jsonl still print").Alias("q"),
 			},
 			opts.catchUp.Flags().InHelpSection("releases"), opts.hostsFlags().InHelpSection("many hosts")),
-		Run: factory.Run(installenv.With(b, opts.run)),
+		Run: factory.Run(installenv.WithEnv(b, opts.run)),
 	}
 }
 
@@ -123,7 +123,7 @@ func (opts *installOptions) paceFlags() command.Flags {
 func (opts *installOptions) run(ctx context.Context, e *installenv.Env, c *factory.Call) error {
 	opts.host = strings.TrimSpace(c.Arg(0))
 	e.SignKey = opts.signKey
-	request, err := opts.request(c.Call)
+	request, err := opts.installerOptions(c.Call)
 	if err != nil {
 		return err
 	}
@@ -133,23 +133,23 @@ func (opts *installOptions) run(ctx context.Context, e *installenv.Env, c *facto
 	}
 
 	opts.catchUp.Quiet = opts.quiet
-	defer opts.catchUp.Leave(ctx, c, reach.OverLinks())
+	defer opts.catchUp.QueueOrders(ctx, c, reach.OverLinks())
 
 	if opts.hostsFile != "" || len(c.Args) > 1 {
 		return opts.installMany(ctx, e, request)
 	}
-	if c.AlwaysPrintsList() && opts.document == nil {
+	if c.AlwaysPrintsList() && opts.onDocument == nil {
 		return opts.installOneAsList(ctx, e, request)
 	}
 
 	return opts.installOne(ctx, e, c, request)
 }
 
-// request translates the options for the installer. It reads the files that they name.
-func (opts *installOptions) request(c *command.Call) (install.Options, error) {
+// installerOptions translates the options for the installer. It reads the files that they name.
+func (opts *installOptions) installerOptions(c *command.Call) (install.Options, error) {
 	o := install.Options{
 		Host:    opts.host,
-		SSH:     opts.destination.Ssh.WithAbsolutePaths(),
+		SSH:     opts.destination.SSH.WithAbsolutePaths(),
 		Name:    opts.identity.name,
 		Scope:   opts.scope,
 		Manager: opts.serviceManager,
@@ -239,7 +239,7 @@ func (opts *installOptions) installOne(ctx context.Context, e *installenv.Env, c
 	plane, client, err := e.Call.Factory.Connect()
 	loggedIn := err == nil
 	if !loggedIn {
-		plane, client, err = withoutSession(c, err)
+		plane, client, err = anonymousClient(c, err)
 	}
 	if err != nil {
 		return err
@@ -266,7 +266,7 @@ func (opts *installOptions) installOne(ctx context.Context, e *installenv.Env, c
 	}
 	o.Name = cmp.Or(o.Name, moves[routeName(o)].Name)
 	if loggedIn && o.Name == "" {
-		if o.Name, err = opts.takeFormerName(ctx, e, plane, client, o); err != nil {
+		if o.Name, err = opts.findFormerName(ctx, e, plane, client, o); err != nil {
 			return err
 		}
 	}
@@ -280,10 +280,10 @@ func (opts *installOptions) installOne(ctx context.Context, e *installenv.Env, c
 		progress.Silence()
 	}
 	if !loggedIn {
-		installer.Plane = &byCode{client: client, call: c.Call, clearProgress: progress.Done}
+		installer.Plane = &codeAdmitter{client: client, call: c.Call, clearProgress: progress.Done}
 	}
 	if c.Interactive() && !c.WantsJSON() {
-		installer.AskHostKey = progress.Ask(c.Call)
+		installer.AskHostKey = progress.AskHostKey(c.Call)
 	}
 	if installer.AskHostKey != nil && !opts.yes {
 		installer.ExplainSudo = func(line string) {
@@ -291,14 +291,14 @@ func (opts *installOptions) installOne(ctx context.Context, e *installenv.Env, c
 			c.Notef("%s", line)
 		}
 	}
-	installer.Agree = asker(c.Call, opts.yes, progress.Done)
+	installer.Agree = newConfirmFunc(c.Call, opts.yes, progress.Done)
 	namesakes := newReplacer(c, plane, client, installer.Agree, &opts.catchUp)
-	namesakes.moves = moves
+	namesakes.movesToRoot = moves
 
 	doc, err := installer.Install(ctx, o)
 	progress.Done()
-	if opts.document != nil {
-		opts.document(doc)
+	if opts.onDocument != nil {
+		opts.onDocument(doc)
 	} else if c.WantsJSON() { // the document shows the steps of a failed install too
 		if err := c.PrintJSON(phrase.WithMachineRef("", o.Name, doc)); err != nil {
 			return err
@@ -313,13 +313,13 @@ func (opts *installOptions) installOne(ctx context.Context, e *installenv.Env, c
 	}
 	defer func() { err = cmp.Or(err, checkLogout(c.Call, doc)) }()
 
-	if err := noteGivenName(plane, doc.Machine, o, opts.catchUp.WithEach); err != nil {
+	if err := queueConfirmedName(plane, doc.Machine, o, opts.catchUp.WithEach); err != nil {
 		return err
 	}
 	if !loggedIn {
 		return nil // fleet approve reports duplicate names
 	}
-	if getsReleases(o) {
+	if shouldSendReleases(o) {
 		opts.catchUp.Add(doc.Machine.ID)
 	}
 
@@ -340,7 +340,7 @@ func suggestAdmit(err error, doc *wire.Install, name string) error {
 func checkLogout(c *command.Call, doc *wire.Install) error {
 	b := doc.StopsAtLogout
 	if c.Strict && b == nil {
-		b = loginBound(doc.Machine)
+		b = logoutBlocker(doc.Machine)
 	}
 	if b == nil {
 		return nil
@@ -362,8 +362,8 @@ func checkLogout(c *command.Call, doc *wire.Install) error {
 	return nil
 }
 
-// loginBound returns the blocker of an agent that a logout stops in spite of lingering, or nil.
-func loginBound(m *wire.Machine) *wire.Blocker {
+// logoutBlocker returns the blocker of an agent that a logout stops in spite of lingering, or nil.
+func logoutBlocker(m *wire.Machine) *wire.Blocker {
 	for _, b := range m.Readiness.Blockers {
 		if b.Code == wire.CodeLoginBound {
 			return &wire.Blocker{Code: b.Code, Detail: fault.SuggestedBy("the machine", b.Remedy)}

@@ -23,8 +23,8 @@ import (
 	"fleet.example/fleet/core/workstation/lookup"
 )
 
-// manyHosts tells package fanout how to run fleet install --hosts.
-func (opts *installOptions) manyHosts() fanout.Spec {
+// fanoutSpec tells package fanout how to run fleet install --hosts.
+func (opts *installOptions) fanoutSpec() fanout.Spec {
 	return fanout.Spec{Verb: "install", HandlesDryRun: true, ChangesTeam: true, Quiet: opts.quiet}
 }
 
@@ -34,8 +34,8 @@ func (opts *installOptions) manyHosts() fanout.Spec {
 // (R5). Names and labels that the file omits are left unchanged. A run that fails halfway can be repeated.
 type hostsRun struct {
 	replacer
-	env    *installenv.Env
-	byHost map[string][]localstate.Link
+	env         *installenv.Env
+	linksByHost map[string][]localstate.Link
 }
 
 // installMany installs on every host of the file or the command line, and prints the results. base holds the options for all hosts.
@@ -76,16 +76,16 @@ func (opts *installOptions) installMany(ctx context.Context, e *installenv.Env, 
 	}
 
 	r := hostsRun{newReplacer(e.Call, p, client, nil, &opts.catchUp), e, map[string][]localstate.Link{}}
-	r.moves = moves
+	r.movesToRoot = moves
 	for _, l := range r.links {
-		r.byHost[l.Host] = append(r.byHost[l.Host], l)
+		r.linksByHost[l.Host] = append(r.linksByHost[l.Host], l)
 	}
 
 	if pace.DryRun {
 		notePlugins(e)
 	}
 
-	return opts.manyHosts().EachHost(ctx, e.Call.Call, pace, list, func(ctx context.Context, at *fanout.MachineCall) (fanout.Outcome, error) {
+	return opts.fanoutSpec().EachHost(ctx, e.Call.Call, pace, list, func(ctx context.Context, at *fanout.MachineCall) (fanout.Outcome, error) {
 		if pace.DryRun {
 			return r.preview(ctx, at, todo[at.Name])
 		}
@@ -96,8 +96,8 @@ func (opts *installOptions) installMany(ctx context.Context, e *installenv.Env, 
 // installOneAsList is installOne with the output and the exit codes of installMany.
 func (opts *installOptions) installOneAsList(ctx context.Context, e *installenv.Env, o install.Options) error {
 	host := []lookup.Machine{{Name: o.Host}}
-	return opts.manyHosts().EachHost(ctx, e.Call.Call, opts.pace, host, func(ctx context.Context, at *fanout.MachineCall) (what fanout.Outcome, err error) {
-		opts.document = func(doc *wire.Install) {
+	return opts.fanoutSpec().EachHost(ctx, e.Call.Call, opts.pace, host, func(ctx context.Context, at *fanout.MachineCall) (what fanout.Outcome, err error) {
+		opts.onDocument = func(doc *wire.Install) {
 			what.Document = doc
 			if doc != nil && doc.Machine != nil {
 				what.Machine = &lookup.Machine{ID: doc.Machine.ID, Name: doc.Machine.Name}
@@ -124,9 +124,9 @@ func (r hostsRun) install(ctx context.Context, at *fanout.MachineCall, o install
 	m := doc.Machine
 	// If the hosts file renames m, --replace must not delete another machine that already has the new name.
 	o.Replace = o.Replace && (o.Name == "" || o.Name == m.Name)
-	what.Changes, err = r.apply(ctx, at.Call, m, o)
+	what.Changes, err = r.applyNameAndLabels(ctx, at.Call, m, o)
 	what.Machine, what.Description = &lookup.Machine{ID: m.ID, Name: m.Name}, o.Host+"  "+m.Presence+describeChanges("; changed ", what.Changes)+describeKeptLabels(*m, o)
-	noteLeftGroups(at, *m, o)
+	noteStaleGroups(at, *m, o)
 	if note := doc.Artifact.Note; note != "" {
 		what.Description += "; " + note
 	}
@@ -134,19 +134,19 @@ func (r hostsRun) install(ctx context.Context, at *fanout.MachineCall, o install
 	if f := fault.Of(err); f != nil {
 		return what, fault.New(f.Exit, f.Code, "the agent is installed, but fleet cannot set its name and labels: %w", err).WithHint("%s", f.Hint)
 	}
-	if err := noteGivenName(r.plane, m, o, r.catchUp.WithEach); err != nil {
+	if err := queueConfirmedName(r.plane, m, o, r.catchUp.WithEach); err != nil {
 		return what, err
 	}
-	if getsReleases(o) {
+	if shouldSendReleases(o) {
 		r.catchUp.Add(m.ID)
 	}
 
 	return what, r.resolveNameClashes(ctx, *m, o, at.Notef)
 }
 
-// apply gives m the name and labels from the hosts file. It returns the changes that it has made.
-func (r hostsRun) apply(ctx context.Context, c *factory.Call, m *wire.Machine, o install.Options) (made []wire.FieldChange, _ error) {
-	name, labels := differences(*m, o)
+// applyNameAndLabels gives m the name and labels from the hosts file. It returns the changes that it has made.
+func (r hostsRun) applyNameAndLabels(ctx context.Context, c *factory.Call, m *wire.Machine, o install.Options) (made []wire.FieldChange, _ error) {
+	name, labels := diffNameAndLabels(*m, o)
 	if name != nil {
 		if _, err := planeops.RenameDevice(ctx, c, r.plane, r.client, *m, o.Name); err != nil {
 			return nil, err
@@ -168,11 +168,11 @@ func (r hostsRun) apply(ctx context.Context, c *factory.Call, m *wire.Machine, o
 // preview reports what an install would change. It does not connect to the host, so it recognizes only
 // linked machines.
 func (r hostsRun) preview(ctx context.Context, at *fanout.MachineCall, o install.Options) (fanout.Outcome, error) {
-	if old, moves := r.moves[routeName(o)]; moves {
+	if old, moves := r.movesToRoot[routeName(o)]; moves {
 		return fanout.Outcome{Description: "would move " + old.Name + " from the account " + old.Account + " to root"}, nil
 	}
 
-	for _, l := range r.byHost[o.Host] {
+	for _, l := range r.linksByHost[o.Host] {
 		flags, err := sshconfig.ParseFlags(l.SSHArgs)
 		flags.Identities = o.SSH.Identities // ignore -i: the key does not affect which machine is reached
 		if err != nil || !slices.Equal(flags.Args(), o.SSH.Args()) || (o.Scope != "" && o.Scope != l.Scope) {
@@ -190,12 +190,12 @@ func (r hostsRun) preview(ctx context.Context, at *fanout.MachineCall, o install
 			return fanout.Outcome{}, err
 		}
 
-		changes := slices.Concat(differences(m, o))
+		changes := slices.Concat(diffNameAndLabels(m, o))
 		if o.Name != m.Name {
-			r.noteNamesakes(ctx, at, o.Name)
+			r.warnOfNamesakes(ctx, at, o.Name)
 		}
 
-		noteLeftGroups(at, m, o)
+		noteStaleGroups(at, m, o)
 		changes = append(changes, r.agentChanges(at, m.Agent)...)
 		return fanout.Outcome{
 			Changes:     changes,
@@ -203,8 +203,8 @@ func (r hostsRun) preview(ctx context.Context, at *fanout.MachineCall, o install
 		}, nil
 	}
 
-	changes := slices.Concat(differences(wire.Machine{}, o))
-	r.noteNamesakes(ctx, at, o.Name)
+	changes := slices.Concat(diffNameAndLabels(wire.Machine{}, o))
+	r.warnOfNamesakes(ctx, at, o.Name)
 	return fanout.Outcome{Changes: changes, Description: "would install" + describeChanges(" with ", changes)}, nil
 }
 
@@ -243,15 +243,15 @@ func notePlugins(e *installenv.Env) {
 	}
 }
 
-// noteNamesakes warns if other machines already have this name.
-func (r hostsRun) noteNamesakes(ctx context.Context, at *fanout.MachineCall, name string) {
+// warnOfNamesakes warns if other machines already have this name.
+func (r hostsRun) warnOfNamesakes(ctx context.Context, at *fanout.MachineCall, name string) {
 	for _, other := range planeops.Namesakes(ctx, r.client, r.links, "", name) {
 		at.Notef("%s", other.String())
 	}
 }
 
-// differences compares a machine with its entry in the hosts file.
-func differences(m wire.Machine, o install.Options) (name, labels []wire.FieldChange) {
+// diffNameAndLabels compares a machine with its entry in the hosts file.
+func diffNameAndLabels(m wire.Machine, o install.Options) (name, labels []wire.FieldChange) {
 	if o.Name != "" && o.Name != m.Name {
 		name = []wire.FieldChange{{Field: "name", From: m.Name, To: o.Name}}
 	}
@@ -284,9 +284,9 @@ func describeKeptLabels(m wire.Machine, o install.Options) string {
 	return "; keeps the labels " + strings.Join(kept, ", ") + " (to remove them, use fleet label)"
 }
 
-// noteLeftGroups reports the machine's group.NAME labels for groups that the inventory no longer puts it in. fleet does
+// noteStaleGroups reports the machine's group.NAME labels for groups that the inventory no longer puts it in. fleet does
 // not remove them, so selectors would still match it.
-func noteLeftGroups(at *fanout.MachineCall, m wire.Machine, o install.Options) {
+func noteStaleGroups(at *fanout.MachineCall, m wire.Machine, o install.Options) {
 	var groups, removals []string
 	for _, key := range slices.Sorted(maps.Keys(m.Labels)) {
 		if group, isGroup := strings.CutPrefix(key, "group."); isGroup && o.Labels[key] == "" {

@@ -14,15 +14,15 @@ import (
 // pluginLoss describes the plugins that the old machine had and its replacement is missing. It is the zero value if there
 // are none. The old machine's list comes from the plane, so it can cause a warning but no refusal.
 type pluginLoss struct {
-	plugins string
-	manager string // the old machine's service manager, if its plugin is among them
+	plugins        string
+	serviceManager string // the old machine's service manager, if its plugin is among them
 }
 
 func lostPlugins(old wire.MachineAgent, next artifact.Contents) (loss pluginLoss) {
 	missing := slices.DeleteFunc(artifact.ContentsOf(old).Plugins, func(p wire.MachinePlugin) bool { return next.Has(p.Name) })
 	loss.plugins = wire.PluginList(missing)
 	if (artifact.Contents{Plugins: missing}).Has("service-" + old.ServiceManager) {
-		loss.manager = old.ServiceManager
+		loss.serviceManager = old.ServiceManager
 	}
 	return loss
 }
@@ -40,18 +40,18 @@ func (l pluginLoss) warn(notef func(string, ...any), names ...string) {
 
 	notef("warning: the replacement for %s is missing plugins that the old machine had: %s", fanout.NamesWithCount(names), l.plugins)
 	notef("add them to this workstation with fleet plugin install, and once the machine has joined, run: fleet update %s --or-order", machine)
-	if l.manager != "" {
-		notef("the old agent ran under %[1]s, so the new one may not start after a reboot; install it with --service-manager %[1]s", l.manager)
+	if l.serviceManager != "" {
+		notef("the old agent ran under %[1]s, so the new one may not start after a reboot; install it with --service-manager %[1]s", l.serviceManager)
 	}
 }
 
 // warnOfLostPlugins compares the machines that admit replaces with the plugins of this workstation, which go into its
 // join scripts and bundles.
-func warnOfLostPlugins(e *installenv.Env, newcomers []newcomer) {
+func warnOfLostPlugins(e *installenv.Env, newMachines []newMachine) {
 	names := map[pluginLoss][]string{}
-	for _, n := range newcomers {
-		if len(n.oldAgent.Plugins) > 0 {
-			loss := lostPlugins(n.oldAgent, contentsFor(e, n.oldAgent))
+	for _, n := range newMachines {
+		if len(n.replacedAgent.Plugins) > 0 {
+			loss := lostPlugins(n.replacedAgent, artifactContentsFor(e, n.replacedAgent))
 			names[loss] = append(names[loss], n.name)
 		}
 	}
@@ -62,8 +62,8 @@ func warnOfLostPlugins(e *installenv.Env, newcomers []newcomer) {
 	}
 }
 
-// contentsFor returns what this workstation would install on the agent's platform. That is nothing if it cannot install there.
-func contentsFor(e *installenv.Env, agent wire.MachineAgent) artifact.Contents {
+// artifactContentsFor returns what this workstation would install on the agent's platform. That is nothing if it cannot install there.
+func artifactContentsFor(e *installenv.Env, agent wire.MachineAgent) artifact.Contents {
 	artifacts, err := e.Artifacts()
 	if err != nil || !slices.Contains(artifact.Processors(agent.OS), agent.Arch) {
 		return artifact.Contents{}
@@ -73,8 +73,8 @@ func contentsFor(e *installenv.Env, agent wire.MachineAgent) artifact.Contents {
 }
 
 // noteOldPlugins is for approve, which cannot know the plugins of a machine that has not checked in.
-func (n newcomer) noteOldPlugins(notef func(string, ...any)) {
-	if plugins := artifact.ContentsOf(n.oldAgent).Plugins; len(plugins) > 0 {
+func (n newMachine) noteOldPlugins(notef func(string, ...any)) {
+	if plugins := artifact.ContentsOf(n.replacedAgent).Plugins; len(plugins) > 0 {
 		notef("the old %s had the plugins %s; once the new one has joined, check that it has them too: fleet show %s",
 			n.name, wire.PluginList(plugins), command.Quote(n.name))
 	}

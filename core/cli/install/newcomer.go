@@ -30,53 +30,53 @@ const replaceHelp = `When you swap hardware, --replace gives the new machine the
 and therefore its releases. The old machine loses them and receives no further versions. fleet
 renames it and prints the command to delete it.`
 
-// newcomer is the name and the labels of a machine that admit or approve is about to add.
-type newcomer struct {
-	name   string
-	labels map[string]string
-	old    string   // the ID of the machine that it replaces, or ""
-	moved  []string // the keys of the labels that the old machine loses
+// newMachine is the name and the labels of a machine that admit or approve is about to add.
+type newMachine struct {
+	name           string
+	labels         map[string]string
+	replacedID     string   // the ID of the machine that it replaces, or ""
+	movedLabelKeys []string // the keys of the labels that the old machine loses
 
-	oldAgent wire.MachineAgent // as the old machine last reported it
+	replacedAgent wire.MachineAgent // as the old machine last reported it
 }
 
-func (n newcomer) describe() string {
-	if n.old == "" {
+func (n newMachine) describe() string {
+	if n.replacedID == "" {
 		return n.name
 	}
-	return n.name + ", in place of " + n.old
+	return n.name + ", in place of " + n.replacedID
 }
 
-// newcomerFor checks a new machine's name and works out its labels, without changing anything. Without "replace", the
+// planNewMachine checks a new machine's name and works out its labels, without changing anything. Without "replace", the
 // name must be free. With it, exactly one machine must have the name.
-func newcomerFor(ctx context.Context, plane keyring.Admitter, name string, labels map[string]string, replace bool) (newcomer, error) {
+func planNewMachine(ctx context.Context, plane keyring.Admitter, name string, labels map[string]string, replace bool) (newMachine, error) {
 	taken := planeops.Namesakes(ctx, plane.Client, nil, "", name)
 	if replace && len(taken) == 0 {
-		taken = setAside(ctx, plane, name)
+		taken = findRenamedOld(ctx, plane, name)
 	}
 
 	switch {
 	case !replace && len(taken) == 0:
-		return newcomer{name: name, labels: labels}, cmp.Or(checkNaming(name, labels), checkFreeInTeam(plane.Plane, name))
+		return newMachine{name: name, labels: labels}, cmp.Or(checkNaming(name, labels), checkFreeInTeam(plane.Plane, name))
 	case !replace && taken[0].Admission != nil && taken[0].Admission.Expired:
-		return newcomer{}, fault.New(fault.Refused, localstate.CodeNameTaken, "%s", taken[0]).
+		return newMachine{}, fault.New(fault.Refused, localstate.CodeNameTaken, "%s", taken[0]).
 			WithHint("its admission has expired; add --replace, which keeps its labels")
 	case !replace && taken[0].Admission != nil:
-		return newcomer{}, fault.New(fault.Refused, localstate.CodeNameTaken, "%s", taken[0]).
+		return newMachine{}, fault.New(fault.Refused, localstate.CodeNameTaken, "%s", taken[0]).
 			WithHint("its admission is unused; if the file is lost, add --replace to keep its labels, or revoke it and start over: fleet delete %s",
 				command.Quote(taken[0].ID))
 	case !replace:
-		return newcomer{}, fault.New(fault.Refused, localstate.CodeNameTaken, "%s", taken[0]).WithHint("choose another name, or use --replace for new hardware")
+		return newMachine{}, fault.New(fault.Refused, localstate.CodeNameTaken, "%s", taken[0]).WithHint("choose another name, or use --replace for new hardware")
 	case len(taken) > 1:
-		return newcomer{}, fault.New(fault.Refused, "ambiguous", "%d machines are named %s", len(taken), name).WithHint("first rename or delete all but one")
+		return newMachine{}, fault.New(fault.Refused, "ambiguous", "%d machines are named %s", len(taken), name).WithHint("first rename or delete all but one")
 	case len(taken) == 0:
 		if _, err := plane.Whoami(ctx); err != nil { // Namesakes hides a failure
-			return newcomer{}, err
+			return newMachine{}, err
 		}
-		return newcomer{}, fault.New(fault.NotFound, wire.CodeNotFound, "cannot replace %s: no machine has that name", name).
+		return newMachine{}, fault.New(fault.NotFound, wire.CodeNotFound, "cannot replace %s: no machine has that name", name).
 			WithHint("fleet ls lists the machines")
-	case taken[0].Admission != nil && len(setAside(ctx, plane, name)) > 0: // the labels are still with the machine before it
-		return newcomer{}, fault.New(fault.Refused, localstate.CodeNameTaken, "an interrupted replacement left an unused admission named %s", name).
+	case taken[0].Admission != nil && len(findRenamedOld(ctx, plane, name)) > 0: // the labels are still with the machine before it
+		return newMachine{}, fault.New(fault.Refused, localstate.CodeNameTaken, "an interrupted replacement left an unused admission named %s", name).
 			WithHint("revoke it, then run this command again: fleet delete %s", command.Quote(taken[0].ID))
 	}
 
@@ -86,12 +86,12 @@ func newcomerFor(ctx context.Context, plane keyring.Admitter, name string, label
 
 	inherited, err := inheritedLabels(plane.Plane, taken[0].Machine, name, plane.Call.Notef)
 	if err != nil {
-		return newcomer{}, err
+		return newMachine{}, err
 	}
 
-	moved := slices.DeleteFunc(slices.Sorted(maps.Keys(inherited)), isSetting)
+	moved := slices.DeleteFunc(slices.Sorted(maps.Keys(inherited)), isTimingLabel)
 	maps.Copy(inherited, labels)
-	return newcomer{name, inherited, taken[0].ID, moved, taken[0].Agent}, checkNaming(name, inherited)
+	return newMachine{name, inherited, taken[0].ID, moved, taken[0].Agent}, checkNaming(name, inherited)
 }
 
 // checkFreeInTeam checks a name that no machine has at the plane. If the team has it, a restore may have lost that machine.
@@ -105,21 +105,21 @@ func checkFreeInTeam(p *localstate.Plane, name string) error {
 	return taken.WithSteps(team.ReadmitStep(name)).AddSteps(steps...)
 }
 
-// setAside returns the machine that an interrupted replacement has renamed, and that still has its labels.
-func setAside(ctx context.Context, plane keyring.Admitter, name string) (found []planeops.Namesake) {
+// findRenamedOld returns the machine that an interrupted replacement has renamed, and that still has its labels.
+func findRenamedOld(ctx context.Context, plane keyring.Admitter, name string) (found []planeops.Namesake) {
 	list, _ := plane.Machines(ctx, wire.MachineFilter{Names: "old-*"}) // the caller then finds none to replace
 	for _, m := range list.Machines {
 		_, retired := m.Labels[naming.ReplacedLabel]
-		if !retired && wire.IsMachineID(m.ID) && strings.HasSuffix(m.Name, "-"+name) && m.Name == asideName(name, m.ID) {
+		if !retired && wire.IsMachineID(m.ID) && strings.HasSuffix(m.Name, "-"+name) && m.Name == replacedName(name, m.ID) {
 			found = append(found, planeops.Namesake{Machine: m})
 		}
 	}
 	return found
 }
 
-// isSetting reports whether a label controls a machine's check-in interval or allowed silence. A replaced machine keeps
+// isTimingLabel reports whether a label controls a machine's check-in interval or allowed silence. A replaced machine keeps
 // those labels, because it may still be running.
-func isSetting(key string) bool {
+func isTimingLabel(key string) bool {
 	return key == naming.IntervalLabel || key == naming.SilenceLabel
 }
 
@@ -132,7 +132,7 @@ func inheritedLabels(p *localstate.Plane, old wire.Machine, name string, notef f
 	}
 
 	// A restored plane can lack the name that an earlier replacement has given the machine.
-	if !wire.IsMachineID(old.ID) || !slices.Contains([]string{"", old.Name, name, asideName(name, old.ID)}, known.Name) {
+	if !wire.IsMachineID(old.ID) || !slices.Contains([]string{"", old.Name, name, replacedName(name, old.ID)}, known.Name) {
 		return nil, fault.New(fault.Refused, "renamed",
 			"the machine %q is named %s at the plane, but this workstation knows it as %q", old.ID, old.Name, known.Name).
 			WithHint("if a colleague renamed it, pull the team's directory")
@@ -183,13 +183,13 @@ func inheritFrozenVersions(labels map[string]string, old wire.Machine, notef fun
 //
 // It renames the old machine first, so that a user without permission fails before anything is admitted, and restores
 // the name if "admit" fails. The old machine loses its labels only after the new one has them.
-func (n newcomer) admitAndReplace(ctx context.Context, plane keyring.Admitter, admit func() (string, error)) (string, error) {
-	if n.old == "" {
+func (n newMachine) admitAndReplace(ctx context.Context, plane keyring.Admitter, admit func() (string, error)) (string, error) {
+	if n.replacedID == "" {
 		return admit()
 	}
 
-	aside := asideName(n.name, n.old)
-	_, err := planeops.Rename(ctx, plane.Plane, plane.Client, n.old, aside)
+	aside := replacedName(n.name, n.replacedID)
+	_, err := planeops.Rename(ctx, plane.Plane, plane.Client, n.replacedID, aside)
 	if err != nil && fault.Of(err).Exit == fault.NotFound { // someone has deleted it since an interrupted approval
 		return admit()
 	}
@@ -199,19 +199,19 @@ func (n newcomer) admitAndReplace(ctx context.Context, plane keyring.Admitter, a
 
 	id, err := admit()
 	if err == nil {
-		n.retireOld(ctx, plane)
-		plane.Call.Notef("the old %s is now named %s; to delete it and its history, run: fleet delete %s", n.name, aside, n.old)
+		n.retireReplaced(ctx, plane)
+		plane.Call.Notef("the old %s is now named %s; to delete it and its history, run: fleet delete %s", n.name, aside, n.replacedID)
 		n.noteLimitedKeys(plane)
-	} else if _, undoErr := planeops.Rename(context.WithoutCancel(ctx), plane.Plane, plane.Client, n.old, n.name); undoErr != nil {
-		plane.Call.Notef("the old machine is now named %s; to undo that, run: fleet rename %s %s", aside, n.old, n.name)
+	} else if _, undoErr := planeops.Rename(context.WithoutCancel(ctx), plane.Plane, plane.Client, n.replacedID, n.name); undoErr != nil {
+		plane.Call.Notef("the old machine is now named %s; to undo that, run: fleet rename %s %s", aside, n.replacedID, n.name)
 	}
 
 	return id, err
 }
 
 // noteLimitedKeys names the keys that --on has limited to the old machine. Their rights do not move to the new one.
-func (n newcomer) noteLimitedKeys(plane keyring.Admitter) {
-	audienceKey, err := plane.Plane.Machines().AudienceKey(n.old)
+func (n newMachine) noteLimitedKeys(plane keyring.Admitter) {
+	audienceKey, err := plane.Plane.Machines().AudienceKey(n.replacedID)
 	if err != nil || audienceKey.Value == "" || plane.Plane.Team() == nil {
 		return
 	}
@@ -222,8 +222,8 @@ func (n newcomer) noteLimitedKeys(plane keyring.Admitter) {
 	}
 
 	// The directory may not have this command's changes yet.
-	machines = slices.DeleteFunc(slices.Clone(machines), func(m teamdir.Machine) bool { return m.ID == n.old })
-	machines = append(machines, teamdir.Machine{ID: n.old, Name: n.name, AudienceKey: audienceKey.Value})
+	machines = slices.DeleteFunc(slices.Clone(machines), func(m teamdir.Machine) bool { return m.ID == n.replacedID })
+	machines = append(machines, teamdir.Machine{ID: n.replacedID, Name: n.name, AudienceKey: audienceKey.Value})
 	for _, key := range plane.Plane.Team().List.Keys() {
 		if key.Limits != nil && len(key.Limits.On) > 0 && key.CountsOn(audienceKey.Value) {
 			plane.Call.Notef("the permissions of %s on %s do not carry over to the new machine; once it has joined, an administrator can grant them: %s",
@@ -232,26 +232,26 @@ func (n newcomer) noteLimitedKeys(plane keyring.Admitter) {
 	}
 }
 
-// retireOld takes the old machine out of selections by label, and out of all releases. The new machine is admitted, so a
+// retireReplaced takes the old machine out of selections by label, and out of all releases. The new machine is admitted, so a
 // failure is only a warning.
-func (n newcomer) retireOld(ctx context.Context, plane keyring.Admitter) {
-	req := wire.LabelRequest{Set: map[string]string{naming.ReplacedLabel: n.name}, Remove: n.moved}
+func (n newMachine) retireReplaced(ctx context.Context, plane keyring.Admitter) {
+	req := wire.LabelRequest{Set: map[string]string{naming.ReplacedLabel: n.name}, Remove: n.movedLabelKeys}
 	changes := []string{naming.ReplacedLabel + "=" + n.name}
-	for _, key := range n.moved {
+	for _, key := range n.movedLabelKeys {
 		changes = append(changes, key+"-")
 	}
 
-	err := plane.Plane.Changes().NoteLabels(n.old, req) // releases follow the team's entry, so change that first
+	err := plane.Plane.Changes().NoteLabels(n.replacedID, req) // releases follow the team's entry, so change that first
 	if err == nil {
-		_, err = plane.Label(ctx, n.old, req)
+		_, err = plane.Label(ctx, n.replacedID, req)
 	}
 	if err != nil {
-		plane.Call.Notef("cannot remove the labels from the old %s: %s; run: fleet label %s %s", n.name, fault.Of(err).Msg, n.old, command.Quote(changes...))
+		plane.Call.Notef("cannot remove the labels from the old %s: %s; run: fleet label %s %s", n.name, fault.Of(err).Msg, n.replacedID, command.Quote(changes...))
 	}
 }
 
-// asideName returns the name for a replaced machine. The name comes last, so that a pattern such as kiosk-* no longer matches.
-func asideName(name, id string) string {
+// replacedName returns the name for a replaced machine. The name comes last, so that a pattern such as kiosk-* no longer matches.
+func replacedName(name, id string) string {
 	aside := naming.ReplacedPrefix(id) + name
 	if checkNaming(aside, nil) != nil {
 		return "old-" + id
@@ -276,5 +276,5 @@ func sendListAndReleases(ctx context.Context, plane keyring.Admitter, catchUp *r
 		plane.Call.Notef("%s; a machine may have only the member list from its bundle; once it is reachable, run: fleet team sync %s",
 			fault.Of(err).Msg, strings.Join(ids, " "))
 	}
-	catchUp.Leave(ctx, factory.CallOf(plane.Call), reach.OverLinks())
+	catchUp.QueueOrders(ctx, factory.CallOf(plane.Call), reach.OverLinks())
 }

@@ -29,7 +29,7 @@ func TestAdmissionFileIsPrivate(t *testing.T) { // R1
 	if _, err := opts.writeFile(&join.Admission{Name: "web"}); err != nil {
 		t.Fatal(err)
 	}
-	if info, err := os.Stat(opts.file("web")); err != nil || info.Mode() != 0o600 {
+	if info, err := os.Stat(opts.admissionPath("web")); err != nil || info.Mode() != 0o600 {
 		t.Errorf("got %v, error %v", info, err)
 	}
 }

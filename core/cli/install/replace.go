@@ -21,12 +21,12 @@ import (
 	"fleet.example/fleet/core/workstation/localstate"
 )
 
-// question prints the given lines, the last of which is a prompt, and waits for a yes or no answer.
-type question func(ctx context.Context, lines ...string) (bool, error)
+// confirmFunc prints the given lines, the last of which is a prompt, and waits for a yes or no answer.
+type confirmFunc func(ctx context.Context, lines ...string) (bool, error)
 
-// asker returns a function that calls beforePrompt() and then prompts the user. It returns nil if the
+// newConfirmFunc returns a function that calls beforePrompt() and then prompts the user. It returns nil if the
 // command must not prompt. "yes" is the value of --yes.
-func asker(c *command.Call, yes bool, beforePrompt func()) question {
+func newConfirmFunc(c *command.Call, yes bool, beforePrompt func()) confirmFunc {
 	if !c.Interactive() || c.WantsJSON() || yes {
 		return nil
 	}
@@ -42,21 +42,21 @@ func asker(c *command.Call, yes bool, beforePrompt func()) question {
 // replacer handles existing machines with the same name as a new machine. It runs after the install, so a
 // failed install never deletes the old machine.
 type replacer struct {
-	plane  *localstate.Plane
-	client *planeclient.Client
-	links  []localstate.Link // read before the install, because the install overwrites the old link
-	ask    question          // nil if fleet must not prompt
-	// moves holds the machines in personal accounts that --sudo --replace is moving to root, keyed by routeName.
-	moves map[string]localstate.Link
+	plane   *localstate.Plane
+	client  *planeclient.Client
+	links   []localstate.Link // read before the install, because the install overwrites the old link
+	confirm confirmFunc       // nil if fleet must not prompt
+	// movesToRoot holds the machines in personal accounts that --sudo --replace is moving to root, keyed by routeName.
+	movesToRoot map[string]localstate.Link
 	// beforeDelete records which release versions are good, while the old machine's results still exist as evidence.
 	beforeDelete func(context.Context)
 	catchUp      *releasecmd.CatchUp
 }
 
-func newReplacer(c *factory.Call, p *localstate.Plane, client *planeclient.Client, prompt question, catchUp *releasecmd.CatchUp) replacer {
+func newReplacer(c *factory.Call, p *localstate.Plane, client *planeclient.Client, prompt confirmFunc, catchUp *releasecmd.CatchUp) replacer {
 	var once sync.Once // the hosts of one command are installed concurrently
 	record := func(ctx context.Context) { once.Do(func() { releasecmd.RecordVerdicts(ctx, c, "") }) }
-	return replacer{plane: p, client: client, links: planeops.KnownLinks(p), ask: prompt, beforeDelete: record, catchUp: catchUp}
+	return replacer{plane: p, client: client, links: planeops.KnownLinks(p), confirm: prompt, beforeDelete: record, catchUp: catchUp}
 }
 
 // resolveNameClashes resolves name clashes between the new machine m and existing machines. If m appears to be a reinstall
@@ -64,7 +64,7 @@ func newReplacer(c *factory.Call, p *localstate.Plane, client *planeclient.Clien
 // note.
 func (r replacer) resolveNameClashes(ctx context.Context, m wire.Machine, o install.Options, notef func(string, ...any)) (err error) {
 	for _, old := range planeops.Namesakes(ctx, r.client, r.links, m.ID, m.Name) {
-		replace := r.precedes(old, m, o)
+		replace := r.isReinstall(old, m, o)
 		if !replace && o.Replace && o.Host != "" {
 			notef("%s", old.Advice())
 			r.explainMove(m, old.Machine, o, notef)
@@ -72,8 +72,8 @@ func (r replacer) resolveNameClashes(ctx context.Context, m wire.Machine, o inst
 			continue
 		}
 
-		if replace && r.ask != nil {
-			if replace, err = r.ask(ctx, old.String()+".", "Delete that machine at the plane and replace it with the new one"); err != nil {
+		if replace && r.confirm != nil {
+			if replace, err = r.confirm(ctx, old.String()+".", "Delete that machine at the plane and replace it with the new one"); err != nil {
 				return err
 			}
 		} else if replace && !o.Replace {
@@ -95,7 +95,7 @@ func (r replacer) resolveNameClashes(ctx context.Context, m wire.Machine, o inst
 		r.catchUp.NoteReinstall(m.ID, old.Machine)
 		if o.Host != "" {
 			lostPlugins(old.Agent, artifact.ContentsOf(m.Agent)).warn(notef, m.Name)
-			if err := r.inherit(ctx, m, old.Machine, o.Labels, notef); err != nil {
+			if err := r.inheritLabels(ctx, m, old.Machine, o.Labels, notef); err != nil {
 				return fmt.Errorf("%s is admitted, but fleet cannot give it the labels of %s: %w", m.ID, old.ID, err)
 			}
 		}
@@ -114,7 +114,7 @@ func (r replacer) resolveNameClashes(ctx context.Context, m wire.Machine, o inst
 		}
 
 		notef("deleted the old machine %s and its history", old.ID)
-		if l := r.moves[routeName(o)]; l.Machine == old.ID {
+		if l := r.movesToRoot[routeName(o)]; l.Machine == old.ID {
 			notef("its files remain in the account %s; %s", l.Account, remedy.Remove("to remove the old agent", l.UninstallArgs()[1:]...).Sentence())
 		}
 	}
@@ -122,16 +122,16 @@ func (r replacer) resolveNameClashes(ctx context.Context, m wire.Machine, o inst
 	return nil
 }
 
-// precedes reports whether m appears to be a reinstall that replaces the machine "old". o.Host is "" for a
+// isReinstall reports whether m appears to be a reinstall that replaces the machine "old". o.Host is "" for a
 // machine that was approved by its code.
-func (r replacer) precedes(old planeops.Namesake, m wire.Machine, o install.Options) bool {
+func (r replacer) isReinstall(old planeops.Namesake, m wire.Machine, o install.Options) bool {
 	isOwn := old.Owner == m.Owner
 	inTeam := r.plane.Team() != nil
 	takesIdleName := cmp.Or(o.Name, o.TypedName()) == m.Name && !install.Running(old.Machine)
 
 	l := old.Link
 	switch {
-	case r.moves[routeName(o)].Machine == old.ID:
+	case r.movesToRoot[routeName(o)].Machine == old.ID:
 		return isOwn || inTeam
 	case l == nil || o.Host == "":
 		return isOwn && takesIdleName
@@ -162,7 +162,7 @@ func (r replacer) explainMove(m, old wire.Machine, o install.Options, notef func
 	}
 
 	rename := []string{"fleet", "rename", m.ID, m.Name}
-	if !getsReleases(o) || r.catchUp.Skip {
+	if !shouldSendReleases(o) || r.catchUp.Skip {
 		rename = append(rename, "--no-releases")
 	}
 	notef("  %s", command.Quote("fleet", "delete", old.ID))
@@ -180,9 +180,9 @@ func (r replacer) missingLabels(m, old wire.Machine, given map[string]string, no
 	return labels, err
 }
 
-// inherit gives a reinstalled machine its missingLabels. It comes before the deletion, so that a repeated command still
+// inheritLabels gives a reinstalled machine its missingLabels. It comes before the deletion, so that a repeated command still
 // finds the labels.
-func (r replacer) inherit(ctx context.Context, m, old wire.Machine, given map[string]string, notef func(string, ...any)) error {
+func (r replacer) inheritLabels(ctx context.Context, m, old wire.Machine, given map[string]string, notef func(string, ...any)) error {
 	labels, err := r.missingLabels(m, old, given, notef)
 	if err != nil || len(labels) == 0 {
 		return err

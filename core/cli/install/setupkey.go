@@ -18,12 +18,12 @@ import (
 
 // teamKey is the SSH key that becomes the team's only key. It is chosen before the server changes.
 type teamKey struct {
-	keyring.KeyOption // zero if the login will create a key
-	source            *keyring.Source
-	picked            bool   // at the prompt
-	differs           bool   // the host accepted another key
-	overrides         bool   // --key replaces the key that an earlier run picked
-	agentAdvice       string // see hostAgentAdvice
+	keyring.KeyOption    // zero if the login will create a key
+	source               *keyring.Source
+	pickedAtPrompt       bool   // at the prompt
+	differsFromHostLogin bool   // the host accepted another key
+	overridesEarlier     bool   // --key replaces the key that an earlier run picked
+	agentAdvice          string // see hostAgentAdvice
 }
 
 func describeKey(key keyring.KeyOption) string {
@@ -56,16 +56,16 @@ func (s *setup) chooseKey(ctx context.Context, account *ssh.Conn, isRerun bool) 
 	}
 
 	isChosen := named != "" || (isRerun && err == nil)
-	if !isChosen && s.canAsk() && !s.agent.yes {
+	if !isChosen && s.canPrompt() && !s.install.yes {
 		err = s.offerKeys(ctx, chooser, err)
 	}
 	if err != nil {
 		return s.explainKeyError(err, chooser, account.Config)
 	}
 
-	s.key.overrides = s.keyFile != "" && earlier != ""
+	s.key.overridesEarlier = s.keyFile != "" && earlier != ""
 	s.key.agentAdvice = hostAgentAdvice(account.Config)
-	s.key.differs = chooser.AcceptedFingerprint() != "" && chooser.AcceptedFingerprint() != s.key.Fingerprint
+	s.key.differsFromHostLogin = chooser.AcceptedFingerprint() != "" && chooser.AcceptedFingerprint() != s.key.Fingerprint
 	return nil
 }
 
@@ -89,11 +89,11 @@ func (s *setup) offerKeys(ctx context.Context, chooser *keyring.Chooser, usualEr
 		return nil
 	}
 
-	s.say("Your team starts with one SSH key. It must be personal and permanent: if you lose it, you lose access.")
+	s.notef("Your team starts with one SSH key. It must be personal and permanent: if you lose it, you lose access.")
 	s.listKeys(options, accepted)
 	if lacksAccepted {
-		s.say("The host accepted %s. To use that key, set its IdentityAgent under Host fleet.invalid in ~/.ssh/config.", accepted)
-		s.say("Then press Enter to cancel, and run setup again.")
+		s.notef("The host accepted %s. To use that key, set its IdentityAgent under Host fleet.invalid in ~/.ssh/config.", accepted)
+		s.notef("Then press Enter to cancel, and run setup again.")
 	}
 
 	answer, err := s.call.Ask(ctx, "Which key (number)? ")
@@ -106,7 +106,7 @@ func (s *setup) offerKeys(ctx context.Context, chooser *keyring.Chooser, usualEr
 	}
 
 	picked := options[number-1]
-	s.key = teamKey{KeyOption: picked, source: keyring.NewSource("--key", picked.FlagValue()), picked: true}
+	s.key = teamKey{KeyOption: picked, source: keyring.NewSource("--key", picked.FlagValue()), pickedAtPrompt: true}
 	return nil
 }
 
@@ -119,7 +119,7 @@ func (s *setup) listKeys(options []keyring.KeyOption, accepted string) {
 		if !key.Expiry.IsZero() {
 			line += ", with an expiring certificate"
 		}
-		s.say("  %d. %s", i+1, line)
+		s.notef("  %d. %s", i+1, line)
 	}
 }
 
@@ -150,11 +150,11 @@ func hostAgentAdvice(host *sshconfig.Config) string {
 }
 
 func (s *setup) showKey() {
-	s.say("Your team's only key will be %s.", describeKey(s.key.KeyOption))
-	if s.key.differs && !s.key.picked && s.keyFile == "" {
-		s.say("The host accepted a different key. To choose the team's key, pass --key.")
+	s.notef("Your team's only key will be %s.", describeKey(s.key.KeyOption))
+	if s.key.differsFromHostLogin && !s.key.pickedAtPrompt && s.keyFile == "" {
+		s.notef("The host accepted a different key. To choose the team's key, pass --key.")
 		if s.key.agentAdvice != "" {
-			s.say("Note: %s.", s.key.agentAdvice)
+			s.notef("Note: %s.", s.key.agentAdvice)
 		}
 	}
 }

@@ -25,9 +25,9 @@ func TestRecoveryKeyAloneDoesNotChooseRoot(t *testing.T) { // R54
 	} {
 		t.Run(c.name, func(t *testing.T) {
 			s := &setup{
-				call:     &factory.Call{Call: &command.Call{Getenv: func(string) string { return "" }}},
-				stateDir: t.TempDir(),
-				source:   &restoreSource{plane: plane, key: recoverykey.Key{Pin: keyPin}},
+				call:          &factory.Call{Call: &command.Call{Getenv: func(string) string { return "" }}},
+				stateDir:      t.TempDir(),
+				restoreSource: &restoreSource{plane: plane, key: recoverykey.Key{Pin: keyPin}},
 			}
 			c.record.ID = "setup"
 			if err := c.record.Save(s.stateDir); err != nil {

@@ -14,17 +14,17 @@ import (
 
 // upgradeOnly handles --upgrade for a server that this workstation did not set up. It does not log in.
 func (s *setup) upgradeOnly(ctx context.Context, e *installenv.Env) error {
-	if s.agent.identity.name != "" {
+	if s.install.identity.name != "" {
 		return fault.Usagef("cannot use --name with a server that was not set up from this workstation").
 			WithHint("upgrade without --name, then use fleet install")
 	}
 
-	installed, err := s.host.Installation(ctx, s.found)
+	installed, err := s.host.Installation(ctx, s.hostState)
 	if err != nil {
 		return err
 	}
 
-	s.record = &planehost.Record{URL: s.found.URL, DepotURL: installed.DepotURL}
+	s.record = &planehost.Record{URL: s.hostState.URL, DepotURL: installed.DepotURL}
 	if err := s.checkSameURLs(); err != nil {
 		return err
 	}
@@ -34,7 +34,7 @@ func (s *setup) upgradeOnly(ctx context.Context, e *installenv.Env) error {
 
 // considerUpgrade upgrades an existing server if the user asks or agrees, and otherwise points out that it is outdated.
 func (s *setup) considerUpgrade(ctx context.Context, e *installenv.Env) error {
-	installed, err := s.host.Installation(ctx, s.found)
+	installed, err := s.host.Installation(ctx, s.hostState)
 	switch {
 	case s.upgrade && err != nil:
 		return err
@@ -64,7 +64,7 @@ func (s *setup) considerUpgrade(ctx context.Context, e *installenv.Env) error {
 
 // offerUpgrade asks only if the command was typed. --yes is not consent, because scripts pass it without expecting a restart.
 func (s *setup) offerUpgrade(ctx context.Context) (bool, error) {
-	if s.agent.yes || !s.canAsk() {
+	if s.install.yes || !s.canPrompt() {
 		return false, nil
 	}
 	terminal := command.OpenForegroundTerminal()
@@ -77,7 +77,7 @@ func (s *setup) offerUpgrade(ctx context.Context) (bool, error) {
 
 func (s *setup) upgradeServer(ctx context.Context, e *installenv.Env, installed planehost.Installation) error {
 	if installed.Runs(s.call.Version) {
-		s.say("the server already runs %s", s.call.Version)
+		s.notef("the server already runs %s", s.call.Version)
 		return nil
 	}
 
@@ -96,29 +96,29 @@ func (s *setup) upgradeServer(ctx context.Context, e *installenv.Env, installed 
 	}
 
 	if installed.Runs(version) {
-		s.say("the server already runs %s, the version of this workstation's server artifact", version)
+		s.notef("the server already runs %s, the version of this workstation's server artifact", version)
 		return nil
 	}
 
-	s.say("uploading planed and depotd %s", version)
+	s.notef("uploading planed and depotd %s", version)
 	if _, err := s.host.Upload(ctx, programs); err != nil {
 		return err
 	}
 
-	if s.backup, err = s.host.BackUp(ctx, installed); err != nil {
+	if s.backupPath, err = s.host.BackUp(ctx, installed); err != nil {
 		return err
 	}
 
-	s.call.Notef("backed up the server to %s on the host", s.backup)
+	s.call.Notef("backed up the server to %s on the host", s.backupPath)
 	if err := s.host.Upgrade(ctx, installed, version); err != nil {
-		if now, _ := s.host.Installation(ctx, s.found); now.Runs(installed.PlanedVersion) { // without a response, fleet claims nothing
+		if now, _ := s.host.Installation(ctx, s.hostState); now.Runs(installed.PlanedVersion) { // without a response, fleet claims nothing
 			s.call.Notef("the server is still running %s", installed.PlanedVersion)
 		}
 		return err
 	}
 
 	s.upgradedTo = version
-	s.say("upgraded the server to %s", version)
+	s.notef("upgraded the server to %s", version)
 	return nil
 }
 

@@ -46,7 +46,7 @@ func (opts *installOptions) planSudo(ctx context.Context, e *installenv.Env, p *
 			continue // the install reports it
 		}
 
-		old, err := predecessor(o, route.Target.User, byServer[serverOf(route)])
+		old, err := findMachineToMove(o, route.Target.User, byServer[serverOf(route)])
 		if err != nil {
 			return nil, err
 		}
@@ -64,14 +64,14 @@ func (opts *installOptions) planSudo(ctx context.Context, e *installenv.Env, p *
 	}
 
 	e.Call.Factory.Sudo.ConfirmsAll = opts.yes && !wire.IsMachineID(opts.host) // --yes does not cover a stored link, which a colleague could have changed
-	return moves, opts.announceRoot(ctx, e.Call.Call, p, hosts[0].StatementSigners)
+	return moves, opts.confirmRootSigners(ctx, e.Call.Call, p, hosts[0].StatementSigners)
 }
 
 func serverOf(route *sshconfig.Chain) hostkey.Server { return ssh.HostKeyIDs(route)[len(route.Jumps)] }
 
-// predecessor returns the machine that an install moves to root, or nil. "links" lead to the same server, and "user" logs in
+// findMachineToMove returns the machine that an install moves to root, or nil. "links" lead to the same server, and "user" logs in
 // there. It returns an error if a forgotten flag would give the server a second machine.
-func predecessor(o install.Options, user string, links []localstate.Link) (*localstate.Link, error) {
+func findMachineToMove(o install.Options, user string, links []localstate.Link) (*localstate.Link, error) {
 	root := slices.IndexFunc(links, localstate.Link.UsesSudo)
 	personal := slices.DeleteFunc(slices.Clone(links), func(l localstate.Link) bool { return l.Account == "root" })
 	own := slices.IndexFunc(personal, func(l localstate.Link) bool { return l.Account == user })
@@ -108,12 +108,12 @@ func predecessor(o install.Options, user string, links []localstate.Link) (*loca
 	return nil, nil
 }
 
-// getsReleases reports whether the installed machine should get the team's releases immediately. A machine that moved
+// shouldSendReleases reports whether the installed machine should get the team's releases immediately. A machine that moved
 // to root does not, because scripts written for a personal account would now run as root.
-func getsReleases(o install.Options) bool { return !o.Sudo || !o.Replace }
+func shouldSendReleases(o install.Options) bool { return !o.Sudo || !o.Replace }
 
-// announceRoot names the keys whose orders will run as root, and asks at a terminal. "keys" are those of --signers.
-func (opts *installOptions) announceRoot(ctx context.Context, c *command.Call, p *localstate.Plane, keys []wire.Signer) error {
+// confirmRootSigners names the keys whose orders will run as root, and asks at a terminal. "keys" are those of --signers.
+func (opts *installOptions) confirmRootSigners(ctx context.Context, c *command.Call, p *localstate.Plane, keys []wire.Signer) error {
 	if opts.quiet && (opts.yes || !c.Interactive()) && !opts.replace { // with --replace, the note about releases is a warning
 		return nil
 	}

@@ -31,7 +31,7 @@ func TestWhichMachineMovesToRoot(t *testing.T) {
 		"without --sudo":          {install.Options{}, root, "mo", "conflict"},
 		"a personal one, asked":   {install.Options{Scope: "user"}, root, "mo", ""},
 	} {
-		old, err := predecessor(c.o, c.user, c.links)
+		old, err := findMachineToMove(c.o, c.user, c.links)
 		got := fault.CodeOf(err)
 		if old != nil {
 			got = old.Name
@@ -64,7 +64,7 @@ func TestInventoryUsesSudoOnlyWhenAsked(t *testing.T) {
 func TestQuietRootInstallIsSilentInScripts(t *testing.T) {
 	for _, opts := range []*installOptions{{quiet: true}, {}} {
 		var said strings.Builder
-		err := opts.announceRoot(t.Context(), &command.Call{Stderr: command.NewText(&said)}, nil, []wire.Signer{{Comment: "dana"}})
+		err := opts.confirmRootSigners(t.Context(), &command.Call{Stderr: command.NewText(&said)}, nil, []wire.Signer{{Comment: "dana"}})
 		if err != nil || (said.Len() == 0) != opts.quiet {
 			t.Errorf("quiet %t: got %q, %v", opts.quiet, said.String(), err)
 		}

@@ -37,7 +37,7 @@ HOP=SHA256:… or --trust. Otherwise the exit code is 6. The test does not pin a
 		MaxArgs:    1,
 		Positional: []*string{&opts.host},
 		Flags:      command.JSONFlags(false).With(opts.destination.Flags()...).With(installenv.ScopeFlag(&opts.scope)),
-		Run:        factory.Run(installenv.With(b, opts.run)),
+		Run:        factory.Run(installenv.WithEnv(b, opts.run)),
 	}
 }
 

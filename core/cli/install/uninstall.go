@@ -52,13 +52,13 @@ files of workspaces created with --root. Commands in running sessions continue, 
 longer attach to them. Without that flag, unsaved work from removed workspaces stays on the
 machine.
 
-` + agentmaint.Help,
+` + agentmaint.OrOrderHelp,
 		MaxArgs: -1,
 		Flags: slices.Concat(command.JSONFlags(true), uninstallSpec.Flags(), opts.hostFlags(), opts.orOrder.Flags(), command.Flags{
 			command.Bool(&opts.removeKeys, "remove-keys", "also remove the colleagues' keys that fleet added to authorized_keys"),
 			command.Bool(&opts.acceptLostWork, "accept-lost-work", "uninstall even if workspaces and running sessions would be lost"),
 		}),
-		Run: factory.Run(installenv.With(b, opts.run)),
+		Run: factory.Run(installenv.WithEnv(b, opts.run)),
 	}
 }
 
@@ -77,9 +77,9 @@ func (opts *uninstallOptions) run(ctx context.Context, e *installenv.Env, c *fac
 
 	isHost := strings.ContainsAny(c.Arg(0), "@:") || c.FirstGiven(opts.hostFlags()) != ""
 	switch {
-	case isHost && opts.orOrder.On:
+	case isHost && opts.orOrder.FallsBackToOrder:
 		return fault.Usagef("--or-order needs a MACHINE, not a HOST")
-	case opts.removeKeys && opts.orOrder.On:
+	case opts.removeKeys && opts.orOrder.FallsBackToOrder:
 		return fault.Usagef("--remove-keys needs SSH, so it cannot be used with --or-order")
 	case isHost:
 		return opts.uninstallHost(ctx, e, c)
@@ -143,7 +143,7 @@ func (opts *uninstallOptions) uninstallHost(ctx context.Context, e *installenv.E
 			"uninstalling by SSH destination takes a single HOST, and cannot be combined with a selector, --canary, --parallel, --max-failed or --dry-run")
 	}
 
-	o := install.Options{Host: strings.TrimSpace(c.Arg(0)), SSH: opts.destination.Ssh.WithAbsolutePaths(), Scope: opts.scope, OnlyID: opts.onlyID, Sudo: opts.sudo}
+	o := install.Options{Host: strings.TrimSpace(c.Arg(0)), SSH: opts.destination.SSH.WithAbsolutePaths(), Scope: opts.scope, OnlyID: opts.onlyID, Sudo: opts.sudo}
 	var err error
 	if o.Confirm, err = opts.destination.Confirmation(c.Call); err != nil {
 		return err
@@ -170,7 +170,7 @@ func (opts *uninstallOptions) uninstallHost(ctx context.Context, e *installenv.E
 	progress := installenv.ShowProgress(c.Call, in)
 	o.IgnoreMissing = fanout.IgnoresMissing(c.Call)
 	if c.Interactive() && !c.WantsJSON() {
-		in.AskHostKey = progress.Ask(c.Call)
+		in.AskHostKey = progress.AskHostKey(c.Call)
 	}
 
 	doc, err := in.UninstallHost(ctx, o)

@@ -36,18 +36,18 @@ func serialKey(serial string) string {
 // imageCopy is a machine that booted from a disk image and is waiting for approval.
 type imageCopy struct {
 	join.Request
-	sealed   []byte
-	begun    *localstate.Approval // set if an approval was interrupted
-	image    string
-	retired  bool
-	obstacle string // why it cannot be approved by serial number, or ""
+	sealedRequest       []byte
+	interruptedApproval *localstate.Approval // set if an approval was interrupted
+	image               string
+	imageRetired        bool
+	blockedReason       string // why it cannot be approved by serial number, or ""
 }
 
 // waitingCopies holds the machines that are waiting for approval, and the serial numbers that the team already uses.
 type waitingCopies struct {
-	copies []imageCopy       // sorted by serial number
-	used   map[string]string // the names of the team's machines, by serialKey
-	claims map[string]int    // the number of copies, by serialKey
+	copies        []imageCopy       // sorted by serial number
+	nameBySerial  map[string]string // the names of the team's machines, by serialKey
+	countBySerial map[string]int    // the number of copies, by serialKey
 }
 
 func findCopies(ctx context.Context, plane keyring.Admitter) (waitingCopies, error) {
@@ -78,8 +78,8 @@ func findCopies(ctx context.Context, plane keyring.Admitter) (waitingCopies, err
 		}
 	}
 
-	w, unknown := openRequests(images, entries, requests.Sealed)
-	w.markBegun(begun)
+	w, unknown := decryptRequests(images, entries, requests.Sealed)
+	w.attachInterrupted(begun)
 	if unknown > 0 {
 		advice := cmp.Or(factory.CallOf(c).Factory.Dirs.TeamKeyAdvice(p.Team()), "if a colleague built the image, pull the team's directory")
 		c.Notef("fleet: ignoring %s from images unknown to this workstation; %s", phrase.Count(unknown, "request", "requests"), advice)
@@ -88,24 +88,24 @@ func findCopies(ctx context.Context, plane keyring.Admitter) (waitingCopies, err
 	return w, nil
 }
 
-// openRequests decrypts the join requests, and notes why any of them cannot be approved by serial number. It also
+// decryptRequests decrypts the join requests, and notes why any of them cannot be approved by serial number. It also
 // returns how many requests belong to no known image.
-func openRequests(images []team.Image, entries []localstate.TeamEntry, requests [][]byte) (w waitingCopies, unknown int) {
-	w.used = map[string]string{}
+func decryptRequests(images []team.Image, entries []localstate.TeamEntry, requests [][]byte) (w waitingCopies, unknown int) {
+	w.nameBySerial = map[string]string{}
 	for _, e := range entries {
 		serial := e.Labels[labelSerial]
-		hasSuccessor := e.Labels[naming.ReplacedLabel] != "" && w.used[serial] != ""
+		hasSuccessor := e.Labels[naming.ReplacedLabel] != "" && w.nameBySerial[serial] != ""
 		if serial != "" && !hasSuccessor {
-			w.used[serialKey(serial)] = cmp.Or(e.Name, e.ID)
-			w.used[serial] = cmp.Or(e.Name, e.ID) // it can be a digest
+			w.nameBySerial[serialKey(serial)] = cmp.Or(e.Name, e.ID)
+			w.nameBySerial[serial] = cmp.Or(e.Name, e.ID) // it can be a digest
 		}
 	}
 
-	w.claims = map[string]int{}
+	w.countBySerial = map[string]int{}
 	seen := map[join.Request]bool{} // anyone can send a request again that they have seen
 	for _, sealed := range requests {
 		request, image, opened := team.OpenRequest(images, sealed)
-		one := imageCopy{Request: request, sealed: sealed, image: image.Name, retired: image.Retired}
+		one := imageCopy{Request: request, sealedRequest: sealed, image: image.Name, imageRetired: image.Retired}
 		if !opened {
 			unknown++
 		}
@@ -115,22 +115,22 @@ func openRequests(images []team.Image, entries []localstate.TeamEntry, requests 
 
 		seen[one.Request] = true
 		w.copies = append(w.copies, one)
-		if !one.retired {
-			w.claims[serialKey(one.Serial)]++
+		if !one.imageRetired {
+			w.countBySerial[serialKey(one.Serial)]++
 		}
 	}
 
 	for i := range w.copies {
 		one := &w.copies[i]
 		switch key := serialKey(one.Serial); {
-		case one.retired:
-			one.obstacle = "its image is retired"
+		case one.imageRetired:
+			one.blockedReason = "its image is retired"
 		case one.Serial == "":
-			one.obstacle = "it has no serial number"
-		case w.claims[key] > 1:
-			one.obstacle = fmt.Sprintf("%d machines claim this number", w.claims[key])
-		case w.used[key] != "":
-			one.obstacle = w.used[key] + " has this number"
+			one.blockedReason = "it has no serial number"
+		case w.countBySerial[key] > 1:
+			one.blockedReason = fmt.Sprintf("%d machines claim this number", w.countBySerial[key])
+		case w.nameBySerial[key] != "":
+			one.blockedReason = w.nameBySerial[key] + " has this number"
 		}
 	}
 
@@ -157,19 +157,19 @@ type copyDoc struct {
 }
 
 func (one imageCopy) doc() copyDoc {
-	return copyDoc{one.Code().Reveal(), one.Serial, one.Model, one.image, one.obstacle}
+	return copyDoc{one.Code().Reveal(), one.Serial, one.Model, one.image, one.blockedReason}
 }
 
 func (w waitingCopies) show(c *command.Call) error {
 	doc := waitingDoc{schemaWaiting, []copyDoc{}}
-	grid := &termtable.Grid{Head: []string{"CODE", "SERIAL", "MODEL", "IMAGE", "STATE"}, Flex: []int{2, 3}}
+	grid := &termtable.Grid{Header: []string{"CODE", "SERIAL", "MODEL", "IMAGE", "STATE"}, TruncatableColumns: []int{2, 3}}
 	for _, one := range w.copies {
 		state := termtable.Cell{Text: "waiting"}
-		if one.begun != nil {
+		if one.interruptedApproval != nil {
 			state.Text = "interrupted; approve it again"
 		}
-		if one.obstacle != "" {
-			state = termtable.Cell{Text: "held: " + one.obstacle, Shade: termtable.Bad}
+		if one.blockedReason != "" {
+			state = termtable.Cell{Text: "held: " + one.blockedReason, Shade: termtable.Bad}
 		}
 		doc.Waiting = append(doc.Waiting, one.doc())
 		grid.Add(append(termtable.PlainCells(one.Code().Reveal(), cmp.Or(one.Serial, "-"), cmp.Or(one.Model, "-"), one.image), state)...)
@@ -184,7 +184,7 @@ func (w waitingCopies) show(c *command.Call) error {
 		return nil
 	}
 
-	err := grid.Write(termtable.Of(c))
+	err := grid.Write(termtable.ScreenOf(c))
 	for _, line := range w.nextSteps(doc.Waiting) {
 		c.Notef("%s", line)
 	}
@@ -196,8 +196,8 @@ func (w waitingCopies) show(c *command.Call) error {
 	return err
 }
 
-// hintedCopies limits how many approval commands fleet suggests.
-const hintedCopies = 3
+// maxHintedCopies limits how many approval commands fleet suggests.
+const maxHintedCopies = 3
 
 // nextSteps returns commands that approve the first few of these machines. Anyone with the image can claim any serial
 // number, so each hint tells the user to compare the code on the device first.
@@ -205,10 +205,10 @@ func (w waitingCopies) nextSteps(among []copyDoc) (lines []string) {
 	hasExample := false // the command is the same for all new machines
 	for _, one := range w.copies {
 		code := one.Code().Reveal()
-		if one.retired || len(lines) == hintedCopies || !slices.ContainsFunc(among, func(d copyDoc) bool { return d.Code == code }) {
+		if one.imageRetired || len(lines) == maxHintedCopies || !slices.ContainsFunc(among, func(d copyDoc) bool { return d.Code == code }) {
 			continue
 		}
-		if old := w.used[serialKey(one.Serial)]; old != "" && one.begun == nil {
+		if old := w.nameBySerial[serialKey(one.Serial)]; old != "" && one.interruptedApproval == nil {
 			lines = append(lines, "if "+old+" was reflashed and its own screen shows this code: "+
 				command.Quote("fleet", "approve", code, "--name", old, "--replace", "--with-each"))
 		} else if !hasExample {

@@ -21,9 +21,9 @@ import (
 	"fleet.example/fleet/core/workstation/lookup"
 )
 
-// deleteSingly is the maximum number of machines to delete one by one. Larger selections are deleted in
+// maxSingleDeletes is the maximum number of machines to delete one by one. Larger selections are deleted in
 // batches.
-const deleteSingly = 100
+const maxSingleDeletes = 100
 
 var deleteSpec = fanout.Spec{Verb: "delete", Destructive: true, ChangesTeam: true}
 
@@ -66,7 +66,7 @@ func runDelete(ctx context.Context, c *factory.Call) error {
 	}
 
 	links, _ := linksByMachine(c) // the links only improve the uninstall hint, so ignore errors
-	if len(machines) > deleteSingly && !selection.ParallelGiven && selection.MaxFailed == 0 {
+	if len(machines) > maxSingleDeletes && !selection.ParallelGiven && selection.MaxFailed == 0 {
 		d.remove = client.Deleter().Delete
 		selection.Parallel = 2 * wire.MaxDeletions // fill the next batch while the current one is being sent
 	}
@@ -78,7 +78,7 @@ func runDelete(ctx context.Context, c *factory.Call) error {
 	}
 
 	if asks {
-		if err := confirmOutOfReach(ctx, c.Call, machines, rows, links); err != nil {
+		if err := confirmUnlinkedDeletes(ctx, c.Call, machines, rows, links); err != nil {
 			return err
 		}
 	}
@@ -99,7 +99,7 @@ func runDelete(ctx context.Context, c *factory.Call) error {
 	for _, m := range deleted {
 		if next, found := successorOf(plane, m); found {
 			replaced[m.ID] = replaced[m.ID] || links[m.ID].Host == next.Host
-			unlinkErr = cmp.Or(unlinkErr, offerFreedName(plane, links[m.ID], next))
+			unlinkErr = cmp.Or(unlinkErr, assignFreedName(plane, links[m.ID], next))
 		}
 	}
 
@@ -115,10 +115,10 @@ func runDelete(ctx context.Context, c *factory.Call) error {
 				continue
 			}
 
-			if _, isForgotten := d.forgotten.Load(m.ID); isForgotten {
+			if _, isForgotten := d.teamOnlyIDs.Load(m.ID); isForgotten {
 				c.Notef("%s existed only in the team's directory; to let it rejoin, reflash it, or remove its agent and add it as a new machine", m.Label())
 			}
-			c.Notef("the agent may still be on %s; to remove it, %s", m.Label(), howToUninstall(links, m.ID, rows[m.ID].Agent))
+			c.Notef("the agent may still be on %s; to remove it, %s", m.Label(), uninstallInstructions(links, m.ID, rows[m.ID].Agent))
 		}
 	}
 
@@ -134,9 +134,9 @@ func runDelete(ctx context.Context, c *factory.Call) error {
 	return cmp.Or(unlinkErr, deleteErr)
 }
 
-// confirmOutOfReach asks before present machines without a link are deleted, because somebody must go to them to
+// confirmUnlinkedDeletes asks before present machines without a link are deleted, because somebody must go to them to
 // bring them back.
-func confirmOutOfReach(ctx context.Context, c *command.Call, machines []lookup.Machine, rows map[string]wire.Machine, links map[string]localstate.Link) error {
+func confirmUnlinkedDeletes(ctx context.Context, c *command.Call, machines []lookup.Machine, rows map[string]wire.Machine, links map[string]localstate.Link) error {
 	var names []string
 	for _, m := range machines {
 		if _, linked := links[m.ID]; !linked && rows[m.ID].Presence == wire.Present {
@@ -165,13 +165,13 @@ func confirmOutOfReach(ctx context.Context, c *command.Call, machines []lookup.M
 
 // deletion holds the state of a running fleet delete command.
 type deletion struct {
-	plane   *localstate.Plane
-	client  *planeclient.Client
-	dryRun  bool
-	remove  func(ctx context.Context, id string) (wire.DeleteAnswer, error)
-	deleted sync.Map // the keys are the IDs of the machines that were deleted
-	// forgotten has the IDs of the machines that only the team has.
-	forgotten sync.Map
+	plane      *localstate.Plane
+	client     *planeclient.Client
+	dryRun     bool
+	remove     func(ctx context.Context, id string) (wire.DeleteAnswer, error)
+	deletedIDs sync.Map // the keys are the IDs of the machines that were deleted
+	// teamOnlyIDs has the IDs of the machines that only the team has.
+	teamOnlyIDs sync.Map
 }
 
 // find looks up an exact ID or name. If that machine is already deleted, find removes its link.
@@ -181,20 +181,20 @@ func (d *deletion) find(ctx context.Context, _ *factory.Call, idOrName string) (
 		err = lookup.CheckPlaneName(ctx, d.plane, d.client, idOrName, m)
 	}
 	if isNotAtPlane(err) {
-		if entry, found := d.onlyInTeam(ctx, idOrName); found {
-			d.forgotten.Store(entry.ID, true)
+		if entry, found := d.findOnlyInTeam(ctx, idOrName); found {
+			d.teamOnlyIDs.Store(entry.ID, true)
 			return lookup.Machine{ID: entry.ID, Name: entry.Name}, nil
 		}
 	}
 	if err != nil && !d.dryRun {
-		err = errors.Join(err, forgetDeleted(ctx, d.plane, err))
+		err = errors.Join(err, unlinkIfDeleted(ctx, d.plane, err))
 	}
 
 	return lookup.Machine{ID: m.ID, Name: m.Name}, err
 }
 
-// onlyInTeam finds a machine of the team that the plane lacks, as after a restore or an interrupted deletion.
-func (d *deletion) onlyInTeam(ctx context.Context, idOrName string) (entry localstate.TeamEntry, found bool) {
+// findOnlyInTeam finds a machine of the team that the plane lacks, as after a restore or an interrupted deletion.
+func (d *deletion) findOnlyInTeam(ctx context.Context, idOrName string) (entry localstate.TeamEntry, found bool) {
 	entries, _ := d.plane.Entries().All() // the caller has an error already
 	entries = slices.DeleteFunc(entries, func(e localstate.TeamEntry) bool { return e.ID != idOrName && e.Name != idOrName })
 	if len(entries) != 1 || d.plane.Team() == nil || d.plane.Login().HasLimitedKey() {
@@ -211,21 +211,21 @@ func isNotAtPlane(err error) bool {
 
 func (d *deletion) deleteOne(ctx context.Context, one *fanout.MachineCall) (fanout.Outcome, error) {
 	_, err := d.remove(ctx, one.ID) // the plane also says whether the caller may delete
-	_, isForgotten := d.forgotten.Load(one.ID)
+	_, isForgotten := d.teamOnlyIDs.Load(one.ID)
 	if err != nil && (!isForgotten || !isNotAtPlane(err)) {
 		return fanout.Outcome{}, err
 	}
-	d.deleted.Store(one.ID, true)
+	d.deletedIDs.Store(one.ID, true)
 	return fanout.Outcome{Description: "deleted", PrintText: termtable.ShowResult(one.ID, one.Name, "deleted")}, nil
 }
 
 func (d *deletion) stillExists(m lookup.Machine) bool {
-	_, deleted := d.deleted.Load(m.ID)
+	_, deleted := d.deletedIDs.Load(m.ID)
 	return !deleted
 }
 
-// forgetDeleted removes a machine's link if err reports that the machine has already been deleted.
-func forgetDeleted(ctx context.Context, p *localstate.Plane, err error) error {
+// unlinkIfDeleted removes a machine's link if err reports that the machine has already been deleted.
+func unlinkIfDeleted(ctx context.Context, p *localstate.Plane, err error) error {
 	var gone *planeclient.DeletedError
 	if !errors.As(err, &gone) {
 		return nil
@@ -253,8 +253,8 @@ func unlinkDeleted(ctx context.Context, p *localstate.Plane, machines []lookup.M
 	return nil
 }
 
-// howToUninstall returns instructions for removing the agent from a deleted machine.
-func howToUninstall(links map[string]localstate.Link, id string, agent wire.MachineAgent) string {
+// uninstallInstructions returns instructions for removing the agent from a deleted machine.
+func uninstallInstructions(links map[string]localstate.Link, id string, agent wire.MachineAgent) string {
 	if link, ok := links[id]; ok {
 		return "run: " + command.Quote(link.UninstallArgs()...)
 	}
@@ -281,9 +281,9 @@ func successorOf(p *localstate.Plane, deleted lookup.Machine) (next localstate.L
 	return next, found && deleted.Name != "" && next.Machine != deleted.ID
 }
 
-// offerFreedName names a machine that has no name in the team, because a deleted machine had that name. The name is confirmed
+// assignFreedName names a machine that has no name in the team, because a deleted machine had that name. The name is confirmed
 // if the deleted machine had it confirmed, at the same SSH destination.
-func offerFreedName(p *localstate.Plane, deleted, next localstate.Link) error {
+func assignFreedName(p *localstate.Plane, deleted, next localstate.Link) error {
 	entry, err := p.Entries().Get(next.Machine)
 	if err != nil || entry.ID == "" || entry.Name != "" {
 		return err

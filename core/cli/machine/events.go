@@ -87,7 +87,7 @@ func runEvents(ctx context.Context, c *factory.Call, opts eventsOptions) error {
 	}
 
 	if filter != (wire.MachineFilter{}) || len(c.Args) > 0 {
-		if ids, err = withReplaced(ctx, client, ids, names, filter.Except); err != nil {
+		if ids, err = addReplacedMachines(ctx, client, ids, names, filter.Except); err != nil {
 			return err
 		}
 	}
@@ -119,7 +119,7 @@ func runEvents(ctx context.Context, c *factory.Call, opts eventsOptions) error {
 		return nil
 	}
 
-	return eventGrid(doc.Events).Write(termtable.Of(c.Call))
+	return eventGrid(doc.Events).Write(termtable.ScreenOf(c.Call))
 }
 
 // period returns the times of --since and --until. The second one is zero without that flag.
@@ -142,8 +142,8 @@ func (opts eventsOptions) period(now time.Time) (since, until time.Time, err err
 	return since, until, err
 }
 
-// withReplaced adds the devices that had these names before. They have lost their labels, so no selector finds them.
-func withReplaced(ctx context.Context, client *planeclient.Client, ids []string, names map[string]bool, except string) ([]string, error) {
+// addReplacedMachines adds the devices that had these names before. They have lost their labels, so no selector finds them.
+func addReplacedMachines(ctx context.Context, client *planeclient.Client, ids []string, names map[string]bool, except string) ([]string, error) {
 	selector := naming.ReplacedLabel
 	// The plane tests only a label with a value, so any other selector downloads all machines.
 	if all := slices.Collect(maps.Keys(names)); len(all) == 1 && wire.CheckName(all[0]) == nil {
@@ -176,7 +176,7 @@ func noteMissingEvents(c *command.Call, doc wire.Events, since time.Time) {
 }
 
 func eventGrid(events []wire.Event) *termtable.Grid {
-	grid := &termtable.Grid{Head: []string{"TIME", "MACHINE", "EVENT", "DURATION", "DETAIL"}, Flex: []int{4}}
+	grid := &termtable.Grid{Header: []string{"TIME", "MACHINE", "EVENT", "DURATION", "DETAIL"}, TruncatableColumns: []int{4}}
 	for _, e := range events {
 		duration := cmp.Or(e.Duration(), "-")
 		if e.Ongoing() {

@@ -57,7 +57,7 @@ func runLabel(ctx context.Context, c *factory.Call, via reach.Reach, catchUp *re
 	if err != nil {
 		return err
 	}
-	if err := checkOwnLabels(c.Call, plane, req); err != nil {
+	if err := checkReservedLabels(c.Call, plane, req); err != nil {
 		return err
 	}
 
@@ -66,7 +66,7 @@ func runLabel(ctx context.Context, c *factory.Call, via reach.Reach, catchUp *re
 		return err
 	}
 
-	l := &labelling{plane: plane, client: client, req: req, catchUp: catchUp}
+	l := &labelRun{plane: plane, client: client, req: req, catchUp: catchUp}
 	catchUp.Labels = &req
 	catchUp.DryRun = selection.DryRun
 	defer l.noteOpenOrders(ctx, c.Call, machines)
@@ -78,14 +78,14 @@ func runLabel(ctx context.Context, c *factory.Call, via reach.Reach, catchUp *re
 		for _, m := range machines {
 			catchUp.Add(m.ID)
 		}
-		catchUp.Leave(ctx, c, via)
+		catchUp.QueueOrders(ctx, c, via)
 		selection.Spec.HandlesDryRun = true
 		return selection.Each(ctx, c, machines, l.previewOne, nil)
 	}
-	defer catchUp.Leave(ctx, c, via)
+	defer catchUp.QueueOrders(ctx, c, via)
 
 	labelErr := selection.Each(ctx, c, machines, l.labelOne, nil)
-	offerErr := teamautosave.OfferLabels(ctx, c.Call, plane, l.earlier, !selection.Confirmed)
+	offerErr := teamautosave.OfferToSignLabels(ctx, c.Call, plane, l.unsignedLabels, !selection.Confirmed)
 	return cmp.Or(labelErr, offerErr)
 }
 
@@ -100,15 +100,15 @@ func checkMayLabel(c *factory.Call, plane *localstate.Plane) error {
 	return nil
 }
 
-// labelling is one run of fleet label.
-type labelling struct {
+// labelRun is one run of fleet label.
+type labelRun struct {
 	plane   *localstate.Plane
 	client  *planeclient.Client
 	req     wire.LabelRequest
 	catchUp *releasecmd.CatchUp
 
-	mu      sync.Mutex
-	earlier []team.LabelDispute // the other labels of the machines that get their first signed one
+	mu             sync.Mutex
+	unsignedLabels []team.LabelDispute // the other labels of the machines that get their first signed one
 }
 
 // labelRequest parses the arguments K=V and K-.
@@ -154,19 +154,19 @@ func labelRequest(args []string) (wire.LabelRequest, error) {
 	return req, nil
 }
 
-// noteEarlier keeps the labels that a machine's first signed label would void.
-func (l *labelling) noteEarlier(one *fanout.MachineCall, atPlane map[string]string) error {
+// collectUnsignedLabels keeps the labels that a machine's first signed label would void.
+func (l *labelRun) collectUnsignedLabels(one *fanout.MachineCall, atPlane map[string]string) error {
 	entry, err := l.plane.Entries().Get(one.ID)
 	if err != nil || !l.plane.Team().Mode().HasChain() || len(entry.GivenLabels()) > 0 {
 		return err
 	}
 	l.mu.Lock()
 	defer l.mu.Unlock()
-	l.earlier = append(l.earlier, team.NewLabelDispute(localstate.TeamEntry{ID: one.ID, Name: one.Label(), Labels: l.req.Set}, atPlane))
+	l.unsignedLabels = append(l.unsignedLabels, team.NewLabelDispute(localstate.TeamEntry{ID: one.ID, Name: one.Label(), Labels: l.req.Set}, atPlane))
 	return nil
 }
 
-func (l *labelling) previewOne(_ context.Context, one *fanout.MachineCall) (fanout.Outcome, error) {
+func (l *labelRun) previewOne(_ context.Context, one *fanout.MachineCall) (fanout.Outcome, error) {
 	const description = "would label"
 	show := func(c *command.Call) error {
 		_, err := c.Stdout.Printf("%s  %s\n", one.Label(), description)
@@ -175,7 +175,7 @@ func (l *labelling) previewOne(_ context.Context, one *fanout.MachineCall) (fano
 	return fanout.Outcome{Description: description, Changes: l.catchUp.Changes(one.ID), PrintText: show}, nil
 }
 
-func (l *labelling) labelOne(ctx context.Context, one *fanout.MachineCall) (fanout.Outcome, error) {
+func (l *labelRun) labelOne(ctx context.Context, one *fanout.MachineCall) (fanout.Outcome, error) {
 	m, err := l.client.Label(ctx, one.ID, l.req)
 	if err != nil {
 		return fanout.Outcome{}, err
@@ -184,7 +184,7 @@ func (l *labelling) labelOne(ctx context.Context, one *fanout.MachineCall) (fano
 	if err := l.plane.Changes().NoteLabels(one.ID, l.req); err != nil {
 		return fanout.Outcome{}, err
 	}
-	if err := l.noteEarlier(one, m.Labels); err != nil {
+	if err := l.collectUnsignedLabels(one, m.Labels); err != nil {
 		return fanout.Outcome{}, err
 	}
 

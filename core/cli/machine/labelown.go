@@ -22,13 +22,13 @@ release, unless a command names the machine explicitly. NAME can be "all". Setti
 replaces or cancels waiting release orders. Both labels require an upgraded team. They protect
 against mistakes, not against a stolen key, and older versions of fleet ignore them.`
 
-// changeLabels are the labels that say when a machine may change.
-var changeLabels = []string{releasestate.WindowLabel, releasestate.FreezeLabel}
+// changeControlLabels are the labels that say when a machine may change.
+var changeControlLabels = []string{releasestate.WindowLabel, releasestate.FreezeLabel}
 
-// checkOwnLabels refuses or names the labels with the prefix "fleet." that would have no effect.
-func checkOwnLabels(c *command.Call, plane *localstate.Plane, req wire.LabelRequest) error {
+// checkReservedLabels refuses or names the labels with the prefix "fleet." that would have no effect.
+func checkReservedLabels(c *command.Call, plane *localstate.Plane, req wire.LabelRequest) error {
 	for _, key := range slices.Sorted(maps.Keys(req.Set)) {
-		if slices.Contains(changeLabels, key) {
+		if slices.Contains(changeControlLabels, key) {
 			if err := plane.Team().Mode().RequireUpgraded("the label " + key); err != nil {
 				return err
 			}
@@ -39,7 +39,7 @@ func checkOwnLabels(c *command.Call, plane *localstate.Plane, req wire.LabelRequ
 }
 
 // noteOpenOrders lists the orders that the change cannot stop, and those that the plane now holds.
-func (l *labelling) noteOpenOrders(ctx context.Context, c *command.Call, machines []lookup.Machine) {
+func (l *labelRun) noteOpenOrders(ctx context.Context, c *command.Call, machines []lookup.Machine) {
 	if ctx.Err() != nil || !l.plane.Team().Mode().HasChain() {
 		return
 	}
@@ -49,7 +49,7 @@ func (l *labelling) noteOpenOrders(ctx context.Context, c *command.Call, machine
 		labelled[m.ID] = true
 	}
 
-	restricts := slices.ContainsFunc(changeLabels, func(key string) bool { return l.req.Set[key] != "" })
+	restricts := slices.ContainsFunc(changeControlLabels, func(key string) bool { return l.req.Set[key] != "" })
 	skipsSync := l.catchUp.Skip && !l.catchUp.DryRun
 	var claimed, held, unaffected []string
 

@@ -18,14 +18,14 @@ import (
 )
 
 type lsOptions struct {
-	sortBy    string
-	output    string
-	outputSet bool
-	countBy   string
-	counts    bool
-	watch     bool
-	labels    bool
-	releases  []string
+	sortBy     string
+	output     string
+	outputSet  bool
+	countBy    string
+	counts     bool
+	watch      bool
+	showLabels bool
+	releases   []string
 }
 
 func lsCommand() *command.Command {
@@ -61,7 +61,7 @@ can use as MACHINE.`,
 			command.String(&opts.countBy, "count-by", "", "count the machines by their values in `COLUMNS`").SetAnywhere(&opts.counts),
 			command.String(&opts.sortBy, "sort", "name", "sort by `KEY`: "+sortNames),
 			command.Bool(&opts.watch, "watch", "keep the list up to date; with --jsonl, print each change").Alias("w"),
-			command.Bool(&opts.labels, "show-labels", "add the labels to the table, as kubectl does").Hidden(),
+			command.Bool(&opts.showLabels, "show-labels", "add the labels to the table, as kubectl does").Hidden(),
 		),
 		MaxArgs: -1,
 		Mux: command.Mux{
@@ -99,7 +99,7 @@ func (o lsOptions) columns() ([]column, error) {
 
 // chosenColumns parses a list of columns from -o, and applies --show-labels.
 func (o lsOptions) chosenColumns(list string) ([]column, error) {
-	if o.labels && !slices.Contains(strings.Split(list, ","), "labels") {
+	if o.showLabels && !slices.Contains(strings.Split(list, ","), "labels") {
 		list += ",labels"
 	}
 	return parseColumns("-o", list)
@@ -114,7 +114,7 @@ func (o lsOptions) check(c *command.Call) error {
 		return fault.Usagef("--sort must be %s, not %q", sortNames, o.sortBy)
 	case o.outputSet && c.WantsJSON():
 		return fault.Usagef("cannot use -o with --json or --jsonl")
-	case o.counts && o.labels:
+	case o.counts && o.showLabels:
 		return fault.Usagef("cannot use --count-by with --show-labels")
 	case o.counts && (o.outputSet || o.watch || o.sortBy != "name"):
 		return fault.Usagef("cannot use --count-by with -o, --sort or --watch")
@@ -219,24 +219,24 @@ func listFilter(c *command.Call, releases []string) (wire.MachineFilter, fanout.
 // the machines first pass through a listSorter.
 func printMachines(ctx context.Context, c *command.Call, layout listLayout, source machineSource) error {
 	out := termtable.NewLongList(c, layout.sortedGrid)
-	sorter := &listSorter{key: layout.key, dir: c.Getenv("TMPDIR")}
+	sorter := &listSorter{key: layout.sortKey, dir: c.Getenv("TMPDIR")}
 	defer sorter.close()
 	add := out.Add
-	if layout.key != nil {
+	if layout.sortKey != nil {
 		add = func(m *wire.Machine, _ int) error { return sorter.add(m) }
 	}
 
 	var refused *wire.GateRefused // until it is reported
 	addPage := func(page wire.Machines, memory int) error {
-		if out.Head == nil {
+		if out.Envelope == nil {
 			refused = page.GateRefused
-			out.Head = wire.Machines{Schema: wire.SchemaMachines, PlaneTime: page.PlaneTime, GateRefused: page.GateRefused, Machines: []wire.Machine{}}
+			out.Envelope = wire.Machines{Schema: wire.SchemaMachines, PlaneTime: page.PlaneTime, GateRefused: page.GateRefused, Machines: []wire.Machine{}}
 		}
 
 		for i := range page.Machines {
 			m := &page.Machines[i]
 			if refused != nil && m.Presence != wire.Present {
-				noteRefused(c, refused)
+				noteGateRefusals(c, refused)
 				refused = nil
 			}
 			if c.JSONLines {
@@ -255,13 +255,13 @@ func printMachines(ctx context.Context, c *command.Call, layout listLayout, sour
 		err = sorter.each(out.Add)
 	}
 
-	return out.End(err, "no machines")
+	return out.Finish(err, "no machines")
 }
 
-// noteRefused reports how many requests the plane has refused because their gate token was wrong. This
+// noteGateRefusals reports how many requests the plane has refused because their gate token was wrong. This
 // explains why some running machines may be listed as absent. If all machines are present, those that were refused
 // have already fetched the current token.
-func noteRefused(c *command.Call, g *wire.GateRefused) {
+func noteGateRefusals(c *command.Call, g *wire.GateRefused) {
 	c.Notef("%s refused because of a wrong gate token (counted since %s); machines with a wrong token are listed as absent",
 		phrase.Count(int(g.Requests), "request was", "requests were"), g.Since.Shown())
 }

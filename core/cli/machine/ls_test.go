@@ -21,7 +21,7 @@ func TestLongListIsSortedThroughFile(t *testing.T) {
 
 	const n = 100
 	for i := range n {
-		if err := s.add(&wire.Machine{Owner: strings.Repeat("x", sortInMemory/40), Capacity: &wire.Capacity{CPUs: i * 37 % n}}); err != nil {
+		if err := s.add(&wire.Machine{Owner: strings.Repeat("x", maxSortMemory/40), Capacity: &wire.Capacity{CPUs: i * 37 % n}}); err != nil {
 			t.Fatal(err)
 		}
 	}
@@ -35,16 +35,16 @@ func TestLongListIsSortedThroughFile(t *testing.T) {
 		return nil
 	})
 
-	if files, _ := os.ReadDir(s.dir); err != nil || count != n || s.written == 0 || len(files) > 0 {
+	if files, _ := os.ReadDir(s.dir); err != nil || count != n || s.fileSize == 0 || len(files) > 0 {
 		t.Errorf("each: got error %v, count %v, s.written %v, files %v; want every machine, sorted through a file that is then removed",
-			err, count, s.written, files)
+			err, count, s.fileSize, files)
 	}
 }
 
 func TestSortByAgePutsOldestCheckInFirst(t *testing.T) {
 	at := func(s int64) *wire.Time { return &wire.Time{Time: time.Unix(s, 0)} }
 	list := []wire.Machine{{Name: "a"}, {Name: "b", LastCheck: at(2)}, {Name: "c", LastCheck: at(1)}}
-	listLayout{key: sortKeys["age"]}.sort(list)
+	listLayout{sortKey: sortKeys["age"]}.sort(list)
 	if got := list[0].Name + list[1].Name + list[2].Name; got != "cba" {
 		t.Errorf("got the order %s, want cba", got)
 	}

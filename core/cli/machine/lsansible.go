@@ -36,7 +36,7 @@ func printInventory(ctx context.Context, c *command.Call, p *localstate.Plane, s
 	}
 
 	if p.Team().Mode().HasChain() {
-		if err := useEntries(c, p, list.Machines); err != nil {
+		if err := applyTeamEntries(c, p, list.Machines); err != nil {
 			return err
 		}
 	}
@@ -44,9 +44,9 @@ func printInventory(ctx context.Context, c *command.Call, p *localstate.Plane, s
 	return writeInventory(c, slices.DeleteFunc(list.Machines, func(m wire.Machine) bool { return !matches(m.Labels) }))
 }
 
-// useEntries gives the machines the names and labels of their entries, so that the plane chooses no play (R48). As for
+// applyTeamEntries gives the machines the names and labels of their entries, so that the plane chooses no play (R48). As for
 // a selector, a machine without any signed label keeps those of the plane.
-func useEntries(c *command.Call, p *localstate.Plane, machines []wire.Machine) error {
+func applyTeamEntries(c *command.Call, p *localstate.Plane, machines []wire.Machine) error {
 	var disputed, unsigned []string
 	for i := range machines {
 		m := &machines[i]

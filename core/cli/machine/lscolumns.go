@@ -87,7 +87,7 @@ func columnValue(name string) func(*wire.Machine) string {
 	return nil
 }
 
-func (c column) head() string { return strings.ToUpper(c.name) }
+func (c column) heading() string { return strings.ToUpper(c.name) }
 
 // cellText makes the value of a column ready for a table.
 func cellText(value string) string { return cmp.Or(phrase.Sanitize(value), "-") }
@@ -105,7 +105,7 @@ func columnTexts(columns []column, m *wire.Machine) []string {
 func columnGrid(columns []column, machines []wire.Machine) *termtable.Grid {
 	g := &termtable.Grid{}
 	for _, c := range columns {
-		g.Head = append(g.Head, c.head())
+		g.Header = append(g.Header, c.heading())
 	}
 	for i := range machines {
 		g.Add(termtable.PlainCells(columnTexts(columns, &machines[i])...)...)

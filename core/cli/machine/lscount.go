@@ -19,9 +19,9 @@ const maxGroupBytes = 256 << 20
 
 // machineCounter counts the machines that have the same values in some columns.
 type machineCounter struct {
-	columns []column
-	groups  map[string]*wire.Count // by the quoted values
-	memory  int                    // approximate size of the groups, in bytes
+	columns     []column
+	groups      map[string]*wire.Count // by the quoted values
+	memoryBytes int                    // approximate size of the groups, in bytes
 }
 
 // printCounts prints the result of --count-by.
@@ -40,7 +40,7 @@ func printCounts(ctx context.Context, c *command.Call, columns []column, source 
 		return nil
 	}
 
-	return countGrid(columns, counts.Counts).Write(termtable.Of(c))
+	return countGrid(columns, counts.Counts).Write(termtable.ScreenOf(c))
 }
 
 func (mc *machineCounter) add(m *wire.Machine) error {
@@ -58,14 +58,14 @@ func (mc *machineCounter) add(m *wire.Machine) error {
 	if group == nil {
 		group = &wire.Count{Values: values}
 		mc.groups[string(key)] = group
-		mc.memory += 400 + 2*len(key)
+		mc.memoryBytes += 400 + 2*len(key)
 	}
 
 	group.Machines++
 	if m.Presence == wire.Present {
 		group.Present++
 	}
-	if mc.memory > maxGroupBytes {
+	if mc.memoryBytes > maxGroupBytes {
 		return fault.New(fault.Failure, wire.CodeTooLarge, "too many distinct values to count").
 			WithHint("select fewer machines, or list the values with -o")
 	}
@@ -88,7 +88,7 @@ func (mc *machineCounter) result() wire.Counts {
 
 func countGrid(columns []column, counts []wire.Count) *termtable.Grid {
 	g := columnGrid(columns, nil)
-	g.Head = append(g.Head, "MACHINES", "PRESENT")
+	g.Header = append(g.Header, "MACHINES", "PRESENT")
 	for _, group := range counts {
 		var texts []string
 		for _, c := range columns {

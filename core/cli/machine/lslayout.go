@@ -19,9 +19,9 @@ import (
 
 // listLayout holds the sort order and the columns of fleet ls.
 type listLayout struct {
-	key        sortKey // if nil, machines are sorted by name
+	sortKey    sortKey // if nil, machines are sorted by name
 	wide       bool
-	labels     bool                                       // adds the labels to the usual columns, however narrow the terminal is
+	showLabels bool                                       // adds the labels to the usual columns, however narrow the terminal is
 	atTerminal bool                                       // adds the releases and the labels to the usual columns
 	columns    []column                                   // if nil, the table has its usual columns
 	links      func() (map[string]localstate.Link, error) // returns the links, keyed by machine ID; loads them once
@@ -36,7 +36,7 @@ func newListLayout(c *factory.Call, opts lsOptions) (listLayout, error) {
 		c.NoHeader = true // a loop would take the header for a machine
 	}
 
-	layout := listLayout{key: sortKeys[opts.sortBy], wide: opts.wide(), labels: opts.labels, columns: columns, atTerminal: command.IsTerminal(c.Stdout)}
+	layout := listLayout{sortKey: sortKeys[opts.sortBy], wide: opts.wide(), showLabels: opts.showLabels, columns: columns, atTerminal: command.IsTerminal(c.Stdout)}
 	layout.links = sync.OnceValues(func() (map[string]localstate.Link, error) { return linksByMachine(c) })
 	if !layout.wide {
 		return layout, nil
@@ -68,10 +68,10 @@ func (l listLayout) link(id string) localstate.Link {
 // sort orders the machines according to --sort, breaking ties by name.
 func (l listLayout) sort(machines []wire.Machine) {
 	sortByName(machines)
-	if l.key == nil {
+	if l.sortKey == nil {
 		return
 	}
-	slices.SortStableFunc(machines, func(a, b wire.Machine) int { return cmp.Compare(l.key(&b), l.key(&a)) })
+	slices.SortStableFunc(machines, func(a, b wire.Machine) int { return cmp.Compare(l.sortKey(&b), l.sortKey(&a)) })
 }
 
 func sortByName(machines []wire.Machine) {
@@ -80,7 +80,7 @@ func sortByName(machines []wire.Machine) {
 
 // sortedGrid is grid for a part of a list that is in the plane's order, which has web-10 before web-2.
 func (l listLayout) sortedGrid(machines []wire.Machine) *termtable.Grid {
-	if l.key == nil {
+	if l.sortKey == nil {
 		sortByName(machines)
 	}
 	return l.grid(machines)
@@ -93,7 +93,7 @@ func (l listLayout) grid(machines []wire.Machine) *termtable.Grid {
 
 	g := machineGrid(machines)
 	extend := func(values func(wire.Machine) []string, head ...string) {
-		g.Head = append(g.Head, head...)
+		g.Header = append(g.Header, head...)
 		for i, m := range machines {
 			for _, text := range values(m) {
 				g.Rows[i] = append(g.Rows[i], termtable.Cell{Text: phrase.Sanitize(text)})
@@ -102,19 +102,19 @@ func (l listLayout) grid(machines []wire.Machine) *termtable.Grid {
 	}
 
 	if l.wide {
-		g.Flex = nil
-		g.Continues = true
+		g.TruncatableColumns = nil
+		g.SplitsWhenWide = true
 		extend(l.wideColumns, "CPUS", "LOAD", "FREE-MEMORY", "FREE-DISK", "SESSIONS", "ORDERS", "VERSION", "ACCOUNT", "HOST", "LABELS")
-	} else if l.labels {
+	} else if l.showLabels {
 		extend(func(m wire.Machine) []string { return []string{cmp.Or(phrase.FormatPairs(m.Labels), "-")} }, "LABELS")
 	} else if l.atTerminal {
 		extend(releasesAndLabels, "RELEASES", "LABELS")
-		g.Spare = []int{len(g.Head) - 1, len(g.Head) - 2}
-		g.Optional = slices.DeleteFunc([]int{len(g.Head) - 2, slices.Index(g.Head, "OWNER")}, func(column int) bool { return isInformative(g, column) })
+		g.TruncateFirst = []int{len(g.Header) - 1, len(g.Header) - 2}
+		g.OptionalColumns = slices.DeleteFunc([]int{len(g.Header) - 2, slices.Index(g.Header, "OWNER")}, func(column int) bool { return isInformative(g, column) })
 	}
 
-	if shareName(machines) {
-		extend(func(m wire.Machine) []string { return []string{m.ID[:min(len(m.ID), shortID)]} }, "ID")
+	if hasDuplicateNames(machines) {
+		extend(func(m wire.Machine) []string { return []string{m.ID[:min(len(m.ID), shortIDLength)]} }, "ID")
 		if !l.wide {
 			extend(func(m wire.Machine) []string { return []string{cmp.Or(l.link(m.ID).Account, "-")} }, "ACCOUNT")
 		}
@@ -126,7 +126,7 @@ func (l listLayout) grid(machines []wire.Machine) *termtable.Grid {
 // isInformative reports whether a column has a release, or several owners.
 func isInformative(g *termtable.Grid, column int) bool {
 	return slices.ContainsFunc(g.Rows, func(row []termtable.Cell) bool {
-		if g.Head[column] == "OWNER" {
+		if g.Header[column] == "OWNER" {
 			return row[column].Text != g.Rows[0][column].Text
 		}
 		return row[column].Text != "-"
@@ -139,7 +139,7 @@ func releasesAndLabels(m wire.Machine) []string {
 
 // machineGrid returns the columns that every table of machines has.
 func machineGrid(machines []wire.Machine) *termtable.Grid {
-	g := &termtable.Grid{Head: []string{"NAME", "PRESENCE", "AGE", "LIFECYCLE", "READINESS", "OWNER"}, Flex: []int{0, 4, 5}}
+	g := &termtable.Grid{Header: []string{"NAME", "PRESENCE", "AGE", "LIFECYCLE", "READINESS", "OWNER"}, TruncatableColumns: []int{0, 4, 5}}
 	for _, m := range machines {
 		g.Add(
 			termtable.Cell{Text: phrase.MachineName(m.Name, m.ID)},
@@ -169,11 +169,11 @@ func readinessCell(m wire.Machine) termtable.Cell {
 	return termtable.Cell{Text: phrase.DescribeReadiness(r), Shade: termtable.ShadeOf(r.State)}
 }
 
-// shortID is the length of an abbreviated machine ID in a table. Such a prefix contains 40 random bits.
-const shortID = 10
+// shortIDLength is the length of an abbreviated machine ID in a table. Such a prefix contains 40 random bits.
+const shortIDLength = 10
 
-// shareName reports whether any two machines have the same name, which is common for machines on the same host.
-func shareName(machines []wire.Machine) bool {
+// hasDuplicateNames reports whether any two machines have the same name, which is common for machines on the same host.
+func hasDuplicateNames(machines []wire.Machine) bool {
 	seen := make(map[string]bool, len(machines))
 	for i := range machines {
 		name := machines[i].Name

@@ -50,20 +50,20 @@ func byCapacity(available func(*wire.Capacity) float64) sortKey {
 
 // Size limits for the JSON rows that a listSorter holds, in bytes.
 const (
-	sortInMemory = 4 << 20
-	sortInFile   = 8 << 30
+	maxSortMemory   = 4 << 20
+	maxSortFileSize = 8 << 30
 )
 
 // listSorter sorts machines by a number, such as their free memory. The plane cannot paginate in this order,
 // because the numbers change between requests. A long list spills to an unlinked temporary file, and only 24
 // bytes per row stay in memory.
 type listSorter struct {
-	key     sortKey
-	dir     string // directory for the temporary file; "" means the system default
-	rows    []sortedRow
-	file    *os.File     // nil as long as all rows fit in memory
-	written int64        // the size of the file
-	rest    bytes.Buffer // the rows that have not been written to the file yet
+	key       sortKey
+	dir       string // directory for the temporary file; "" means the system default
+	rows      []sortedRow
+	file      *os.File     // nil as long as all rows fit in memory
+	fileSize  int64        // the size of the file
+	unwritten bytes.Buffer // the rows that have not been written to the file yet
 }
 
 type sortedRow struct {
@@ -72,16 +72,16 @@ type sortedRow struct {
 }
 
 func (s *listSorter) add(m *wire.Machine) error {
-	start := s.written + int64(s.rest.Len())
-	if start > sortInFile {
-		return fault.New(fault.Failure, wire.CodeTooLarge, "the list is too long to sort (limit %s)", printable.Size(sortInFile)).
+	start := s.fileSize + int64(s.unwritten.Len())
+	if start > maxSortFileSize {
+		return fault.New(fault.Failure, wire.CodeTooLarge, "the list is too long to sort (limit %s)", printable.Size(maxSortFileSize)).
 			WithHint("select fewer machines, for example with --selector")
 	}
 
-	b := m.AppendJSON(s.rest.AvailableBuffer())
+	b := m.AppendJSON(s.unwritten.AvailableBuffer())
 	s.rows = append(s.rows, sortedRow{s.key(m), start, start + int64(len(b))})
-	s.rest.Write(b)
-	if s.rest.Len() < sortInMemory {
+	s.unwritten.Write(b)
+	if s.unwritten.Len() < maxSortMemory {
 		return nil
 	}
 
@@ -104,8 +104,8 @@ func (s *listSorter) spill() (err error) {
 		}
 	}
 
-	n, err := s.rest.WriteTo(s.file)
-	s.written += n
+	n, err := s.unwritten.WriteTo(s.file)
+	s.fileSize += n
 	return err
 }
 
@@ -115,8 +115,8 @@ func (s *listSorter) each(f func(m *wire.Machine, size int) error) error {
 	var m wire.Machine
 	for _, row := range s.rows {
 		b := make([]byte, row.end-row.start)
-		if row.start >= s.written {
-			copy(b, s.rest.Bytes()[row.start-s.written:])
+		if row.start >= s.fileSize {
+			copy(b, s.unwritten.Bytes()[row.start-s.fileSize:])
 		} else if _, err := s.file.ReadAt(b, row.start); err != nil {
 			return fmt.Errorf("cannot sort the list: %w", err)
 		}

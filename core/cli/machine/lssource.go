@@ -40,20 +40,20 @@ func (s filteredMachines) all(ctx context.Context) (wire.Machines, error) {
 }
 
 func (s filteredMachines) eachPage(ctx context.Context, f func(wire.Machines, int) error) error {
-	return s.client.EachPage(ctx, s.filter, f)
+	return s.client.EachMachinePage(ctx, s.filter, f)
 }
 
 // namedMachines fetches the machines that are named as arguments.
 type namedMachines struct {
-	client   *planeclient.Client
-	words    fanout.MachineArgs
-	except   string // as in wire.MachineFilter
-	watching bool   // set after the first successful fetch; from then on, a missing machine is not an error
+	client           *planeclient.Client
+	words            fanout.MachineArgs
+	except           string // as in wire.MachineFilter
+	toleratesMissing bool   // set after the first successful fetch; from then on, a missing machine is not an error
 }
 
 func (n *namedMachines) all(ctx context.Context) (list wire.Machines, err error) {
 	if exact := slices.Concat(n.words.Exact, n.words.Patterns); len(exact) > 0 || len(n.words.Prefixes) == 0 {
-		if list, err = n.exactly(ctx, exact); err != nil {
+		if list, err = n.fetchExact(ctx, exact); err != nil {
 			return list, err
 		}
 	}
@@ -63,13 +63,13 @@ func (n *namedMachines) all(ctx context.Context) (list wire.Machines, err error)
 	names := n.words.Prefixes
 	unique, _ := n.client.Resolve(ctx, names[min(1, len(names)):])
 	for i, name := range names {
-		if m, ok := unique[name]; ok && i > 0 && isAccepted(ctx, name, m) {
+		if m, ok := unique[name]; ok && i > 0 && isAcceptableMatch(ctx, name, m) {
 			list.Machines = append(list.Machines, m)
 			continue
 		}
 
 		found, err := n.client.Machines(ctx, wire.MachineFilter{Match: name})
-		if len(found.Machines) > 0 && !isAccepted(ctx, name, found.Machines[0]) {
+		if len(found.Machines) > 0 && !isAcceptableMatch(ctx, name, found.Machines[0]) {
 			found = wire.Machines{}
 		}
 
@@ -81,7 +81,7 @@ func (n *namedMachines) all(ctx context.Context) (list wire.Machines, err error)
 				name, len(found.Machines)+found.More, len(found.Machines)).
 				WithHint("use a longer prefix, or a selector")
 		}
-		if err != nil && (!n.watching || fault.Of(err).Exit != fault.NotFound) {
+		if err != nil && (!n.toleratesMissing || fault.Of(err).Exit != fault.NotFound) {
 			return list, err
 		}
 
@@ -90,7 +90,7 @@ func (n *namedMachines) all(ctx context.Context) (list wire.Machines, err error)
 		list.Machines = append(list.Machines, found.Machines...)
 	}
 
-	n.watching = true
+	n.toleratesMissing = true
 	except := nameset.NewSet(strings.Fields(n.except))
 	list.Machines = slices.DeleteFunc(list.Machines, func(m wire.Machine) bool { return except.Has(m.Name, m.ID) })
 	planeclient.SortMachines(list.Machines)
@@ -98,13 +98,13 @@ func (n *namedMachines) all(ctx context.Context) (list wire.Machines, err error)
 	return list, nil
 }
 
-// isAccepted reports whether a machine that the plane has found for an argument counts. A prefix does not in strict mode.
-func isAccepted(ctx context.Context, word string, m wire.Machine) bool {
+// isAcceptableMatch reports whether a machine that the plane has found for an argument counts. A prefix does not in strict mode.
+func isAcceptableMatch(ctx context.Context, word string, m wire.Machine) bool {
 	return !lookup.IsExact(ctx) || word == m.Name || word == m.ID
 }
 
-// exactly returns the machines of a set. Like a pattern, a range lists the machines that exist.
-func (n *namedMachines) exactly(ctx context.Context, words []string) (wire.Machines, error) {
+// fetchExact returns the machines of a set. Like a pattern, a range lists the machines that exist.
+func (n *namedMachines) fetchExact(ctx context.Context, words []string) (wire.Machines, error) {
 	const nobody = "/" // an empty list must not select every machine
 	return n.client.Machines(ctx, wire.MachineFilter{Names: cmp.Or(strings.Join(words, " "), nobody)})
 }

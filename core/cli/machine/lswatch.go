@@ -16,7 +16,7 @@ import (
 // watchMachines shows the list until the context ends. If the plane does not answer, watchMachines
 // reports this once and tries again.
 func watchMachines(ctx context.Context, c *command.Call, layout listLayout, fetch func(context.Context) (wire.Machines, error)) error {
-	draw := watchLines(c, layout)
+	draw := changePrinter(c, layout)
 	if !c.JSONLines && termtable.CanRedraw(c) {
 		draw = func(list []wire.Machine) error { return termtable.Redraw(c, layout.grid(list)) }
 	}
@@ -26,9 +26,9 @@ func watchMachines(ctx context.Context, c *command.Call, layout listLayout, fetc
 	})
 }
 
-// watchLines returns a function that prints each machine that has changed or left the list. The comparison
+// changePrinter returns a function that prints each machine that has changed or left the list. The comparison
 // ignores the time of the last check-in.
-func watchLines(c *command.Call, layout listLayout) func([]wire.Machine) error {
+func changePrinter(c *command.Call, layout listLayout) func([]wire.Machine) error {
 	before := map[string]wire.Machine{}
 	return func(list []wire.Machine) error {
 		now := make(map[string]wire.Machine, len(list))
@@ -64,7 +64,7 @@ func watchLines(c *command.Call, layout listLayout) func([]wire.Machine) error {
 
 		planeclient.SortMachines(left)
 		for _, m := range left {
-			if err := printLeft(c, m); err != nil {
+			if err := printRemoved(c, m); err != nil {
 				return err
 			}
 		}
@@ -91,7 +91,7 @@ func printChange(c *command.Call, layout listLayout, m wire.Machine) error {
 	return err
 }
 
-func printLeft(c *command.Call, m wire.Machine) error {
+func printRemoved(c *command.Call, m wire.Machine) error {
 	if c.JSONLines {
 		return c.PrintJSON(phrase.WithMachineRef(m.ID, m.Name, wire.MachineLeft{Schema: wire.SchemaMachineLeft, ID: m.ID, Name: m.Name}))
 	}

@@ -34,7 +34,7 @@ func TestStepOfAnotherPersonNamesThatPerson(t *testing.T) {
 }
 
 func TestContentOverviewSaysWhyMachinesAcceptNoWork(t *testing.T) {
-	line := contentLines(wire.MachineCounts{All: 4, Accepting: 1, Silent: 2}, advice.Caller{})[0]
+	line := allClearLines(wire.MachineCounts{All: 4, Accepting: 1, Silent: 2}, advice.Caller{})[0]
 	if !strings.Contains(line, "allows: 2") || !strings.Contains(line, "starting: 1") {
 		t.Errorf(`got line %q, want text containing "allows: 2" and "starting: 1"`, line)
 	}

@@ -69,8 +69,8 @@ func checkFleet(ctx context.Context, c *factory.Call) (checkResult, error) {
 	items := s.Items()
 	switch {
 	case len(items) > 0:
-		return worstOf(items), nil
-	case s.lacksUsage:
+		return worstResult(items), nil
+	case s.depotUsageMissing:
 		return checkResult{}, errors.New("the depot has not said how full it is")
 	case s.LacksTeam && c.Strict && c.Factory.Identity.HasToken():
 		return checkResult{checkOK, "nothing needs attention; a token cannot check the team's members, releases and depot", items}, nil
@@ -81,7 +81,7 @@ func checkFleet(ctx context.Context, c *factory.Call) (checkResult, error) {
 	return checkResult{checkOK, "nothing needs attention", items}, nil
 }
 
-func worstOf(items []advice.Item) checkResult {
+func worstResult(items []advice.Item) checkResult {
 	result := checkResult{checkWarning, items[0].Problem, items}
 	if i := slices.IndexFunc(items, func(it advice.Item) bool { return alertkind.Named(it.Kind).Critical }); i >= 0 {
 		result = checkResult{checkCritical, items[i].Problem, items}

@@ -38,10 +38,10 @@ type overviewReader struct {
 	plane  *localstate.Plane
 	client *planeclient.Client
 
-	lacksUsage bool // the built-in depot has not said how full it is
+	depotUsageMissing bool // the built-in depot has not said how full it is
 }
 
-func (s *overviewReader) session() team.Session { return factory.TeamSession(s.call, s.plane, "") }
+func (s *overviewReader) teamSession() team.Session { return factory.TeamSession(s.call, s.plane, "") }
 
 // gather gives the plane only greetTimeout for its first answer to a greeting. The other parts have their own time, so that a
 // slow line causes no false alarm.
@@ -53,7 +53,7 @@ func (s *overviewReader) gather(ctx context.Context, isGreeting bool) error {
 		defer cancel()
 	}
 
-	err := s.askPlane(first)
+	err := s.fetchPlaneOverview(first)
 	if err != nil && first.Err() != nil && ctx.Err() == nil {
 		return fault.New(fault.Unreachable, fault.CodeOf(err), "the plane did not respond within %s", greetTimeout).
 			WithHint("to wait longer, run: fleet overview")
@@ -76,8 +76,8 @@ func (s *overviewReader) gather(ctx context.Context, isGreeting bool) error {
 	if err := parts.Wait(); err != nil {
 		return err
 	}
-	if s.lacksUsage {
-		s.noteUnread("how full the depot is")
+	if s.depotUsageMissing {
+		s.recordUnreadPart("how full the depot is")
 	}
 
 	s.readImages(ctx)
@@ -91,12 +91,12 @@ func (s *overviewReader) readCaller(ctx context.Context) error {
 	if err != nil {
 		return err
 	}
-	s.ClockErr = s.client.WrongClock(ctx)
+	s.ClockErr = s.client.DetectClockSkew(ctx)
 	s.Caller = advice.NewCaller(me, s.plane.Team())
 	return nil
 }
 
-func (s *overviewReader) askPlane(ctx context.Context) (err error) {
+func (s *overviewReader) fetchPlaneOverview(ctx context.Context) (err error) {
 	s.Overview, err = s.client.Overview(ctx)
 	if fault.CodeOf(err) == wire.CodeNotFound {
 		s.call.Notef("this plane is too old for a full overview, so orders and rotations are not counted")
@@ -123,7 +123,7 @@ func (s *overviewReader) readTeam(ctx context.Context) error {
 		return nil
 	}
 
-	staleAccess, err := team.FindStaleAccess(ctx, s.session(), s.client)
+	staleAccess, err := team.FindStaleAccess(ctx, s.teamSession(), s.client)
 	if err != nil {
 		return err
 	}
@@ -230,7 +230,7 @@ func (s *overviewReader) readDepot(ctx context.Context) {
 	relays, _ := s.call.Factory.RelayDepot()
 	s.CanRelay = relays != nil
 	s.Usage = s.call.Factory.DepotUsage(ctx)
-	s.lacksUsage = s.HasDepot && location.Bucket == "" && s.Usage == nil
+	s.depotUsageMissing = s.HasDepot && location.Bucket == "" && s.Usage == nil
 }
 
 func (s *overviewReader) readReleases(ctx context.Context) {
@@ -248,11 +248,11 @@ func (s *overviewReader) readImages(ctx context.Context) {
 	defer cancel()
 
 	s.Approvals, _ = s.plane.Admissions().BegunApprovals() // fleet approve reports a damaged record
-	s.WaitingCopies = team.CountWaiting(ctx, s.session(), s.client)
+	s.WaitingCopies = team.CountWaiting(ctx, s.teamSession(), s.client)
 	if s.Overview.Machines.Never > 0 || team.HasImages(s.plane) {
-		files, err := staleimages.Find(ctx, s.session(), s.client)
+		files, err := staleimages.Find(ctx, s.teamSession(), s.client)
 		if err != nil && (ctx.Err() != nil || fault.Of(err).Exit == fault.Unreachable) { // not everybody may read them
-			s.noteUnread("which images and admissions are outdated")
+			s.recordUnreadPart("which images and admissions are outdated")
 		}
 		s.Outdated = files.Outdated()
 		if len(s.Outdated.Images) > 0 {
@@ -261,8 +261,8 @@ func (s *overviewReader) readImages(ctx context.Context) {
 	}
 }
 
-// noteUnread keeps the overview from claiming more than it has seen.
-func (s *overviewReader) noteUnread(what string) {
+// recordUnreadPart keeps the overview from claiming more than it has seen.
+func (s *overviewReader) recordUnreadPart(what string) {
 	if !s.call.WantsJSON() {
 		s.call.Notef("fleet: cannot determine %s", what)
 	}

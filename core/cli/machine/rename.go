@@ -68,6 +68,6 @@ func runRename(ctx context.Context, c *factory.Call, via reach.Reach, opts renam
 	}
 	opts.catchUp.FormerName = former
 	opts.catchUp.Add(m.ID)
-	defer opts.catchUp.Leave(ctx, c, via)
+	defer opts.catchUp.QueueOrders(ctx, c, via)
 	return printMachine(c, m)
 }

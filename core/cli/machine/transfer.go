@@ -80,7 +80,7 @@ func transferOne(ctx context.Context, client *planeclient.Client, links []locals
 		m, err = alreadyTransferred(ctx, client, one.ID, opts.to, err)
 	}
 	if err != nil {
-		return fanout.Outcome{}, planeops.UnknownPerson(ctx, client, opts.to, err)
+		return fanout.Outcome{}, planeops.ExplainUnknownPerson(ctx, client, opts.to, err)
 	}
 
 	for _, other := range planeops.Namesakes(ctx, client, links, m.ID, m.Name) {

@@ -44,8 +44,8 @@ that machine. After a restart or an update, only the new agent's probe results c
 	}
 }
 
-// stateTests maps each value of --for to a function that reports whether a machine is in that state.
-var stateTests = map[string]func(wire.Machine) bool{
+// statePredicates maps each value of --for to a function that reports whether a machine is in that state.
+var statePredicates = map[string]func(wire.Machine) bool{
 	"present": func(m wire.Machine) bool { return m.Presence == wire.Present },
 	"absent":  func(m wire.Machine) bool { return m.Presence == wire.Absent },
 	"stopped": func(m wire.Machine) bool { return m.Lifecycle.State == wire.LifecycleStopped },
@@ -55,7 +55,7 @@ var stateTests = map[string]func(wire.Machine) bool{
 }
 
 func (o waitOptions) check() error {
-	if stateTests[o.state] == nil {
+	if statePredicates[o.state] == nil {
 		return fault.Usagef("--for must be one of present, ready, stopped, absent, not %q", o.state)
 	}
 	return nil
@@ -111,7 +111,7 @@ func (w *waiter) waitForOne(ctx context.Context, one *fanout.MachineCall) (fanou
 	if err != nil {
 		return fanout.Outcome{}, err
 	}
-	m, err = planeops.Until(ctx, m, stateTests[w.opts.state], w.opts.state, w.opts.timeout, poll)
+	m, err = planeops.PollUntil(ctx, m, statePredicates[w.opts.state], w.opts.state, w.opts.timeout, poll)
 	if err != nil {
 		return fanout.Outcome{}, err
 	}
@@ -137,7 +137,7 @@ func (w *waiter) probeIfBlocked(ctx context.Context, m wire.Machine) bool {
 	case <-ctx.Done():
 		return false
 	}
-	_, err := w.client.Ask(ctx, m.ID, wire.RequestProbe)
+	_, err := w.client.QueueRequest(ctx, m.ID, wire.RequestProbe)
 	<-w.probeSlots
 	return !reach.IsUnreachable(err)
 }

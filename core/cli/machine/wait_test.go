@@ -27,13 +27,13 @@ func TestWaitAsksAtGrowingIntervals(t *testing.T) {
 			return wire.Machine{ID: clitest.IDWeb, Presence: wire.Present}, nil
 		}
 
-		got, err := planeops.Until(t.Context(), m, stateTests["present"], "present", 0, fetch)
+		got, err := planeops.PollUntil(t.Context(), m, statePredicates["present"], "present", 0, fetch)
 		if err != nil || got.Presence != wire.Present || asked > 40 {
 			t.Errorf("Until: got %+v, error %v, asked %v; want Presence = wire.Present, asked at most 40 and no error", got, err, asked)
 		}
 
 		start = time.Now()
-		_, err = planeops.Until(t.Context(), m, stateTests["stopped"], "stopped", 30*time.Second, fetch)
+		_, err = planeops.PollUntil(t.Context(), m, statePredicates["stopped"], "stopped", 30*time.Second, fetch)
 		if f := fault.Of(err); f == nil || f.Exit != fault.NotYet || time.Since(start) != 30*time.Second {
 			t.Errorf("Until: got error %v, %v; want a timeout after 30s", err, time.Since(start))
 		}
@@ -43,14 +43,14 @@ func TestWaitAsksAtGrowingIntervals(t *testing.T) {
 		ctx, cancel := context.WithTimeoutCause(t.Context(), time.Second, context.Canceled)
 		defer cancel()
 
-		if _, err = planeops.Until(ctx, m, stateTests["stopped"], "stopped", time.Hour, fetch); fault.Of(err).Exit == fault.NotYet {
+		if _, err = planeops.PollUntil(ctx, m, statePredicates["stopped"], "stopped", time.Hour, fetch); fault.Of(err).Exit == fault.NotYet {
 			t.Errorf("Until: got %v, want exit other than fault.NotYet", err)
 		}
 
 		gone := func(context.Context) (wire.Machine, error) {
 			return m, fault.New(fault.NotFound, wire.CodeDeleted, "deleted")
 		}
-		if _, err = planeops.Until(t.Context(), m, stateTests["present"], "present", time.Hour, gone); fault.Of(err).Exit != fault.NotFound {
+		if _, err = planeops.PollUntil(t.Context(), m, statePredicates["present"], "present", time.Hour, gone); fault.Of(err).Exit != fault.NotFound {
 			t.Errorf("Until: got %v, want exit fault.NotFound", err)
 		}
 	})
@@ -58,7 +58,7 @@ func TestWaitAsksAtGrowingIntervals(t *testing.T) {
 
 func TestAbsentMachineIsNotReady(t *testing.T) {
 	m := clitest.Machines()[0]
-	if !stateTests["ready"](m) {
+	if !statePredicates["ready"](m) {
 		t.Error("ready")
 	}
 
@@ -70,7 +70,7 @@ func TestAbsentMachineIsNotReady(t *testing.T) {
 	} {
 		not := m
 		change(&not)
-		if stateTests["ready"](not) {
+		if statePredicates["ready"](not) {
 			t.Errorf("test for ready: got %+v, want this machine not to pass", not)
 		}
 	}

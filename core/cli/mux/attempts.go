@@ -12,8 +12,8 @@ import (
 	"fleet.example/fleet/core/workstation/localstate"
 )
 
-// gatherAttemptsFor is how long a shared mux waits for further attempts before it writes.
-const gatherAttemptsFor = 2 * time.Second
+// attemptFlushDelay is how long a shared mux waits for further attempts before it writes.
+const attemptFlushDelay = 2 * time.Second
 
 // attemptLog stores the result of each connection attempt in the machine's link.
 //
@@ -21,13 +21,13 @@ const gatherAttemptsFor = 2 * time.Second
 // shared mux writes a command's first attempt immediately, and the rest once they stop arriving. Killing the mux loses
 // the unwritten attempts, which is harmless because they are only displayed.
 type attemptLog struct {
-	env     *muxEnv
-	private bool
+	env          *muxEnv
+	isPrivateMux bool
 
-	mu       sync.Mutex
-	command  string                                   // the last command whose first attempt was written
-	gathered map[string]map[string]localstate.Attempt // by plane and machine
-	timer    *time.Timer
+	mu          sync.Mutex
+	lastCommand string                                   // the last command whose first attempt was written
+	pending     map[string]map[string]localstate.Attempt // by plane and machine
+	timer       *time.Timer
 }
 
 // record queues the result of a connection attempt. It skips a success if the stored result is already a success.
@@ -42,7 +42,7 @@ func (l *attemptLog) record(h mux.Hello, err error) {
 		attempt.Last = "unreachable"
 	}
 
-	p, err := l.env.linksOf(h.Plane)
+	p, err := l.env.cachedPlane(h.Plane)
 	if err != nil {
 		return
 	}
@@ -51,27 +51,27 @@ func (l *attemptLog) record(h mux.Hello, err error) {
 	l.mu.Lock()
 	defer l.mu.Unlock()
 
-	_, pending := l.gathered[h.Plane][h.Machine]
+	_, pending := l.pending[h.Plane][h.Machine]
 	if !linked || (!pending && link.LastResult == "ok" && attempt.Last == "ok") {
 		return
 	}
-	if l.gathered == nil {
-		l.gathered = map[string]map[string]localstate.Attempt{}
+	if l.pending == nil {
+		l.pending = map[string]map[string]localstate.Attempt{}
 	}
-	if l.gathered[h.Plane] == nil {
-		l.gathered[h.Plane] = map[string]localstate.Attempt{}
+	if l.pending[h.Plane] == nil {
+		l.pending[h.Plane] = map[string]localstate.Attempt{}
 	}
 
-	l.gathered[h.Plane][h.Machine] = attempt
+	l.pending[h.Plane][h.Machine] = attempt
 	switch {
-	case l.private:
-	case h.Command != l.command:
-		l.command = h.Command
+	case l.isPrivateMux:
+	case h.Command != l.lastCommand:
+		l.lastCommand = h.Command
 		l.write()
 	case l.timer == nil:
-		l.timer = time.AfterFunc(gatherAttemptsFor, l.flush)
+		l.timer = time.AfterFunc(attemptFlushDelay, l.flush)
 	default:
-		l.timer.Reset(gatherAttemptsFor)
+		l.timer.Reset(attemptFlushDelay)
 	}
 }
 
@@ -83,8 +83,8 @@ func (l *attemptLog) flush() {
 }
 
 func (l *attemptLog) write() {
-	for plane, attempts := range l.gathered {
-		p, err := l.env.linksOf(plane)
+	for plane, attempts := range l.pending {
+		p, err := l.env.cachedPlane(plane)
 		if err == nil {
 			err = p.Links().RecordAttempts(context.Background(), attempts) // the write has its own deadline
 		}
@@ -92,5 +92,5 @@ func (l *attemptLog) write() {
 			l.env.Notef("%v", err)
 		}
 	}
-	l.gathered = nil
+	l.pending = nil
 }

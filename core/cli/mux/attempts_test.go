@@ -42,7 +42,7 @@ func TestAttemptsOfOneCommandAreWrittenTogether(t *testing.T) {
 		}
 
 		synctest.Test(t, func(t *testing.T) {
-			log := &attemptLog{env: &muxEnv{Env: &installenv.Env{Dirs: dirs}}, private: private}
+			log := &attemptLog{env: &muxEnv{Env: &installenv.Env{Dirs: dirs}}, isPrivateMux: private}
 			for _, l := range links {
 				log.record(mux.Hello{Plane: p.URL(), Machine: l.Machine, Command: "one"}, io.EOF)
 			}
@@ -54,7 +54,7 @@ func TestAttemptsOfOneCommandAreWrittenTogether(t *testing.T) {
 				log.flush()
 			}
 
-			<-time.After(2 * gatherAttemptsFor)
+			<-time.After(2 * attemptFlushDelay)
 			if got := recorded(); got != len(links) {
 				t.Errorf("private %t: %d attempts were written in the end, want all", private, got)
 			}

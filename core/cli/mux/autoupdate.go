@@ -26,13 +26,13 @@ import (
 // output or exit code. A private server, which serves only one command, runs no updates because it exits with that
 // command.
 const (
-	// updateAfter is how long an automatic update waits after a connection opens, so that it does not slow down
+	// updateDelay is how long an automatic update waits after a connection opens, so that it does not slow down
 	// the first command.
-	updateAfter = 2 * time.Second
+	updateDelay = 2 * time.Second
 	// idleCheckInterval is how often the server checks whether a machine with a deferred update has become idle.
 	idleCheckInterval = 10 * time.Second
-	// updatesAtOnce limits the number of concurrent updates.
-	updatesAtOnce = 2
+	// maxConcurrentUpdates limits the number of concurrent updates.
+	maxConcurrentUpdates = 2
 )
 
 // autoUpdater updates machines automatically on behalf of the shared server.
@@ -42,14 +42,14 @@ type autoUpdater struct {
 }
 
 func newAutoUpdater(e *muxEnv) *autoUpdater {
-	return &autoUpdater{e, make(chan struct{}, updatesAtOnce)}
+	return &autoUpdater{e, make(chan struct{}, maxConcurrentUpdates)}
 }
 
-// attend updates a machine once it is idle, provided that a newer version is available and --updates allows
+// updateWhenIdle updates a machine once it is idle, provided that a newer version is available and --updates allows
 // the update.
-func (u *autoUpdater) attend(ctx context.Context, m server.UpdateTarget) {
+func (u *autoUpdater) updateWhenIdle(ctx context.Context, m server.UpdateTarget) {
 	when := m.Hello.Updates
-	if (when != cmdflags.UpdatesOnConnect && when != cmdflags.UpdatesNotice) || !backoff.Sleep(ctx, updateAfter) {
+	if (when != cmdflags.UpdatesOnConnect && when != cmdflags.UpdatesNotice) || !backoff.Sleep(ctx, updateDelay) {
 		return
 	}
 
@@ -61,7 +61,7 @@ func (u *autoUpdater) attend(ctx context.Context, m server.UpdateTarget) {
 		return
 	}
 
-	in, link, err := u.open(m)
+	in, link, err := u.openInstaller(m)
 	if err != nil {
 		return // the link was removed meanwhile
 	}
@@ -70,7 +70,7 @@ func (u *autoUpdater) attend(ctx context.Context, m server.UpdateTarget) {
 	for {
 		up := wire.MuxUpdate{From: m.AgentVersion}
 		if when == cmdflags.UpdatesNotice {
-			if a, err := available(ctx, u.artifacts(in, m, dirs), m); err == nil {
+			if a, err := availableArtifact(ctx, u.newComposer(in, m, dirs), m); err == nil {
 				up.State, up.To = wire.UpdateAvailable, a.Manifest.Version
 				m.Report(up, fmt.Sprintf("%s runs %s; fleet update %s installs %s", name, m.AgentVersion, command.Quote(link.Name), up.To))
 			}
@@ -78,8 +78,8 @@ func (u *autoUpdater) attend(ctx context.Context, m server.UpdateTarget) {
 		}
 
 		attempt := *in
-		attempt.Artifacts = u.artifacts(in, m, dirs)
-		doc, err := u.once(ctx, &attempt, m, link)
+		attempt.Artifacts = u.newComposer(in, m, dirs)
+		doc, err := u.tryUpdate(ctx, &attempt, m, link)
 		if doc != nil && doc.Artifact != nil {
 			up.To = doc.Artifact.Version
 		}
@@ -105,8 +105,8 @@ func (u *autoUpdater) attend(ctx context.Context, m server.UpdateTarget) {
 		case code == artifact.CodePluginKept:
 			up.State = wire.UpdateSkipped
 			notice := fmt.Sprintf("%s was not automatically updated to %s: %s", name, up.To, up.Detail)
-			if fault.Of(err).Hint == updateManually {
-				notice += "; " + updateManually + " " + command.Quote(link.Name)
+			if fault.Of(err).Hint == manualUpdateHint {
+				notice += "; " + manualUpdateHint + " " + command.Quote(link.Name)
 			}
 			m.Report(up, notice)
 			return
@@ -116,20 +116,20 @@ func (u *autoUpdater) attend(ctx context.Context, m server.UpdateTarget) {
 			return
 		}
 
-		if !u.untilIdle(ctx, m) {
+		if !u.awaitIdle(ctx, m) {
 			return
 		}
 	}
 }
 
-// open returns the install environment and the SSH link needed to update m.
-func (u *autoUpdater) open(m server.UpdateTarget) (*install.Env, localstate.Link, error) {
+// openInstaller returns the install environment and the SSH link needed to update m.
+func (u *autoUpdater) openInstaller(m server.UpdateTarget) (*install.Env, localstate.Link, error) {
 	p, err := u.Dirs.OpenPlane(m.Hello.Plane)
 	if err != nil {
 		return nil, localstate.Link{}, err
 	}
 
-	links, err := u.linksOf(m.Hello.Plane)
+	links, err := u.cachedPlane(m.Hello.Plane)
 	if err != nil {
 		return nil, localstate.Link{}, err
 	}
@@ -150,18 +150,18 @@ func (u *autoUpdater) open(m server.UpdateTarget) (*install.Env, localstate.Link
 	return in, link, nil
 }
 
-// artifacts returns a new composer. The mux keeps none, because artifacts are large and change while it runs.
-func (u *autoUpdater) artifacts(in *install.Env, m server.UpdateTarget, dirs []string) *addplugins.Composer {
-	key := func() (ssh.Signer, func(), error) { return u.key(m) }
+// newComposer returns a new composer. The mux keeps none, because artifacts are large and change while it runs.
+func (u *autoUpdater) newComposer(in *install.Env, m server.UpdateTarget, dirs []string) *addplugins.Composer {
+	key := func() (ssh.Signer, func(), error) { return u.touchlessKey(m) }
 	return &addplugins.Composer{Dirs: dirs, Signers: in.Signers, Catalog: u.Catalog, Key: key, Notef: u.Notef}
 }
 
-// updateManually is the hint if an update needs the user.
-const updateManually = "run fleet update"
+// manualUpdateHint is the hint if an update needs the user.
+const manualUpdateHint = "run fleet update"
 
-// key returns the user's key if it signs without a touch. It asks the ssh-agent of the connection, because the
+// touchlessKey returns the user's key if it signs without a touch. It asks the ssh-agent of the connection, because the
 // ssh-agent with which the mux has started may be gone.
-func (u *autoUpdater) key(m server.UpdateTarget) (ssh.Signer, func(), error) {
+func (u *autoUpdater) touchlessKey(m server.UpdateTarget) (ssh.Signer, func(), error) {
 	plane, err := u.Dirs.OpenPlane(m.Hello.Plane)
 	if err != nil {
 		return nil, nil, err
@@ -183,14 +183,14 @@ func (u *autoUpdater) key(m server.UpdateTarget) (ssh.Signer, func(), error) {
 	if keyring.NeedsTouch(key) {
 		release()
 		return nil, nil, fault.New(fault.Refused, artifact.CodePluginKept,
-			"cannot update automatically: signing requires touching your security key").WithHint(updateManually)
+			"cannot update automatically: signing requires touching your security key").WithHint(manualUpdateHint)
 	}
 
 	return key, release, nil
 }
 
-// available returns the artifact that an update would install.
-func available(ctx context.Context, artifacts *addplugins.Composer, m server.UpdateTarget) (*artifact.Artifact, error) {
+// availableArtifact returns the artifact that an update would install.
+func availableArtifact(ctx context.Context, artifacts *addplugins.Composer, m server.UpdateTarget) (*artifact.Artifact, error) {
 	facts, err := m.Conn.Facts(ctx)
 	if err != nil {
 		return nil, err
@@ -202,9 +202,9 @@ func available(ctx context.Context, artifacts *addplugins.Composer, m server.Upd
 	return a, err
 }
 
-// once makes one attempt to update the machine. It fails if sessions are running. The SSH connection is kept
+// tryUpdate makes one attempt to update the machine. It fails if sessions are running. The SSH connection is kept
 // open during the attempt.
-func (u *autoUpdater) once(ctx context.Context, in *install.Env, m server.UpdateTarget, link localstate.Link) (*wire.Install, error) {
+func (u *autoUpdater) tryUpdate(ctx context.Context, in *install.Env, m server.UpdateTarget, link localstate.Link) (*wire.Install, error) {
 	select {
 	case u.slots <- struct{}{}:
 		defer func() { <-u.slots }()
@@ -216,9 +216,9 @@ func (u *autoUpdater) once(ctx context.Context, in *install.Env, m server.Update
 	return in.UpdateOver(ctx, m.Conn, link, m.AgentVersion)
 }
 
-// untilIdle waits until no session runs on the machine. It returns false if the connection
+// awaitIdle waits until no session runs on the machine. It returns false if the connection
 // ends first.
-func (u *autoUpdater) untilIdle(ctx context.Context, m server.UpdateTarget) bool {
+func (u *autoUpdater) awaitIdle(ctx context.Context, m server.UpdateTarget) bool {
 	for backoff.Sleep(ctx, idleCheckInterval) {
 		if st, err := m.Status(ctx); err == nil && st.Sessions+st.Workspaces+st.Forwards+st.Copies == 0 {
 			return true

@@ -17,28 +17,28 @@ import (
 	"fleet.example/fleet/core/system/clipath"
 )
 
-// RunFor runs a command line for a client process, using the mux's connections, and returns the exit code. args, std
+// RunForClient runs a command line for a client process, using the mux's connections, and returns the exit code. args, std
 // and p are the client's arguments, streams and SSH environment. If it returns without calling Begin, the client must
 // run the command itself.
-type RunFor func(ctx context.Context, client reach.MuxClient, p sshconfig.UserEnv, args []string, std command.IO) int
+type RunForClient func(ctx context.Context, client reach.MuxClient, p sshconfig.UserEnv, args []string, std command.IO) int
 
-// commands runs command lines on behalf of the "fleet" launcher, using this process's connections.
-type commands struct {
-	runFor RunFor
-	socket string   // path of the socket on which this process listens
-	own    []string // this process's output-related settings; see processSettings()
-	planes planeclient.Connections
+// commandRunner runs command lines on behalf of the "fleet" launcher, using this process's connections.
+type commandRunner struct {
+	runForClient    RunForClient
+	socket          string   // path of the socket on which this process listens
+	processSettings []string // this process's output-related settings; see processSettings()
+	planes          planeclient.Connections
 }
 
-func (r *commands) run(ctx context.Context, c *server.Call) int {
+func (r *commandRunner) run(ctx context.Context, c *server.Call) int {
 	self, err := os.Executable()
-	if err != nil || clipath.MuxSocket(c.Getenv, filepath.Dir(r.socket), self) != r.socket || !slices.Equal(processSettings(c.Environ), r.own) {
+	if err != nil || clipath.MuxSocket(c.Getenv, filepath.Dir(r.socket), self) != r.socket || !slices.Equal(processSettings(c.Environ), r.processSettings) {
 		return 0 // the command has not begun, so the client runs it itself and ignores this exit code
 	}
 	std := command.IO{Stdin: c.Input(), Stdout: c.Writer(quick.Stdout), Stderr: c.Writer(quick.Notice), Getenv: c.Getenv, Notify: c.Notify, Dir: c.Dir}
 	std.HasTerminal = func() bool { return c.ClientStreams()&quick.HasTerminal != 0 }
 	std.RelaysTerminal = c.ClientStreams()&quick.StdinTerminal != 0
-	return r.runFor(r.planes.With(ctx), c, sshconfig.UserEnv{Environ: c.Environ, Dir: c.Dir}, c.Args, std)
+	return r.runForClient(r.planes.With(ctx), c, sshconfig.UserEnv{Environ: c.Environ, Dir: c.Dir}, c.Args, std)
 }
 
 // processSettings returns the process-wide settings that can affect a command's output: the environment variables that

@@ -11,7 +11,7 @@ import (
 )
 
 // Command returns fleet mux.
-func Command(b installenv.Build, runFor RunFor) *command.Command {
+func Command(b installenv.Build, runFor RunForClient) *command.Command {
 	return &command.Command{
 		Name:    "mux",
 		Summary: "manage shared SSH connections",

@@ -48,7 +48,7 @@ func showMux(c *command.Call, m *wire.Mux) error {
 		return nil
 	}
 
-	if err := muxGrid(m, time.Now()).Write(termtable.Of(c)); err != nil {
+	if err := muxGrid(m, time.Now()).Write(termtable.ScreenOf(c)); err != nil {
 		return err
 	}
 
@@ -85,7 +85,7 @@ func describeUpdate(u wire.MuxUpdate) string {
 }
 
 func muxGrid(m *wire.Mux, now time.Time) *termtable.Grid {
-	g := &termtable.Grid{Head: []string{"HOST", "DESTINATION", "STATE", "FOR", "CLIENTS", "ERROR"}, Flex: []int{0, 1, 5}}
+	g := &termtable.Grid{Header: []string{"HOST", "DESTINATION", "STATE", "FOR", "CLIENTS", "ERROR"}, TruncatableColumns: []int{0, 1, 5}}
 	for _, w := range m.Connections {
 		shade := map[string]termtable.Shade{wire.MuxConnected: termtable.Good, wire.MuxReconnecting: termtable.Warning, wire.MuxDown: termtable.Bad}[w.State]
 		g.Add(termtable.Cell{Text: w.Host}, termtable.Cell{Text: w.Destination},

@@ -73,7 +73,7 @@ func runCancel(ctx context.Context, c *factory.Call, via reach.Reach, opts *canc
 		return err
 	}
 	found.AsBatch = opts.asBatch
-	defer freeCancelled(ctx, o.Batches, found)
+	defer freeCancelledFiles(ctx, o.Batches, found)
 	if found.Single() && !opts.running {
 		if b := found.Batch; b != nil && b.Counts.All == 1 && b.EndedAt != nil && cancelVersion(ctx, c.Call, o.Batches, b, false) {
 			return printCancellation(c.Call, batch.NewCancellation(found, found), o.Finder)
@@ -108,7 +108,7 @@ func runCancel(ctx context.Context, c *factory.Call, via reach.Reach, opts *canc
 	return cancellation.Verdict(opts.running)
 }
 
-func freeCancelled(ctx context.Context, client *batch.Client, found *batch.Found) {
+func freeCancelledFiles(ctx context.Context, client *batch.Client, found *batch.Found) {
 	freed, err := client.FreeCancelled(ctx, found)
 	if err != nil {
 		client.Progress.Notef("fleet: the batch's files remain in the depot for now: %s", err)

@@ -35,7 +35,7 @@ func stopRunning(ctx context.Context, c *factory.Call, via reach.Reach, client *
 	var waking sync.WaitGroup
 	waking.Go(func() { wakeAll(timeoutCtx, c, via, stopping) })
 	follower := follow.New(c.Call, client.Results, s.Claimed)
-	err = follower.Until(timeoutCtx, func(o wire.OrderRecord) bool { return o.Silent || s.Refused(o) }, nil)
+	err = follower.PollUntil(timeoutCtx, func(o wire.OrderRecord) bool { return o.Silent || s.Refused(o) }, nil)
 	timedOut := timeoutCtx.Err() != nil
 	cancel()
 	waking.Wait()

@@ -15,13 +15,13 @@ import (
 // adviseCorrectedRun prints the typed fleet run again, for the machines that are left.
 func adviseCorrectedRun(c *command.Call, selection *fanout.Selection, report *fanout.Report, batch string) {
 	isScript := func(f command.TypedFlag) bool { return slices.Contains([]string{"script", "verify", "undo"}, f.Name) }
-	left := machinesLeft(c, report)
+	left := remainingMachines(c, report)
 	if len(left) == 0 || !slices.ContainsFunc(c.TypedFlags(), isScript) {
 		return
 	}
 
 	changes := []command.Change{command.WithValue("id", wire.NextCorrection(batch))}
-	if cancel := cancelFirst(report, batch); cancel != "" {
+	if cancel := cancelFirstHint(report, batch); cancel != "" {
 		changes = append(changes, command.WithShellPrefix(strings.TrimSpace(cancel)))
 	}
 	line := selection.CommandLineFor(c, left, changes...)
@@ -35,25 +35,25 @@ func adviseCorrectedRun(c *command.Call, selection *fanout.Selection, report *fa
 
 // adviseCorrection is for a command that does not know the command line of the batch.
 func adviseCorrection(c *command.Call, report *fanout.Report, batch string) {
-	left := machinesLeft(c, report)
+	left := remainingMachines(c, report)
 	if len(left) == 0 {
 		return
 	}
 	id := batch[strings.LastIndex(batch, ":")+1:] // without the submitter
 	start := command.Quote("fleet", "run", strings.Join(nameset.Fold(left), ","), "--id", wire.NextCorrection(id))
-	c.Notef("if you change the command or a script, run this with all the other original flags and arguments: %s%s", cancelFirst(report, batch), start)
+	c.Notef("if you change the command or a script, run this with all the other original flags and arguments: %s%s", cancelFirstHint(report, batch), start)
 }
 
-// cancelFirst keeps the old script from the machines that still wait.
-func cancelFirst(report *fanout.Report, batch string) string {
+// cancelFirstHint keeps the old script from the machines that still wait.
+func cancelFirstHint(report *fanout.Report, batch string) string {
 	if len(report.Unfinished().Waiting) == 0 {
 		return ""
 	}
 	return command.Quote("fleet", "order", "cancel", batch) + " && "
 }
 
-// machinesLeft returns nil unless a machine has failed, and a person reads the output.
-func machinesLeft(c *command.Call, report *fanout.Report) []string {
+// remainingMachines returns nil unless a machine has failed, and a person reads the output.
+func remainingMachines(c *command.Call, report *fanout.Report) []string {
 	left := report.Unfinished()
 	if len(left.Failed) == 0 || c.WantsJSON() || c.Context().Err() != nil {
 		return nil

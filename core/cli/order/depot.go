@@ -18,21 +18,21 @@ import (
 
 // outputReader gets output for fleet order output.
 type outputReader struct {
-	group bool // print each different output of a batch once
-	via   reach.Reach
-	depot *localstate.Depot // nil if the person has not chosen one
+	groupsOutput bool // print each different output of a batch once
+	via          reach.Reach
+	depot        *localstate.Depot // nil if the person has not chosen one
 }
 
 func (r outputReader) outputs(finder *batch.Finder) follow.Outputs {
 	links := follow.NewLinks(r.via)
 	links.Depot = follow.NewDepot(r.depot, finder)
-	links.OnlyWay = r.depot == nil
+	links.IsOnlySource = r.depot == nil
 	return follow.Outputs{Plane: finder.Results, Links: links, Depot: links.Depot}
 }
 
-// withDepot prints the output of one order over SSH or from the depot. It reports whether it handled the order.
+// printWithDepot prints the output of one order over SSH or from the depot. It reports whether it handled the order.
 // Otherwise it has printed no output, and the caller tries SSH with the full timeout.
-func (r outputReader) withDepot(ctx context.Context, c *factory.Call, finder *batch.Finder, o wire.OrderRecord) (handled bool, err error) {
+func (r outputReader) printWithDepot(ctx context.Context, c *factory.Call, finder *batch.Finder, o wire.OrderRecord) (handled bool, err error) {
 	if r.depot == nil {
 		return false, nil
 	}
@@ -49,13 +49,13 @@ func (r outputReader) withDepot(ctx context.Context, c *factory.Call, finder *ba
 		return false, nil
 	}
 	if o.State == wire.OrderWaiting || (wire.OrderEnded(o.State) && o.StartedAt == nil) {
-		return true, noOutput(o)
+		return true, noOutputError(o)
 	}
 
 	one := fanout.NewMachineCall(c, machines[0])
 	printed := false
-	one.Out = noticing{one.Out, &printed}
-	one.Err = noticing{one.Err, &printed}
+	one.Out = usageTrackingWriter{one.Out, &printed}
+	one.Err = usageTrackingWriter{one.Err, &printed}
 
 	err = r.addOutputHint(outputs.Print(ctx, one, o.ID), one, o.ID)
 	if err == nil && one.LostBytes > 0 && !one.StdoutComplete && needsWholeOutput(c.Call) {
@@ -72,14 +72,14 @@ func (r outputReader) withDepot(ctx context.Context, c *factory.Call, finder *ba
 	return false, nil
 }
 
-// noticing is a writer that records whether it was used.
-type noticing struct {
+// usageTrackingWriter is a writer that records whether it was used.
+type usageTrackingWriter struct {
 	io.Writer
-	used *bool
+	wasWritten *bool
 }
 
-func (n noticing) Write(p []byte) (int, error) {
-	*n.used = true
+func (n usageTrackingWriter) Write(p []byte) (int, error) {
+	*n.wasWritten = true
 	return n.Writer.Write(p)
 }
 
@@ -101,6 +101,6 @@ func (r outputReader) addOutputHint(err error, one *fanout.MachineCall, order st
 	case f.Code != "no_destination" && f.Exit != fault.Unreachable:
 		return err
 	default:
-		return f.AddSteps(follow.DepotStep)
+		return f.AddSteps(follow.DepotHint)
 	}
 }

@@ -47,7 +47,7 @@ func (opts *dismissOptions) run(ctx context.Context, c *factory.Call) error {
 		return err
 	}
 
-	dismissals, err := opts.choose(ctx, finder, c.Args)
+	dismissals, err := opts.resolveDismissals(ctx, finder, c.Args)
 	if err != nil {
 		return err
 	}
@@ -70,8 +70,8 @@ func (opts *dismissOptions) run(ctx context.Context, c *factory.Call) error {
 	})
 }
 
-// choose looks up all arguments first, so that a mistyped one dismisses nothing.
-func (opts *dismissOptions) choose(ctx context.Context, finder *batch.Finder, words []string) (dismissals []wire.Dismissal, _ error) {
+// resolveDismissals looks up all arguments first, so that a mistyped one dismisses nothing.
+func (opts *dismissOptions) resolveDismissals(ctx context.Context, finder *batch.Finder, words []string) (dismissals []wire.Dismissal, _ error) {
 	if opts.all {
 		return []wire.Dismissal{{All: true}}, nil
 	}

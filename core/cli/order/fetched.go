@@ -25,22 +25,22 @@ import (
 	"fleet.example/fleet/core/workstation/localstate"
 )
 
-// fetchedAtOnce limits the downloads, because each holds an object in memory.
-const fetchedAtOnce = 2
+// maxConcurrentFetches limits the downloads, because each holds an object in memory.
+const maxConcurrentFetches = 2
 
-// destination is --to of fleet run. Only the command line sets it, because other commands have a flag of that name.
-type destination struct {
-	dir   string
-	typed bool
+// fetchDestination is --to of fleet run. Only the command line sets it, because other commands have a flag of that name.
+type fetchDestination struct {
+	dir           string
+	onCommandLine bool
 }
 
-func (d *destination) flag() command.Flag {
-	return command.String(&d.dir, "to", "", "save the files from --fetch in `DIR`/MACHINE").SetOnCommandLine(&d.typed)
+func (d *fetchDestination) flag() command.Flag {
+	return command.String(&d.dir, "to", "", "save the files from --fetch in `DIR`/MACHINE").SetOnCommandLine(&d.onCommandLine)
 }
 
 func (opts *runOptions) checkDestination(c *command.Call) error {
 	switch {
-	case !opts.to.typed:
+	case !opts.to.onCommandLine:
 	case opts.to.dir == "":
 		return fault.Usagef("--to needs a directory")
 	case len(opts.fetch) == 0:
@@ -52,28 +52,28 @@ func (opts *runOptions) checkDestination(c *command.Call) error {
 	return nil
 }
 
-// storeAfterRun stores the files of the orders that have run. "ran" is the result of following the batch. A failure of
+// storeAfterRun stores the files of the orders that have run. "runErr" is the result of following the batch. A failure of
 // the batch counts more than a failure to store its files.
-func storeAfterRun(ctx context.Context, c *command.Call, client *batchcmd.Client, id string, targets []batch.Target, dir string, ran error) error {
-	someWait, err := storeEnded(ctx, c, client, id, targets, dir)
+func storeAfterRun(ctx context.Context, c *command.Call, client *batchcmd.Client, id string, targets []batch.Target, dir string, runErr error) error {
+	someWait, err := storeEndedOrders(ctx, c, client, id, targets, dir)
 	if someWait || err != nil {
 		c.Notef("fleet: to try the depot again later: %s", command.Quote("fleet", "order", "output", id, "--to", dir))
 	}
 
 	var exit *command.Exit
-	onlyWaits := someWait && errors.As(ran, &exit) && exit.Status == fault.NotYet
+	onlyWaits := someWait && errors.As(runErr, &exit) && exit.Status == fault.NotYet
 	switch {
-	case err == nil, ran != nil && ctx.Err() != nil:
-	case ran == nil, onlyWaits:
+	case err == nil, runErr != nil && ctx.Err() != nil:
+	case runErr == nil, onlyWaits:
 		return err
 	case !errors.As(err, &exit): // otherwise each machine's cause is printed
 		c.Notef("fleet: cannot save the files: %s", fault.Of(err).Msg)
 	}
 
-	return ran
+	return runErr
 }
 
-func storeEnded(ctx context.Context, c *command.Call, client *batchcmd.Client, id string, targets []batch.Target, dir string) (someWait bool, _ error) {
+func storeEndedOrders(ctx context.Context, c *command.Call, client *batchcmd.Client, id string, targets []batch.Target, dir string) (someWait bool, _ error) {
 	found, err := client.Find(ctx, id)
 	if err != nil {
 		return false, err
@@ -144,7 +144,7 @@ func storeOrders(ctx context.Context, c *factory.Call, finder *batch.Finder, sou
 		namesakes[o.MachineName]++
 	}
 
-	turns := make(chan struct{}, fetchedAtOnce)
+	turns := make(chan struct{}, maxConcurrentFetches)
 	storeOne := func(ctx context.Context, one *fanout.MachineCall) (fanout.Outcome, error) {
 		turns <- struct{}{}
 		defer func() { <-turns }()
@@ -175,7 +175,7 @@ func storeArchive(ctx context.Context, source *follow.Depot, one *fanout.Machine
 			)
 	}
 
-	archive, err := source.Fetched(ctx, one.ID, order)
+	archive, err := source.OpenFetchedFiles(ctx, one.ID, order)
 	if err != nil {
 		return "", err
 	}

@@ -100,8 +100,8 @@ func (o *orderOptions) check() error {
 	return o.workDir.Check()
 }
 
-// job reads the script, the variables and standard input, and returns the job without its machines and the ID of its orders.
-func (o *orderOptions) job(c *command.Call, now time.Time) (batch.Job, error) {
+// buildJob reads the script, the variables and standard input, and returns the job without its machines and the ID of its orders.
+func (o *orderOptions) buildJob(c *command.Call, now time.Time) (batch.Job, error) {
 	job := batch.Job{Work: orderspec.Work{
 		Workspace: o.workDir.Workspace,
 		Dir:       o.workDir.Dir,
@@ -129,7 +129,7 @@ func (o *orderOptions) job(c *command.Call, now time.Time) (batch.Job, error) {
 		if job.Work.Script, err = scriptfile.Read(c, o.script); err != nil {
 			return job, err
 		}
-		job.Work.Argv = []wire.Exact{scriptfile.Name(o.script)}
+		job.Work.Argv = []wire.Exact{scriptfile.DisplayName(o.script)}
 	}
 
 	for _, word := range c.Rest {
@@ -172,8 +172,8 @@ func (o *orderOptions) addPaths(job *batch.Job) error {
 	return nil
 }
 
-// newFlag returns the first given flag that a plane without batches cannot serve, or "".
-func (o *orderOptions) newFlag() string {
+// firstBatchOnlyFlag returns the first given flag that a plane without batches cannot serve, or "".
+func (o *orderOptions) firstBatchOnlyFlag() string {
 	switch {
 	case o.scriptSet:
 		return "--script"
@@ -183,7 +183,7 @@ func (o *orderOptions) newFlag() string {
 		return "--repair"
 	case o.window.NotBeforeSet:
 		return "--not-before"
-	case o.pacing.Paces():
+	case o.pacing.HasLimits():
 		return "--canary, --parallel and --max-failed"
 	}
 

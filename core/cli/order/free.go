@@ -69,24 +69,24 @@ func runFree(ctx context.Context, c *factory.Call, via reach.Reach, opts *freeOp
 	if err != nil {
 		return err
 	}
-	f := freeing{remover: remover, uploads: follow.NewDepot(client.Depot, client.Finder), attempts: map[string][]wire.OrderRecord{}}
+	f := freeRun{remover: remover, uploads: follow.NewDepot(client.Depot, client.Finder), ordersByMachine: map[string][]wire.OrderRecord{}}
 	for _, o := range attempts {
 		if o.StartedAt != nil {
-			f.attempts[o.Machine] = append(f.attempts[o.Machine], o)
+			f.ordersByMachine[o.Machine] = append(f.ordersByMachine[o.Machine], o)
 		}
 	}
 	return fanout.Spec{SummaryPrefix: "freeing the files"}.ListSelection().Each(ctx, c, machines, f.freeMachine, nil)
 }
 
-// freeing is the state of one fleet order free.
-type freeing struct {
-	remover  depot.FetchedRemover
-	uploads  *follow.Depot
-	attempts map[string][]wire.OrderRecord // the orders that started, by machine ID
+// freeRun is the state of one fleet order free.
+type freeRun struct {
+	remover         depot.FetchedRemover
+	uploads         *follow.Depot
+	ordersByMachine map[string][]wire.OrderRecord // the orders that started, by machine ID
 }
 
-func (f freeing) freeMachine(ctx context.Context, one *fanout.MachineCall) (fanout.Outcome, error) {
-	attempts := f.attempts[one.ID]
+func (f freeRun) freeMachine(ctx context.Context, one *fanout.MachineCall) (fanout.Outcome, error) {
+	attempts := f.ordersByMachine[one.ID]
 	if len(attempts) > 0 && !f.uploads.Reaches(one.Machine) {
 		return fanout.Outcome{}, fault.New(fault.Refused, "no_address",
 			"cannot locate the fetched files without the machine's encryption key, so they remain until they expire")

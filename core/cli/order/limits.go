@@ -19,9 +19,9 @@ import (
 	"fleet.example/fleet/core/workstation/lookup"
 )
 
-// checkOwnLimits refuses a person's work that the team's list forbids, with a machine's exit code. A typing mistake then
+// checkKeyLimits refuses a person's work that the team's list forbids, with a machine's exit code. A typing mistake then
 // leaves no failed order. A job still leaves its orders, because only their failure tells the team that the job is broken.
-func checkOwnLimits(c *factory.Call, client *batchcmd.Client, job batch.Job) error {
+func checkKeyLimits(c *factory.Call, client *batchcmd.Client, job batch.Job) error {
 	p := client.Plane
 	isJob := c.WantsJSON() || c.Factory.Identity.JobInvitation != nil || c.Factory.Identity.HasToken()
 	hasLatestList := p.Membership().FollowsDepot() && c.Factory.ExchangeError() == nil

@@ -148,13 +148,13 @@ func (opts *listOptions) run(ctx context.Context, c *factory.Call) error {
 		filter.Unresolved = true
 	}
 
-	list := orderList{finder: finder, filter: filter, limit: opts.limitFor(c.Call), rereads: opts.watch || opts.batchSet}
+	list := orderList{finder: finder, filter: filter, limit: opts.limitFor(c.Call), reusesRecords: opts.watch || opts.batchSet}
 	if opts.machineSet || opts.batchSet {
 		list.teamRecords = batchcmd.OpenTeamRecords(c, finder)
 		defer list.teamRecords.Close()
 	}
 
-	if list.machines, err = selectedMachines(ctx, c.Call, finder.Client, machines); err != nil {
+	if list.selectedIDs, err = selectedMachines(ctx, c.Call, finder.Client, machines); err != nil {
 		return err
 	}
 	if opts.watch {
@@ -162,7 +162,7 @@ func (opts *listOptions) run(ctx context.Context, c *factory.Call) error {
 	}
 
 	out := &listPrinter{call: c.Call, now: time.Now()}
-	more, err := list.inParts(ctx, out.print)
+	more, err := list.eachPart(ctx, out.print)
 	if err != nil {
 		return err
 	}
@@ -173,8 +173,8 @@ func (opts *listOptions) run(ctx context.Context, c *factory.Call) error {
 	return out.finish()
 }
 
-// terminalOrders is the default of --limit at a terminal.
-const terminalOrders = 50
+// terminalOrderLimit is the default of --limit at a terminal.
+const terminalOrderLimit = 50
 
 // limitFor returns how many orders the list has at most, or 0.
 func (opts *listOptions) limitFor(c *command.Call) int {
@@ -182,32 +182,32 @@ func (opts *listOptions) limitFor(c *command.Call) int {
 	if opts.limitSet || opts.watch || opts.batchSet || !forTerminal {
 		return opts.limit
 	}
-	return terminalOrders
+	return terminalOrderLimit
 }
 
 // orderList is the list that a command line asks for.
 type orderList struct {
-	finder      *batch.Finder
-	filter      wire.OrderFilter
-	machines    map[string]bool    // nil selects all
-	teamRecords *batch.TeamRecords // can be nil
-	limit       int                // 0 selects all
-	rereads     bool               // later parts or lists need the same team records
+	finder        *batch.Finder
+	filter        wire.OrderFilter
+	selectedIDs   map[string]bool    // nil selects all
+	teamRecords   *batch.TeamRecords // can be nil
+	limit         int                // 0 selects all
+	reusesRecords bool               // later parts or lists need the same team records
 }
 
 const (
-	// A part of a list ends after partOrders orders or partBytes bytes. fleet asks the depot once for each part.
-	partOrders = 500
-	partBytes  = 8 << 20
+	// A part of a list ends after maxPartOrders orders or maxPartBytes bytes. fleet asks the depot once for each part.
+	maxPartOrders = 500
+	maxPartBytes  = 8 << 20
 	// recordCacheOrders is the number of orders after which a list frees the local records that it has read.
 	recordCacheOrders = 5000
 )
 
 var errLimitReached = errors.New("the list has reached its limit")
 
-// inParts calls visit() for each part of the list, with its approximate size in bytes. It reports whether the limit has left
+// eachPart calls visit() for each part of the list, with its approximate size in bytes. It reports whether the limit has left
 // orders out. Its memory does not depend on the length of the list.
-func (l orderList) inParts(ctx context.Context, visit func(part []wire.OrderRecord, memory int) error) (more bool, _ error) {
+func (l orderList) eachPart(ctx context.Context, visit func(part []wire.OrderRecord, memory int) error) (more bool, _ error) {
 	var part []wire.OrderRecord
 	var count, memory int
 	flush := func() error {
@@ -215,7 +215,7 @@ func (l orderList) inParts(ctx context.Context, visit func(part []wire.OrderReco
 			return nil
 		}
 		l.teamRecords.Recall(ctx, part)
-		if !l.rereads {
+		if !l.reusesRecords {
 			l.teamRecords.Forget()
 		}
 		err := visit(part, memory)
@@ -224,14 +224,14 @@ func (l orderList) inParts(ctx context.Context, visit func(part []wire.OrderReco
 		return err
 	}
 
-	err := l.eachOfPlane(ctx, func(o wire.OrderRecord, size int) error {
+	err := l.eachPlaneOrder(ctx, func(o wire.OrderRecord, size int) error {
 		if l.limit > 0 && count == l.limit {
 			return errLimitReached
 		}
 		count++
 		part = append(part, o)
 		memory += size
-		if len(part) < partOrders && memory < partBytes {
+		if len(part) < maxPartOrders && memory < maxPartBytes {
 			return nil
 		}
 		return flush()
@@ -245,8 +245,8 @@ func (l orderList) inParts(ctx context.Context, visit func(part []wire.OrderReco
 	return more, flush()
 }
 
-// eachOfPlane calls visit() for each order of the list, without the limit and the team's records.
-func (l orderList) eachOfPlane(ctx context.Context, visit func(o wire.OrderRecord, memory int) error) error {
+// eachPlaneOrder calls visit() for each order of the list, without the limit and the team's records.
+func (l orderList) eachPlaneOrder(ctx context.Context, visit func(o wire.OrderRecord, memory int) error) error {
 	local := l.finder.Store.Records()
 	read := 0
 	selected := func(o wire.OrderRecord, memory int) error {
@@ -258,7 +258,7 @@ func (l orderList) eachOfPlane(ctx context.Context, visit func(o wire.OrderRecor
 
 		isIncomplete := o.Warning == wire.OrderFetchFailed || wire.OrderVoided(o.State, o.Code)
 		wentWrong := o.Failed() || (l.filter.Unresolved && isIncomplete)
-		if (l.machines != nil && !l.machines[o.Machine]) || (l.filter.Failed && !wentWrong) {
+		if (l.selectedIDs != nil && !l.selectedIDs[o.Machine]) || (l.filter.Failed && !wentWrong) {
 			return nil
 		}
 
@@ -287,7 +287,7 @@ func (l orderList) eachOfPlane(ctx context.Context, visit func(o wire.OrderRecor
 func (l orderList) all(ctx context.Context) ([]wire.OrderRecord, error) {
 	orders := []wire.OrderRecord{}
 	memory := 0
-	_, err := l.inParts(ctx, func(part []wire.OrderRecord, size int) error {
+	_, err := l.eachPart(ctx, func(part []wire.OrderRecord, size int) error {
 		orders = append(orders, part...)
 		memory += size
 		if memory > maxOrderTable {
@@ -324,13 +324,13 @@ func selectedMachines(ctx context.Context, c *command.Call, client *planeclient.
 }
 
 func orderGrid(list []wire.OrderRecord, now time.Time) *termtable.Grid {
-	g := &termtable.Grid{Head: []string{"ORDER", "MACHINE", "STATE", "EXIT", "AGE", "BY", "COMMAND"}, Flex: []int{1, 2, 5, 6}}
+	g := &termtable.Grid{Header: []string{"ORDER", "MACHINE", "STATE", "EXIT", "AGE", "BY", "COMMAND"}, TruncatableColumns: []int{1, 2, 5, 6}}
 	for _, o := range list {
 		exit := "-"
 		if o.Exit != nil && !o.Relay { // a relay's exit code is not that of the person's commands
 			exit = fmt.Sprint(*o.Exit)
 		}
-		text := printable.Truncate(workOf(o), 60)
+		text := printable.Truncate(describeWork(o), 60)
 		g.Add(termtable.Cell{Text: o.ID}, termtable.Cell{Text: phrase.MachineName(o.MachineName, o.Machine)},
 			termtable.Cell{Text: phrase.OrderState(o), Shade: orderShade(o)}, termtable.Cell{Text: exit},
 			termtable.Cell{Text: printable.Age(now.Sub(o.SubmittedAt.Time))}, termtable.Cell{Text: cmp.Or(o.Signer, o.By())}, termtable.Cell{Text: text})

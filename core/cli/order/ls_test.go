@@ -22,7 +22,7 @@ func TestOnlyTerminalShortensListUnasked(t *testing.T) {
 		json  bool
 		want  int
 	}{
-		"terminal":  {width: 80, want: terminalOrders},
+		"terminal":  {width: 80, want: terminalOrderLimit},
 		"pipe":      {},
 		"JSON":      {width: 80, json: true},
 		"batch":     {width: 80, opts: listOptions{batchSet: true}},

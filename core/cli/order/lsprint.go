@@ -14,15 +14,15 @@ import (
 // listPrinter prints a list of orders part by part. After a failure, the JSON document lacks its end, so that no script takes
 // it for the whole list.
 type listPrinter struct {
-	call  *command.Call
-	now   time.Time
-	begun bool
-	table *termtable.Grid // the last part that was printed
+	call             *command.Call
+	now              time.Time
+	printedFirstPart bool
+	lastTable        *termtable.Grid // the last part that was printed
 }
 
 func (p *listPrinter) print(part []wire.OrderRecord, _ int) error {
-	isFirst := !p.begun
-	p.begun = true
+	isFirst := !p.printedFirstPart
+	p.printedFirstPart = true
 	switch {
 	case p.call.JSONLines:
 		return p.printLines(part)
@@ -31,9 +31,9 @@ func (p *listPrinter) print(part []wire.OrderRecord, _ int) error {
 	}
 
 	table := orderGrid(part, p.now)
-	table.Follow(p.table)
-	p.table = table
-	return table.Write(termtable.Of(p.call))
+	table.ContinueFrom(p.lastTable)
+	p.lastTable = table
+	return table.Write(termtable.ScreenOf(p.call))
 }
 
 func (p *listPrinter) printLines(part []wire.OrderRecord) error {
@@ -66,11 +66,11 @@ func (p *listPrinter) printElements(part []wire.OrderRecord, isFirst bool) error
 func (p *listPrinter) finish() (err error) {
 	switch c := p.call; {
 	case c.JSONLines:
-	case c.JSON && p.begun:
+	case c.JSON && p.printedFirstPart:
 		_, err = io.WriteString(c.Stdout.Raw(), documentEnd)
 	case c.JSON:
 		err = c.PrintJSON(wire.Orders{Schema: wire.SchemaOrders, Orders: []wire.OrderRecord{}})
-	case !p.begun:
+	case !p.printedFirstPart:
 		c.Notef("no orders")
 	}
 	return err

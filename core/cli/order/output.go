@@ -50,7 +50,7 @@ long as any other session output: see fleet help attach.`,
 			if toGiven && to == "" {
 				return fault.Usagef("--to needs a directory")
 			}
-			r := outputReader{via: via, depot: c.Factory.ChosenDepot(), group: group}
+			r := outputReader{via: via, depot: c.Factory.ChosenDepot(), groupsOutput: group}
 			defer r.depot.Close()
 			return r.run(ctx, c, to)
 		})}
@@ -65,7 +65,7 @@ func (r outputReader) run(ctx context.Context, c *factory.Call, to string) error
 		return r.storeFetched(ctx, c, c.Arg(0), to)
 	}
 	if ref.Machine != "" && !c.WantsJSON() {
-		return r.onMachine(ctx, c, ref)
+		return r.printForMachine(ctx, c, ref)
 	}
 
 	finder, err := batchcmd.OpenFinder(c)
@@ -80,15 +80,15 @@ func (r outputReader) run(ctx context.Context, c *factory.Call, to string) error
 
 	found.AsBatch = c.WantsJSON()
 	if !found.Single() {
-		return r.ofBatch(ctx, c, finder, found)
+		return r.printForBatch(ctx, c, finder, found)
 	}
 
 	o := found.Orders[0]
 	if o.State == wire.OrderWaiting || (wire.OrderEnded(o.State) && o.StartedAt == nil) {
-		return noOutput(o)
+		return noOutputError(o)
 	}
 
-	if handled, err := r.withDepot(ctx, c, finder, o); handled {
+	if handled, err := r.printWithDepot(ctx, c, finder, o); handled {
 		return err
 	}
 
@@ -97,20 +97,20 @@ func (r outputReader) run(ctx context.Context, c *factory.Call, to string) error
 		return err
 	}
 
-	err = r.overSSH(ctx, c, m, o)
+	err = r.printOverSSH(ctx, c, m, o)
 	if errors.Is(err, follow.ErrNoSession) {
-		return noOutput(o)
+		return noOutputError(o)
 	}
 
 	return err
 }
 
-// findTimeout is how long onMachine waits for the plane before it goes on without it.
+// findTimeout is how long printForMachine waits for the plane before it goes on without it.
 const findTimeout = 2 * time.Second
 
-// onMachine prints the output for MACHINE/ID. If the plane does not say which order the ID stands for, the local
+// printForMachine prints the output for MACHINE/ID. If the plane does not say which order the ID stands for, the local
 // record does.
-func (r outputReader) onMachine(ctx context.Context, c *factory.Call, ref batch.Reference) error {
+func (r outputReader) printForMachine(ctx context.Context, c *factory.Call, ref batch.Reference) error {
 	m, err := r.via.Find(ctx, c, ref.Machine)
 	if err != nil {
 		return err
@@ -124,40 +124,40 @@ func (r outputReader) onMachine(ctx context.Context, c *factory.Call, ref batch.
 	var o wire.OrderRecord
 	finder, planeErr := batchcmd.OpenFinder(c)
 	if planeErr == nil {
-		o, planeErr = findOrderBriefly(ctx, finder, ref)
+		o, planeErr = findOrderWithTimeout(ctx, finder, ref)
 	}
 
 	switch {
 	case planeErr == nil:
-		if handled, err := r.withDepot(ctx, c, finder, o); handled {
+		if handled, err := r.printWithDepot(ctx, c, finder, o); handled {
 			return err
 		}
 	case m.Link == nil && r.depot != nil:
 		return planeErr // fleet finds output in the depot only with the plane's record
 	default:
-		o.ID = latestSubmitted(c, ref)
+		o.ID = latestSubmittedID(c, ref)
 	}
 
-	err = r.overSSH(ctx, c, m, o)
+	err = r.printOverSSH(ctx, c, m, o)
 	switch {
 	case !errors.Is(err, follow.ErrNoSession):
 		return err
 	case planeErr == nil:
-		return noOutput(o)
+		return noOutputError(o)
 	}
 
 	return fault.New(fault.NotFound, wire.CodeNotFound, "%s has no output for the order %s", m.Label(), ref.Id)
 }
 
-func findOrderBriefly(ctx context.Context, finder *batch.Finder, ref batch.Reference) (wire.OrderRecord, error) {
+func findOrderWithTimeout(ctx context.Context, finder *batch.Finder, ref batch.Reference) (wire.OrderRecord, error) {
 	ctx, cancel := context.WithTimeout(ctx, findTimeout)
 	defer cancel()
 	return finder.OnMachine(ctx, ref)
 }
 
-// latestSubmitted returns the ID of the last order that this computer has submitted to a machine in a batch. Without
+// latestSubmittedID returns the ID of the last order that this computer has submitted to a machine in a batch. Without
 // such an order, it returns the ID in the reference.
-func latestSubmitted(c *factory.Call, ref batch.Reference) string {
+func latestSubmittedID(c *factory.Call, ref batch.Reference) string {
 	id := ref.Id
 	p, err := c.Factory.Plane()
 	if err != nil {
@@ -171,7 +171,7 @@ func latestSubmitted(c *factory.Call, ref batch.Reference) string {
 	return id
 }
 
-func (r outputReader) overSSH(ctx context.Context, c *factory.Call, m lookup.Machine, o wire.OrderRecord) error {
+func (r outputReader) printOverSSH(ctx context.Context, c *factory.Call, m lookup.Machine, o wire.OrderRecord) error {
 	id := o.ID
 	one := fanout.NewMachineCall(c, m)
 	agent, err := r.via.OpenAgentFor(ctx, one)
@@ -179,11 +179,11 @@ func (r outputReader) overSSH(ctx context.Context, c *factory.Call, m lookup.Mac
 		return r.addOutputHint(err, one, id)
 	}
 	defer agent.Close()
-	session, err := follow.Session(ctx, agent, id)
+	session, err := follow.FindSession(ctx, agent, id)
 	if errors.Is(err, follow.ErrNoSession) && o.State == wire.OrderRunning {
 		// A machine reports a start just before it creates the session. This request waits for that.
 		agent.PickUpOrders(ctx, id)
-		session, err = follow.Session(ctx, agent, id)
+		session, err = follow.FindSession(ctx, agent, id)
 	}
 	if err != nil {
 		return r.addOutputHint(err, one, id)
@@ -225,7 +225,7 @@ func startedOrders(c *command.Call, found *batch.Found) ([]wire.OrderRecord, err
 	return started, nil
 }
 
-func (r outputReader) ofBatch(ctx context.Context, c *factory.Call, finder *batch.Finder, found *batch.Found) error {
+func (r outputReader) printForBatch(ctx context.Context, c *factory.Call, finder *batch.Finder, found *batch.Found) error {
 	started, err := startedOrders(c.Call, found)
 	if err != nil {
 		return err
@@ -251,12 +251,12 @@ func (r outputReader) ofBatch(ctx context.Context, c *factory.Call, finder *batc
 	}
 
 	selection := fanout.Spec{StreamsOutput: true, OutputEnds: true, SummaryPrefix: "reading the output"}.ListSelection()
-	selection.Group = r.group
+	selection.Group = r.groupsOutput
 	return selection.Each(ctx, c, machines, printOne, nil)
 }
 
-// noOutput returns the error for an order that has no session on its machine.
-func noOutput(o wire.OrderRecord) error {
+// noOutputError returns the error for an order that has no session on its machine.
+func noOutputError(o wire.OrderRecord) error {
 	name := phrase.OrderName(o)
 	switch {
 	case !wire.OrderEnded(o.State):

@@ -48,7 +48,7 @@ func (o *phaseOptions) flags() command.Flags {
 	}
 }
 
-func (o *phaseOptions) given() bool {
+func (o *phaseOptions) anyGiven() bool {
 	hasScript := o.verifySet || o.undoSet
 	hasDuration := o.withinSet || o.soakSet
 	return hasScript || hasDuration || o.reboot
@@ -71,7 +71,7 @@ func (o *phaseOptions) check(repair bool) error {
 
 // addTo reads the scripts, and adds the phases to the work. "input" is the order's standard input.
 func (o *phaseOptions) addTo(c *command.Call, work *orderspec.Work, input []byte) (err error) {
-	if !o.given() {
+	if !o.anyGiven() {
 		return nil
 	}
 
@@ -105,14 +105,14 @@ func readPhaseScript(c *command.Call, flag, file string) (*wire.OrderScript, err
 	if err != nil {
 		return nil, fmt.Errorf("%s: %w", flag, err)
 	}
-	return &wire.OrderScript{Name: scriptfile.Name(file), Content: content}, nil
+	return &wire.OrderScript{Name: scriptfile.DisplayName(file), Content: content}, nil
 }
 
 // wholeSeconds rounds up.
 func wholeSeconds(d time.Duration) int64 { return int64((d + time.Second - 1) / time.Second) }
 
 func (o *orderOptions) batchPacing(machines int) wire.Pacing {
-	return o.pacing.Value(machines, o.phases.given())
+	return o.pacing.Value(machines, o.phases.anyGiven())
 }
 
 func namesNoFile(value string) bool { return value == "" || value == "-" }

@@ -12,8 +12,8 @@ import (
 	"fleet.example/fleet/core/workstation/batch"
 )
 
-// prepare plans a batch outside a release. If the batch overrides a machine's window, it warns, and asks at a terminal.
-func prepare(ctx context.Context, c *command.Call, client *batchcmd.Client, request batch.Request, yes bool) (*batch.Plan, error) {
+// preparePlan plans a batch outside a release. If the batch overrides a machine's window, it warns, and asks at a terminal.
+func preparePlan(ctx context.Context, c *command.Call, client *batchcmd.Client, request batch.Request, yes bool) (*batch.Plan, error) {
 	plan, err := client.Prepare(ctx, request)
 	if err != nil {
 		return nil, err

@@ -102,7 +102,7 @@ func readCommandOverSSH(ctx context.Context, c *factory.Call, via reach.Reach, o
 	}
 	defer agent.Close()
 
-	session, err := follow.Session(ctx, agent, o.ID)
+	session, err := follow.FindSession(ctx, agent, o.ID)
 	if errors.Is(err, follow.ErrNoSession) {
 		return nil
 	}

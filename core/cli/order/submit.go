@@ -65,13 +65,13 @@ the command did not run or fleet itself failed.`,
 			if opts.wait {
 				spec.FailureExit = fault.ExecFailure
 			}
-			return opts.ownFailure(opts.run(ctx, c, via, spec))
+			return opts.markOwnFailure(opts.run(ctx, c, via, spec))
 		}),
 	}
 }
 
-// ownFailure distinguishes fleet's own errors from the exit code of the order's command, if fleet waits for that.
-func (opts *runOptions) ownFailure(err error) error {
+// markOwnFailure distinguishes fleet's own errors from the exit code of the order's command, if fleet waits for that.
+func (opts *runOptions) markOwnFailure(err error) error {
 	f := fault.Of(err)
 	if err == nil || !opts.wait {
 		return err
@@ -91,7 +91,7 @@ func (opts *runOptions) checkSubmit(many bool) error {
 		return fault.Usagef("--timeout must be at least 1s")
 	case !many && opts.pacing.MaxFailedGiven:
 		return fault.Usagef("--max-failed needs a selector or --all")
-	case !many && opts.pacing.Paces():
+	case !many && opts.pacing.HasLimits():
 		return fault.Usagef("--canary and --parallel need a selector or --all")
 	}
 	return nil

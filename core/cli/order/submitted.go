@@ -20,26 +20,26 @@ import (
 	"fleet.example/fleet/core/workstation/lookup"
 )
 
-// submitted turns the orders of fleet order submit into results.
-type submitted struct {
+// submissionResults turns the orders of fleet order submit into results.
+type submissionResults struct {
 	pendingByMachine map[string]*batch.PendingOrder // by machine ID
-	many             bool
+	manyMachines     bool
 
 	// The following fields are set only with --wait.
-	ended    map[string]chan wire.OrderRecord // gets the last record, or is closed if fleet stops waiting
-	stopped  error                            // why fleet has stopped waiting; set before the channels are closed
-	notBegun atomic.Bool
+	endedByMachine map[string]chan wire.OrderRecord // gets the last record, or is closed if fleet stops waiting
+	stopErr        error                            // why fleet has stopped waiting; set before the channels are closed
+	notBegun       atomic.Bool
 }
 
 // submitAndList submits a batch, and prints one result for each machine. With --wait, a result is the end of the order.
 func (opts *runOptions) submitAndList(ctx context.Context, c *factory.Call, client *batchcmd.Client, selection *fanout.Selection, request batch.Request) error {
-	plan, err := prepare(ctx, c.Call, client, request, opts.yes)
+	plan, err := preparePlan(ctx, c.Call, client, request, opts.yes)
 	if err != nil {
 		return err
 	}
 
 	sendErr := plan.Send(ctx)
-	s := &submitted{pendingByMachine: map[string]*batch.PendingOrder{}, many: selection.IsList()}
+	s := &submissionResults{pendingByMachine: map[string]*batch.PendingOrder{}, manyMachines: selection.IsList()}
 	var machines []lookup.Machine
 
 	var orders []wire.OrderRecord
@@ -54,16 +54,16 @@ func (opts *runOptions) submitAndList(ctx context.Context, c *factory.Call, clie
 
 	if opts.wait && len(orders) > 0 {
 		defer client.TryToFree(ctx, request.Batch)
-		stop := s.await(ctx, follow.New(c.Call, client.Results, orders))
+		stop := s.followInBackground(ctx, follow.New(c.Call, client.Results, orders))
 		defer stop()
 	}
 
 	// After an interrupt, Each would call the remaining machines not begun, although their orders are at the plane.
 	err = selection.Each(context.WithoutCancel(ctx), c, machines, s.result, nil)
 	switch {
-	case err != nil && s.many && ctx.Err() != nil && len(orders) > 0:
+	case err != nil && s.manyMachines && ctx.Err() != nil && len(orders) > 0:
 		return batch.Interrupted("batch", cmp.Or(orders[0].Batch, orders[0].ID))
-	case err != nil && s.many && ctx.Err() != nil:
+	case err != nil && s.manyMachines && ctx.Err() != nil:
 		return ctx.Err()
 	case err == nil && s.notBegun.Load(): // the failures are on machines of another submission to the batch
 		return &command.Exit{Status: fault.Partial}
@@ -72,18 +72,18 @@ func (opts *runOptions) submitAndList(ctx context.Context, c *factory.Call, clie
 	return err
 }
 
-// await follows the orders in the background, until they have ended or stop() is called.
-func (s *submitted) await(ctx context.Context, follower *follow.Follower) (stop func()) {
-	s.ended = map[string]chan wire.OrderRecord{}
+// followInBackground follows the orders in the background, until they have ended or stop() is called.
+func (s *submissionResults) followInBackground(ctx context.Context, follower *follow.Follower) (stop func()) {
+	s.endedByMachine = map[string]chan wire.OrderRecord{}
 	for _, o := range follower.Orders() {
-		s.ended[o.Machine] = make(chan wire.OrderRecord, 1)
+		s.endedByMachine[o.Machine] = make(chan wire.OrderRecord, 1)
 	}
 
 	ctx, cancel := context.WithCancel(ctx)
 	var following sync.WaitGroup
 	following.Go(func() {
-		s.stopped = follower.Await(ctx, func(o wire.OrderRecord) { s.ended[o.Machine] <- o })
-		for _, ended := range s.ended {
+		s.stopErr = follower.Await(ctx, func(o wire.OrderRecord) { s.endedByMachine[o.Machine] <- o })
+		for _, ended := range s.endedByMachine {
 			close(ended)
 		}
 	})
@@ -95,14 +95,14 @@ func (s *submitted) await(ctx context.Context, follower *follow.Follower) (stop 
 }
 
 // result is the fanout.MachineFunc of one machine.
-func (s *submitted) result(ctx context.Context, at *fanout.MachineCall) (fanout.Outcome, error) {
+func (s *submissionResults) result(ctx context.Context, at *fanout.MachineCall) (fanout.Outcome, error) {
 	e := s.pendingByMachine[at.ID]
 	o := e.Order
 	if o.ID == "" {
 		return fanout.Outcome{}, e.Err
 	}
 	if e.Err == nil && e.Known && o.State != wire.OrderWaiting {
-		at.Notef("fleet: %s: the order %s was already submitted; its state is %s%s", at.Label(), o.ID, o.State, ranWhen(o))
+		at.Notef("fleet: %s: the order %s was already submitted; its state is %s%s", at.Label(), o.ID, o.State, describeStartTime(o))
 	}
 
 	done := fanout.Outcome{Description: o.ID, PrintText: func(c *command.Call) error {
@@ -111,14 +111,14 @@ func (s *submitted) result(ctx context.Context, at *fanout.MachineCall) (fanout.
 	}}
 
 	err := e.Err
-	if err == nil && s.ended != nil {
-		if !s.many && !at.WantsJSON() {
+	if err == nil && s.endedByMachine != nil {
+		if !s.manyMachines && !at.WantsJSON() {
 			if err := done.PrintText(at.Call.Call); err != nil {
 				return done, err
 			}
 			done.Printed = true
 		}
-		done.Exit, err = s.exit(ctx, &o)
+		done.Exit, err = s.awaitExit(ctx, &o)
 		follow.NotePhases(at.Call.Call, o)
 	}
 
@@ -127,34 +127,34 @@ func (s *submitted) result(ctx context.Context, at *fanout.MachineCall) (fanout.
 	return done, err
 }
 
-// exit waits for the end of an order, updates its record, and returns its exit code.
-func (s *submitted) exit(ctx context.Context, o *wire.OrderRecord) (int, error) {
+// awaitExit waits for the end of an order, updates its record, and returns its exit code.
+func (s *submissionResults) awaitExit(ctx context.Context, o *wire.OrderRecord) (int, error) {
 	var last wire.OrderRecord
 	var ended bool
 	select {
-	case last, ended = <-s.ended[o.Machine]:
+	case last, ended = <-s.endedByMachine[o.Machine]:
 	case <-ctx.Done():
 		return 0, ctx.Err()
 	}
 
 	switch {
-	case !ended && errors.Is(s.stopped, context.Canceled):
+	case !ended && errors.Is(s.stopErr, context.Canceled):
 		return 0, batch.Interrupted("order", phrase.OrderName(*o))
 	case !ended:
-		return 0, s.stopped
+		return 0, s.stopErr
 	}
 
 	*o = last
-	if err := batch.NotBegun(last); err != nil && s.many {
+	if err := batch.NotBegun(last); err != nil && s.manyMachines {
 		s.notBegun.Store(true)
 		return 0, err
 	}
 
-	return follow.Exit(last)
+	return follow.ExitCode(last)
 }
 
-// ranWhen continues a sentence with the time of an order, if it has started.
-func ranWhen(o wire.OrderRecord) string {
+// describeStartTime continues a sentence with the time of an order, if it has started.
+func describeStartTime(o wire.OrderRecord) string {
 	if o.StartedAt == nil {
 		return ""
 	}

@@ -51,7 +51,7 @@ func (opts *waitOptions) run(ctx context.Context, c *factory.Call) error {
 		return err
 	}
 	if len(found.Orders) > 0 && found.Orders[0].Batch != "" {
-		defer tryToFree(ctx, c, finder, found.Orders[0].Batch)
+		defer tryToFreeFiles(ctx, c, finder, found.Orders[0].Batch)
 	}
 
 	found.AsBatch = opts.asBatch
@@ -69,10 +69,10 @@ func (opts *waitOptions) run(ctx context.Context, c *factory.Call) error {
 		Report:          report,
 		Plane:           finder.Results,
 		Machines:        finder.Client,
-		Batch:           found.Name,
+		BatchName:       found.Name,
 		WaitsForStalled: true,
 		AsBatch:         opts.asBatch,
-		Limit:           opts.timeout,
+		Timeout:         opts.timeout,
 	}
 
 	if err := watch.Run(ctx, targets); err != nil || found.Batch == nil {
@@ -118,7 +118,7 @@ func (opts *waitOptions) waitForOrder(ctx context.Context, c *command.Call, find
 	}
 
 	follow.NotePhases(c, o)
-	exit, err := follow.Exit(o)
+	exit, err := follow.ExitCode(o)
 	if err == nil && exit != 0 {
 		return &command.Exit{Status: exit}
 	}
@@ -126,9 +126,9 @@ func (opts *waitOptions) waitForOrder(ctx context.Context, c *command.Call, find
 	return err
 }
 
-// tryToFree frees the files of a batch in the built-in depot, if no order needs them. It does not open a bucket, which may
+// tryToFreeFiles frees the files of a batch in the built-in depot, if no order needs them. It does not open a bucket, which may
 // need credentials.
-func tryToFree(ctx context.Context, c *factory.Call, finder *batch.Finder, id string) {
+func tryToFreeFiles(ctx context.Context, c *factory.Call, finder *batch.Finder, id string) {
 	chosen, err := c.Factory.DepotLocation()
 	if err != nil || chosen == nil || chosen.Bucket != "" {
 		return

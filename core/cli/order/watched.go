@@ -16,17 +16,17 @@ import (
 // dismissTimeout limits how long fleet run spends on dismissing failures.
 const dismissTimeout = 5 * time.Second
 
-// isWatched reports whether a user sees the results of a plain run as they arrive. Work with phases can leave a machine half
+// isWatchedByUser reports whether a user sees the results of a plain run as they arrive. Work with phases can leave a machine half
 // changed, and missing files are easy to overlook, so neither is plain.
-func isWatched(c *factory.Call, work orderspec.Work, opts *runOptions) bool {
+func isWatchedByUser(c *factory.Call, work orderspec.Work, opts *runOptions) bool {
 	isPlain := work.Phases == nil && len(opts.fetch) == 0
 	isJob := c.Strict || c.Factory.Identity.HasToken() || c.Factory.Identity.JobInvitation != nil
 	return isPlain && !isJob && !opts.detach && !c.WantsJSON() && command.IsTerminal(c.Stderr)
 }
 
-// dismissSeen dismisses the failures that the report has printed. Orders that fail later still need attention.
+// dismissPrintedFailures dismisses the failures that the report has printed. Orders that fail later still need attention.
 // It fails for a limited key, which may not dismiss orders.
-func dismissSeen(ctx context.Context, client *planeclient.Client, report *fanout.Report) error {
+func dismissPrintedFailures(ctx context.Context, client *planeclient.Client, report *fanout.Report) error {
 	var seen []wire.Dismissal
 	hasAll := true
 	for _, result := range report.Results() {

@@ -31,7 +31,7 @@ const offeredTeamDir = "fleet-team"
 // FirstLogin performs all four steps with the invitation from planed setup, without prompting. renew is the command
 // that writes a new invitation on the server.
 func FirstLogin(ctx context.Context, c *factory.Call, invite invitation.Invitation, key *keyring.Source, renew string) error {
-	opts := &Login{key: key, invite: invite, wantsTeam: true, renew: renew}
+	opts := &Login{key: key, invite: invite, wantsTeam: true, renewCommand: renew}
 	c.Factory.SelectPlane(invite.Servers.Plane)
 	me, err := opts.LogIn(ctx, c, invite.Servers.Plane)
 	if err != nil {
@@ -40,7 +40,7 @@ func FirstLogin(ctx context.Context, c *factory.Call, invite invitation.Invitati
 	if !c.WantsJSON() {
 		printLogin(c.Call, me)
 	}
-	return opts.prepareComputer(ctx, c, invite.Servers.Plane, invite.Servers)
+	return opts.prepareWorkstation(ctx, c, invite.Servers.Plane, invite.Servers)
 }
 
 // createKey creates an SSH key for a user who has none, and returns it as keyring.OpenLoginKey does.
@@ -53,14 +53,14 @@ func createKey(c *command.Call) (ssh.Signer, func(), error) {
 	return keyring.OpenLoginKey(c, "--key", file, nil)
 }
 
-// explainAtSetup adds a hint to an error from logging in with the invitation from planed setup. "invited" can be nil.
-func (opts *Login) explainAtSetup(err error, invited *invitation.Servers) error {
+// withSetupHint adds a hint to an error from logging in with the invitation from planed setup. "invited" can be nil.
+func (opts *Login) withSetupHint(err error, invited *invitation.Servers) error {
 	if invited == nil {
 		return err
 	}
 
 	f := fault.Of(localstate.DepotFault(err))
-	renew := "for a new invitation, run on the server: " + cmp.Or(opts.renew, command.Quote("planed", "setup", "--url", invited.Plane, "--new-invitation"))
+	renew := "for a new invitation, run on the server: " + cmp.Or(opts.renewCommand, command.Quote("planed", "setup", "--url", invited.Plane, "--new-invitation"))
 	switch {
 	case f.Code == wire.CodeUnauthorized:
 		return f.WithHint("the invitation has expired, was used with another key, or was replaced\n%s", renew)
@@ -73,9 +73,9 @@ func (opts *Login) explainAtSetup(err error, invited *invitation.Servers) error 
 	return f
 }
 
-// prepareComputer runs after a login. It selects the invitation's depot if "invited" is not nil, and creates a team if
+// prepareWorkstation runs after a login. It selects the invitation's depot if "invited" is not nil, and creates a team if
 // the user wants one.
-func (opts *Login) prepareComputer(ctx context.Context, c *factory.Call, url string, invited *invitation.Servers) error {
+func (opts *Login) prepareWorkstation(ctx context.Context, c *factory.Call, url string, invited *invitation.Servers) error {
 	f := c.Factory
 	f.SelectPlane(url)
 	p, err := f.Plane()
@@ -89,7 +89,7 @@ func (opts *Login) prepareComputer(ctx context.Context, c *factory.Call, url str
 		}
 	}
 
-	dir, err := opts.teamToStart(ctx, c, p)
+	dir, err := opts.chooseNewTeamDir(ctx, c, p)
 	if dir == "" || err != nil {
 		return err
 	}
@@ -121,7 +121,7 @@ func (opts *Login) useDepot(ctx context.Context, c *factory.Call, p *localstate.
 	chosen, err := depotcli.UseInvited(ctx, c, p, invited)
 	switch {
 	case err != nil:
-		return fmt.Errorf("you are logged in, but have no depot yet: %w", opts.explainAtSetup(err, invited))
+		return fmt.Errorf("you are logged in, but have no depot yet: %w", opts.withSetupHint(err, invited))
 	case c.WantsJSON():
 	case !chosen:
 		c.Notef("your team still uses its current depot; to switch, run: %s", command.Quote("fleet", "depot", "use", invited.Depot, "--pin", invited.DepotPin))
@@ -134,15 +134,15 @@ func (opts *Login) useDepot(ctx context.Context, c *factory.Call, p *localstate.
 	return nil
 }
 
-// teamToStart returns the directory of --new-team, or the one that the user agrees to, or "".
-func (opts *Login) teamToStart(ctx context.Context, c *factory.Call, p *localstate.Plane) (string, error) {
+// chooseNewTeamDir returns the directory of --new-team, or the one that the user agrees to, or "".
+func (opts *Login) chooseNewTeamDir(ctx context.Context, c *factory.Call, p *localstate.Plane) (string, error) {
 	switch v := p.Team(); {
-	case opts.newTeam != "":
-		return cmdflags.TeamDir(c.Call, opts.newTeam)
+	case opts.newTeamDir != "":
+		return cmdflags.TeamDir(c.Call, opts.newTeamDir)
 	case v != nil && v.Settings == nil: // its start was interrupted
 		return v.Dir, nil
 	case v == nil && opts.wantsTeam:
-		return usualTeamDir(c, p)
+		return defaultTeamDir(c, p)
 	case v != nil || c.WantsJSON():
 		return "", nil
 	}
@@ -152,7 +152,7 @@ func (opts *Login) teamToStart(ctx context.Context, c *factory.Call, p *localsta
 		return "", nil
 	}
 
-	dir, err := usualTeamDir(c, p)
+	dir, err := defaultTeamDir(c, p)
 	if err != nil {
 		return "", err
 	}
@@ -168,7 +168,7 @@ func (opts *Login) teamToStart(ctx context.Context, c *factory.Call, p *localsta
 	return "", nil
 }
 
-func usualTeamDir(c *factory.Call, p *localstate.Plane) (string, error) {
+func defaultTeamDir(c *factory.Call, p *localstate.Plane) (string, error) {
 	dir, err := filepath.Abs(filepath.Join(c.Getenv("HOME"), offeredTeamDir))
 	if err != nil {
 		return "", err

@@ -53,7 +53,7 @@ func (opts *Login) confirmInvitedTeam(ctx context.Context, c *factory.Call) (*te
 	c.Factory.MarkPlaneUnknown()
 	dirs := c.Factory.Dirs
 	id := opts.invite.Directory.Team
-	if opts.newTeam != "" {
+	if opts.newTeamDir != "" {
 		return nil, fault.Usagef("cannot use --new-team with an invitation to an existing team")
 	}
 

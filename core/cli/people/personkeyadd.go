@@ -17,8 +17,8 @@ import (
 	"fleet.example/fleet/core/text/textfile"
 )
 
-// maxKey is the maximum size of a public key file, in bytes.
-const maxKey = 16 << 10
+// maxKeyFileSize is the maximum size of a public key file, in bytes.
+const maxKeyFileSize = 16 << 10
 
 type personKeyAddOptions struct {
 	name string
@@ -54,7 +54,7 @@ func runPersonKeyAdd(ctx context.Context, c *factory.Call, opts personKeyAddOpti
 
 	change, err := client.AddKey(ctx, opts.name, key)
 	if err != nil {
-		return planeops.UnknownPerson(ctx, client, opts.name, err)
+		return planeops.ExplainUnknownPerson(ctx, client, opts.name, err)
 	}
 	return printPersonChange(c.Call, change)
 }
@@ -70,7 +70,7 @@ func readPublicKey(c *command.Call, file string) (string, error) {
 		in = f
 	}
 
-	b, err := io.ReadAll(io.LimitReader(in, maxKey+1))
+	b, err := io.ReadAll(io.LimitReader(in, maxKeyFileSize+1))
 	if err != nil {
 		return "", fmt.Errorf("cannot read the public key: %w", err)
 	}
@@ -78,8 +78,8 @@ func readPublicKey(c *command.Call, file string) (string, error) {
 	key := string(textfile.Decode(b))
 	name := phrase.Sanitize(file)
 	switch {
-	case len(b) > maxKey:
-		return "", fault.Usagef("%s is not a public key: it is larger than %d bytes", name, maxKey)
+	case len(b) > maxKeyFileSize:
+		return "", fault.Usagef("%s is not a public key: it is larger than %d bytes", name, maxKeyFileSize)
 	case strings.Contains(key, "PRIVATE KEY"): // never send a private key to the plane
 		return "", fault.Usagef("%s is a private key", name).WithHint("use the public key, usually %s.pub", name)
 	case !isPublicKey(key):

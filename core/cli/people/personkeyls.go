@@ -37,16 +37,16 @@ func runPersonKeyLs(ctx context.Context, c *factory.Call, opts personOptions) er
 
 	person, err := client.Person(ctx, opts.name)
 	if err != nil {
-		return planeops.UnknownPerson(ctx, client, opts.name, err)
+		return planeops.ExplainUnknownPerson(ctx, client, opts.name, err)
 	}
 	if c.WantsJSON() {
 		return command.PrintList(c.Call, person, person.Keys)
 	}
-	return keyGrid(person.Keys, time.Now()).Write(termtable.Of(c.Call))
+	return keyGrid(person.Keys, time.Now()).Write(termtable.ScreenOf(c.Call))
 }
 
 func keyGrid(list []wire.PersonKey, now time.Time) *termtable.Grid {
-	g := &termtable.Grid{Head: []string{"FINGERPRINT", "TYPE", "ADDED", "LAST USED"}, Flex: []int{0, 1}}
+	g := &termtable.Grid{Header: []string{"FINGERPRINT", "TYPE", "ADDED", "LAST USED"}, TruncatableColumns: []int{0, 1}}
 	for _, k := range list {
 		used := "never"
 		if k.LastUsed != nil {

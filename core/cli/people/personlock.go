@@ -36,7 +36,7 @@ func runPersonLock(ctx context.Context, c *factory.Call, opts personOptions) err
 
 	change, err := client.LockPerson(ctx, opts.name)
 	if err != nil {
-		return planeops.UnknownPerson(ctx, client, opts.name, err)
+		return planeops.ExplainUnknownPerson(ctx, client, opts.name, err)
 	}
 	return printPersonChange(c.Call, change)
 }

@@ -38,7 +38,7 @@ func runPersonLs(ctx context.Context, c *factory.Call) error {
 	if err != nil {
 		return err
 	}
-	if err := personGrid(list.Persons, me, time.Now()).Write(termtable.Of(c.Call)); err != nil {
+	if err := personGrid(list.Persons, me, time.Now()).Write(termtable.ScreenOf(c.Call)); err != nil {
 		return err
 	}
 	for _, i := range list.Invitations {
@@ -49,7 +49,7 @@ func runPersonLs(ctx context.Context, c *factory.Call) error {
 
 // personGrid formats users as a table. It shows token counts only for the users whose tokens "me" may see.
 func personGrid(list []wire.Person, me wire.Whoami, now time.Time) *termtable.Grid {
-	g := &termtable.Grid{Head: []string{"NAME", "ROLE", "STATE", "KEYS", "SESSIONS", "TOKENS", "LAST LOGIN"}, Flex: []int{0}}
+	g := &termtable.Grid{Header: []string{"NAME", "ROLE", "STATE", "KEYS", "SESSIONS", "TOKENS", "LAST LOGIN"}, TruncatableColumns: []int{0}}
 	for _, p := range list {
 		state := termtable.Cell{Text: "active"}
 		last := "never"

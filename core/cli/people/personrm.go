@@ -34,7 +34,7 @@ func runPersonRm(ctx context.Context, c *factory.Call, opts personOptions) error
 
 	change, err := client.RemovePerson(ctx, opts.name)
 	if err != nil {
-		return planeops.UnknownPerson(ctx, client, opts.name, err)
+		return planeops.ExplainUnknownPerson(ctx, client, opts.name, err)
 	}
 	return printPersonChange(c.Call, change)
 }

@@ -45,7 +45,7 @@ func runPersonRole(ctx context.Context, c *factory.Call, opts personRoleOptions)
 
 	change, err := client.SetRole(ctx, opts.name, opts.role)
 	if err != nil {
-		return planeops.UnknownPerson(ctx, client, opts.name, err)
+		return planeops.ExplainUnknownPerson(ctx, client, opts.name, err)
 	}
 	return printPersonChange(c.Call, change)
 }

@@ -38,7 +38,7 @@ func runPersonShow(ctx context.Context, c *factory.Call, opts personOptions) err
 
 	person, err := client.Person(ctx, opts.name)
 	if err != nil {
-		return planeops.UnknownPerson(ctx, client, opts.name, err)
+		return planeops.ExplainUnknownPerson(ctx, client, opts.name, err)
 	}
 	if c.WantsJSON() {
 		return c.PrintJSON(person)

@@ -15,9 +15,9 @@ import (
 )
 
 type personUnlockOptions struct {
-	name  string
-	since string   // in the format of planeops.ParseSince
-	keep  []string // fingerprints
+	name     string
+	since    string   // in the format of planeops.ParseSince
+	keepKeys []string // fingerprints
 }
 
 func personUnlockCommand() *command.Command {
@@ -34,7 +34,7 @@ before it unlocks the user. Use --keep to keep specific keys anyway.
 after that time, and their pending invitations.`,
 		Flags: command.JSONFlags(false).With(
 			command.String(&opts.since, "since", "", "remove keys added since `TIME`: 2d, or 2026-01-31T08:00:00Z"),
-			command.Strings(&opts.keep, "keep", "with --since, keep the key with this `FINGERPRINT`; may be given more than once"),
+			command.Strings(&opts.keepKeys, "keep", "with --since, keep the key with this `FINGERPRINT`; may be given more than once"),
 		),
 		MinArgs:    1,
 		MaxArgs:    1,
@@ -53,11 +53,11 @@ func (o personUnlockOptions) check(now time.Time) (since time.Time, err error) {
 	switch {
 	case err != nil:
 		return since, err
-	case len(o.keep) > 0 && since.IsZero():
+	case len(o.keepKeys) > 0 && since.IsZero():
 		return since, fault.Usagef("--keep needs --since")
 	}
 
-	for _, fingerprint := range o.keep {
+	for _, fingerprint := range o.keepKeys {
 		if err := checkFingerprint(fingerprint, o.name); err != nil {
 			return since, err
 		}
@@ -78,17 +78,17 @@ func runPersonUnlock(ctx context.Context, c *factory.Call, opts personUnlockOpti
 
 	before, err := client.Person(ctx, opts.name)
 	if err != nil {
-		return planeops.UnknownPerson(ctx, client, opts.name, err)
+		return planeops.ExplainUnknownPerson(ctx, client, opts.name, err)
 	}
-	change, err := unlockPerson(ctx, client, opts.name, since, opts.keep)
+	change, err := unlockPerson(ctx, client, opts.name, since, opts.keepKeys)
 	if err != nil {
-		return planeops.UnknownPerson(ctx, client, opts.name, err)
+		return planeops.ExplainUnknownPerson(ctx, client, opts.name, err)
 	}
 	if err := printPersonChange(c.Call, change); err != nil {
 		return err
 	}
 	if !c.WantsJSON() {
-		showKeysLeft(c.Call, opts.name, before, change.Keys)
+		showRemainingKeys(c.Call, opts.name, before, change.Keys)
 	}
 	return nil
 }
@@ -112,13 +112,13 @@ func personExists(ctx context.Context, p *planeclient.Client, name string) bool 
 	return err == nil
 }
 
-// suspicious is the length of the period before an account was locked in which new keys count as suspicious. fleet
+// suspiciousKeyWindow is the length of the period before an account was locked in which new keys count as suspicious. fleet
 // warns about such keys, because an attacker may have added them.
-const suspicious = 24 * time.Hour
+const suspiciousKeyWindow = 24 * time.Hour
 
-// showKeysLeft lists a user's remaining SSH keys after their account is unlocked. It also prints a removal
+// showRemainingKeys lists a user's remaining SSH keys after their account is unlocked. It also prints a removal
 // command for each key that was added shortly before the account was locked.
-func showKeysLeft(c *command.Call, name string, p wire.Person, removed []string) {
+func showRemainingKeys(c *command.Call, name string, p wire.Person, removed []string) {
 	left := slices.DeleteFunc(slices.Clone(p.Keys), func(k wire.PersonKey) bool { return slices.Contains(removed, k.Fingerprint) })
 	if len(left) == 0 {
 		c.Notef("%s has no keys left; invite them again: fleet person add %s --out %s", name, name, team.NewInviteFile(name))
@@ -129,7 +129,7 @@ func showKeysLeft(c *command.Call, name string, p wire.Person, removed []string)
 	var late []string
 	for _, k := range left {
 		c.Notef("  %s %s, added at %s", k.Type, k.Fingerprint, k.AddedAt.Shown())
-		if p.LockedAt != nil && k.AddedAt.After(p.LockedAt.Add(-suspicious)) && len(removed) == 0 {
+		if p.LockedAt != nil && k.AddedAt.After(p.LockedAt.Add(-suspiciousKeyWindow)) && len(removed) == 0 {
 			late = append(late, k.Fingerprint)
 		}
 	}

@@ -36,11 +36,11 @@ func runTokenLs(ctx context.Context, c *factory.Call) error {
 		c.Notef("no tokens")
 		return nil
 	}
-	return tokenGrid(list.Tokens, time.Now()).Write(termtable.Of(c.Call))
+	return tokenGrid(list.Tokens, time.Now()).Write(termtable.ScreenOf(c.Call))
 }
 
 func tokenGrid(list []wire.Token, now time.Time) *termtable.Grid {
-	g := &termtable.Grid{Head: []string{"NAME", "OWNER", "SCOPES", "ENDS IN", "LAST USED"}, Flex: []int{0, 1, 2}}
+	g := &termtable.Grid{Header: []string{"NAME", "OWNER", "SCOPES", "ENDS IN", "LAST USED"}, TruncatableColumns: []int{0, 1, 2}}
 	for _, k := range list {
 		used := "never"
 		ends := termtable.Cell{Text: "ended", Shade: termtable.Bad}

@@ -16,8 +16,8 @@ import (
 	"fleet.example/fleet/core/protocol/wire"
 )
 
-// maxQR is the maximum length of a URL that is shown as a QR code. The encoder panics on oversized input.
-const maxQR = 500
+// maxQRLength is the maximum length of a URL that is shown as a QR code. The encoder panics on oversized input.
+const maxQRLength = 500
 
 type webOptions struct {
 	noQR     bool
@@ -60,7 +60,7 @@ func runWeb(ctx context.Context, c *factory.Call, opts webOptions) error {
 	if c.WantsJSON() {
 		return c.PrintJSON(link)
 	}
-	if command.IsTerminal(c.Stderr) && !opts.noQR && len(link.URL) <= maxQR {
+	if command.IsTerminal(c.Stderr) && !opts.noQR && len(link.URL) <= maxQRLength {
 		qrterminal.GenerateHalfBlock(link.URL, qrterminal.L, c.Stderr.Raw())
 	}
 

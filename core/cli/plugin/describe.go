@@ -18,7 +18,7 @@ func describeCommand(b installenv.Build) *command.Command {
 		MinArgs:   1,
 		MaxArgs:   1,
 		Flags:     command.JSONFlags(false),
-		Run:       factory.Run(installenv.With(b, runDescribe)),
+		Run:       factory.Run(installenv.WithEnv(b, runDescribe)),
 	}
 }
 

@@ -18,12 +18,12 @@ func listCommand(b installenv.Build) *command.Command {
 		Name:    "ls",
 		Summary: "list the paths searched for plugins, and why each file was accepted or rejected",
 		Flags:   command.ListFlags(),
-		Run:     factory.Run(installenv.With(b, runList)),
+		Run:     factory.Run(installenv.WithEnv(b, runList)),
 	}
 }
 
-// ownPrograms are installed next to the first-party plugins, but are not plugins.
-var ownPrograms = []string{"fleet-host", "fleet-plugins"}
+// nonPluginPrograms are installed next to the first-party plugins, but are not plugins.
+var nonPluginPrograms = []string{"fleet-host", "fleet-plugins"}
 
 func runList(_ context.Context, e *installenv.Env, c *factory.Call) error {
 	doc, err := e.Catalog.List()
@@ -51,7 +51,7 @@ func runList(_ context.Context, e *installenv.Env, c *factory.Call) error {
 			state = "active"
 			why = version[p.Path]
 		case plugin.StateIgnored:
-			if slices.Contains(ownPrograms, filepath.Base(p.Path)) {
+			if slices.Contains(nonPluginPrograms, filepath.Base(p.Path)) {
 				continue
 			}
 		case plugin.StateSearched, plugin.StateAbsent:

@@ -49,7 +49,7 @@ provides, and receives the values of --transport-option.`,
 			command.String(&opts.host, "host", "", "run against `HOST` over SSH"),
 			command.String(&opts.scope, "scope", "", "`SCOPE` of the test service: user or system"),
 		}),
-		Run: factory.Run(installenv.With(b, opts.run)),
+		Run: factory.Run(installenv.WithEnv(b, opts.run)),
 	}
 }
 
@@ -59,7 +59,7 @@ func (opts *testOptions) run(ctx context.Context, e *installenv.Env, c *factory.
 		return err
 	}
 
-	o := install.Options{Host: opts.host, SSH: opts.destination.Ssh.WithAbsolutePaths(), Scope: opts.scope}
+	o := install.Options{Host: opts.host, SSH: opts.destination.SSH.WithAbsolutePaths(), Scope: opts.scope}
 	if o.Confirm, err = opts.destination.Confirmation(c.Call); err != nil {
 		return err
 	}
@@ -79,11 +79,11 @@ func (opts *testOptions) run(ctx context.Context, e *installenv.Env, c *factory.
 	var doc plugin.TestDoc
 	switch {
 	case o.Host != "":
-		doc, err = testThere(ctx, e, path, o, options)
+		doc, err = testOverSSH(ctx, e, path, o, options)
 	case o.Scope != "" || o.Confirm.Trust != "" || len(o.Confirm.Fingerprints) > 0 || len(o.SSH.Args()) > 0:
 		return fault.Usagef("--scope, --fingerprint, --trust and the ssh flags need --host")
 	default:
-		doc, err = testHere(ctx, e, path, options)
+		doc, err = testLocally(ctx, e, path, options)
 	}
 	if err != nil {
 		return err
@@ -92,18 +92,18 @@ func (opts *testOptions) run(ctx context.Context, e *installenv.Env, c *factory.
 	return printTest(e, doc)
 }
 
-// testHere runs the read-only conformance checks for a plugin on this workstation.
-func testHere(ctx context.Context, e *installenv.Env, path string, options map[string]string) (plugin.TestDoc, error) {
+// testLocally runs the read-only conformance checks for a plugin on this workstation.
+func testLocally(ctx context.Context, e *installenv.Env, path string, options map[string]string) (plugin.TestDoc, error) {
 	facts, err := localhost.GatherFacts()
 	if err != nil {
 		return plugin.TestDoc{}, err
 	}
 	facts.Phase, facts.DataDir = sdk.PhaseUnconfirmed, facts.Home
-	return e.Catalog.Test(ctx, path, plugin.TestHost{Host: &localhost.Host{HostFacts: facts}, StartJumpHosts: jumpHosts, ProxyCommand: relay, TransportOptions: options})
+	return e.Catalog.Test(ctx, path, plugin.TestHost{Host: &localhost.Host{HostFacts: facts}, StartJumpHosts: startJumpHosts, ProxyCommand: relayProxyCommand, TransportOptions: options})
 }
 
-// testThere tests a plugin on a machine over SSH.
-func testThere(ctx context.Context, e *installenv.Env, path string, o install.Options, options map[string]string) (plugin.TestDoc, error) {
+// testOverSSH tests a plugin on a machine over SSH.
+func testOverSSH(ctx context.Context, e *installenv.Env, path string, o install.Options, options map[string]string) (plugin.TestDoc, error) {
 	h, err := factory.FindHost(ctx, e.Call, o.Host, o.SSH)
 	if err != nil {
 		return plugin.TestDoc{}, err
@@ -119,7 +119,7 @@ func testThere(ctx context.Context, e *installenv.Env, path string, o install.Op
 	defer show.Done()
 
 	if e.Call.Interactive() && !e.Call.WantsJSON() {
-		in.AskHostKey = show.Ask(e.Call.Call)
+		in.AskHostKey = show.AskHostKey(e.Call.Call)
 	}
 
 	t, err := in.Tryout(ctx, o)
@@ -129,7 +129,7 @@ func testThere(ctx context.Context, e *installenv.Env, path string, o install.Op
 	defer t.Close()
 
 	return e.Catalog.Test(ctx, path, plugin.TestHost{
-		Name: o.Host, Host: t.Host(), StartJumpHosts: jumpHosts, ProxyCommand: relay, TransportOptions: options,
+		Name: o.Host, Host: t.Host(), StartJumpHosts: startJumpHosts, ProxyCommand: relayProxyCommand, TransportOptions: options,
 		PrepareService: func(ctx context.Context, m *plugin.Service) (env conformance.ServiceEnv, err error) {
 			if err := t.FitScope(ctx, m); err != nil {
 				return env, err
@@ -154,8 +154,8 @@ func testThere(ctx context.Context, e *installenv.Env, path string, o install.Op
 	})
 }
 
-// jumpHosts starts jump hosts to test a transport plugin.
-func jumpHosts() (plugin.JumpHosts, error) {
+// startJumpHosts starts jump hosts to test a transport plugin.
+func startJumpHosts() (plugin.JumpHosts, error) {
 	h, err := hops.New(2)
 	if err != nil {
 		return nil, err // return an untyped nil, because an interface that holds a nil pointer is not nil
@@ -163,8 +163,8 @@ func jumpHosts() (plugin.JumpHosts, error) {
 	return h, nil
 }
 
-// relay returns an SSH proxyCommand that connects to the host and port through this program.
-func relay(host string, port int) string {
+// relayProxyCommand returns an SSH proxyCommand that connects to the host and port through this program.
+func relayProxyCommand(host string, port int) string {
 	self, err := os.Executable()
 	if err != nil {
 		self = "fleet-host"

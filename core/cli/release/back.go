@@ -65,12 +65,12 @@ fleet follows the orders like fleet run, with the same output and exit codes.`,
 			if err := cmp.Or(fanout.CheckGroup(c.Call, opts.Group), checkWindow(opts.window)); err != nil {
 				return err
 			}
-			return withReleases(ctx, c, via, opts.signKey, c.Args[:1], func(o opened) error { return runBack(ctx, c.Call, o, opts) })
+			return withReleases(ctx, c, via, opts.signKey, c.Args[:1], func(o openReleases) error { return runBack(ctx, c.Call, o, opts) })
 		}),
 	}
 }
 
-func (opts *backOptions) choose(r *history.Release, typed *history.Selection) (planner.Rollback, error) {
+func (opts *backOptions) chooseRollback(r *history.Release, typed *history.Selection) (planner.Rollback, error) {
 	switch {
 	case opts.to == "":
 		return planner.ChooseRollback(r, typed)
@@ -80,7 +80,7 @@ func (opts *backOptions) choose(r *history.Release, typed *history.Selection) (p
 	return planner.ChooseRollbackTo(r, opts.to, *typed)
 }
 
-func runBack(ctx context.Context, c *command.Call, o opened, opts *backOptions) error {
+func runBack(ctx context.Context, c *command.Call, o openReleases, opts *backOptions) error {
 	r := o.snapshot.Release(opts.name)
 	if err := r.CheckExists(); err != nil {
 		return err
@@ -98,10 +98,10 @@ func runBack(ctx context.Context, c *command.Call, o opened, opts *backOptions) 
 			return err
 		}
 		what := fmt.Sprintf("the window of the rollback to %s", plan.Version)
-		return opts.carryOut(ctx, c, o, plan, headline{plan.Version, "would change " + what, "changing " + what})
+		return opts.showAndApply(ctx, c, o, plan, planSummary{plan.Version, "would change " + what, "changing " + what})
 	}
 
-	rollback, err := opts.choose(r, typed)
+	rollback, err := opts.chooseRollback(r, typed)
 	if err != nil {
 		return err
 	}
@@ -113,11 +113,11 @@ func runBack(ctx context.Context, c *command.Call, o opened, opts *backOptions) 
 
 	mark := cmp.Or(plan.Restores, rollback.To.Mark())
 	what := fmt.Sprintf("%s again, for %s", mark, plan.For)
-	head := headline{mark, "would publish " + what, "publishing " + what}
+	head := planSummary{mark, "would publish " + what, "publishing " + what}
 	if plan.Restores.Number == 0 {
 		what = fmt.Sprintf("%s at %s", rollback.For, mark)
-		head = headline{mark, "would keep " + what, "keeping " + what}
+		head = planSummary{mark, "would keep " + what, "keeping " + what}
 	}
 
-	return opts.carryOut(ctx, c, o, plan, head)
+	return opts.showAndApply(ctx, c, o, plan, head)
 }

@@ -44,7 +44,7 @@ Variables and input are not written. This command requires a member with full ac
 			if (named && version == "") || opts.dir == "" {
 				return fault.Usagef("VERSION and DIR must not be empty")
 			}
-			return withReleases(ctx, c, via, opts.signKey, []string{name}, func(o opened) error {
+			return withReleases(ctx, c, via, opts.signKey, []string{name}, func(o openReleases) error {
 				return runGet(ctx, c.Call, o.snapshot, o.snapshot.Release(name), version, opts)
 			})
 		}),

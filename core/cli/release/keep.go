@@ -33,7 +33,7 @@ If you do not trust the version, use fleet release back instead.`,
 		Positional: []*string{&opts.name},
 		Flags:      opts.flags(),
 		Run: factory.Run(func(ctx context.Context, c *factory.Call) error {
-			return withReleases(ctx, c, via, opts.signKey, c.Args, func(o opened) error { return runKeep(ctx, c.Call, o.snapshot, opts) })
+			return withReleases(ctx, c, via, opts.signKey, c.Args, func(o openReleases) error { return runKeep(ctx, c.Call, o.snapshot, opts) })
 		}),
 	}
 }
@@ -60,7 +60,7 @@ func runKeep(ctx context.Context, c *command.Call, snapshot *release.Snapshot, o
 		}
 
 		steps, err := snapshot.Keep(ctx, r)
-		releasecmd.NoteSteps(c, steps, releasecmd.Noting{Withheld: true})
+		releasecmd.NoteSteps(c, steps, releasecmd.NoteOptions{ShowWithheld: true})
 		if err != nil {
 			return err
 		}

@@ -59,7 +59,7 @@ each machine reported.`,
 				if err != nil {
 					return err
 				}
-				return runLs(ctx, c.Call, opened{client, snapshot})
+				return runLs(ctx, c.Call, openReleases{client, snapshot})
 			})
 			if lacksTeam(c, err) {
 				return listReported(ctx, c)
@@ -69,7 +69,7 @@ each machine reported.`,
 	}
 }
 
-func runLs(ctx context.Context, c *command.Call, o opened) error {
+func runLs(ctx context.Context, c *command.Call, o openReleases) error {
 	list, err := o.snapshot.Diagnose(ctx)
 	o.snapshot.NoteLeftOutOfRings(ctx, list)
 	switch {
@@ -88,28 +88,28 @@ func runLs(ctx context.Context, c *command.Call, o opened) error {
 	}
 
 	caller := advice.NewCaller(me, o.client.Plane.Team())
-	if err := releaseTable(list).Write(termtable.Of(c)); err != nil {
+	if err := releaseTable(list).Write(termtable.ScreenOf(c)); err != nil {
 		return err
 	}
 
 	for _, r := range list {
 		if len(c.Args) > 0 && len(r.Machines) > 0 {
 			c.Stdout.Printf("\n")
-			err = cmp.Or(err, machineTable(r).Write(termtable.Of(c)))
+			err = cmp.Or(err, machineTable(r).Write(termtable.ScreenOf(c)))
 		}
-		printRemarks(c, caller, r, len(c.Args) == 0)
+		printAttention(c, caller, r, len(c.Args) == 0)
 	}
 
 	return err
 }
 
 func releaseTable(list []planner.Summary) *termtable.Grid {
-	table := &termtable.Grid{Head: []string{"RELEASE", "GOOD", "FOR", "CURRENT", "BEHIND", "FAILED", "UNHEALTHY"}, Flex: []int{2}}
+	table := &termtable.Grid{Header: []string{"RELEASE", "GOOD", "FOR", "CURRENT", "BEHIND", "FAILED", "UNHEALTHY"}, TruncatableColumns: []int{2}}
 	switch {
 	case slices.ContainsFunc(list, func(r planner.Summary) bool { return r.Counts.Frozen > 0 }):
-		table.Head = append(table.Head, "AHEAD", "FROZEN")
+		table.Header = append(table.Header, "AHEAD", "FROZEN")
 	case slices.ContainsFunc(list, func(r planner.Summary) bool { return r.Counts.Ahead > 0 }):
-		table.Head = append(table.Head, "AHEAD")
+		table.Header = append(table.Header, "AHEAD")
 	}
 
 	for _, r := range list {
@@ -118,7 +118,7 @@ func releaseTable(list []planner.Summary) *termtable.Grid {
 			rings = append(slices.Clip(rings), planner.Ring{Counts: r.Unselected})
 		}
 		for _, ring := range rings {
-			table.Add(ringRow(r.Name, ring)[:len(table.Head)]...)
+			table.Add(ringRow(r.Name, ring)[:len(table.Header)]...)
 		}
 	}
 
@@ -135,18 +135,18 @@ func ringRow(name string, ring planner.Ring) []termtable.Cell {
 	}
 	n := ring.Counts
 	return append(termtable.PlainCells(name, good, machines, strconv.Itoa(n.Current)),
-		count(n.Behind, termtable.Warning), count(n.Failed, termtable.Bad), count(n.Unhealthy, termtable.Bad),
-		count(n.Ahead, termtable.Warning), count(n.Frozen, termtable.Plain))
+		countCell(n.Behind, termtable.Warning), countCell(n.Failed, termtable.Bad), countCell(n.Unhealthy, termtable.Bad),
+		countCell(n.Ahead, termtable.Warning), countCell(n.Frozen, termtable.Plain))
 }
 
-func count(n int, shade termtable.Shade) termtable.Cell {
+func countCell(n int, shade termtable.Shade) termtable.Cell {
 	if n == 0 {
 		shade = termtable.Plain
 	}
 	return termtable.Cell{Text: strconv.Itoa(n), Shade: shade}
 }
 
-var shades = map[string]termtable.Shade{
+var shadeByState = map[string]termtable.Shade{
 	releasestate.Current:   termtable.Good,
 	releasestate.Behind:    termtable.Warning,
 	releasestate.Ahead:     termtable.Warning,
@@ -155,20 +155,20 @@ var shades = map[string]termtable.Shade{
 }
 
 func machineTable(r planner.Summary) *termtable.Grid {
-	table := &termtable.Grid{Head: []string{"MACHINE", "PRESENCE", "RELEASE", "STATE", "ORDER"}, Flex: []int{4}}
+	table := &termtable.Grid{Header: []string{"MACHINE", "PRESENCE", "RELEASE", "STATE", "ORDER"}, TruncatableColumns: []int{4}}
 	for _, m := range r.Machines {
 		has := "-"
 		if m.Version != "" {
 			has = r.Name + "=" + m.Version
 		}
 		table.Add(termtable.Cell{Text: m.Name}, termtable.Cell{Text: m.Presence, Shade: termtable.ShadeOf(m.Presence)}, termtable.Cell{Text: has},
-			termtable.Cell{Text: m.State, Shade: shades[m.State]}, termtable.Cell{Text: cmp.Or(m.Why, "-")})
+			termtable.Cell{Text: m.State, Shade: shadeByState[m.State]}, termtable.Cell{Text: cmp.Or(m.Why, "-")})
 	}
 	return table
 }
 
-// printRemarks says what needs attention in a release, and what to do about it.
-func printRemarks(c *command.Call, caller advice.Caller, r planner.Summary, withMachines bool) {
+// printAttention says what needs attention in a release, and what to do about it.
+func printAttention(c *command.Call, caller advice.Caller, r planner.Summary, withMachines bool) {
 	var lines []string
 	if v := r.Latest; v != nil && v.State != history.Good {
 		what := r.Name + "=" + v.Version + " of " + v.SignedBy
@@ -178,7 +178,7 @@ func printRemarks(c *command.Call, caller advice.Caller, r planner.Summary, with
 		if v.For != nil && r.Good != nil && v.For.String() != r.For.String() {
 			what += " for " + v.For.String()
 		}
-		lines = append(lines, phrase.Sanitize(what+" "+history.DescribeState(v.State)+whereToLook(v)))
+		lines = append(lines, phrase.Sanitize(what+" "+history.DescribeState(v.State)+nextStepHint(v)))
 	}
 
 	for _, g := range groupMachines(r) {
@@ -216,8 +216,8 @@ func versionsInUse(r planner.Summary) (lines []string) {
 	return lines
 }
 
-// whereToLook returns the end of the sentence about a version that is not good, which tells the user what to run next.
-func whereToLook(v *planner.VersionSummary) string {
+// nextStepHint returns the end of the sentence about a version that is not good, which tells the user what to run next.
+func nextStepHint(v *planner.VersionSummary) string {
 	switch {
 	case v.Batch != "":
 		return ": " + command.Quote("fleet", "order", "show", v.Batch)
@@ -239,13 +239,13 @@ func remedies(caller advice.Caller, r planner.Summary) (lines []string) {
 	return lines
 }
 
-type group struct {
+type machineGroup struct {
 	description string
 	names       []string
 }
 
 // groupMachines returns the machines that are not current, by state and cause.
-func groupMachines(r planner.Summary) (groups []group) {
+func groupMachines(r planner.Summary) (groups []machineGroup) {
 	index := map[string]int{}
 	for _, m := range r.Machines {
 		if m.State == releasestate.Current && m.Why == "" {
@@ -262,7 +262,7 @@ func groupMachines(r planner.Summary) (groups []group) {
 
 		if _, has := index[description]; !has {
 			index[description] = len(groups)
-			groups = append(groups, group{description: description})
+			groups = append(groups, machineGroup{description: description})
 		}
 
 		g := &groups[index[description]]

@@ -59,7 +59,7 @@ func listReported(ctx context.Context, c *factory.Call) error {
 		return err
 	}
 
-	list := byRelease(report.Machines, c.Args)
+	list := groupByRelease(report.Machines, c.Args)
 	for _, name := range c.Args {
 		if !slices.ContainsFunc(list, func(r reportedRelease) bool { return r.Name == name }) {
 			c.Notef("warning: no machine has the release %s", name)
@@ -70,18 +70,18 @@ func listReported(ctx context.Context, c *factory.Call) error {
 		return command.PrintList(c.Call, reportedDoc{schemaReleases, list}, list)
 	}
 
-	table := &termtable.Grid{Head: []string{"MACHINE", "PRESENCE", "RELEASE", "STATE"}, Flex: []int{0}}
+	table := &termtable.Grid{Header: []string{"MACHINE", "PRESENCE", "RELEASE", "STATE"}, TruncatableColumns: []int{0}}
 	for _, r := range list {
 		for _, m := range r.Machines {
 			table.Add(termtable.PlainCells(m.Name, m.Presence, r.Name+"="+m.Version, m.State)...)
 		}
 	}
 
-	return table.Write(termtable.Of(c.Call))
+	return table.Write(termtable.ScreenOf(c.Call))
 }
 
-// byRelease groups the machines by the releases with these names, or by all releases if there are no names.
-func byRelease(machines []wire.ReleaseMachine, names []string) []reportedRelease {
+// groupByRelease groups the machines by the releases with these names, or by all releases if there are no names.
+func groupByRelease(machines []wire.ReleaseMachine, names []string) []reportedRelease {
 	slices.SortFunc(machines, func(a, b wire.ReleaseMachine) int { return nameset.Compare(a.Name, b.Name) })
 	having := map[string][]reportedMachine{}
 	for _, m := range machines {

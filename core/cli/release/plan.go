@@ -14,7 +14,7 @@ import (
 // planOptions holds the flags that fleet release promote and back share.
 type planOptions struct {
 	dryRun, yes bool
-	releasecmd.Following
+	releasecmd.FollowOptions
 }
 
 func (opts *planOptions) planFlags() command.Flags {
@@ -26,21 +26,21 @@ func (opts *planOptions) planFlags() command.Flags {
 	}
 }
 
-// headline sums up a plan.
-type headline struct {
-	version      wire.ReleaseMark
-	would, doing string // for a dry run, and for the real command
+// planSummary sums up a plan.
+type planSummary struct {
+	version               wire.ReleaseMark
+	dryRunText, applyText string // for a dry run, and for the real command
 }
 
-// carryOut shows a plan. Unless the command is a dry run, it then applies the plan and follows the orders.
-func (opts *planOptions) carryOut(ctx context.Context, c *command.Call, o opened, plan *release.Plan, head headline) error {
+// showAndApply shows a plan. Unless the command is a dry run, it then applies the plan and follows the orders.
+func (opts *planOptions) showAndApply(ctx context.Context, c *command.Call, o openReleases, plan *release.Plan, head planSummary) error {
 	if !opts.dryRun && !c.WantsJSON() {
-		c.Notef("%s", head.doing)
+		c.Notef("%s", head.applyText)
 	}
 
-	releasecmd.Show(c, plan)
+	releasecmd.ShowPlan(c, plan)
 	if opts.dryRun {
-		return cmp.Or(printDryRun(c, plan, head), releasecmd.Foretell(plan))
+		return cmp.Or(printDryRun(c, plan, head), releasecmd.DryRunError(plan))
 	}
 
 	sent, err := releasecmd.Apply(ctx, c, plan, opts.yes)
@@ -48,13 +48,13 @@ func (opts *planOptions) carryOut(ctx context.Context, c *command.Call, o opened
 		return o.client.Abandon(sent.Batch, sent.Targets, err)
 	}
 
-	return releasecmd.Follow(ctx, o.client, o.snapshot, sent, opts.Following)
+	return releasecmd.Follow(ctx, o.client, o.snapshot, sent, opts.FollowOptions)
 }
 
-func printDryRun(c *command.Call, plan *release.Plan, head headline) error {
+func printDryRun(c *command.Call, plan *release.Plan, head planSummary) error {
 	if c.WantsJSON() {
 		return c.PrintJSON(changeDoc{Schema: schemaChange, ReleaseMark: head.version, DryRun: true, Plan: plan.Changes()})
 	}
-	_, err := c.Stdout.Printf("%s\n", head.would)
+	_, err := c.Stdout.Printf("%s\n", head.dryRunText)
 	return err
 }

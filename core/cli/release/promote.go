@@ -63,14 +63,14 @@ with the same output and exit codes.`,
 			if version == "" {
 				return fault.Usagef("specify the version as NAME=VERSION, such as till=v5")
 			}
-			return withReleases(ctx, c, via, opts.signKey, []string{name}, func(o opened) error {
+			return withReleases(ctx, c, via, opts.signKey, []string{name}, func(o openReleases) error {
 				return runPromote(ctx, c.Call, o, o.snapshot.Release(name), version, opts)
 			})
 		}),
 	}
 }
 
-func runPromote(ctx context.Context, c *command.Call, o opened, r *history.Release, version string, opts *promoteOptions) error {
+func runPromote(ctx context.Context, c *command.Call, o openReleases, r *history.Release, version string, opts *promoteOptions) error {
 	typed, err := opts.checkedSelection(ctx, c, o.client)
 	if err := cmp.Or(err, r.CheckExists()); err != nil {
 		return err
@@ -94,5 +94,5 @@ func runPromote(ctx context.Context, c *command.Call, o opened, r *history.Relea
 	}
 
 	what := fmt.Sprintf("%s to %s", mark, promotion.For)
-	return opts.carryOut(ctx, c, o, plan, headline{mark, "would promote " + what, "promoting " + what})
+	return opts.showAndApply(ctx, c, o, plan, planSummary{mark, "would promote " + what, "promoting " + what})
 }

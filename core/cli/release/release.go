@@ -56,19 +56,19 @@ func windowFlag(w *orderspec.Window) command.Flag {
 
 func checkWindow(w orderspec.Window) error { return w.ApplyDaily(new(orderspec.Work)) }
 
-// opened has the releases that a command works on.
-type opened struct {
+// openReleases has the releases that a command works on.
+type openReleases struct {
 	client   *batchcmd.Client
 	snapshot *release.Snapshot
 }
 
 // withReleases reads the releases with these names, or all, and calls use().
-func withReleases(ctx context.Context, c *factory.Call, via reach.Reach, signKey string, names []string, use func(opened) error) error {
+func withReleases(ctx context.Context, c *factory.Call, via reach.Reach, signKey string, names []string, use func(openReleases) error) error {
 	return releasecmd.WithClient(c, via, signKey, func(client *batchcmd.Client) error {
 		snapshot, err := release.Open(ctx, client.Batches, names...)
 		if err != nil {
 			return err
 		}
-		return use(opened{client, snapshot})
+		return use(openReleases{client, snapshot})
 	})
 }

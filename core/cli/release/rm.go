@@ -56,7 +56,7 @@ orders. Whatever the release installed stays on the machines. fleet does not wai
 		Positional: []*string{&opts.name},
 		Flags:      opts.flags(),
 		Run: factory.Run(func(ctx context.Context, c *factory.Call) error {
-			return withReleases(ctx, c, via, opts.signKey, c.Args, func(o opened) error { return runRemove(ctx, c.Call, o.snapshot, opts) })
+			return withReleases(ctx, c, via, opts.signKey, c.Args, func(o openReleases) error { return runRemove(ctx, c.Call, o.snapshot, opts) })
 		}),
 	}
 }

@@ -84,7 +84,7 @@ machine.`,
 		),
 		Run: factory.Run(func(ctx context.Context, c *factory.Call) error {
 			opts.Each = batch.EachDir(opts.each)
-			err := opts.readAgain(c.Args)
+			err := opts.parseAgain(c.Args)
 			if err != nil {
 				return err
 			}
@@ -107,8 +107,8 @@ machine.`,
 	}
 }
 
-// readAgain parses --again into opts.Again. "releases" holds the command's arguments.
-func (opts *syncOptions) readAgain(releases []string) error {
+// parseAgain parses --again into opts.Again. "releases" holds the command's arguments.
+func (opts *syncOptions) parseAgain(releases []string) error {
 	switch {
 	case len(opts.again) == 0:
 		return nil
@@ -151,7 +151,7 @@ func runSync(ctx context.Context, c *command.Call, client *batchcmd.Client, opts
 	}
 
 	if !c.WantsJSON() {
-		releasecmd.NoteSteps(c, steps, releasecmd.Noting{DryRun: opts.dryRun, Withheld: opts.dryRun || opts.eachSet || opts.Again != nil || c.Interactive()})
+		releasecmd.NoteSteps(c, steps, releasecmd.NoteOptions{DryRun: opts.dryRun, ShowWithheld: opts.dryRun || opts.eachSet || opts.Again != nil || c.Interactive()})
 	} else if err := c.PrintJSON(syncDoc{schemaSync, opts.dryRun, steps, plans}); err != nil {
 		return err
 	}

@@ -12,7 +12,7 @@ import (
 	"fleet.example/fleet/core/protocol/wire"
 )
 
-func cACommand() *command.Command {
+func caCommand() *command.Command {
 	var opts signedOptions
 	return &command.Command{
 		Name:      "ca",
@@ -56,11 +56,11 @@ func runCA(ctx context.Context, c *factory.Call, opts signedOptions) error {
 
 	warnOfJoinFiles(ctx, c, plane, client, wire.MaterialTrust, opts.rolloutOptions)
 	c = silenced(c, opts.quiet)
-	mover := &signedMover{material: wire.MaterialTrust, opts: opts, call: c, plane: plane, client: client}
+	mover := &signedRotator{material: wire.MaterialTrust, opts: opts, call: c, plane: plane, client: client}
 	return runRollout(ctx, c.Call, client, mover, opts.rolloutOptions)
 }
 
-// checkNewRoot checks that --to is a pin or an existing file. signedMover.newRoot reads the certificate later.
+// checkNewRoot checks that --to is a pin or an existing file. signedRotator.newRoot reads the certificate later.
 func checkNewRoot(opts signedOptions) error {
 	if !opts.toSet || opts.to == wire.SystemRoots {
 		return nil

@@ -12,8 +12,8 @@ import (
 	"fleet.example/fleet/core/text/phrase"
 )
 
-// drillBack is the extra time, beyond --timeout, that fleet allows for a drill to restore the old gate token.
-const drillBack = 10 * time.Minute
+// drillRestoreTimeout is the extra time, beyond --timeout, that fleet allows for a drill to restore the old gate token.
+const drillRestoreTimeout = 10 * time.Minute
 
 type drillRotateOptions struct {
 	timeout time.Duration
@@ -47,11 +47,11 @@ func runDrillRotate(ctx context.Context, c *factory.Call, opts drillRotateOption
 	}
 	c = silenced(c, opts.quiet)
 
-	r, err := client.SteerRotation(ctx, wire.MaterialGate, wire.RotationRequest{Action: wire.RotationStart, Drill: true, DrillS: opts.timeout.Seconds()})
+	r, err := client.UpdateRotation(ctx, wire.MaterialGate, wire.RotationRequest{Action: wire.RotationStart, Drill: true, DrillS: opts.timeout.Seconds()})
 	if err != nil {
 		return err
 	}
-	r, err = watchRotation(ctx, c.Call, client, r, opts.timeout+drillBack, gateMover{})
+	r, err = watchRotation(ctx, c.Call, client, r, opts.timeout+drillRestoreTimeout, gateRotator{})
 	if err != nil {
 		return explainUnfinished(c.Call, r, err)
 	}
@@ -65,7 +65,7 @@ func runDrillRotate(ctx context.Context, c *factory.Call, opts drillRotateOption
 	case len(r.Missed) > 0:
 		count := phrase.Count(len(r.Missed), "machine or other client", "machines or other clients")
 		exit := fault.Partial
-		if !slices.ContainsFunc(r.Missed, func(s wire.RotationStraggler) bool { return !isAway(s) }) {
+		if !slices.ContainsFunc(r.Missed, func(s wire.RotationStraggler) bool { return !isNotPresent(s) }) {
 			exit = fault.NotYet
 		}
 		if exit == fault.NotYet && opts.quiet {

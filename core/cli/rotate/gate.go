@@ -64,48 +64,52 @@ func runGate(ctx context.Context, c *factory.Call, opts gateOptions) error {
 	}
 
 	files := warnOfJoinFiles(ctx, c, plane, client, wire.MaterialGate, opts.rolloutOptions)
-	mover := &leavingMover{call: c.Call, client: client, leaves: func(s wire.RotationStraggler) bool {
-		return (opts.leaveAbsent && isAway(s)) || files.HasJoinToken(s.Machine)
+	mover := &skippingRotator{call: c.Call, client: client, shouldSkip: func(s wire.RotationStraggler) bool {
+		return (opts.leaveAbsent && isNotPresent(s)) || files.HasJoinToken(s.Machine)
 	}}
 	return runRollout(ctx, silenced(c, opts.quiet).Call, client, mover, opts.rolloutOptions)
 }
 
-// gateMover is the mover for the gate token. The plane generates the new token itself.
-type gateMover struct{}
+// gateRotator is the rotator for the gate token. The plane generates the new token itself.
+type gateRotator struct{}
 
-func (gateMover) kind() string { return wire.MaterialGate }
+func (gateRotator) kind() string { return wire.MaterialGate }
 
-func (gateMover) begin(context.Context, fetchRotation, *wire.RotationRequest) (bool, error) {
+func (gateRotator) prepareStart(context.Context, fetchRotation, *wire.RotationRequest) (bool, error) {
 	return false, nil
 }
 
-func (gateMover) abort(context.Context, fetchRotation, *wire.RotationRequest) error { return nil }
-
-func (gateMover) observe(context.Context, wire.MaterialRotation) {}
-
-func (gateMover) record(context.Context, wire.MaterialRotation) error { return nil }
-
-// isAway reports whether a straggler is a machine that is not present.
-func isAway(s wire.RotationStraggler) bool { return s.Machine != "" && s.Presence != wire.Present }
-
-// leavingMover is a gateMover that tells the plane not to wait for some stragglers. They are not locked out, because a
-// machine needs only its own credential to fetch the new gate token later (R26).
-type leavingMover struct {
-	gateMover
-	call    *command.Call
-	client  *planeclient.Client
-	leaves  func(wire.RotationStraggler) bool
-	refused bool
+func (gateRotator) prepareAbort(context.Context, fetchRotation, *wire.RotationRequest) error {
+	return nil
 }
 
-func (m *leavingMover) observe(ctx context.Context, r wire.MaterialRotation) {
-	if m.refused || r.Drill || (r.Step != wire.StepRoll && r.Step != wire.StepProve) {
+func (gateRotator) observe(context.Context, wire.MaterialRotation) {}
+
+func (gateRotator) updateTrust(context.Context, wire.MaterialRotation) error { return nil }
+
+// isNotPresent reports whether a straggler is a machine that is not present.
+func isNotPresent(s wire.RotationStraggler) bool {
+	return s.Machine != "" && s.Presence != wire.Present
+}
+
+// skippingRotator is a gateRotator that tells the plane not to wait for some stragglers. They are not locked out, because a
+// machine needs only its own credential to fetch the new gate token later (R26).
+type skippingRotator struct {
+	gateRotator
+	call        *command.Call
+	client      *planeclient.Client
+	shouldSkip  func(wire.RotationStraggler) bool
+	skipRefused bool
+}
+
+func (m *skippingRotator) observe(ctx context.Context, r wire.MaterialRotation) {
+	if m.skipRefused || r.Drill || (r.Step != wire.StepRoll && r.Step != wire.StepProve) {
 		return
 	}
 
 	request := wire.RotationRequest{Action: wire.RotationLeave}
 	for _, s := range blockingStragglers(r.Stragglers) {
-		if m.leaves(s) {
+		if m.shouldSkip(s) {
 			request.Leave = append(request.Leave, s.Machine)
 		}
 	}
@@ -115,8 +119,8 @@ func (m *leavingMover) observe(ctx context.Context, r wire.MaterialRotation) {
 	}
 
 	// Stop asking only if the plane refuses. After any other failure, the next call tries again.
-	if _, err := m.client.SteerRotation(ctx, r.Kind, request); err != nil && fault.Of(err).Exit == fault.Refused {
-		m.refused = true
+	if _, err := m.client.UpdateRotation(ctx, r.Kind, request); err != nil && fault.Of(err).Exit == fault.Refused {
+		m.skipRefused = true
 		m.call.Notef("fleet: warning: cannot skip the offline machines: %s", err)
 	}
 }

@@ -50,8 +50,8 @@ type failureLog struct {
 	lines []string
 }
 
-// around returns a function that calls do(), and records its error unless the machine is away.
-func (l *failureLog) around(do fanout.MachineFunc) fanout.MachineFunc {
+// wrap returns a function that calls do(), and records its error unless the machine is away.
+func (l *failureLog) wrap(do fanout.MachineFunc) fanout.MachineFunc {
 	return func(ctx context.Context, one *fanout.MachineCall) (fanout.Outcome, error) {
 		outcome, err := do(ctx, one)
 		if err != nil && ctx.Err() == nil && !errors.As(err, new(awayError)) {

@@ -20,10 +20,10 @@ import (
 // starts, joins or aborts it, and shows its progress.
 
 const (
-	// rolloutWait is the default value for --timeout.
-	rolloutWait = 15 * time.Minute
-	// rolloutPoll is the delay between two requests for the state of a rotation.
-	rolloutPoll = time.Second
+	// defaultRolloutTimeout is the default value for --timeout.
+	defaultRolloutTimeout = 15 * time.Minute
+	// rolloutPollInterval is the delay between two requests for the state of a rotation.
+	rolloutPollInterval = time.Second
 )
 
 type rolloutOptions struct {
@@ -42,7 +42,7 @@ func (o *rolloutOptions) flags() command.Flags {
 		command.Bool(&o.abort, "abort", "return to the previous version"),
 		command.Strings(&o.leave, "leave", "do not wait for `MACHINE`, an exact ID or name, or a selector such as kind=laptop; more can follow as arguments"),
 		quietFlag(&o.quiet),
-		command.Duration(&o.timeout, "timeout", rolloutWait, "give up after `D`; 0 means no limit").SetAnywhere(&o.timeoutSet),
+		command.Duration(&o.timeout, "timeout", defaultRolloutTimeout, "give up after `D`; 0 means no limit").SetAnywhere(&o.timeoutSet),
 	}
 }
 
@@ -71,7 +71,7 @@ func (o rolloutOptions) check(c *command.Call, kind string) error {
 		return fault.Usagef("--timeout has no effect with --status")
 	}
 
-	for _, name := range o.skipped(c) {
+	for _, name := range o.namesToSkip(c) {
 		if isEndpoint(name) {
 			continue
 		}
@@ -91,9 +91,9 @@ func (o rolloutOptions) check(c *command.Call, kind string) error {
 	return nil
 }
 
-// skipped returns the machines and endpoints that the rotation should not wait for: the values of --leave, and the
+// namesToSkip returns the machines and endpoints that the rotation should not wait for: the values of --leave, and the
 // arguments.
-func (o rolloutOptions) skipped(c *command.Call) []string { return slices.Concat(o.leave, c.Args) }
+func (o rolloutOptions) namesToSkip(c *command.Call) []string { return slices.Concat(o.leave, c.Args) }
 
 // isEndpoint reports whether a value of --leave is the path of an endpoint of the plane. A path stands for all callers
 // of that endpoint that the plane cannot identify.
@@ -111,21 +111,21 @@ func (o rolloutOptions) resumes(kind string) bool {
 // fetchRotation returns the current state of a rotation.
 type fetchRotation func() (wire.MaterialRotation, error)
 
-// mover implements the steps that differ between rotating the gate token, the plane's URL and its root certificate.
-type mover interface {
+// rotator implements the steps that differ between rotating the gate token, the plane's URL and its root certificate.
+type rotator interface {
 	kind() string
-	// begin and abort fill in req before it is sent. Both can call current() to get the rotation's current state.
-	// begin returns true if a rotation to the same value is already running.
-	begin(ctx context.Context, current fetchRotation, req *wire.RotationRequest) (joins bool, err error)
-	abort(ctx context.Context, current fetchRotation, req *wire.RotationRequest) error
-	// record updates what this workstation trusts. It is called when the plane has accepted the request, and again when the
+	// prepareStart and prepareAbort fill in req before it is sent. Both can call current() to get the rotation's current state.
+	// prepareStart returns true if a rotation to the same value is already running.
+	prepareStart(ctx context.Context, current fetchRotation, req *wire.RotationRequest) (joins bool, err error)
+	prepareAbort(ctx context.Context, current fetchRotation, req *wire.RotationRequest) error
+	// updateTrust updates what this workstation trusts. It is called when the plane has accepted the request, and again when the
 	// rotation has ended.
-	record(ctx context.Context, r wire.MaterialRotation) error
+	updateTrust(ctx context.Context, r wire.MaterialRotation) error
 	// observe is called with the rotation's state every second, and once more after the rotation ends.
 	observe(ctx context.Context, r wire.MaterialRotation)
 }
 
-func runRollout(ctx context.Context, c *command.Call, client *planeclient.Client, m mover, opts rolloutOptions) error {
+func runRollout(ctx context.Context, c *command.Call, client *planeclient.Client, m rotator, opts rolloutOptions) error {
 	if opts.status {
 		r, err := client.MaterialRotation(ctx, m.kind())
 		if err != nil {
@@ -134,23 +134,23 @@ func runRollout(ctx context.Context, c *command.Call, client *planeclient.Client
 		return showRotation(c, r)
 	}
 
-	leave, err := resolveSkipped(ctx, client, opts.skipped(c))
+	leave, err := resolveSkipped(ctx, client, opts.namesToSkip(c))
 	if err != nil {
 		return err
 	}
-	r, err := steerRotation(ctx, client, m, opts, leave)
+	r, err := startOrAbortRotation(ctx, client, m, opts, leave)
 	if err != nil {
 		return err
 	}
-	if err := m.record(context.WithoutCancel(ctx), r); err != nil {
-		return withDocument(c, r, err)
+	if err := m.updateTrust(context.WithoutCancel(ctx), r); err != nil {
+		return printStateAndFail(c, r, err)
 	}
 	r, err = watchRotation(ctx, c, client, r, opts.timeout, m)
 	if err != nil {
 		return explainUnfinished(c, r, err)
 	}
-	if err := m.record(ctx, r); err != nil {
-		return withDocument(c, r, err)
+	if err := m.updateTrust(ctx, r); err != nil {
+		return printStateAndFail(c, r, err)
 	}
 	m.observe(ctx, r)
 
@@ -206,26 +206,26 @@ func selectSkipped(ctx context.Context, client *planeclient.Client, selector str
 	return ids, err
 }
 
-// steerRotation aborts, starts or joins a rotation, as the options ask, and returns its state.
-func steerRotation(ctx context.Context, client *planeclient.Client, m mover, opts rolloutOptions, leave []string) (r wire.MaterialRotation, err error) {
+// startOrAbortRotation aborts, starts or joins a rotation, as the options ask, and returns its state.
+func startOrAbortRotation(ctx context.Context, client *planeclient.Client, m rotator, opts rolloutOptions, leave []string) (r wire.MaterialRotation, err error) {
 	kind := m.kind()
 	current := func() (wire.MaterialRotation, error) { return client.MaterialRotation(ctx, kind) }
 	req := wire.RotationRequest{Leave: leave}
 	if opts.abort {
 		req.Action = wire.RotationAbort
-		if err := m.abort(ctx, current, &req); err != nil {
+		if err := m.prepareAbort(ctx, current, &req); err != nil {
 			return r, err
 		}
-		return client.SteerRotation(ctx, kind, req)
+		return client.UpdateRotation(ctx, kind, req)
 	}
 	if !opts.resumes(kind) {
 		req.Action = wire.RotationStart
-		joins, err := m.begin(ctx, current, &req)
+		joins, err := m.prepareStart(ctx, current, &req)
 		if err != nil {
 			return r, err
 		}
 		if !joins {
-			return client.SteerRotation(ctx, kind, req)
+			return client.UpdateRotation(ctx, kind, req)
 		}
 	}
 
@@ -242,7 +242,7 @@ func steerRotation(ctx context.Context, client *planeclient.Client, m mover, opt
 		return r, nil
 	}
 	req.Action = wire.RotationLeave
-	return client.SteerRotation(ctx, kind, req)
+	return client.UpdateRotation(ctx, kind, req)
 }
 
 // errTimedOut is the context's cancellation cause when --timeout expires.
@@ -251,7 +251,7 @@ var errTimedOut = errors.New("timed out")
 // watchRotation prints each step until the rotation ends. It keeps retrying if the plane is unreachable. It
 // returns the last known state even on error.
 func watchRotation(
-	ctx context.Context, c *command.Call, p *planeclient.Client, r wire.MaterialRotation, limit time.Duration, m mover,
+	ctx context.Context, c *command.Call, p *planeclient.Client, r wire.MaterialRotation, limit time.Duration, m rotator,
 ) (wire.MaterialRotation, error) {
 	if limit > 0 {
 		var cancel context.CancelFunc
@@ -284,7 +284,7 @@ func watchRotation(
 		select {
 		case <-ctx.Done():
 			return r, context.Cause(ctx)
-		case <-time.After(rolloutPoll):
+		case <-time.After(rolloutPollInterval):
 		}
 
 		next, err := p.MaterialRotation(ctx, r.Kind)
@@ -303,8 +303,8 @@ func watchRotation(
 	}
 }
 
-// withDocument prints a rotation's last known state as JSON, and returns the error that ends the command (R59).
-func withDocument(c *command.Call, r wire.MaterialRotation, err error) error {
+// printStateAndFail prints a rotation's last known state as JSON, and returns the error that ends the command (R59).
+func printStateAndFail(c *command.Call, r wire.MaterialRotation, err error) error {
 	if c.WantsJSON() {
 		c.PrintJSON(r) // a failed write must not hide err
 	}
@@ -314,7 +314,7 @@ func withDocument(c *command.Call, r wire.MaterialRotation, err error) error {
 // explainUnfinished shows the state of a rotation that fleet has stopped watching because of err.
 func explainUnfinished(c *command.Call, r wire.MaterialRotation, err error) error {
 	if !errors.Is(err, errTimedOut) {
-		return withDocument(c, r, err)
+		return printStateAndFail(c, r, err)
 	}
 	if err := showRotation(c, r); err != nil {
 		return err

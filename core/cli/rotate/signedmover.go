@@ -22,15 +22,15 @@ import (
 // signedOptions are the options of fleet rotate url and fleet rotate ca.
 type signedOptions struct {
 	rolloutOptions
-	to   string
-	also []string
-	key  string
+	to        string
+	extraURLs []string
+	key       string
 }
 
 func (o *signedOptions) flags(toUsage string) command.Flags {
 	return command.Flags{
 		command.String(&o.to, "to", "", toUsage).SetAnywhere(&o.toSet),
-		command.Strings(&o.also, "also", "confirm that `URL` also belongs to this plane; may be given more than once"),
+		command.Strings(&o.extraURLs, "also", "confirm that `URL` also belongs to this plane; may be given more than once"),
 		command.String(&o.key, "key", "", keyring.FlagUsage+" (default: your login key)"),
 	}.With(o.rolloutOptions.flags()...)
 }
@@ -56,7 +56,7 @@ func (o signedOptions) check(c *command.Call, kind string) error {
 
 // confirmedURLs returns the normalized URLs from the --also flags.
 func (o signedOptions) confirmedURLs() (urls []string, err error) {
-	for _, text := range o.also {
+	for _, text := range o.extraURLs {
 		u, err := wire.PlaneURL(text)
 		if err != nil {
 			return nil, fault.Usagef("--also: %s", err)
@@ -66,8 +66,8 @@ func (o signedOptions) confirmedURLs() (urls []string, err error) {
 	return urls, nil
 }
 
-// signedMover rotates the plane's URL or root certificate. Both changes need a user's signature.
-type signedMover struct {
+// signedRotator rotates the plane's URL or root certificate. Both changes need a user's signature.
+type signedRotator struct {
 	material string // wire.MaterialURL or wire.MaterialTrust
 	newValue string // the new URL or root certificate
 	opts     signedOptions
@@ -75,16 +75,16 @@ type signedMover struct {
 	plane    *localstate.Plane
 	client   *planeclient.Client
 
-	signed      *wire.Statement     // the statement that this command has signed, if any
+	statement   *wire.Statement     // the statement that this command has signed, if any
 	movedTo     string              // the confirmed URL, once the rotation is done
 	newClient   *planeclient.Client // client for the new URL
 	lastProblem string              // the last problem with the new URL that was printed
 }
 
-func (s *signedMover) kind() string { return s.material }
+func (s *signedRotator) kind() string { return s.material }
 
-// begin signs the new URL or root certificate, unless a rotation to that value is already running.
-func (s *signedMover) begin(ctx context.Context, current fetchRotation, req *wire.RotationRequest) (joins bool, err error) {
+// prepareStart signs the new URL or root certificate, unless a rotation to that value is already running.
+func (s *signedRotator) prepareStart(ctx context.Context, current fetchRotation, req *wire.RotationRequest) (joins bool, err error) {
 	r, err := current()
 	if err != nil {
 		return false, err
@@ -98,7 +98,7 @@ func (s *signedMover) begin(ctx context.Context, current fetchRotation, req *wir
 	}
 
 	if r.State == wire.RotationRunning {
-		if r.Back || !hasValue(s.material, r.ToValue, s.newValue) {
+		if r.Back || !matchesValue(s.material, r.ToValue, s.newValue) {
 			return false, fault.New(fault.Refused, wire.CodeConflict, "another rotation of the %s is running", materialName(s.material)).
 				WithHint("fleet rotate %s --status shows it; --resume waits for it; --abort returns to the previous version", phrase.RotateSubcommand(s.material))
 		}
@@ -108,21 +108,21 @@ func (s *signedMover) begin(ctx context.Context, current fetchRotation, req *wir
 		return true, nil
 	}
 
-	if hasValue(s.material, r.Value, s.newValue) {
+	if matchesValue(s.material, r.Value, s.newValue) {
 		return false, fault.New(fault.Refused, wire.CodeConflict, "the plane already has this %s", materialName(s.material))
 	}
 
 	return false, s.sign(ctx, r, s.newValue, req)
 }
 
-// record implements mover. It stores a new URL or root only after the plane has accepted it, because fleet passes the
+// updateTrust implements rotator. It stores a new URL or root only after the plane has accepted it, because fleet passes the
 // roots that it trusts on to every machine that it installs.
 //
 // During a rotation, fleet trusts both roots, since either may have issued the plane's certificate. Afterward the plane
 // says which one remains, but it can only choose among those that fleet already trusts.
-func (s *signedMover) record(ctx context.Context, r wire.MaterialRotation) error {
-	if s.signed != nil {
-		if err := s.plane.KeepURLs(ctx, s.signed.URL, s.signed.Planes...); err != nil {
+func (s *signedRotator) updateTrust(ctx context.Context, r wire.MaterialRotation) error {
+	if s.statement != nil {
+		if err := s.plane.KeepURLs(ctx, s.statement.URL, s.statement.Planes...); err != nil {
 			return err
 		}
 	}
@@ -140,7 +140,7 @@ func (s *signedMover) record(ctx context.Context, r wire.MaterialRotation) error
 	return nil
 }
 
-func (s *signedMover) recordRoots(ctx context.Context, plane *localstate.Plane, r wire.MaterialRotation) error {
+func (s *signedRotator) recordRoots(ctx context.Context, plane *localstate.Plane, r wire.MaterialRotation) error {
 	if s.newValue == wire.SystemRoots || plane.RootsPEM() == wire.SystemRoots || r.Value == wire.SystemRoots {
 		return s.recordWithSystemRoots(ctx, plane, r)
 	}
@@ -160,10 +160,10 @@ func (s *signedMover) recordRoots(ctx context.Context, plane *localstate.Plane, 
 
 // recordWithSystemRoots is record for a rotation to or from the operating system's roots. The plane serves both
 // certificates meanwhile, so fleet switches only when the rotation is done, and only to the value that the user named.
-func (s *signedMover) recordWithSystemRoots(ctx context.Context, plane *localstate.Plane, r wire.MaterialRotation) error {
+func (s *signedRotator) recordWithSystemRoots(ctx context.Context, plane *localstate.Plane, r wire.MaterialRotation) error {
 	switch {
-	case r.State != wire.RotationDone || hasValue(s.material, plane.RootsPEM(), r.Value):
-	case s.newValue != "" && hasValue(s.material, r.Value, s.newValue):
+	case r.State != wire.RotationDone || matchesValue(s.material, plane.RootsPEM(), r.Value):
+	case s.newValue != "" && matchesValue(s.material, r.Value, s.newValue):
 		return plane.SetRoots(ctx, s.newValue)
 	default:
 		s.call.Notef("the root that this workstation trusts is unchanged; to update it, run fleet login %s with the new --ca-pin", plane.URL())
@@ -172,7 +172,7 @@ func (s *signedMover) recordWithSystemRoots(ctx context.Context, plane *localsta
 }
 
 // checkPublicCertificate returns an error unless the roots of this workstation's system verify the plane.
-func (s *signedMover) checkPublicCertificate(ctx context.Context) error {
+func (s *signedRotator) checkPublicCertificate(ctx context.Context) error {
 	client, err := s.call.Factory.AnonymousClient(s.plane.URL(), planeclient.SystemRoots)
 	if err != nil {
 		return err
@@ -187,7 +187,7 @@ func (s *signedMover) checkPublicCertificate(ctx context.Context) error {
 }
 
 // newRoot returns the root that --to names as PEM, or wire.SystemRoots.
-func (s *signedMover) newRoot(ctx context.Context) (string, error) {
+func (s *signedRotator) newRoot(ctx context.Context) (string, error) {
 	to := s.opts.to
 	if to == wire.SystemRoots {
 		return to, s.checkPublicCertificate(ctx)
@@ -208,12 +208,12 @@ func (s *signedMover) newRoot(ctx context.Context) (string, error) {
 		return "", fmt.Errorf("cannot read the new root: %w", err)
 	}
 
-	return planeclient.OneRoot(b)
+	return planeclient.ParseSingleRoot(b)
 }
 
-// abort prepares to roll the rotation back. If machines may have switched already, it signs a new statement
+// prepareAbort prepares to roll the rotation back. If machines may have switched already, it signs a new statement
 // that tells them to return to the old URL or root certificate.
-func (s *signedMover) abort(ctx context.Context, current fetchRotation, req *wire.RotationRequest) error {
+func (s *signedRotator) prepareAbort(ctx context.Context, current fetchRotation, req *wire.RotationRequest) error {
 	r, err := current()
 	runsForward := err == nil && r.State == wire.RotationRunning && !r.Back
 	if !runsForward || r.Step == wire.StepWiden || r.Step == wire.StepNarrow {
@@ -235,7 +235,7 @@ func (s *signedMover) abort(ctx context.Context, current fetchRotation, req *wir
 		return s.sign(ctx, r, r.FromValue, req)
 	}
 
-	root, err := planeclient.OneRoot([]byte(r.FromValue))
+	root, err := planeclient.ParseSingleRoot([]byte(r.FromValue))
 	if err != nil || !planeclient.HasRoot(s.plane.RootsPEM(), root) {
 		return fault.New(fault.Refused, wire.CodeConflict, "cannot abort: fleet does not know the plane's previous root certificate")
 	}
@@ -243,10 +243,10 @@ func (s *signedMover) abort(ctx context.Context, current fetchRotation, req *wir
 	return s.sign(ctx, r, root, req)
 }
 
-// observe implements mover. During a URL rotation, it connects to the new URL, because the rotation proceeds only after
+// observe implements rotator. During a URL rotation, it connects to the new URL, because the rotation proceeds only after
 // a client has reached that URL. The connection carries the login token, so fleet connects only to a URL that the
 // user has typed or signed. When the rotation is done, fleet saves the new URL.
-func (s *signedMover) observe(ctx context.Context, r wire.MaterialRotation) {
+func (s *signedRotator) observe(ctx context.Context, r wire.MaterialRotation) {
 	if s.material != wire.MaterialURL {
 		return
 	}
@@ -267,7 +267,7 @@ func (s *signedMover) observe(ctx context.Context, r wire.MaterialRotation) {
 		problem := ""
 		if !s.isConfirmed(r.ToValue) {
 			problem = "you have not confirmed that URL; if it belongs to your plane, run fleet rotate url --to " + command.Quote(r.ToValue)
-		} else if err := s.reach(ctx, r.ToValue); err != nil && ctx.Err() == nil {
+		} else if err := s.checkReachable(ctx, r.ToValue); err != nil && ctx.Err() == nil {
 			problem = err.Error()
 		}
 		if problem != "" && problem != s.lastProblem {
@@ -278,7 +278,7 @@ func (s *signedMover) observe(ctx context.Context, r wire.MaterialRotation) {
 }
 
 // isConfirmed reports whether the user has typed or signed url as the plane's new URL.
-func (s *signedMover) isConfirmed(url string) bool {
+func (s *signedRotator) isConfirmed(url string) bool {
 	if s.newValue != "" {
 		return url == s.newValue
 	}
@@ -286,10 +286,10 @@ func (s *signedMover) isConfirmed(url string) bool {
 	return err == nil && u.To != "" && url == u.To
 }
 
-// reach checks that the plane answers at another URL.
-func (s *signedMover) reach(ctx context.Context, url string) error {
+// checkReachable checks that the plane answers at another URL.
+func (s *signedRotator) checkReachable(ctx context.Context, url string) error {
 	if s.newClient == nil {
-		client, err := s.client.At(url)
+		client, err := s.client.WithURL(url)
 		if err != nil {
 			return err
 		}
@@ -311,9 +311,9 @@ func (s *signedMover) reach(ctx context.Context, url string) error {
 	return nil
 }
 
-// hasValue reports whether two URLs are equal or, for root certificates, whether the PEM bundle `a` contains the
+// matchesValue reports whether two URLs are equal or, for root certificates, whether the PEM bundle `a` contains the
 // certificate `b`.
-func hasValue(kind, a, b string) bool {
+func matchesValue(kind, a, b string) bool {
 	if kind == wire.MaterialTrust && b != wire.SystemRoots {
 		return planeclient.HasRoot(a, b)
 	}

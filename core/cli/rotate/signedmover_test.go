@@ -30,9 +30,9 @@ func TestAbortSignsOnlyWhatFleetUses(t *testing.T) { // R26
 		wire.MaterialURL:   "https://elsewhere.example",
 		wire.MaterialTrust: strings.Repeat(known.RootsPEM()+"\n", 2),
 	} {
-		s := &signedMover{material: material, plane: known}
+		s := &signedRotator{material: material, plane: known}
 		var req wire.RotationRequest
-		err := s.abort(t.Context(), func() (wire.MaterialRotation, error) {
+		err := s.prepareAbort(t.Context(), func() (wire.MaterialRotation, error) {
 			return wire.MaterialRotation{State: wire.RotationRunning, Step: wire.StepRoll, FromValue: from, Next: 3, Planes: []string{known.URL()}}, nil
 		}, &req)
 		if f := fault.Of(err); f == nil || f.Code != wire.CodeConflict || req.Signature != "" {

@@ -22,7 +22,7 @@ import (
 // plane URLs that the statement applies to. fleet therefore checks both before signing.
 
 // sign creates a statement and signs it.
-func (s *signedMover) sign(ctx context.Context, r wire.MaterialRotation, value string, req *wire.RotationRequest) error {
+func (s *signedRotator) sign(ctx context.Context, r wire.MaterialRotation, value string, req *wire.RotationRequest) error {
 	now := time.Now()
 	st := wire.Statement{
 		Schema:   wire.SchemaStatement,
@@ -57,12 +57,12 @@ func (s *signedMover) sign(ctx context.Context, r wire.MaterialRotation, value s
 
 	req.Statement = string(b)
 	req.Signature = signature
-	s.signed = &st
+	s.statement = &st
 	return nil
 }
 
 // checkReported validates the two statement fields that the plane supplied: the version and the URLs.
-func (s *signedMover) checkReported(st *wire.Statement, now time.Time) error {
+func (s *signedRotator) checkReported(st *wire.Statement, now time.Time) error {
 	if !slices.Contains(st.Planes, s.plane.URL()) {
 		return fault.New(fault.Refused, wire.CodeConflict, "the plane does not list %s as its URL, so no machine would accept the statement", s.plane.URL())
 	}

@@ -13,7 +13,7 @@ import (
 	"fleet.example/fleet/core/protocol/wire"
 )
 
-func uRLCommand() *command.Command {
+func urlCommand() *command.Command {
 	var opts signedOptions
 	return &command.Command{
 		Name:      "url",
@@ -59,7 +59,7 @@ func runURL(ctx context.Context, c *factory.Call, opts signedOptions) error {
 	location, _ := c.Factory.DepotLocation() // commands that need the depot report the error
 
 	quiet := silenced(c, opts.quiet)
-	mover := &signedMover{material: wire.MaterialURL, newValue: url, opts: opts, call: quiet, plane: plane, client: client}
+	mover := &signedRotator{material: wire.MaterialURL, newValue: url, opts: opts, call: quiet, plane: plane, client: client}
 	if err := runRollout(ctx, quiet.Call, client, mover, opts.rolloutOptions); err != nil {
 		return err
 	}

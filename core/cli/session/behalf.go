@@ -7,9 +7,9 @@ import (
 	"fleet.example/fleet/core/remote/reach"
 )
 
-// fitsMux reports whether the mux may run the call. The mux has neither the person's terminal nor their file
+// canRunInMux reports whether the mux may run the call. The mux has neither the person's terminal nor their file
 // descriptors. --jsonl buffers partial lines, which would be lost if the mux exited.
-func (opts *execOptions) fitsMux(c *command.Call) bool {
+func (opts *execOptions) canRunInMux(c *command.Call) bool {
 	for _, name := range opts.variables.Files {
 		if name != "" && !reach.IsSameForAllProcesses(c.ResolvePath(name)) {
 			return false
@@ -23,15 +23,15 @@ func (opts *execOptions) fitsMux(c *command.Call) bool {
 func reportToClient(client reach.MuxClient, local *agentclient.Attachment) {
 	local.Stderr = client.Stderr()
 	local.Flush = client.Flush
-	if noteSkip := local.Skipped; noteSkip != nil {
-		local.Skipped = func(from, to int64) {
+	if noteSkip := local.OnOutputSkipped; noteSkip != nil {
+		local.OnOutputSkipped = func(from, to int64) {
 			client.ReportGap(to - from)
 			noteSkip(from, to)
 		}
 	}
 
-	noteLoss := local.Lost
-	local.Lost = func(from, to int64) {
+	noteLoss := local.OnOutputLost
+	local.OnOutputLost = func(from, to int64) {
 		client.ReportGap(to - from)
 		noteLoss(from, to)
 	}

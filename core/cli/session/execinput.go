@@ -17,9 +17,9 @@ import (
 // input may be secret, so it is buffered in memory and not in a temporary file.
 const maxSharedInput = 64 << 20
 
-// sharedInput reads the standard input that fleet sends to several machines. It reads everything before any
+// readSharedInput reads the standard input that fleet sends to several machines. It reads everything before any
 // command starts, so that no machine runs half a script.
-func sharedInput(c *command.Call) ([]byte, error) {
+func readSharedInput(c *command.Call) ([]byte, error) {
 	if command.IsTerminal(c.Stdin) {
 		c.Notef("fleet: type the input for all machines, then press Ctrl-D")
 	}
@@ -42,7 +42,7 @@ func (r *execRun) useScript() (err error) {
 		return err
 	}
 	var wrapper []string
-	for _, word := range batch.WrappedScript(r.input, []wire.Exact{scriptfile.Name(r.opts.script)}) {
+	for _, word := range batch.WrappedScript(r.input, []wire.Exact{scriptfile.DisplayName(r.opts.script)}) {
 		wrapper = append(wrapper, string(word))
 	}
 	r.request.Argv = append(wrapper, r.request.Argv...)

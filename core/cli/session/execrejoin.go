@@ -17,14 +17,14 @@ import (
 // resumePoint says where to continue a command that the mux started but did not finish. It is zero for a new
 // command.
 type resumePoint struct {
-	session string
-	output  int64 // the output offset at which to continue
-	signal  syscall.Signal
-	input   int64  // how many bytes of standard input were read
-	unsent  []byte // the most recently read input, which may not have reached the session
+	session      string
+	outputOffset int64 // the output offset at which to continue
+	signal       syscall.Signal
+	inputOffset  int64  // how many bytes of standard input were read
+	unsentInput  []byte // the most recently read input, which may not have reached the session
 }
 
-// maxUnsent is the maximum length of resumePoint.unsent, in bytes.
+// maxUnsent is the maximum length of resumePoint.unsentInput, in bytes.
 const maxUnsent = 3 * frame.MaxWindow
 
 // parseRejoin parses the value of --rejoin (see quick.RejoinFlag).
@@ -48,10 +48,10 @@ func parseRejoin(value string) (resumePoint, error) {
 		return resumePoint{}, malformed
 	}
 
-	point := resumePoint{session: session, output: numbers[0], signal: syscall.Signal(numbers[1]), input: numbers[2]}
+	point := resumePoint{session: session, outputOffset: numbers[0], signal: syscall.Signal(numbers[1]), inputOffset: numbers[2]}
 	var err error
 	if descriptor := numbers[3]; descriptor > 0 {
-		point.unsent, err = readUnsent(uintptr(descriptor), min(maxUnsent, point.input))
+		point.unsentInput, err = readUnsent(uintptr(descriptor), min(maxUnsent, point.inputOffset))
 	}
 
 	return point, err
@@ -74,9 +74,9 @@ func readUnsent(descriptor uintptr, limit int64) ([]byte, error) {
 
 // apply makes an attachment continue at this point. The signal handler of package attach must be installed already.
 func (p resumePoint) apply(local *agentclient.Attachment) {
-	local.From = p.output
-	local.Input = p.input
-	local.Unsent = p.unsent
+	local.OutputOffset = p.outputOffset
+	local.InputOffset = p.inputOffset
+	local.UnsentInput = p.unsentInput
 	if p.signal != 0 {
 		// This signal arrived before the mux died, and may not have reached the command. Raise it again, so
 		// that this process's handler forwards it.

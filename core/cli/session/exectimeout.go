@@ -45,7 +45,7 @@ func (r *remoteCommand) transferWithTimeout(ctx context.Context, local agentclie
 		}
 	})
 
-	exit, err := r.transfer(timeoutCtx, local)
+	exit, err := r.streamIO(timeoutCtx, local)
 	stop()
 	enforcer.Wait()
 
@@ -75,7 +75,7 @@ func (r *execRun) checkNameIsFree(ctx context.Context, agent *reach.Agent, deadl
 		defer cancel()
 	}
 
-	namesake, err := r.opts.name.latest(ctx, agent)
+	namesake, err := r.opts.name.latestSession(ctx, agent)
 	switch {
 	case err != nil && r.opts.timeout > 0 && !time.Now().Before(deadline):
 		return errStartTimeout(r.opts.timeout)

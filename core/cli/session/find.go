@@ -33,8 +33,8 @@ func (n nameFlag) check() error {
 	return nil
 }
 
-// latest returns the user's running session with this name, or else the last one that has ended, or nil.
-func (n nameFlag) latest(ctx context.Context, agent *reach.Agent) (*wire.Session, error) {
+// latestSession returns the user's running session with this name, or else the last one that has ended, or nil.
+func (n nameFlag) latestSession(ctx context.Context, agent *reach.Agent) (*wire.Session, error) {
 	if !n.set {
 		return nil, nil
 	}
@@ -98,12 +98,12 @@ func listMatches(ctx context.Context, agent *reach.Agent, word string) ([]wire.S
 	if !list.HasNames && !sessionid.IsPrefix(word) {
 		return nil, tooold.Agent(agent.MachineCall.Label(), "to look up sessions by anything other than their full ID")
 	}
-	return matches(list.Sessions, word), nil
+	return matchingSessions(list.Sessions, word), nil
 }
 
-// matches returns the sessions that a word can mean. `all` has the newest first. The start of an ID matches anybody's
+// matchingSessions returns the sessions that a word can mean. `all` has the newest first. The start of an ID matches anybody's
 // session. A name means the person's running session, or else the latest. No word means all running sessions of the person.
-func matches(all []wire.Session, word string) (found []wire.Session) {
+func matchingSessions(all []wire.Session, word string) (found []wire.Session) {
 	for _, s := range all {
 		switch {
 		case sessionid.IsPrefix(word) && strings.HasPrefix(s.ID, word):
@@ -132,7 +132,7 @@ func chooseSession(ctx context.Context, c *command.Call, running []wire.Session)
 		table.Add(append(termtable.PlainCells(strconv.Itoa(i+1)), overviewCells(s)...)...)
 	}
 
-	out := termtable.Of(c)
+	out := termtable.ScreenOf(c)
 	out.W = c.Stderr.Raw()
 	if err := table.Write(out); err != nil {
 		return nil, err
@@ -149,7 +149,7 @@ func chooseSession(ctx context.Context, c *command.Call, running []wire.Session)
 		return &running[n-1], nil
 	}
 
-	if found := matches(running, answer); len(found) == 1 {
+	if found := matchingSessions(running, answer); len(found) == 1 {
 		return &found[0], nil
 	}
 

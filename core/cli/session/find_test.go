@@ -28,7 +28,7 @@ func TestWordsFindSessions(t *testing.T) {
 		"s_col": "s_colleague2s_colleague3",
 	} {
 		got := ""
-		for _, s := range matches(all, word) {
+		for _, s := range matchingSessions(all, word) {
 			got += s.ID
 		}
 		if got != want {

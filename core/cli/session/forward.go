@@ -98,7 +98,7 @@ func runForward(ctx context.Context, c *factory.Call, via reach.Reach, opts forw
 	}
 
 	if slices.ContainsFunc(plan.local, func(s forwardSpec) bool { return s.target == agentTarget }) {
-		if plan.caller, err = callerToken(c.Call); err != nil {
+		if plan.tokenDigest, err = readCallerToken(c.Call); err != nil {
 			return err
 		}
 	}
@@ -135,9 +135,9 @@ func runForward(ctx context.Context, c *factory.Call, via reach.Reach, opts forw
 
 // forwardPlan lists the forwards of one command.
 type forwardPlan struct {
-	local   []forwardSpec
-	reverse []reverseSpec
-	caller  secret.Digest // the token for the forwards to agentTarget, if there are any
+	local       []forwardSpec
+	reverse     []reverseSpec
+	tokenDigest secret.Digest // the token for the forwards to agentTarget, if there are any
 }
 
 func parseForwards(words []string, reverse bool) (forwardPlan, error) {
@@ -167,17 +167,17 @@ const (
 	maxForwarded = 512
 	// monitorInterval is how often fleet checks the connection, and the session named by --session.
 	monitorInterval = 2 * time.Second
-	// forwardIn is the timeout for connecting to the target.
-	forwardIn = 30 * time.Second
+	// dialTimeout is the timeout for connecting to the target.
+	dialTimeout = 30 * time.Second
 )
 
 // forwardAll opens a listener for each forward. It forwards connections until the context is canceled, or the session
 // or the relay ends. The session can be "".
 func forwardAll(ctx context.Context, agent *reach.Agent, plan forwardPlan, session string) error {
 	one := agent.MachineCall
-	f := &forwarding{call: one.Call.Call, name: one.Label(), client: agent.Client, slots: make(chan struct{}, maxForwarded)}
+	f := &forwarder{call: one.Call.Call, machineName: one.Label(), client: agent.Client, slots: make(chan struct{}, maxForwarded)}
 	if one.Interactive() && !one.WantsJSON() {
-		f.status = attach.NewStatusLine(one.Call.Call, f.name)
+		f.status = attach.NewStatusLine(one.Call.Call, f.machineName)
 		defer f.status.SetStatus("")
 		agent.SetPerson(f.status)
 	}
@@ -190,7 +190,7 @@ func forwardAll(ctx context.Context, agent *reach.Agent, plan forwardPlan, sessi
 		return err
 	}
 
-	port := newAgentPort(agent.Target, plan.caller)
+	port := newAgentPort(agent.Target, plan.tokenDigest)
 	for i, listener := range listeners {
 		target := plan.local[i].target
 		context.AfterFunc(ctx, func() { listener.Close() })
@@ -205,13 +205,13 @@ func forwardAll(ctx context.Context, agent *reach.Agent, plan forwardPlan, sessi
 	}
 
 	for _, spec := range plan.reverse {
-		if err := f.reverse(ctx, spec, one.ID, cancel); err != nil {
+		if err := f.startReverse(ctx, spec, one.ID, cancel); err != nil {
 			return err
 		}
 	}
 
 	if session != "" || f.status != nil || reach.IsRelayed(agent.Target) {
-		f.wg.Go(func() { f.follow(ctx, session, cancel) })
+		f.wg.Go(func() { f.monitor(ctx, session, cancel) })
 	}
 
 	<-ctx.Done()
@@ -239,30 +239,30 @@ func listenAll(specs []forwardSpec) ([]net.Listener, error) {
 	return listeners, nil
 }
 
-// forwarding holds the state of a running fleet forward command.
-type forwarding struct {
-	call   *command.Call
-	name   string
-	client *agentclient.Client
-	status *attach.StatusLine // nil unless a person is at the terminal
-	slots  chan struct{}
-	wg     sync.WaitGroup
+// forwarder holds the state of a running fleet forward command.
+type forwarder struct {
+	call        *command.Call
+	machineName string
+	client      *agentclient.Client
+	status      *attach.StatusLine // nil unless a person is at the terminal
+	slots       chan struct{}
+	wg          sync.WaitGroup
 
 	mu          sync.Mutex
 	lastProblem string // the last error printed, to suppress repeats
 }
 
-func (f *forwarding) announce(l net.Listener, target, machine string) error {
+func (f *forwarder) announce(l net.Listener, target, machine string) error {
 	at := l.Addr().(*net.TCPAddr)
 	if f.call.WantsJSON() {
 		doc := wire.Forward{Schema: wire.SchemaForward, Machine: machine, Listen: at.String(), Port: at.Port, Target: target}
-		return f.call.PrintJSON(phrase.WithMachineRef(machine, f.name, doc))
+		return f.call.PrintJSON(phrase.WithMachineRef(machine, f.machineName, doc))
 	}
-	_, err := f.call.Stdout.Printf("%s -> %s:%s\n", at, f.name, target)
+	_, err := f.call.Stdout.Printf("%s -> %s:%s\n", at, f.machineName, target)
 	return err
 }
 
-func (f *forwarding) accept(ctx context.Context, l net.Listener, target string) {
+func (f *forwarder) accept(ctx context.Context, l net.Listener, target string) {
 	for {
 		conn, err := l.Accept()
 		if err != nil {
@@ -288,18 +288,18 @@ func (f *forwarding) accept(ctx context.Context, l net.Listener, target string) 
 
 		f.wg.Go(func() {
 			defer func() { <-f.slots }()
-			f.pass(ctx, conn, func(ctx context.Context) (net.Conn, error) { return f.client.Forward(ctx, target) })
+			f.forwardConn(ctx, conn, func(ctx context.Context) (net.Conn, error) { return f.client.Forward(ctx, target) })
 		})
 	}
 }
 
-// pass forwards one connection.
-func (f *forwarding) pass(ctx context.Context, conn net.Conn, dial func(context.Context) (net.Conn, error)) {
+// forwardConn forwards one connection.
+func (f *forwarder) forwardConn(ctx context.Context, conn net.Conn, dial func(context.Context) (net.Conn, error)) {
 	stop := context.AfterFunc(ctx, func() { conn.Close() })
 	defer stop()
 	defer conn.Close()
 
-	dialing, cancel := context.WithTimeout(ctx, forwardIn)
+	dialing, cancel := context.WithTimeout(ctx, dialTimeout)
 	far, err := dial(dialing)
 	cancel()
 	if err != nil {
@@ -317,7 +317,7 @@ func (f *forwarding) pass(ctx context.Context, conn net.Conn, dial func(context.
 }
 
 // reportProblem prints a problem, unless it is the same as the last printed one.
-func (f *forwarding) reportProblem(err error) {
+func (f *forwarder) reportProblem(err error) {
 	f.mu.Lock()
 	defer f.mu.Unlock()
 
@@ -333,22 +333,22 @@ func (f *forwarding) reportProblem(err error) {
 	if f.status != nil && (message == "" || reach.IsUnreachable(err)) {
 		f.status.SetStatus(message)
 	} else if message != "" {
-		f.call.Notef("fleet: %s: %s", f.name, message)
+		f.call.Notef("fleet: %s: %s", f.machineName, message)
 	}
 }
 
-// follow stops forwarding when the session or the relay ends. If the machine is unreachable, follow keeps waiting.
-func (f *forwarding) follow(ctx context.Context, session string, end context.CancelCauseFunc) {
+// monitor stops forwarding when the session or the relay ends. If the machine is unreachable, it keeps waiting.
+func (f *forwarder) monitor(ctx context.Context, session string, end context.CancelCauseFunc) {
 	for backoff.Sleep(ctx, monitorInterval) {
-		if err := f.whyOver(ctx, session); err != nil {
+		if err := f.checkStillOpen(ctx, session); err != nil {
 			end(err)
 			return
 		}
 	}
 }
 
-// whyOver asks the machine once, and returns an error if the forward has to end. The session can be "".
-func (f *forwarding) whyOver(ctx context.Context, session string) error {
+// checkStillOpen asks the machine once, and returns an error if the forward has to end. The session can be "".
+func (f *forwarder) checkStillOpen(ctx context.Context, session string) error {
 	var err error
 	if session == "" {
 		_, err = f.client.Identity(ctx)
@@ -361,7 +361,7 @@ func (f *forwarding) whyOver(ctx context.Context, session string) error {
 	}
 
 	switch {
-	case err != nil && (agentclient.LoginRefused(err) || fault.Of(err).Exit == fault.HostKey):
+	case err != nil && (agentclient.IsLoginRefused(err) || fault.Of(err).Exit == fault.HostKey):
 		return err
 	case f.status == nil:
 	case err != nil:

@@ -35,8 +35,8 @@ const (
 	maxCallerToken = 256
 )
 
-// callerToken reads the token that protects the port from standard input, and returns its digest.
-func callerToken(c *command.Call) (secret.Digest, error) {
+// readCallerToken reads the token that protects the port from standard input, and returns its digest.
+func readCallerToken(c *command.Call) (secret.Digest, error) {
 	line, err := bufio.NewReader(io.LimitReader(textfile.NewReader(c.Input()), maxCallerToken+2)).ReadBytes('\n')
 	defer clear(line)
 	if err != nil && !errors.Is(err, io.EOF) {
@@ -55,13 +55,13 @@ func callerToken(c *command.Call) (secret.Digest, error) {
 
 // agentPort serves the agent's API on a loopback port.
 type agentPort struct {
-	target reach.Target
-	caller secret.Digest // digest of the token that every request must carry
-	slots  chan struct{} // semaphore that limits the number of open connections
+	target      reach.Target
+	tokenDigest secret.Digest // digest of the token that every request must carry
+	slots       chan struct{} // semaphore that limits the number of open connections
 }
 
 func newAgentPort(target reach.Target, caller secret.Digest) *agentPort {
-	return &agentPort{target: target, caller: caller, slots: make(chan struct{}, maxForwarded)}
+	return &agentPort{target: target, tokenDigest: caller, slots: make(chan struct{}, maxForwarded)}
 }
 
 // serve proxies requests to the agent until the listener is closed or the context ends.
@@ -70,7 +70,7 @@ func (p *agentPort) serve(ctx context.Context, l net.Listener) {
 		DialContext: func(ctx context.Context, _, _ string) (net.Conn, error) { return p.target.Dial(ctx) }}
 	defer transport.CloseIdleConnections()
 
-	proxy := &httputil.ReverseProxy{Transport: renewing{transport, p.target}, FlushInterval: -1, ErrorLog: log.New(io.Discard, "", 0),
+	proxy := &httputil.ReverseProxy{Transport: tokenTransport{transport, p.target}, FlushInterval: -1, ErrorLog: log.New(io.Discard, "", 0),
 		Rewrite: func(r *httputil.ProxyRequest) {
 			r.Out.URL.Scheme = "http"
 			r.Out.URL.Host = "agent"
@@ -87,7 +87,7 @@ func (p *agentPort) serve(ctx context.Context, l net.Listener) {
 	srv := &http.Server{ErrorLog: log.New(io.Discard, "", 0), BaseContext: func(net.Listener) context.Context { return ctx },
 		Handler: http.HandlerFunc(func(w http.ResponseWriter, r *http.Request) {
 			t, ok := strings.CutPrefix(r.Header.Get("Authorization"), "Bearer ")
-			if secret.Match(secret.FromString(t).Digest(), p.caller) < 0 || !ok || !loopback.Admit(r) {
+			if secret.Match(secret.FromString(t).Digest(), p.tokenDigest) < 0 || !ok || !loopback.Admit(r) {
 				// The client gets this response only if an earlier request on the same connection had a valid token.
 				// Otherwise loopback.Conn replaces the response with loopback.RefusalResponse.
 				w.WriteHeader(http.StatusUnauthorized)
@@ -100,36 +100,36 @@ func (p *agentPort) serve(ctx context.Context, l net.Listener) {
 	stop := context.AfterFunc(ctx, func() { srv.Close() })
 	defer stop()
 
-	srv.Serve(&guardedPort{Listener: l, slots: p.slots})
+	srv.Serve(&limitedListener{Listener: l, slots: p.slots})
 	srv.Close()
 }
 
-// guardedPort is a listener that limits the number of connections. When there are too many, it
+// limitedListener is a listener that limits the number of connections. When there are too many, it
 // closes the oldest one that has not sent a valid token.
-type guardedPort struct {
+type limitedListener struct {
 	net.Listener
 	slots           chan struct{}
 	unauthenticated loopback.UnauthenticatedConns
 }
 
-func (g *guardedPort) Accept() (net.Conn, error) {
+func (g *limitedListener) Accept() (net.Conn, error) {
 	for {
 		c, err := g.Listener.Accept()
 		if err != nil {
 			return nil, err
 		}
 		tcp, ok := c.(*net.TCPConn)
-		if !ok || !g.enter() {
+		if !ok || !g.acquireSlot() {
 			c.Close()
 			continue
 		}
-		return g.unauthenticated.Track(&slotted{TCPConn: tcp, free: func() { <-g.slots }}), nil
+		return g.unauthenticated.Track(&slotConn{TCPConn: tcp, releaseSlot: func() { <-g.slots }}), nil
 	}
 }
 
-// enter reserves a slot for a new connection. If no slot is free, it closes the oldest connection
+// acquireSlot reserves a slot for a new connection. If no slot is free, it closes the oldest connection
 // that has not sent a valid token.
-func (g *guardedPort) enter() bool {
+func (g *limitedListener) acquireSlot() bool {
 	for {
 		select {
 		case g.slots <- struct{}{}:
@@ -142,29 +142,29 @@ func (g *guardedPort) enter() bool {
 	}
 }
 
-// slotted is a connection that holds a slot in the agentPort.slots semaphore. The first Close releases it.
-type slotted struct {
+// slotConn is a connection that holds a slot in the agentPort.slots semaphore. The first Close releases it.
+type slotConn struct {
 	*net.TCPConn
-	free func()
+	releaseSlot func()
 }
 
-func (s *slotted) Close() error {
+func (s *slotConn) Close() error {
 	err := s.TCPConn.Close()
 	if !errors.Is(err, net.ErrClosed) {
-		s.free()
+		s.releaseSlot()
 	}
 	return err
 }
 
-// renewing is an http.RoundTripper that adds the agent's token to each request, and renews the token if the
+// tokenTransport is an http.RoundTripper that adds the agent's token to each request, and renews the token if the
 // agent rejects it. A request with a body cannot be retried, so the token is first tested with an empty GET
 // request.
-type renewing struct {
+type tokenTransport struct {
 	http.RoundTripper
 	target reach.Target
 }
 
-func (t renewing) RoundTrip(r *http.Request) (*http.Response, error) {
+func (t tokenTransport) RoundTrip(r *http.Request) (*http.Response, error) {
 	hasBody := r.Body != nil && r.Body != http.NoBody
 	if hasBody {
 		ask, err := http.NewRequestWithContext(r.Context(), http.MethodGet, "http://agent"+wire.PathIdentity, http.NoBody)
@@ -175,11 +175,11 @@ func (t renewing) RoundTrip(r *http.Request) (*http.Response, error) {
 		if err != nil {
 			return nil, err
 		}
-		drop(resp)
+		discardResponse(resp)
 	}
 
 	for renew := false; ; renew = true {
-		ctx, cancel := context.WithTimeout(r.Context(), forwardIn)
+		ctx, cancel := context.WithTimeout(r.Context(), dialTimeout)
 		tok, err := t.target.Token(ctx, renew)
 		cancel()
 		if err != nil {
@@ -194,11 +194,11 @@ func (t renewing) RoundTrip(r *http.Request) (*http.Response, error) {
 		if err != nil || resp.StatusCode != http.StatusUnauthorized || renew || hasBody {
 			return resp, err
 		}
-		drop(resp)
+		discardResponse(resp)
 	}
 }
 
-func drop(resp *http.Response) {
+func discardResponse(resp *http.Response) {
 	io.Copy(io.Discard, io.LimitReader(resp.Body, 64<<10))
 	resp.Body.Close()
 }

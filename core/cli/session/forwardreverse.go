@@ -81,12 +81,12 @@ func (s reverseSpec) dial(ctx context.Context) (conn net.Conn, err error) {
 	return conn, nil
 }
 
-// reverse opens a listener on the machine, and forwards incoming connections in the background until the
+// startReverse opens a listener on the machine, and forwards incoming connections in the background until the
 // context ends. It calls end() if the listener fails permanently.
-func (f *forwarding) reverse(ctx context.Context, s reverseSpec, machine string, end context.CancelCauseFunc) error {
+func (f *forwarder) startReverse(ctx context.Context, s reverseSpec, machine string, end context.CancelCauseFunc) error {
 	l, err := f.client.Listen(ctx, s.listen)
-	if errors.Is(err, agentclient.ErrNoReverse) {
-		return tooold.Agent(f.name, "for a reverse forward")
+	if errors.Is(err, agentclient.ErrReverseUnsupported) {
+		return tooold.Agent(f.machineName, "for a reverse forward")
 	}
 	if err != nil {
 		return err
@@ -102,7 +102,7 @@ func (f *forwarding) reverse(ctx context.Context, s reverseSpec, machine string,
 		f.wg.Go(func() {
 			defer func() { <-f.slots }()
 			if conn, err := l.Accept(ctx); err == nil {
-				f.pass(ctx, conn, s.dial)
+				f.forwardConn(ctx, conn, s.dial)
 			} else if ctx.Err() == nil {
 				f.reportProblem(err)
 			}
@@ -117,8 +117,8 @@ func (f *forwarding) reverse(ctx context.Context, s reverseSpec, machine string,
 	f.wg.Go(func() { end(l.Serve(ctx, notice, arrived)) })
 	at, _ := netip.ParseAddrPort(l.Address) // for a UNIX socket, parsing fails and the port stays 0
 	doc := wire.Forward{Schema: wire.SchemaForward, Machine: machine, Listen: l.Address, Port: int(at.Port()), Target: s.target, Reverse: true}
-	return f.call.PrintResult(phrase.WithMachineRef(machine, f.name, doc), nil, func() error {
-		_, err := f.call.Stdout.Printf("%s:%s -> %s\n", f.name, l.Address, s.target)
+	return f.call.PrintResult(phrase.WithMachineRef(machine, f.machineName, doc), nil, func() error {
+		_, err := f.call.Stdout.Printf("%s:%s -> %s\n", f.machineName, l.Address, s.target)
 		return err
 	})
 }

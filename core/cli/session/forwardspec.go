@@ -60,7 +60,7 @@ func parseForward(word string) (forwardSpec, error) {
 		first, after, ok = strings.Cut(rest[1:], "]:")
 	}
 	if !ok {
-		return bad(notTarget(rest))
+		return bad(explainInvalidTarget(rest))
 	}
 
 	if n, isPort := number(first); isPort && !strings.HasPrefix(rest, "[") {
@@ -88,7 +88,7 @@ func parseForward(word string) (forwardSpec, error) {
 	case hasHost && isLocalHost(host): // older agents and workspace tokens accept a bare port
 		rest = port
 	case !hasHost && !isTarget(rest):
-		return bad(notTarget(rest))
+		return bad(explainInvalidTarget(rest))
 	}
 
 	s.target = rest
@@ -98,8 +98,8 @@ func parseForward(word string) (forwardSpec, error) {
 // isLocalHost reports whether a host name means the loopback interface that a TARGET port is on.
 func isLocalHost(host string) bool { return host == "localhost" || host == "127.0.0.1" }
 
-// notTarget returns the reason why a word is not a valid TARGET.
-func notTarget(t string) string {
+// explainInvalidTarget returns the reason why a word is not a valid TARGET.
+func explainInvalidTarget(t string) string {
 	_, notNumber := strconv.ParseUint(t, 10, 64)
 	switch {
 	case t == "":

@@ -73,7 +73,7 @@ func runKill(ctx context.Context, c *factory.Call, via reach.Reach, opts killOpt
 		agent.Signal(ctx, opts.session, "HUP") // it fails if the shell has ended; awaitEnd finds any other outcome
 	}
 
-	if slices.Contains(endingSignals, shortName(signal)) {
+	if slices.Contains(terminationSignals, shortSignalName(signal)) {
 		session = awaitEnd(ctx, agent, session)
 		if session.State == wire.SessionRunning && !c.WantsJSON() {
 			noteStillRunning(c.Call, agent.MachineCall.Label(), session, signal)
@@ -83,8 +83,8 @@ func runKill(ctx context.Context, c *factory.Call, via reach.Reach, opts killOpt
 	return c.PrintResult(agent.MachineCall.About(session), nil, nil)
 }
 
-// endingSignals ask a session to end.
-var endingSignals = []string{"TERM", "KILL", "INT", "QUIT", "HUP"}
+// terminationSignals ask a session to end.
+var terminationSignals = []string{"TERM", "KILL", "INT", "QUIT", "HUP"}
 
 // awaitEnd returns the last known state of a session, after its end or after two seconds.
 func awaitEnd(ctx context.Context, agent *reach.Agent, session *wire.Session) *wire.Session {
@@ -108,25 +108,25 @@ func awaitEnd(ctx context.Context, agent *reach.Agent, session *wire.Session) *w
 
 func noteStillRunning(c *command.Call, machine string, session *wire.Session, signal string) {
 	next := remedy.Fix("to force it to exit", "kill", machine, session.ID, "--signal", "KILL")
-	if shortName(signal) == "KILL" || session.Order != "" { // a second signal would end the undo of an order
+	if shortSignalName(signal) == "KILL" || session.Order != "" { // a second signal would end the undo of an order
 		next = remedy.Inspect("to see its state", "sessions", machine, "--running")
 	}
 	c.Notef("fleet: the signal was sent, but the session is still running; %s", next.Sentence())
 }
 
-func shortName(signal string) string { return strings.TrimPrefix(strings.ToUpper(signal), "SIG") }
+func shortSignalName(signal string) string { return strings.TrimPrefix(strings.ToUpper(signal), "SIG") }
 
 // signalNames maps signal numbers to names, for the numbers that are the same on every system.
 var signalNames = map[string]string{"1": "HUP", "2": "INT", "3": "QUIT", "6": "ABRT", "9": "KILL", "14": "ALRM", "15": "TERM"}
 
-// otherSignals lists signals that exist only on some systems. The remote machine may support them even if this
+// platformSignals lists signals that exist only on some systems. The remote machine may support them even if this
 // computer does not.
-var otherSignals = []string{"EMT", "INFO", "PWR", "STKFLT", "POLL", "IO"}
+var platformSignals = []string{"EMT", "INFO", "PWR", "STKFLT", "POLL", "IO"}
 
 // checkSignal returns an error if no system has a signal with this name.
 func checkSignal(name string) error {
-	short := shortName(name)
-	if unix.SignalNum("SIG"+short) == 0 && !slices.Contains(otherSignals, short) {
+	short := shortSignalName(name)
+	if unix.SignalNum("SIG"+short) == 0 && !slices.Contains(platformSignals, short) {
 		return fault.Usagef("--signal: unknown signal %q", name).WithHint("use a name such as TERM, INT, HUP, USR1 or KILL")
 	}
 	return nil

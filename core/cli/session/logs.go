@@ -48,16 +48,16 @@ func logsCommand(via reach.Reach) *command.Command {
 			command.Bool(new(bool), "jsonl", "print JSON Lines").Alias("json"), // see command.Call.JSONLines
 			command.Bool(&opts.request, "request", "ask the machine to upload its log to the plane"),
 			command.Bool(&opts.wait, "wait", "with --request, wait for the upload and print it"),
-			command.Duration(&opts.timeout, "timeout", planeops.AnswerWait,
+			command.Duration(&opts.timeout, "timeout", planeops.DefaultAnswerTimeout,
 				"with --wait, give up on a machine after `D`; 0 means no limit").SetOutsideConfig(&opts.timeoutGiven),
 			command.Bool(&opts.uploaded, "uploaded", "print the machine's most recently uploaded log"),
 		}.With(logsSpec.Flags()...),
-		Mux: command.Mux{CommitPoint: command.CommitOnOutput, Accepts: opts.fitsMux},
+		Mux: command.Mux{CommitPoint: command.CommitOnOutput, Accepts: opts.canRunInMux},
 		Run: factory.Run(func(ctx context.Context, c *factory.Call) error { return runLogs(ctx, c, via, opts) }),
 	}
 }
 
-func (opts *logsOptions) fitsMux(c *command.Call) bool {
+func (opts *logsOptions) canRunInMux(c *command.Call) bool {
 	return fanout.NamesOneMachine(c) && !opts.follow && !opts.request && !opts.uploaded
 }
 
@@ -99,7 +99,7 @@ func runLogs(ctx context.Context, c *factory.Call, via reach.Reach, opts logsOpt
 	}
 
 	if opts.follow {
-		if err := checkAllAtOnce(selection, "logs -f", machines); err != nil {
+		if err := checkAllRunConcurrently(selection, "logs -f", machines); err != nil {
 			return err
 		}
 	}
@@ -166,7 +166,7 @@ func logsAtPlane(ctx context.Context, c *factory.Call, opts logsOptions) error {
 }
 
 func requestLog(ctx context.Context, one *fanout.MachineCall, plane *planeclient.Client, opts logsOptions) (fanout.Outcome, error) {
-	if err := planeops.RequireAnswers(ctx, plane, one.ID, wire.RequestLogs); err != nil {
+	if err := planeops.RequireRequestSupport(ctx, plane, one.ID, wire.RequestLogs); err != nil {
 		return fanout.Outcome{}, err
 	}
 
@@ -178,7 +178,7 @@ func requestLog(ctx context.Context, one *fanout.MachineCall, plane *planeclient
 	if !opts.wait {
 		m.Schema = wire.SchemaMachine
 		return fanout.Outcome{Document: m, Description: "requested", PrintText: func(c *command.Call) error {
-			c.Notef("%s: log requested; %s", one.Label(), planeops.WhenAnswered(m))
+			c.Notef("%s: log requested; %s", one.Label(), planeops.DescribeAnswerTime(m))
 			c.Notef("to read the log, run fleet logs %s --uploaded", command.Quote(one.Label()))
 			return nil
 		}}, nil
@@ -240,11 +240,11 @@ func showUploaded(ctx context.Context, one *fanout.MachineCall, plane *planeclie
 
 	log, err := plane.Log(ctx, one.ID)
 	if f := fault.Of(err); f != nil && f.Code == wire.CodeNotFound {
-		if err := planeops.RequireAnswers(ctx, plane, one.ID, wire.RequestLogs); err != nil {
+		if err := planeops.RequireRequestSupport(ctx, plane, one.ID, wire.RequestLogs); err != nil {
 			return fanout.Outcome{}, err
 		}
 		if m.Requests.Logs != nil {
-			f = fault.New(fault.NotYet, "not_yet", "%s has not uploaded its log yet: %s", one.Label(), planeops.WhenAnswered(m))
+			f = fault.New(fault.NotYet, "not_yet", "%s has not uploaded its log yet: %s", one.Label(), planeops.DescribeAnswerTime(m))
 		}
 		err = f.WithHint("%s", one.RerunCommand(fanout.ReplaceSelection(one.Label()), command.Without("uploaded"), fanout.AsLogRequest(one.Call.Call)))
 	}
@@ -254,7 +254,7 @@ func showUploaded(ctx context.Context, one *fanout.MachineCall, plane *planeclie
 
 	one.Notef("uploaded at %s", log.UploadedAt.Shown())
 	if m.Requests.Logs != nil {
-		one.Notef("a request for a newer log is pending; %s", planeops.WhenAnswered(m))
+		one.Notef("a request for a newer log is pending; %s", planeops.DescribeAnswerTime(m))
 	}
 	if opts.linesSet {
 		return printLog(one, log, opts.lines)

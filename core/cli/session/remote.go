@@ -85,14 +85,14 @@ func (r *remoteCommand) run(ctx context.Context) error {
 		return attach.Run(ctx, r.agent, streams, r.transferWithTimeout)
 	}
 
-	return attach.Run(ctx, r.agent, streams, r.transfer)
+	return attach.Run(ctx, r.agent, streams, r.streamIO)
 }
 
-// transfer starts the session, and carries its input and output until it ends.
-func (r *remoteCommand) transfer(ctx context.Context, local agentclient.Attachment) (*frame.ExitStatus, error) {
+// streamIO starts the session, and carries its input and output until it ends.
+func (r *remoteCommand) streamIO(ctx context.Context, local agentclient.Attachment) (*frame.ExitStatus, error) {
 	if pty := r.request.PTY; pty != nil {
-		pty.Rows = local.Size.Rows
-		pty.Cols = local.Size.Cols
+		pty.Rows = local.InitialSize.Rows
+		pty.Cols = local.InitialSize.Cols
 	}
 	r.resume.apply(&local)
 	sessionCtx := ctx
@@ -103,7 +103,7 @@ func (r *remoteCommand) transfer(ctx context.Context, local agentclient.Attachme
 		}
 		reportToClient(r.muxClient, &local)
 	}
-	stopSSHAgent, err := r.sshAgent.lend(sessionCtx, r.agent, r.request.ID, r.request.Env)
+	stopSSHAgent, err := r.sshAgent.startForwarding(sessionCtx, r.agent, r.request.ID, r.request.Env)
 	if err != nil {
 		return nil, err
 	}
@@ -114,7 +114,7 @@ func (r *remoteCommand) transfer(ctx context.Context, local agentclient.Attachme
 		err = cause
 	}
 	if attach.IsOutputClosed(err) {
-		return endUnread(ctx, r.agent.Client, id)
+		return terminateOnClosedPipe(ctx, r.agent.Client, id)
 	}
 	return exit, err
 }
@@ -122,10 +122,10 @@ func (r *remoteCommand) transfer(ctx context.Context, local agentclient.Attachme
 // closedPipeTimeout is the timeout for terminating a command after fleet's output pipe has been closed.
 const closedPipeTimeout = 10 * time.Second
 
-// endUnread terminates the remote command after fleet's output pipe has been closed, and returns the exit code
+// terminateOnClosedPipe terminates the remote command after fleet's output pipe has been closed, and returns the exit code
 // that a shell would report for SIGPIPE. It sends SIGTERM instead of SIGPIPE. Many programs ignore SIGPIPE and
 // rely on a write error, but the remote command's writes still succeed.
-func endUnread(ctx context.Context, a *agentclient.Client, id string) (*frame.ExitStatus, error) {
+func terminateOnClosedPipe(ctx context.Context, a *agentclient.Client, id string) (*frame.ExitStatus, error) {
 	ctx, cancel := context.WithTimeout(ctx, closedPipeTimeout)
 	defer cancel()
 	if _, err := a.Signal(ctx, id, "TERM"); err != nil {

@@ -57,12 +57,12 @@ field. --jsonl prints each machine's sessions, one per line, followed by its res
 			command.Bool(&opts.watch, "watch", "keep running and print changes"),
 			command.String(&opts.since, "since", "", "list who did what since `TIME`, such as 90d"),
 		).With(sessionsSpec.Flags()...),
-		Mux: command.Mux{CommitPoint: command.CommitOnOutput, Accepts: opts.fitsMux},
+		Mux: command.Mux{CommitPoint: command.CommitOnOutput, Accepts: opts.canRunInMux},
 		Run: factory.Run(func(ctx context.Context, c *factory.Call) error { return runSessions(ctx, c, via, opts) }),
 	}
 }
 
-func (opts *sessionsOptions) fitsMux(c *command.Call) bool {
+func (opts *sessionsOptions) canRunInMux(c *command.Call) bool {
 	return fanout.NamesOneMachine(c) && !opts.watch && opts.since == ""
 }
 
@@ -88,7 +88,7 @@ func runSessions(ctx context.Context, c *factory.Call, via reach.Reach, opts ses
 	}
 
 	if opts.watch {
-		if err := checkAllAtOnce(selection, "sessions --watch", machines); err != nil {
+		if err := checkAllRunConcurrently(selection, "sessions --watch", machines); err != nil {
 			return err
 		}
 	}
@@ -99,7 +99,7 @@ func runSessions(ctx context.Context, c *factory.Call, via reach.Reach, opts ses
 
 	table := func(done []fanout.Success) error { return opts.print(c.Call, done, true) }
 	if opts.showsOverview(c.Call) && !c.WantsJSON() && !selection.DryRun {
-		early := &earlyOverview{table: overview{many: true}}
+		early := &incrementalOverview{table: overview{manyMachines: true}}
 		selection.OnSuccess = early.add
 		table = func([]fanout.Success) error { return early.finish(c.Call) }
 	}
@@ -151,15 +151,15 @@ func listSessions(ctx context.Context, one *fanout.MachineCall, via reach.Reach,
 // print prints a table with the sessions of one or many machines.
 func (opts *sessionsOptions) print(c *command.Call, done []fanout.Success, many bool) error {
 	if opts.showsOverview(c) {
-		table := overview{many: many}
+		table := overview{manyMachines: many}
 		defer table.printNotes(c)
 		return table.print(c, done)
 	}
 
-	g := &termtable.Grid{Head: []string{"SESSION", "STATE", "EXIT", "UP", "CLIENTS", "WORKSPACE", "COMMAND"}, Flex: []int{5, 6}}
+	g := &termtable.Grid{Header: []string{"SESSION", "STATE", "EXIT", "UP", "CLIENTS", "WORKSPACE", "COMMAND"}, TruncatableColumns: []int{5, 6}}
 	if many {
-		g.Head = append([]string{"NAME"}, g.Head...)
-		g.Flex = []int{0, 6, 7}
+		g.Header = append([]string{"NAME"}, g.Header...)
+		g.TruncatableColumns = []int{0, 6, 7}
 	}
 
 	for _, d := range done {
@@ -181,7 +181,7 @@ func (opts *sessionsOptions) print(c *command.Call, done []fanout.Success, many 
 		return nil
 	}
 
-	return g.Write(termtable.Of(c))
+	return g.Write(termtable.ScreenOf(c))
 }
 
 func sessionEnded(s wire.Session) bool {
@@ -190,7 +190,7 @@ func sessionEnded(s wire.Session) bool {
 
 func sessionRow(s wire.Session) []string {
 	up := (time.Duration(s.UptimeS) * time.Second).String()
-	text := sessionCommand(s) + remarks(s)
+	text := sessionCommand(s) + commandSuffix(s)
 	if s.Alert != "" {
 		text += " (waiting)"
 	}
@@ -214,8 +214,8 @@ func isRelay(s wire.Session) bool {
 	return s.Person != "" && len(s.Argv) == 2 && s.Argv[1] == wire.RelayVerb
 }
 
-// remarks returns what follows a session's command in a table.
-func remarks(s wire.Session) (text string) {
+// commandSuffix returns what follows a session's command in a table.
+func commandSuffix(s wire.Session) (text string) {
 	if s.Order != "" {
 		text += " (order " + s.Order + ")"
 	}
@@ -260,7 +260,7 @@ func sessionCommand(s wire.Session) string {
 		case script == `echo "$0"`: // the agent's answer to a version that it has already
 			return "(nothing to install)"
 		default:
-			text = command.Quote(agentmaint.WithoutOwnScript(argv)...)
+			text = command.Quote(agentmaint.ShortenScript(argv)...)
 		}
 	}
 
@@ -307,9 +307,9 @@ func changePrinter(c *command.Call, m lookup.Machine, onlyRunning bool) func(*wi
 	}
 }
 
-// checkAllAtOnce checks that all selected machines can run at once under --parallel. Commands that run until
+// checkAllRunConcurrently checks that all selected machines can run at once under --parallel. Commands that run until
 // interrupted need this check, because queued machines would never start.
-func checkAllAtOnce(selection *fanout.Selection, what string, machines []lookup.Machine) error {
+func checkAllRunConcurrently(selection *fanout.Selection, what string, machines []lookup.Machine) error {
 	if selection.IsList() && !selection.DryRun && len(machines) > selection.Parallel {
 		return fault.Usagef("%s runs until it is interrupted, so --parallel must be at least %d", what, len(machines)).
 			WithHint("add --parallel %d", len(machines))

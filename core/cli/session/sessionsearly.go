@@ -10,28 +10,28 @@ import (
 	"fleet.example/fleet/core/text/nameset"
 )
 
-// gatherFor is how long the table waits for more machines after one has responded.
-const gatherFor = time.Second
+// flushDelay is how long the table waits for more machines after one has responded.
+const flushDelay = time.Second
 
-// earlyOverview prints the overview while slow machines are still being asked. Machines that respond together are
+// incrementalOverview prints the overview while slow machines are still being asked. Machines that respond together are
 // sorted together. It is safe for concurrent use.
-type earlyOverview struct {
-	mu      sync.Mutex
-	table   overview
-	waiting []fanout.Success
-	timer   *time.Timer
-	err     error
+type incrementalOverview struct {
+	mu        sync.Mutex
+	table     overview
+	unprinted []fanout.Success
+	timer     *time.Timer
+	err       error
 }
 
 // add implements fanout.Selection.OnSuccess.
-func (e *earlyOverview) add(c *command.Call, done fanout.Success) {
+func (e *incrementalOverview) add(c *command.Call, done fanout.Success) {
 	e.mu.Lock()
 	defer e.mu.Unlock()
-	e.waiting = append(e.waiting, done)
-	if len(e.waiting) > 1 {
+	e.unprinted = append(e.unprinted, done)
+	if len(e.unprinted) > 1 {
 		return
 	}
-	e.timer = time.AfterFunc(gatherFor, func() {
+	e.timer = time.AfterFunc(flushDelay, func() {
 		e.mu.Lock()
 		defer e.mu.Unlock()
 		e.flush(c)
@@ -39,16 +39,16 @@ func (e *earlyOverview) add(c *command.Call, done fanout.Success) {
 }
 
 // flush prints the waiting machines. The caller holds the mutex.
-func (e *earlyOverview) flush(c *command.Call) {
-	slices.SortStableFunc(e.waiting, func(a, b fanout.Success) int { return nameset.Compare(a.Name, b.Name) })
+func (e *incrementalOverview) flush(c *command.Call) {
+	slices.SortStableFunc(e.unprinted, func(a, b fanout.Success) int { return nameset.Compare(a.Name, b.Name) })
 	if e.err == nil {
-		e.err = e.table.print(c, e.waiting)
+		e.err = e.table.print(c, e.unprinted)
 	}
-	e.waiting = nil
+	e.unprinted = nil
 }
 
 // finish prints the rest. A timer that has already fired then finds nothing to print.
-func (e *earlyOverview) finish(c *command.Call) error {
+func (e *incrementalOverview) finish(c *command.Call) error {
 	e.mu.Lock()
 	defer e.mu.Unlock()
 	if e.timer != nil {

@@ -71,7 +71,7 @@ func listActivities(ctx context.Context, one *fanout.MachineCall, via reach.Reac
 
 // printActivities prints one table, and says if a record does not cover the whole time.
 func printActivities(c *command.Call, done []fanout.Success, since time.Time) error {
-	g := &termtable.Grid{Head: []string{"NAME", "TIME", "PERSON", "KIND", "ID", "RESULT", "COMMAND"}, Flex: []int{0, 2, 6}, Optional: []int{4}}
+	g := &termtable.Grid{Header: []string{"NAME", "TIME", "PERSON", "KIND", "ID", "RESULT", "COMMAND"}, TruncatableColumns: []int{0, 2, 6}, OptionalColumns: []int{4}}
 	shortest := ""
 	for _, d := range done {
 		list, ok := d.Document.(*wire.Activities)
@@ -102,11 +102,11 @@ func printActivities(c *command.Call, done []fanout.Success, since time.Time) er
 	if shortest != "" {
 		defer c.Notef("the activity log of %s goes back only to %s", shortest, since.Local().Format(time.DateTime))
 	}
-	if g.Omits(termtable.Of(c)) {
+	if g.OmitsColumns(termtable.ScreenOf(c)) {
 		defer c.Notef("add -v to see IDs, or pipe the output to see full commands")
 	}
 
-	return g.Write(termtable.Of(c))
+	return g.Write(termtable.ScreenOf(c))
 }
 
 // describeFiles lists the files that a copy has written below its target.

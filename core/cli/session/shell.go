@@ -53,23 +53,23 @@ func runShell(ctx context.Context, c *factory.Call, via reach.Reach, opts shellO
 	}
 	defer agent.Close()
 
-	err = startOrReturn(ctx, c.Call, agent, opts)
+	err = startOrReattach(ctx, c.Call, agent, opts)
 	if fault.CodeOf(err) == wire.CodeExists { // another window may have started the shell just now
-		err = startOrReturn(ctx, c.Call, agent, opts)
+		err = startOrReattach(ctx, c.Call, agent, opts)
 	}
 
 	return err
 }
 
-func startOrReturn(ctx context.Context, c *command.Call, agent *reach.Agent, opts shellOptions) error {
-	shell := &loginShell{agent: agent, opts: opts, id: wire.NewSessionID(), terminal: command.IsTerminal(c.Stdin)}
-	switch namesake, err := opts.name.latest(ctx, agent); {
+func startOrReattach(ctx context.Context, c *command.Call, agent *reach.Agent, opts shellOptions) error {
+	shell := &loginShell{agent: agent, opts: opts, id: wire.NewSessionID(), hasTerminal: command.IsTerminal(c.Stdin)}
+	switch namesake, err := opts.name.latestSession(ctx, agent); {
 	case err != nil:
 		return err
 	case namesake == nil:
 	case sessionEnded(*namesake):
-		shell.succeed(ctx, namesake)
-	case !shell.terminal: // a script would type into whatever runs there
+		shell.inheritWorkspace(ctx, namesake)
+	case !shell.hasTerminal: // a script would type into whatever runs there
 		return errNameTaken(agent, namesake)
 	case opts.workDir.Workspace != "" && opts.workDir.Workspace != namesake.Workspace:
 		return errNameTaken(agent, namesake)
@@ -77,24 +77,24 @@ func startOrReturn(ctx context.Context, c *command.Call, agent *reach.Agent, opt
 		return attachTo(ctx, agent, namesake, attachOptions{sshAgent: opts.sshAgent, detachKey: opts.detachKey})
 	}
 
-	streams := attach.Streams{SessionID: &shell.id, ForwardInput: true, HasPTY: shell.terminal, ForwardSignals: true, SSHAgent: opts.sshAgent.forward}
+	streams := attach.Streams{SessionID: &shell.id, ForwardInput: true, HasPTY: shell.hasTerminal, ForwardSignals: true, SSHAgent: opts.sshAgent.forward}
 	streams.SessionName = opts.name.value
 	streams.DetachKey = opts.detachKey
-	return attach.Run(ctx, agent, streams, shell.transfer)
+	return attach.Run(ctx, agent, streams, shell.streamIO)
 }
 
 // loginShell is the session that fleet shell starts.
 type loginShell struct {
-	agent    *reach.Agent
-	opts     shellOptions
-	id       string
-	terminal bool
+	agent       *reach.Agent
+	opts        shellOptions
+	id          string
+	hasTerminal bool
 }
 
-// succeed continues in the workspace of the previous session with the same name, if a reboot or a crash has ended it.
-func (s *loginShell) succeed(ctx context.Context, previous *wire.Session) {
+// inheritWorkspace continues in the workspace of the previous session with the same name, if a reboot or a crash has ended it.
+func (s *loginShell) inheritWorkspace(ctx context.Context, previous *wire.Session) {
 	wasInterrupted := previous.State == wire.SessionGone || previous.CutOff == wire.OrderShutDown
-	if !wasInterrupted || !s.terminal {
+	if !wasInterrupted || !s.hasTerminal {
 		return
 	}
 
@@ -111,23 +111,23 @@ func (s *loginShell) succeed(ctx context.Context, previous *wire.Session) {
 	}
 }
 
-// transfer starts the shell, and carries its input and output until it ends.
-func (s *loginShell) transfer(ctx context.Context, local agentclient.Attachment) (*frame.ExitStatus, error) {
+// streamIO starts the shell, and carries its input and output until it ends.
+func (s *loginShell) streamIO(ctx context.Context, local agentclient.Attachment) (*frame.ExitStatus, error) {
 	one := s.agent.MachineCall
 	request := wire.SessionRequest{
 		ID:        s.id,
 		Name:      s.opts.name.value,
 		Shell:     true,
-		Env:       sessionEnv(s.agent, nil, s.terminal),
+		Env:       sessionEnv(s.agent, nil, s.hasTerminal),
 		Workspace: s.opts.workDir.Workspace,
 		Dir:       s.opts.workDir.Dir,
 	}
 
-	if s.terminal {
-		request.PTY = &wire.PTY{Term: one.Getenv("TERM"), Rows: local.Size.Rows, Cols: local.Size.Cols}
+	if s.hasTerminal {
+		request.PTY = &wire.PTY{Term: one.Getenv("TERM"), Rows: local.InitialSize.Rows, Cols: local.InitialSize.Cols}
 	}
 
-	stopSSHAgent, err := s.opts.sshAgent.lend(ctx, s.agent, s.id, request.Env)
+	stopSSHAgent, err := s.opts.sshAgent.startForwarding(ctx, s.agent, s.id, request.Env)
 	if err != nil {
 		return nil, err
 	}
@@ -135,7 +135,7 @@ func (s *loginShell) transfer(ctx context.Context, local agentclient.Attachment)
 
 	ctx = reach.WithPrepareOutput(ctx, one.Call.Call, one, request.Workspace)
 	_, exit, err := s.agent.Run(ctx, request, local)
-	if fault.CodeOf(err) != wire.CodeOrderAlone || !s.terminal {
+	if fault.CodeOf(err) != wire.CodeOrderAlone || !s.hasTerminal {
 		return exit, err
 	}
 

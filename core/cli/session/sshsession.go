@@ -31,9 +31,9 @@ func (f *sshAgentFlag) flag() command.Flag {
 	return command.Bool(&f.forward, "forward-agent", usage).Alias("A").SetAnywhere(&f.set)
 }
 
-// lend forwards the person's ssh-agent to a session, if -A or the SSH configuration asks for it, and adds
+// startForwarding forwards the person's ssh-agent to a session, if -A or the SSH configuration asks for it, and adds
 // SSH_AUTH_SOCK to env. A missing ssh-agent is an error only with -A. The caller must call stop() when it leaves the
 // session.
-func (f sshAgentFlag) lend(ctx context.Context, agent *reach.Agent, session string, env map[string]string) (stop func(), err error) {
+func (f sshAgentFlag) startForwarding(ctx context.Context, agent *reach.Agent, session string, env map[string]string) (stop func(), err error) {
 	return agent.ForwardSSHAgent(ctx, reach.SSHAgentFlag{Forward: f.forward, Set: f.set}, session, env)
 }

@@ -57,12 +57,12 @@ The command= and expiry-time= options in the --key file act as --allow and --unt
 On their own, --orders-only and --until protect only against mistakes: such a key can run any
 command, including one that grants it full access.
 
-` + agentmaint.Help,
+` + agentmaint.OrOrderHelp,
 		MaxArgs: -1,
 		Flags: signersFlags(
 			command.String(&opts.keyFile, "key", "", "public keys in `FILE`, one per line, or - for standard input").SetAnywhere(&opts.keyFileSet),
 		).With(opts.narrowing.Flags()...).With(opts.orOrder.Flags()...),
-		Run: factory.Run(installenv.With(b, opts.run)),
+		Run: factory.Run(installenv.WithEnv(b, opts.run)),
 	}
 }
 
@@ -86,15 +86,15 @@ func (opts *addOptions) run(ctx context.Context, e *installenv.Env, c *factory.C
 		return err
 	}
 
-	return opts.orOrder.Run(ctx, c, sel, signersAddition{installer: installer, keys: keys, number: agentmaint.ChangeNumber()})
+	return opts.orOrder.Run(ctx, c, sel, signersAddition{installer: installer, keys: keys, changeNumber: agentmaint.ChangeNumberFlag()})
 }
 
 // signersAddition adds signers to machines. It formats the request so that an older agent refuses it rather than
 // ignoring a key's limits.
 type signersAddition struct {
-	installer *install.Env
-	keys      []wire.Signer
-	number    string
+	installer    *install.Env
+	keys         []wire.Signer
+	changeNumber string
 }
 
 // command returns the arguments and the input of agentd.
@@ -104,7 +104,7 @@ func (a signersAddition) command() (args []string, input []byte) {
 	}
 	args = []string{"signers", "add"}
 	if a.needsReleases() {
-		args = append(args, compat.RefusedWithoutReleases)
+		args = append(args, compat.RequireReleasesArg)
 	}
 	return args, signerfile.Format(a.keys)
 }
@@ -126,7 +126,7 @@ func (a signersAddition) needsLimits() bool {
 func (a signersAddition) add(ctx context.Context, link localstate.Link) error {
 	args, input := a.command()
 	if a.needsLimits() {
-		args = append(args, compat.RefusedWithoutLimits)
+		args = append(args, compat.RequireLimitsArg)
 	}
 
 	_, err := a.installer.Agentd(ctx, link, input, args...)
@@ -145,7 +145,7 @@ func (a signersAddition) add(ctx context.Context, link localstate.Link) error {
 		return err
 	}
 
-	if key := compat.NotNarrowed(a.keys, have); key != "" {
+	if key := compat.FirstNotOrdersOnly(a.keys, have); key != "" {
 		return agentmaint.AgentTooOld(link, "to restrict a key, so "+key+" still has full access")
 	}
 
@@ -154,7 +154,7 @@ func (a signersAddition) add(ctx context.Context, link localstate.Link) error {
 
 func (a signersAddition) AsOrder(agent wire.MachineAgent) (agentmaint.Order, error) {
 	args, input := a.command()
-	words := slices.Concat([]string{string(input)}, args, []string{a.number})
+	words := slices.Concat([]string{string(input)}, args, []string{a.changeNumber})
 	order := agentmaint.ShellOrder(agentmaint.AddSignersScript, words...)
 	order.Kind = wire.KindSigners
 	return order, agentmaint.RequireNewAgent(agent)

@@ -63,16 +63,16 @@ the plane.`,
 		MaxArgs: -1,
 		Flags: signersFlags(command.NoHeaderFlag(),
 			command.Bool(&opts.reported, "reported", "show only what the machines reported to the plane, without trying SSH")),
-		Run: factory.Run(installenv.With(b, opts.run)),
+		Run: factory.Run(installenv.WithEnv(b, opts.run)),
 	}
 }
 
 // signersLister lists the signers of the machines of one command. It asks the plane at most once for each thing.
 type signersLister struct {
-	installer *install.Env // nil with --reported
-	reports   func() (map[string]wire.MachineSigners, error)
-	people    func() map[string]string
-	teamKeys  []teamlist.Key
+	installer        *install.Env // nil with --reported
+	fetchReports     func() (map[string]wire.MachineSigners, error)
+	fetchPeopleByKey func() map[string]string
+	teamKeys         []teamlist.Key
 }
 
 func (opts *listOptions) run(ctx context.Context, e *installenv.Env, c *factory.Call) error {
@@ -92,10 +92,10 @@ func (opts *listOptions) run(ctx context.Context, e *installenv.Env, c *factory.
 	}
 
 	lister := signersLister{
-		reports: sync.OnceValues(func() (map[string]wire.MachineSigners, error) {
+		fetchReports: sync.OnceValues(func() (map[string]wire.MachineSigners, error) {
 			return agentmaint.ReportedSigners(ctx, c, lookup.IDs(machines))
 		}),
-		people: sync.OnceValue(func() map[string]string { return peopleByKey(ctx, c) }),
+		fetchPeopleByKey: sync.OnceValue(func() map[string]string { return peopleByKey(ctx, c) }),
 	}
 
 	if v := p.Team(); v != nil {
@@ -118,7 +118,7 @@ func (l signersLister) list(ctx context.Context, o *fanout.MachineCall) (fanout.
 	}
 
 	for i, s := range doc.Signers {
-		doc.Signers[i].Person = l.people()[s.Fingerprint]
+		doc.Signers[i].Person = l.fetchPeopleByKey()[s.Fingerprint]
 		if listed, _ := teamlist.FindKey(l.teamKeys, s.Fingerprint); doc.Reported && s.Kind == wire.SignerLimited {
 			doc.Signers[i].Limits = listed.Limits
 		}
@@ -160,7 +160,7 @@ func (l signersLister) read(ctx context.Context, o *fanout.MachineCall) (signers
 }
 
 func (l signersLister) fromPlane(id string) (signersDoc, error) {
-	reports, err := l.reports()
+	reports, err := l.fetchReports()
 	if err != nil {
 		return signersDoc{}, err
 	}
@@ -192,8 +192,8 @@ func signersOverSSH(ctx context.Context, installer *install.Env, link localstate
 	return list.Signers, nil
 }
 
-// peopleWait limits how long fleet signers ls waits for the plane to return users' names.
-const peopleWait = 5 * time.Second
+// peopleTimeout limits how long fleet signers ls waits for the plane to return users' names.
+const peopleTimeout = 5 * time.Second
 
 // peopleByKey maps key fingerprints to user names, for display only. The names come from the team and from the plane.
 // The plane contributes none if it is unreachable, or if the caller uses a token, which may not list users.
@@ -208,7 +208,7 @@ func peopleByKey(ctx context.Context, c *factory.Call) map[string]string {
 		return names
 	}
 
-	ctx, cancel := context.WithTimeout(ctx, peopleWait)
+	ctx, cancel := context.WithTimeout(ctx, peopleTimeout)
 	defer cancel()
 
 	list, err := client.Persons(ctx)
@@ -228,10 +228,10 @@ func peopleByKey(ctx context.Context, c *factory.Call) map[string]string {
 // printSigners prints a table with the signers of one or many machines. The document of each outcome
 // must be a signersDoc.
 func printSigners(c *command.Call, done []fanout.Success, many bool) error {
-	g := &termtable.Grid{Head: []string{"PERSON", "MAY SIGN", "AS OF", "FINGERPRINT", "COMMENT"}, Flex: []int{4}}
+	g := &termtable.Grid{Header: []string{"PERSON", "MAY SIGN", "AS OF", "FINGERPRINT", "COMMENT"}, TruncatableColumns: []int{4}}
 	if many {
-		g.Head = append([]string{"NAME"}, g.Head...)
-		g.Flex = []int{0, 5}
+		g.Header = append([]string{"NAME"}, g.Header...)
+		g.TruncatableColumns = []int{0, 5}
 	}
 
 	for _, d := range done {
@@ -240,17 +240,17 @@ func printSigners(c *command.Call, done []fanout.Success, many bool) error {
 		case doc.AgeS == nil:
 			c.Notef("%s has never reported its signers", d.Label())
 		case doc.Incomplete:
-			c.Notef("%s may accept more keys than it has reported (as of %s)", d.Label(), doc.asOf())
+			c.Notef("%s may accept more keys than it has reported (as of %s)", d.Label(), doc.describeAge())
 		case len(doc.Signers) == 0:
-			c.Notef("%s has no signers (as of %s)", d.Label(), doc.asOf())
+			c.Notef("%s has no signers (as of %s)", d.Label(), doc.describeAge())
 		}
 
-		if !many && slices.ContainsFunc(doc.Signers, listedSigner.hidesLimits) {
+		if !many && slices.ContainsFunc(doc.Signers, listedSigner.hasUnknownLimits) {
 			c.Notef("to see the limits of all keys: %s", command.Quote("fleet", "run", d.Label(), "--", "sh", "-c", `"$FLEET_AGENTD" signers ls`))
 		}
 
 		for _, s := range doc.Signers {
-			row := termtable.PlainCells(cmp.Or(s.Person, "-"), s.rights(), doc.asOf(), s.Fingerprint, strings.TrimSpace(s.Comment))
+			row := termtable.PlainCells(cmp.Or(s.Person, "-"), s.describeRights(), doc.describeAge(), s.Fingerprint, strings.TrimSpace(s.Comment))
 			if many {
 				row = append(termtable.PlainCells(d.Label()), row...)
 			}
@@ -262,19 +262,19 @@ func printSigners(c *command.Call, done []fanout.Success, many bool) error {
 		return nil
 	}
 
-	return g.Write(termtable.Of(c))
+	return g.Write(termtable.ScreenOf(c))
 }
 
-func (d signersDoc) asOf() string {
+func (d signersDoc) describeAge() string {
 	if !d.Reported {
 		return "now"
 	}
 	return phrase.Age(d.AgeS) + " ago"
 }
 
-func (s listedSigner) rights() string {
+func (s listedSigner) describeRights() string {
 	switch {
-	case s.hidesLimits():
+	case s.hasUnknownLimits():
 		return "limited orders"
 	case s.Kind != s.Signer.Kind(): // an older agent does not report the kinds
 		return "orders, maybe plane"
@@ -284,4 +284,4 @@ func (s listedSigner) rights() string {
 	return signerfile.Describe(s.Signer)
 }
 
-func (s listedSigner) hidesLimits() bool { return s.Kind == wire.SignerLimited && s.Limits == nil }
+func (s listedSigner) hasUnknownLimits() bool { return s.Kind == wire.SignerLimited && s.Limits == nil }

@@ -28,12 +28,12 @@ func removeCommand(b installenv.Build) *command.Command {
 		ArgsUsage: "MACHINE…|SELECTOR --key FINGERPRINT",
 		Summary:   "remove a signer from machines",
 		Help: "From now on, the machine refuses orders signed with the key, including those that are already waiting.\nRunning orders " +
-			"continue; use fleet order cancel --running to stop them.\n\n" + agentmaint.Help +
+			"continue; use fleet order cancel --running to stop them.\n\n" + agentmaint.OrOrderHelp +
 			"\n\nWithout --expires, an order to remove a key waits for 30 days.",
 		MaxArgs: -1,
 		Flags: signersFlags(command.Strings(&opts.fingerprints, "key", "`FINGERPRINT` of the key, SHA256:…; may be given more than once")).
 			With(opts.orOrder.Flags()...),
-		Run: factory.Run(installenv.With(b, opts.run)),
+		Run: factory.Run(installenv.WithEnv(b, opts.run)),
 	}
 }
 
@@ -59,7 +59,7 @@ func (opts *removeOptions) run(ctx context.Context, e *installenv.Env, c *factor
 		return err
 	}
 
-	removal := signersRemoval{installer: installer, fingerprints: opts.fingerprints, number: agentmaint.ChangeNumber(), many: sel.IsList()}
+	removal := signersRemoval{installer: installer, fingerprints: opts.fingerprints, changeNumber: agentmaint.ChangeNumberFlag(), manyMachines: sel.IsList()}
 	return opts.orOrder.Run(ctx, c, sel, removal)
 }
 
@@ -67,14 +67,14 @@ func (opts *removeOptions) run(ctx context.Context, e *installenv.Env, c *factor
 type signersRemoval struct {
 	installer    *install.Env
 	fingerprints []string
-	number       string
-	many         bool // the command line can select more than one machine
+	changeNumber string
+	manyMachines bool // the command line can select more than one machine
 }
 
 // AsOrder returns the order that removes the keys from one machine. If the agent supports it, the order is a repair, so
 // that it does not wait behind orders signed with those keys. It succeeds even if the machine did not have a key.
 func (r signersRemoval) AsOrder(agent wire.MachineAgent) (agentmaint.Order, error) {
-	order := agentmaint.ShellOrder(install.RemoveSignersOrder, append([]string{r.number}, r.fingerprints...)...)
+	order := agentmaint.ShellOrder(install.RemoveSignersOrder, append([]string{r.changeNumber}, r.fingerprints...)...)
 	order.Kind = wire.KindSigners
 	order.Repair = agentmaint.IsNewAgent(agent)
 	order.InTurn = false
@@ -85,9 +85,9 @@ func (r signersRemoval) AsOrder(agent wire.MachineAgent) (agentmaint.Order, erro
 // OverSSH removes the keys from one machine. If the command selects several machines, it is not a failure that one of
 // them did not have a key.
 func (r signersRemoval) OverSSH(ctx context.Context, one *fanout.MachineCall) (fanout.Outcome, error) {
-	err := r.installer.RemoveSigners(ctx, *one.Link, r.number, r.fingerprints)
-	switch missing := agentmaint.MissingSigners(err); {
-	case err != nil && (missing == 0 || !r.many):
+	err := r.installer.RemoveSigners(ctx, *one.Link, r.changeNumber, r.fingerprints)
+	switch missing := agentmaint.CountMissingSigners(err); {
+	case err != nil && (missing == 0 || !r.manyMachines):
 		return fanout.Outcome{}, err
 	case missing == len(r.fingerprints):
 		return fanout.Outcome{Description: "nothing to remove"}, nil

@@ -19,9 +19,9 @@ import (
 )
 
 type addKeyOptions struct {
-	file   string
-	invite string
-	sync   syncOptions
+	file       string
+	invitePath string
+	sync       syncOptions
 }
 
 func addKeyCommand(b installenv.Build) *command.Command {
@@ -40,10 +40,10 @@ The exit codes are the same as for fleet team sync.`,
 		MaxArgs:    1,
 		Positional: []*string{&opts.file},
 		Flags: command.JSONFlags(true).With(
-			command.String(&opts.invite, "invite", "", "write an invitation for the new workstation to the new private `FILE`"),
+			command.String(&opts.invitePath, "invite", "", "write an invitation for the new workstation to the new private `FILE`"),
 			keyring.SignKeyFlag(&opts.sync.OrOrder.SignKey),
 		),
-		Run: factory.Run(installenv.With(b, opts.run)),
+		Run: factory.Run(installenv.WithEnv(b, opts.run)),
 	}
 }
 
@@ -53,12 +53,12 @@ func (opts *addKeyOptions) run(ctx context.Context, e *installenv.Env, c *factor
 		return err
 	}
 
-	p, err := teamautosave.Plane(c)
+	p, err := teamautosave.RequireTeamPlane(c)
 	if err != nil {
 		return err
 	}
 
-	if err := checkDepotInvite(p.Team(), opts.invite); err != nil {
+	if err := checkDepotInvite(p.Team(), opts.invitePath); err != nil {
 		return err
 	}
 	if err := addKeyAtPlane(ctx, c, key); err != nil {
@@ -69,7 +69,7 @@ func (opts *addKeyOptions) run(ctx context.Context, e *installenv.Env, c *factor
 	}
 
 	syncErr := opts.sync.RunOnAll(ctx, e, p)
-	if err := opts.inviteComputer(ctx, c, p, key); err != nil {
+	if err := opts.inviteWorkstation(ctx, c, p, key); err != nil {
 		return err
 	}
 
@@ -105,15 +105,15 @@ func checkDepotInvite(v *teamdir.View, path string) error {
 	return checkInvitePath(path)
 }
 
-// inviteComputer writes the invitation if --invite was given, and tells the user what to run on the new workstation.
-func (opts *addKeyOptions) inviteComputer(ctx context.Context, c *factory.Call, p *localstate.Plane, key wire.Signer) error {
+// inviteWorkstation writes the invitation if --invite was given, and tells the user what to run on the new workstation.
+func (opts *addKeyOptions) inviteWorkstation(ctx context.Context, c *factory.Call, p *localstate.Plane, key wire.Signer) error {
 	switch v := p.Team(); {
-	case opts.invite != "":
-		file := &invitationFile{path: opts.invite, member: v.SignerName(key.Fingerprint), keys: []wire.Signer{key}, signKey: opts.sync.OrOrder.SignKey}
+	case opts.invitePath != "":
+		file := &invitationFile{path: opts.invitePath, member: v.SignerName(key.Fingerprint), keys: []wire.Signer{key}, signKey: opts.sync.OrOrder.SignKey}
 		if err := file.write(ctx, c, p, secret.Text{}); err != nil {
 			return err
 		}
-		file.explain(c.Call)
+		file.printUsage(c.Call)
 	case c.WantsJSON():
 	case v.Mode().InDepot():
 		c.Notef("The new workstation needs an invitation: %s", c.RerunCommand(command.WithValue("invite", team.NewInviteFile("laptop"))))

@@ -21,13 +21,13 @@ import (
 // limitFlags returns the flags that narrow the keys.
 func (opts *addOptions) limitFlags() command.Flags {
 	return opts.narrowing.TeamFlags().With(
-		command.Strings(&opts.on, "on", "restrict limited keys to these `MACHINES`: names, or a selector such as site=moor"))
+		command.Strings(&opts.onMachines, "on", "restrict limited keys to these `MACHINES`: names, or a selector such as site=moor"))
 }
 
 // checkLimits refuses limits that the team or the member cannot have.
 func (opts *addOptions) checkLimits(p *localstate.Plane, keys []wire.Signer) error {
 	isLimited := func(key wire.Signer) bool { return key.Kind() != wire.SignerFull }
-	if len(opts.on) > 0 || slices.ContainsFunc(keys, wire.Signer.NeedsAccess) {
+	if len(opts.onMachines) > 0 || slices.ContainsFunc(keys, wire.Signer.NeedsAccess) {
 		if opts.Admin {
 			return fault.Usagef("cannot use --admin with --on, --allow-fetch or --view")
 		}
@@ -42,7 +42,7 @@ func (opts *addOptions) checkLimits(p *localstate.Plane, keys []wire.Signer) err
 		}
 	}
 
-	if opts.invite == "" || !slices.ContainsFunc(keys, isLimited) {
+	if opts.invitePath == "" || !slices.ContainsFunc(keys, isLimited) {
 		return nil
 	}
 
@@ -67,23 +67,23 @@ func (opts *addOptions) warnIfUninvited(c *factory.Call, accepted *teamdir.Accep
 	isUninvited := func(key wire.Signer) bool {
 		return signerfile.AllowsPatches(key) && accepted.JobReader(key.Fingerprint, time.Now()) == ""
 	}
-	if opts.invite == "" && slices.ContainsFunc(keys, isUninvited) {
+	if opts.invitePath == "" && slices.ContainsFunc(keys, isUninvited) {
 		c.Notef("fleet: warning: --allow-patches has no effect until %s gets a new invitation: %s", opts.Name, team.InviteCommand(opts.Name))
 	}
 }
 
 // limitToMachines applies --on.
 func (opts *addOptions) limitToMachines(ctx context.Context, c *factory.Call, p *localstate.Plane, keys []wire.Signer) ([]wire.Signer, error) {
-	if len(opts.on) == 0 {
+	if len(opts.onMachines) == 0 {
 		return keys, nil
 	}
 
-	scope, err := team.ParseScope("--on", opts.on)
+	scope, err := team.ParseScope("--on", opts.onMachines)
 	if err != nil {
 		return nil, err
 	}
 
-	learnAdmitted(ctx, c, p)
+	fetchAdmittedKeys(ctx, c, p)
 	if err := team.Save(ctx, factory.TeamSession(c, p, opts.sync.OrOrder.SignKey)); err != nil {
 		return nil, err
 	}
@@ -115,10 +115,10 @@ func (opts *addOptions) limitToMachines(ctx context.Context, c *factory.Call, p 
 	return keys, nil
 }
 
-// keysWithNewEnd applies --until to the member's keys that already have an expiry, or to the one whose fingerprint is
+// keysWithNewExpiry applies --until to the member's keys that already have an expiry, or to the one whose fingerprint is
 // in --key. It fails if those keys expire at different times.
-func (opts *addOptions) keysWithNewEnd(c *factory.Call) ([]wire.Signer, error) {
-	p, err := teamautosave.Plane(c)
+func (opts *addOptions) keysWithNewExpiry(c *factory.Call) ([]wire.Signer, error) {
+	p, err := teamautosave.RequireTeamPlane(c)
 	if err != nil {
 		return nil, err
 	}
@@ -160,7 +160,7 @@ func (opts *addOptions) keysWithNewEnd(c *factory.Call) ([]wire.Signer, error) {
 // login.
 func (opts *addOptions) updatePlane(ctx context.Context, c *factory.Call, p *localstate.Plane, change team.RightsChange) error {
 	demote := (opts.AdminSet && !opts.Admin) || change.LimitsFullKey()
-	if !p.Team().Mode().IsUpgraded() || (opts.invite != "" && !demote) { // the invitation does the rest
+	if !p.Team().Mode().IsUpgraded() || (opts.invitePath != "" && !demote) { // the invitation does the rest
 		return nil
 	}
 	_, client, err := c.Factory.Connect()

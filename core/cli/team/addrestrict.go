@@ -24,25 +24,25 @@ import (
 	"fleet.example/fleet/core/workstation/team"
 )
 
-// restriction runs the steps that follow when fleet team add confines keys that could run anything (R49). The member list
+// keyRestriction runs the steps that follow when fleet team add confines keys that could run anything (R49). The member list
 // has already changed, so each step only warns if it fails. None writes to standard output.
-type restriction struct {
+type keyRestriction struct {
 	*addOptions
-	call     *factory.Call
-	plane    *localstate.Plane
-	confined []string // fingerprints
+	call         *factory.Call
+	plane        *localstate.Plane
+	confinedKeys []string // fingerprints
 	// depotIsDown skips the steps that read the depot, because the keys keep full access while those wait.
 	depotIsDown bool
 }
 
 // recordVerdicts must run before the member list changes.
-func (r *restriction) recordVerdicts(ctx context.Context) {
+func (r *keyRestriction) recordVerdicts(ctx context.Context) {
 	r.depotIsDown = isDepotDown(ctx, r.call.Factory)
 	if r.depotIsDown {
 		r.call.Notef("fleet: warning: without the depot, fleet cannot tell which orders and versions %s wrote; when it is back, check: fleet release ls", r.Name)
 		return
 	}
-	releasecmd.RecordVerdicts(ctx, r.call, r.sync.OrOrder.SignKey, r.confined...)
+	releasecmd.RecordVerdicts(ctx, r.call, r.sync.OrOrder.SignKey, r.confinedKeys...)
 }
 
 // isDepotDown reports whether two requests have failed to reach the depot. One failure may be a brief stall.
@@ -69,19 +69,19 @@ func isDepotDown(ctx context.Context, f *factory.Factory) bool {
 	return failedOnce && probeFails()
 }
 
-// endWork cancels the waiting orders that may exceed the new limits. They carry the old member list, so a returning
+// cancelDisallowedWork cancels the waiting orders that may exceed the new limits. They carry the old member list, so a returning
 // machine could still run them.
-func (r restriction) endWork(ctx context.Context) {
+func (r keyRestriction) cancelDisallowedWork(ctx context.Context) {
 	c := r.call
 	work, err := r.cancelOrders(ctx)
-	work.note(c.Call, r.Name)
+	work.printSummary(c.Call, r.Name)
 
 	var held []string
 	for _, v := range work.versions {
 		held = append(held, v.Version.Name)
 	}
 	for _, name := range slices.Compact(held) {
-		noteKeep(c.Call, name, r.Name)
+		noteKeepReleaseHint(c.Call, name, r.Name)
 	}
 
 	isStillWanted := func(o wire.OrderRecord) bool { return o.Release != nil && !slices.Contains(held, o.Release.Name) }
@@ -94,30 +94,30 @@ func (r restriction) endWork(ctx context.Context) {
 	}
 }
 
-func (r restriction) warnOfOrders(err error) {
+func (r keyRestriction) warnOfOrders(err error) {
 	r.call.Notef("fleet: warning: cannot find or cancel all of %s's waiting orders: %s", r.Name, command.Paragraph{Text: fault.Of(err).Msg, Indent: "  "})
 	r.call.Notef("  rerunning this command does not cancel them, so use fleet order cancel; to list them: fleet order ls --state waiting")
 }
 
-func (r restriction) warnOfUnsentList() {
+func (r keyRestriction) warnOfUnsentList() {
 	r.call.Notef("fleet: warning: %s may keep full access until this succeeds: fleet team sync", r.Name)
 	r.call.Notef("  that also resends any member list changes that %s had queued", r.Name)
 }
 
 // cancelOrders returns the cancelled orders, the running ones and the held versions, even after an error.
-func (r restriction) cancelOrders(ctx context.Context) (work leftWork, err error) {
+func (r keyRestriction) cancelOrders(ctx context.Context) (work authoredWork, err error) {
 	client, err := batchcmd.Open(r.call, reach.OverLinks(), r.sync.OrOrder.SignKey)
 	if err != nil {
 		return work, err
 	}
 	defer client.Close()
 
-	logins, loginsErr := r.logins(ctx, client)
+	logins, loginsErr := r.planeUsers(ctx, client)
 	var records *batch.TeamRecords
 	if !r.depotIsDown {
 		records = client.TeamRecords(client.Depot)
 	}
-	ordersErr := work.findOrders(ctx, client, records, r.confined, logins)
+	ordersErr := work.findOrders(ctx, client, records, r.confinedKeys, logins)
 
 	var unattributed []wire.OrderRecord
 	if !isConfined(r.plane.Team(), r.Name) { // the member's other key may have signed them
@@ -126,10 +126,10 @@ func (r restriction) cancelOrders(ctx context.Context) (work leftWork, err error
 
 	var versionsErr error
 	if !r.depotIsDown {
-		versionsErr = work.findVersions(ctx, client, r.confined)
+		versionsErr = work.findVersions(ctx, client, r.confinedKeys)
 	}
 
-	isAllowed := func(o wire.OrderRecord) bool { return r.allows(o, records, work.versions) }
+	isAllowed := func(o wire.OrderRecord) bool { return r.allowsOrder(o, records, work.versions) }
 	work.waiting = slices.DeleteFunc(work.waiting, isAllowed)
 	work.running = slices.DeleteFunc(work.running, isAllowed)
 	work.versions = slices.DeleteFunc(work.versions, func(v history.Authored) bool { return !v.Held })
@@ -147,7 +147,7 @@ func (r restriction) cancelOrders(ctx context.Context) (work leftWork, err error
 }
 
 // dropUnattributed removes the orders that have no known author, and returns the waiting ones among them.
-func (w *leftWork) dropUnattributed(authorOf func(wire.OrderRecord) string) (waiting []wire.OrderRecord) {
+func (w *authoredWork) dropUnattributed(authorOf func(wire.OrderRecord) string) (waiting []wire.OrderRecord) {
 	isUnattributed := func(o wire.OrderRecord) bool { return authorOf(o) == "" }
 	for _, o := range w.waiting {
 		if isUnattributed(o) {
@@ -160,20 +160,20 @@ func (w *leftWork) dropUnattributed(authorOf func(wire.OrderRecord) string) (wai
 	return waiting
 }
 
-// logins returns the member's users at the plane, to find orders that have no record.
-func (r restriction) logins(ctx context.Context, client *batchcmd.Client) ([]string, error) {
+// planeUsers returns the member's users at the plane, to find orders that have no record.
+func (r keyRestriction) planeUsers(ctx context.Context, client *batchcmd.Client) ([]string, error) {
 	known, err := client.Client.Persons(ctx)
 	return team.LoginsOf(r.plane.Team(), known.Persons, r.Name), err
 }
 
-// allows reports whether the new limits are known to allow an order.
-func (r restriction) allows(o wire.OrderRecord, records *batch.TeamRecords, versions []history.Authored) bool {
+// allowsOrder reports whether the new limits are known to allow an order.
+func (r keyRestriction) allowsOrder(o wire.OrderRecord, records *batch.TeamRecords, versions []history.Authored) bool {
 	audienceKey, _ := r.plane.Machines().AudienceKey(o.Machine) // without it, --on does not match
 	isOfUsableVersion := o.Release != nil &&
 		slices.ContainsFunc(versions, func(v history.Authored) bool { return v.Version == *o.Release && !v.Held })
 
 	return slices.ContainsFunc(r.plane.Team().List.Keys(), func(key teamlist.Key) bool {
-		if !slices.Contains(r.confined, key.Fingerprint) || !key.CountsOn(audienceKey.Value) {
+		if !slices.Contains(r.confinedKeys, key.Fingerprint) || !key.CountsOn(audienceKey.Value) {
 			return false
 		}
 		return records.IsWithinLimits(o, key.Signer) || (isOfUsableVersion && key.MayPublish(o.Release.Name))
@@ -182,7 +182,7 @@ func (r restriction) allows(o wire.OrderRecord, records *batch.TeamRecords, vers
 
 // sendList is fleet team sync, with its results on standard error. It does not wait for machines without SSH, which may
 // not check in for minutes. Their order precedes any that the key submits later.
-func (r restriction) sendList(ctx context.Context) {
+func (r keyRestriction) sendList(ctx context.Context) {
 	r.sync.OrOrder.Detach = true
 	notes := *r.call.Call
 	notes.JSON = false
@@ -193,7 +193,7 @@ func (r restriction) sendList(ctx context.Context) {
 		err = r.sync.RunOnAll(ctx, e, r.plane)
 		e.Close()
 	}
-	if err == nil || onlyWaits(err) {
+	if err == nil || isOnlyWaiting(err) {
 		return
 	}
 
@@ -203,10 +203,10 @@ func (r restriction) sendList(ctx context.Context) {
 	r.warnOfUnsentList()
 }
 
-// noteRest says what access is left. It first waits for reports from the machines that just received the member list, so
+// noteRemainingAccess says what access is left. It first waits for reports from the machines that just received the member list, so
 // that the next overview does not list them.
-func (r restriction) noteRest(ctx context.Context) {
-	isExpected := func(key team.RestrictedKey) bool { return slices.ContainsFunc(key.Machines, r.sync.hasGiven) }
+func (r keyRestriction) noteRemainingAccess(ctx context.Context) {
+	isExpected := func(key team.RestrictedKey) bool { return slices.ContainsFunc(key.Machines, r.sync.wasDelivered) }
 	for end := time.Now().Add(reportsTimeout); ; {
 		staleAccess, _ := findStaleAccess(ctx, r.call, r.plane) // the sync has reported an unreachable plane
 		if !slices.ContainsFunc(staleAccess.RestrictedKeys, isExpected) || time.Now().After(end) || !backoff.Sleep(ctx, reportPollDelay) {

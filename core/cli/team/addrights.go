@@ -22,7 +22,7 @@ import (
 
 // amendedKeys returns the keys for --keep-limits.
 func (opts *addOptions) amendedKeys(c *factory.Call) ([]wire.Signer, error) {
-	p, err := teamautosave.Plane(c)
+	p, err := teamautosave.RequireTeamPlane(c)
 	if err != nil {
 		return nil, err
 	}

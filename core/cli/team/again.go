@@ -7,9 +7,9 @@ import (
 	"fleet.example/fleet/core/fault/remedy"
 )
 
-// repeating gives a step the result of command.Call.RerunCommand. A description goes into the step's text, because scripts
+// withRerunCommand gives a step the result of command.Call.RerunCommand. A description goes into the step's text, because scripts
 // run the step's command.
-func repeating(step remedy.Step, again string) remedy.Step {
+func withRerunCommand(step remedy.Step, again string) remedy.Step {
 	if strings.HasPrefix(again, command.SameCommand) {
 		step.Text += ": " + again
 		return step

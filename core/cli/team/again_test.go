@@ -9,7 +9,7 @@ import (
 
 func TestStepHasNoDescriptionAsItsCommand(t *testing.T) {
 	for again, want := range map[string]string{"fleet team allow --yes": "fleet team allow --yes", command.SameCommand + ", with --yes": ""} {
-		if step := repeating(remedy.Fix("to continue"), again); step.Command != want || step.Sentence() != "to continue: "+again {
+		if step := withRerunCommand(remedy.Fix("to continue"), again); step.Command != want || step.Sentence() != "to continue: "+again {
 			t.Errorf("%s: got %+v", again, step)
 		}
 	}

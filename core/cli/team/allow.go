@@ -36,7 +36,7 @@ runs the agentd in that directory. Orders work without a link.`,
 }
 
 func (opts *allowOptions) run(ctx context.Context, c *factory.Call) error {
-	p, err := teamautosave.Plane(c)
+	p, err := teamautosave.RequireTeamPlane(c)
 	if err != nil {
 		return err
 	}
@@ -55,7 +55,7 @@ func (opts *allowOptions) run(ctx context.Context, c *factory.Call) error {
 	var commands []string
 	for _, m := range waiting {
 		if len(c.Args) == 0 || slices.Contains(c.Args, m.Name) || slices.Contains(c.Args, m.ID) {
-			noteChoices(c.Call, m.Label(), m.Link.Choices())
+			noteLinkOptions(c.Call, m.Label(), m.Link.Choices())
 			commands = append(commands, m.Link.Choices())
 		}
 	}
@@ -75,8 +75,8 @@ func (opts *allowOptions) run(ctx context.Context, c *factory.Call) error {
 	return printTeam(c, p, "")
 }
 
-// noteChoices shows exactly what a link would run.
-func noteChoices(c *command.Call, machine, choices string) {
+// noteLinkOptions shows exactly what a link would run.
+func noteLinkOptions(c *command.Call, machine, choices string) {
 	c.Notef("%s: %s", machine, printable.Verbatim(choices))
 }
 
@@ -85,7 +85,7 @@ func (opts *allowOptions) confirm(ctx context.Context, c *command.Call) error {
 		return nil
 	}
 	if !c.Interactive() {
-		return fault.Usagef("cannot prompt for confirmation").WithSteps(repeating(remedy.Fix("to allow these commands"), c.RerunCommand(command.With("yes"))))
+		return fault.Usagef("cannot prompt for confirmation").WithSteps(withRerunCommand(remedy.Fix("to allow these commands"), c.RerunCommand(command.With("yes"))))
 	}
 	agreed, err := c.Confirm(ctx, "Run these programs when you connect (yes/no)? ")
 	if err != nil || agreed {

@@ -28,7 +28,7 @@ func SyncApproved(ctx context.Context, c *factory.Call, p *localstate.Plane, mac
 		return err
 	}
 
-	s := &syncRun{opts: new(syncOptions), plane: p, Delivery: team.Delivery{List: *list, InForce: inForce}, number: agentmaint.ChangeNumber()}
+	s := &syncRun{opts: new(syncOptions), plane: p, Delivery: team.Delivery{List: *list, InForce: inForce}, changeNumber: agentmaint.ChangeNumberFlag()}
 	job := batch.Job{Machines: machines}
 	var agent wire.MachineAgent
 	if all := inForce.Update(""); all.Size() > team.OrderStep {

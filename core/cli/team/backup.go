@@ -36,7 +36,7 @@ add a second administrator instead.`,
 }
 
 func (opts *backupOptions) run(ctx context.Context, c *factory.Call) error {
-	p, err := teamautosave.Plane(c)
+	p, err := teamautosave.RequireTeamPlane(c)
 	if err != nil {
 		return err
 	}

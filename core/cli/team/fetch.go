@@ -16,9 +16,9 @@ import (
 	"fleet.example/fleet/core/workstation/team"
 )
 
-// maxAsked limits how many machines fetchLists connects to. The plane reports which machines have other member lists,
+// maxMachinesQueried limits how many machines fetchLists connects to. The plane reports which machines have other member lists,
 // and could name them all.
-const maxAsked = 16
+const maxMachinesQueried = 16
 
 // forkCheckTimeout is how long a silent depot or plane may delay a change to the member list.
 const forkCheckTimeout = 3 * time.Second
@@ -32,7 +32,7 @@ func fetchLists(ctx context.Context, e *installenv.Env, p *localstate.Plane, sig
 		return nil
 	}
 
-	f := &fetch{env: e, plane: p, inForce: inForce}
+	f := &listFetcher{env: e, plane: p, inForce: inForce}
 	f.noteFailure("the depot", f.fromDepot(ctx, signKey))
 	f.noteFailure("the machines", f.fromMachines(ctx))
 	if len(f.lists) == 0 {
@@ -47,25 +47,25 @@ func fetchLists(ctx context.Context, e *installenv.Env, p *localstate.Plane, sig
 	return editor.AddLists(ctx, f.lists)
 }
 
-type fetch struct {
+type listFetcher struct {
 	env     *installenv.Env
 	plane   *localstate.Plane
 	inForce *teamlist.InForce
 	lists   []teamlist.File // not verified
 }
 
-func (f *fetch) noteFailure(party string, err error) {
+func (f *listFetcher) noteFailure(party string, err error) {
 	if err != nil {
 		f.env.Call.Notef("cannot fetch the member lists from %s: %s", party, err)
 	}
 }
 
-func (f *fetch) lacks(d teamlist.Digest) bool {
+func (f *listFetcher) isMissingList(d teamlist.Digest) bool {
 	return d.Valid() && !f.inForce.Has(d) && !slices.ContainsFunc(f.lists, func(file teamlist.File) bool { return file.Digest() == d })
 }
 
 // keepNewLists collects the unknown member lists from a response of the depot or a machine.
-func (f *fetch) keepNewLists(text []byte, err error) error {
+func (f *listFetcher) keepNewLists(text []byte, err error) error {
 	if err != nil {
 		return err
 	}
@@ -78,7 +78,7 @@ func (f *fetch) keepNewLists(text []byte, err error) error {
 	return err
 }
 
-func (f *fetch) fromDepot(ctx context.Context, signKey string) error {
+func (f *listFetcher) fromDepot(ctx context.Context, signKey string) error {
 	client := team.BuiltInDepot(f.env.Call.Factory.DepotClient, f.plane.Team())
 	if client == nil {
 		return nil
@@ -86,7 +86,7 @@ func (f *fetch) fromDepot(ctx context.Context, signKey string) error {
 	defer client.Close()
 
 	state, err := client.TeamState(ctx, f.inForce.Head.Team)
-	if err != nil || !f.lacks(teamlist.Digest(state.List)) {
+	if err != nil || !f.isMissingList(teamlist.Digest(state.List)) {
 		return err
 	}
 
@@ -98,7 +98,7 @@ func (f *fetch) fromDepot(ctx context.Context, signKey string) error {
 	}))
 }
 
-func (f *fetch) fromMachines(ctx context.Context) error {
+func (f *listFetcher) fromMachines(ctx context.Context) error {
 	links, err := f.plane.Links().All()
 	if err != nil || len(links) == 0 {
 		return err
@@ -122,7 +122,7 @@ func (f *fetch) fromMachines(ctx context.Context) error {
 	asked := 0
 	for _, link := range links {
 		report := reports[link.Machine].Team
-		if asked < maxAsked && report != nil && report.Identity == string(f.inForce.Head.Identity()) && f.lacks(teamlist.Digest(report.List)) {
+		if asked < maxMachinesQueried && report != nil && report.Identity == string(f.inForce.Head.Identity()) && f.isMissingList(teamlist.Digest(report.List)) {
 			asked++
 			f.noteFailure(link.Name, f.keepNewLists(installer.Agentd(ctx, link, nil, "signers", "show")))
 		}

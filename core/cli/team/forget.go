@@ -62,7 +62,7 @@ func (opts *forgetOptions) run(ctx context.Context, c *factory.Call) error {
 	}
 
 	globals := cmdflags.GlobalsOf(c.Call)
-	dir, err := forgottenDir(c, cmp.Or(c.Arg(0), globals.Team))
+	dir, err := dirToForget(c, cmp.Or(c.Arg(0), globals.Team))
 	if err != nil {
 		return err
 	}
@@ -89,7 +89,7 @@ func (opts *forgetOptions) run(ctx context.Context, c *factory.Call) error {
 	}
 
 	if !since.IsZero() {
-		if v, err = goBack(ctx, c, v, planes, since); err != nil {
+		if v, err = rollBackPlanes(ctx, c, v, planes, since); err != nil {
 			return err
 		}
 	}
@@ -123,9 +123,9 @@ func (opts *forgetOptions) run(ctx context.Context, c *factory.Call) error {
 	return rmtree.Remove(state)
 }
 
-// goBack resets each plane's local links and keys to the team's state at an earlier time, and returns the team's view
+// rollBackPlanes resets each plane's local links and keys to the team's state at an earlier time, and returns the team's view
 // as of that time.
-func goBack(ctx context.Context, c *factory.Call, v *teamdir.View, planes []*localstate.Plane, to time.Time) (*teamdir.View, error) {
+func rollBackPlanes(ctx context.Context, c *factory.Call, v *teamdir.View, planes []*localstate.Plane, to time.Time) (*teamdir.View, error) {
 	earlier, err := team.StateAt(c.Factory.Dirs, v, to)
 	if err != nil {
 		return nil, err
@@ -138,8 +138,8 @@ func goBack(ctx context.Context, c *factory.Call, v *teamdir.View, planes []*loc
 	return &earlier.View, nil
 }
 
-// forgottenDir returns the directory that the user has typed, or else that of the current plane's team.
-func forgottenDir(c *factory.Call, typed string) (string, error) {
+// dirToForget returns the directory that the user has typed, or else that of the current plane's team.
+func dirToForget(c *factory.Call, typed string) (string, error) {
 	if typed != "" {
 		return cmdflags.TeamDir(c.Call, typed)
 	}

@@ -67,11 +67,11 @@ func (opts *initOptions) run(ctx context.Context, c *factory.Call) error {
 		}
 	}
 
-	if err := teamautosave.OfferAllLabels(ctx, c, session, true); err != nil {
+	if err := teamautosave.OfferToSignAllLabels(ctx, c, session, true); err != nil {
 		return err
 	}
 
-	return printTeam(c, p, commitFirst(p.Team())+"To add a colleague, run: fleet team add NAME --key FILE --invite NAME.invite\n"+
+	return printTeam(c, p, commitReminder(p.Team())+"To add a colleague, run: fleet team add NAME --key FILE --invite NAME.invite\n"+
 		team.SoleAdminAdvice(p.Team(), p.Login().Key()))
 }
 
@@ -79,5 +79,5 @@ func gitFlag(into *bool) command.Flag {
 	return command.Bool(into, "git", "share the directory through git, even if the team has a built-in depot")
 }
 
-// commitFirst returns "Commit the directory. " if the team uses git, and otherwise "".
-func commitFirst(v *teamdir.View) string { return team.WithGit(v, "Commit the directory. ") }
+// commitReminder returns "Commit the directory. " if the team uses git, and otherwise "".
+func commitReminder(v *teamdir.View) string { return team.WithGit(v, "Commit the directory. ") }

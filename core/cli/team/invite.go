@@ -63,7 +63,7 @@ func (f *invitationFile) write(ctx context.Context, c *factory.Call, p *localsta
 	if f.content, err = team.Invite(ctx, factory.TeamSession(c, p, f.signKey), f.member, fingerprints); err != nil {
 		return err
 	}
-	if err := storeOrGoOn(ctx, c, p); err != nil {
+	if err := tryUploadChanges(ctx, c, p); err != nil {
 		return err
 	}
 
@@ -73,8 +73,8 @@ func (f *invitationFile) write(ctx context.Context, c *factory.Call, p *localsta
 	return people.WriteInvitation(c.Call, f.path, f.content)
 }
 
-// explain says how the file is used.
-func (f *invitationFile) explain(c *command.Call) {
+// printUsage says how the file is used.
+func (f *invitationFile) printUsage(c *command.Call) {
 	name := command.Quote(filepath.Base(f.path))
 	variables := factory.InviteVariable + "=" + name + " FLEET_SIGN_KEY=KEY"
 	switch {
@@ -95,9 +95,9 @@ func (f *invitationFile) explain(c *command.Call) {
 	}
 }
 
-// storeOrGoOn uploads pending team changes before later steps rely on them. It ignores a depot that is unreachable or
+// tryUploadChanges uploads pending team changes before later steps rely on them. It ignores a depot that is unreachable or
 // refuses them, but fails if the member list has forked.
-func storeOrGoOn(ctx context.Context, c *factory.Call, p *localstate.Plane) error {
+func tryUploadChanges(ctx context.Context, c *factory.Call, p *localstate.Plane) error {
 	if err := c.Factory.UploadTeam(ctx, p); fault.CodeOf(err) != factory.CodeUnstored {
 		return err
 	}

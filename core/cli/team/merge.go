@@ -33,12 +33,12 @@ After a merge, fleet runs fleet team sync on all machines and exits with its exi
 			command.Bool(&opts.Yes, "yes", "do not prompt for confirmation"),
 			keyring.SignKeyFlag(&opts.OrOrder.SignKey),
 		),
-		Run: factory.Run(installenv.With(b, func(ctx context.Context, e *installenv.Env, c *factory.Call) error { return runMerge(ctx, e, c, opts) })),
+		Run: factory.Run(installenv.WithEnv(b, func(ctx context.Context, e *installenv.Env, c *factory.Call) error { return runMerge(ctx, e, c, opts) })),
 	}
 }
 
 func runMerge(ctx context.Context, e *installenv.Env, c *factory.Call, opts *syncOptions) error {
-	p, err := teamautosave.Plane(c)
+	p, err := teamautosave.RequireTeamPlane(c)
 	if err != nil {
 		return err
 	}

@@ -54,7 +54,7 @@ If the team has another administrator, ask them for an invitation instead.`,
 func (opts *recoverOptions) run(ctx context.Context, c *factory.Call) error {
 	f := c.Factory
 	f.MarkPlaneUnknown()
-	recovery, v, err := opts.fetch(ctx, c)
+	recovery, v, err := opts.fetchDirectory(ctx, c)
 	if err != nil {
 		return err
 	}
@@ -85,10 +85,10 @@ func (opts *recoverOptions) run(ctx context.Context, c *factory.Call) error {
 	return printTeam(c, p, "The team is recovered on this workstation. If someone else may have your old workstation, do not use replace-key; see \"A laptop is lost\" in the teams guide.")
 }
 
-// fetch gets the team's directory. It needs no login.
-func (opts *recoverOptions) fetch(ctx context.Context, c *factory.Call) (*team.Recovery, *teamdir.View, error) {
+// fetchDirectory gets the team's directory. It needs no login.
+func (opts *recoverOptions) fetchDirectory(ctx context.Context, c *factory.Call) (*team.Recovery, *teamdir.View, error) {
 	f := c.Factory
-	at, err := opts.depot(f)
+	at, err := opts.depotLocation(f)
 	if err != nil {
 		return nil, nil, err
 	}
@@ -118,7 +118,7 @@ func (opts *recoverOptions) fetch(ctx context.Context, c *factory.Call) (*team.R
 	return recovery, v, err
 }
 
-func (opts *recoverOptions) depot(f *factory.Factory) (at depot.Location, err error) {
+func (opts *recoverOptions) depotLocation(f *factory.Factory) (at depot.Location, err error) {
 	findPin := remedy.Inspect("on the server, journalctl -u depotd shows the depot's URL and pin")
 	if opts.url == "" {
 		chosen, err := f.DepotLocation()

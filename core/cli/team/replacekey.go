@@ -23,8 +23,8 @@ import (
 )
 
 type replaceKeyOptions struct {
-	file, old, invite string
-	yes               bool
+	file, oldKey, invitePath string
+	yes                      bool
 }
 
 func replaceKeyCommand(b installenv.Build) *command.Command {
@@ -48,8 +48,8 @@ connection end too. The exit codes are the same as for fleet team rm.`,
 		MaxArgs:    1,
 		Positional: []*string{&opts.file},
 		Flags: command.Flags{
-			command.String(&opts.invite, "invite", "", "write an invitation for the new key to the new private `FILE`"),
-			command.String(&opts.old, "old", "", "replace the key with this `FINGERPRINT` (default: your login key)"),
+			command.String(&opts.invitePath, "invite", "", "write an invitation for the new key to the new private `FILE`"),
+			command.String(&opts.oldKey, "old", "", "replace the key with this `FINGERPRINT` (default: your login key)"),
 			command.Bool(&opts.yes, "yes", "do not prompt for confirmation"),
 			command.JSONErrorsFlag(),
 		},
@@ -69,12 +69,12 @@ func (opts *replaceKeyOptions) run(ctx context.Context, b installenv.Build, c *f
 		return nil
 	}
 
-	if err := r.check(ctx); err != nil {
+	if err := r.preflight(ctx); err != nil {
 		return fmt.Errorf("nothing was changed: %w", err)
 	}
 
 	c.Notef("replacing %s's key %s with %s", r.Member, r.Old, r.New.Fingerprint)
-	if opts.invite != "" && opts.old == "" {
+	if opts.invitePath != "" && opts.oldKey == "" {
 		c.Notef("This replaces your own key. To replace a colleague's key, add --old FINGERPRINT.")
 	}
 
@@ -85,18 +85,18 @@ func (opts *replaceKeyOptions) run(ctx context.Context, b installenv.Build, c *f
 		return err
 	}
 
-	return unfinished(opts.replace(ctx, r), c.RerunCommand())
+	return withResumeHint(opts.replace(ctx, r), c.RerunCommand())
 }
 
 // plan finds the two keys, and checks the command line against the team's list.
 func (opts *replaceKeyOptions) plan(c *factory.Call) (*keyReplacement, error) {
-	p, err := teamautosave.Plane(c)
+	p, err := teamautosave.RequireTeamPlane(c)
 	if err != nil {
 		return nil, err
 	}
 
 	v := p.Team()
-	if err := cmp.Or(v.Mode().RequireUpgraded("fleet team replace-key"), checkDepotInvite(v, opts.invite)); err != nil {
+	if err := cmp.Or(v.Mode().RequireUpgraded("fleet team replace-key"), checkDepotInvite(v, opts.invitePath)); err != nil {
 		return nil, err
 	}
 	if c.Factory.Identity.HasToken() || p.Login().Key() == "" {
@@ -108,7 +108,7 @@ func (opts *replaceKeyOptions) plan(c *factory.Call) (*keyReplacement, error) {
 		return nil, err
 	}
 
-	r.Old = cmp.Or(strings.TrimSuffix(opts.old, "="), p.Login().KeyReplacedBy(r.New.Fingerprint), p.Login().Key())
+	r.Old = cmp.Or(strings.TrimSuffix(opts.oldKey, "="), p.Login().KeyReplacedBy(r.New.Fingerprint), p.Login().Key())
 	if r.Old == r.New.Fingerprint && r.Old == p.Login().Key() {
 		return r, nil
 	}
@@ -122,7 +122,7 @@ func (opts *replaceKeyOptions) plan(c *factory.Call) (*keyReplacement, error) {
 		return nil, fault.New(fault.Refused, "not_an_admin", "only an administrator can remove a key from the member list").
 			WithSteps(byAdmin.PerformedBy("an administrator"))
 	}
-	if opts.invite == "" && r.Member != v.SignerName(p.Login().Key()) {
+	if opts.invitePath == "" && r.Member != v.SignerName(p.Login().Key()) {
 		return nil, fault.Usagef("cannot replace the key: its owner %s needs an invitation", r.Member).WithSteps(byAdmin)
 	}
 
@@ -132,7 +132,7 @@ func (opts *replaceKeyOptions) plan(c *factory.Call) (*keyReplacement, error) {
 // newKey reads the new key from FILE. If this workstation is going to use the key, newKey makes a test signature to be
 // sure that it can.
 func (opts *replaceKeyOptions) newKey(c *command.Call) (wire.Signer, error) {
-	if opts.invite != "" {
+	if opts.invitePath != "" {
 		return readOneKey(c, opts.file)
 	}
 
@@ -156,28 +156,28 @@ func (opts *replaceKeyOptions) replace(ctx context.Context, r *keyReplacement) e
 	}
 
 	switch {
-	case opts.invite == "":
+	case opts.invitePath == "":
 		if err := r.switchLogin(ctx, opts.file); err != nil {
 			return err
 		}
 		return r.retireOldKey(ctx)
 	case r.Old == r.plane.Login().Key(): // a key cannot remove itself, so the new workstation removes it
-		return r.invite(ctx, opts.invite, r.Old)
+		return r.writeInvitation(ctx, opts.invitePath, r.Old)
 	}
 
 	retireErr := r.retireOldKey(ctx)
-	if retireErr != nil && !onlyWaits(retireErr) {
+	if retireErr != nil && !isOnlyWaiting(retireErr) {
 		return retireErr
 	}
 
-	return cmp.Or(r.invite(ctx, opts.invite, ""), retireErr)
+	return cmp.Or(r.writeInvitation(ctx, opts.invitePath, ""), retireErr)
 }
 
 // FinishReplacement returns the part of fleet login that removes the key which the invitation replaces.
 func FinishReplacement(b installenv.Build) people.FinishReplacement {
 	return func(ctx context.Context, c *factory.Call, old string) error {
 		c.Factory.FetchTeam()
-		p, err := teamautosave.Plane(c)
+		p, err := teamautosave.RequireTeamPlane(c)
 		if err != nil {
 			return err
 		}
@@ -191,26 +191,26 @@ func FinishReplacement(b installenv.Build) people.FinishReplacement {
 		r := &keyReplacement{build: b, call: c, plane: p}
 		r.Replacement, err = team.PlanReplacement(p.Team(), old, next.Signer)
 		if err == nil {
-			err = r.check(ctx)
+			err = r.preflight(ctx)
 		}
 		if err == nil {
 			err = r.retireOldKey(ctx)
 		}
 
-		return unfinished(err, command.Quote("fleet", "team", "replace-key", cmp.Or(login.KeyFile(), login.Key())))
+		return withResumeHint(err, command.Quote("fleet", "team", "replace-key", cmp.Or(login.KeyFile(), login.Key())))
 	}
 }
 
-// unfinished adds the command that resumes the replacement to an error.
-func unfinished(err error, again string) error {
-	if err == nil || onlyWaits(err) {
+// withResumeHint adds the command that resumes the replacement to an error.
+func withResumeHint(err error, again string) error {
+	if err == nil || isOnlyWaiting(err) {
 		return err
 	}
-	return fault.Of(fmt.Errorf("the replacement is incomplete, so keep both keys: %w", err)).AddSteps(repeating(remedy.Fix("to continue"), again))
+	return fault.Of(fmt.Errorf("the replacement is incomplete, so keep both keys: %w", err)).AddSteps(withRerunCommand(remedy.Fix("to continue"), again))
 }
 
-// onlyWaits reports whether err only means that some machines are offline and have yet to receive the change.
-func onlyWaits(err error) bool {
+// isOnlyWaiting reports whether err only means that some machines are offline and have yet to receive the change.
+func isOnlyWaiting(err error) bool {
 	exit, is := errors.AsType[*command.Exit](err)
 	return is && exit.Status == fault.NotYet
 }

@@ -40,9 +40,9 @@ func (r *keyReplacement) session() team.Session {
 	return s
 }
 
-// check looks at the plane and the depot for anything that could make a later step fail. It also warns about the orders
+// preflight looks at the plane and the depot for anything that could make a later step fail. It also warns about the orders
 // and versions that the replacement will cancel.
-func (r *keyReplacement) check(ctx context.Context) error {
+func (r *keyReplacement) preflight(ctx context.Context) error {
 	client, err := batchcmd.Open(r.call, reach.OverLinks(), "")
 	if err != nil {
 		return err
@@ -119,7 +119,7 @@ func (r *keyReplacement) warnOfRelayedSessions() error {
 
 // findWork returns the orders and versions that the old key signed. It omits two kinds of waiting order that need not
 // be cancelled: releases, which are signed again, and member list updates, which bring the new key to offline machines.
-func (r *keyReplacement) findWork(ctx context.Context, client *batchcmd.Client) (work leftWork, err error) {
+func (r *keyReplacement) findWork(ctx context.Context, client *batchcmd.Client) (work authoredWork, err error) {
 	keys := []string{r.Old}
 	err = errors.Join(work.findOrders(ctx, client, client.TeamRecords(client.Depot), keys, nil), work.findVersions(ctx, client, keys))
 	work.waiting = slices.DeleteFunc(work.waiting, func(o wire.OrderRecord) bool { return o.Release != nil || o.Kind == wire.KindSigners })
@@ -170,7 +170,7 @@ func (r *keyReplacement) sync(ctx context.Context, opts *syncOptions) error {
 	r.call.Notef("sending the new member list to the machines")
 	err = opts.RunOnAll(ctx, e, r.plane)
 	e.Close()
-	if err == nil || onlyWaits(err) {
+	if err == nil || isOnlyWaiting(err) {
 		return nil
 	}
 
@@ -231,12 +231,12 @@ func (r *keyReplacement) switchLogin(ctx context.Context, key string) (err error
 	return r.plane.Links().AddIdentity(ctx, file)
 }
 
-func (r *keyReplacement) invite(ctx context.Context, path, replaces string) error {
+func (r *keyReplacement) writeInvitation(ctx context.Context, path, replaces string) error {
 	file := &invitationFile{path: path, member: r.Member, keys: []wire.Signer{r.New}, replaces: replaces}
 	if err := file.write(ctx, r.call, r.plane, secret.Text{}); err != nil {
 		return err
 	}
-	file.explain(r.call.Call)
+	file.printUsage(r.call.Call)
 	if replaces != "" {
 		r.call.Notef("That login removes the old key. Until then, both keys work.")
 	}
@@ -250,7 +250,7 @@ func (r *keyReplacement) retireOldKey(ctx context.Context) error {
 	removal := &removeOptions{Removal: team.Removal{Name: r.Member, Fingerprint: r.Old}}
 	if !r.plane.Team().List.IsFormer(r.Old) { // if the key is already removed, it may have been stolen, so do not keep its work
 		releasecmd.RecordVerdicts(ctx, c, "", r.Old)
-		if _, err := removal.keepVersions(ctx, c, []string{r.Old}); err != nil {
+		if _, err := removal.reSignVersions(ctx, c, []string{r.Old}); err != nil {
 			return err
 		}
 	}
@@ -278,7 +278,7 @@ func (r *keyReplacement) retireOldKey(ctx context.Context) error {
 		return err
 	}
 
-	c.Notef("%sThe team now uses the new key for %s. On jump hosts and other servers, replace the key yourself.", commitFirst(r.plane.Team()), r.Member)
+	c.Notef("%sThe team now uses the new key for %s. On jump hosts and other servers, replace the key yourself.", commitReminder(r.plane.Team()), r.Member)
 	printStaleAccess(c.Stderr, staleAccess)
 	if staleAccess.IsUnresolved() {
 		return &command.Exit{Status: fault.NotYet}

@@ -23,7 +23,7 @@ func TestRemovalWaitsOnlyForMachinesThatTookList(t *testing.T) { // R49
 		t.Run(name, func(t *testing.T) {
 			synctest.Test(t, func(t *testing.T) {
 				r := &removeOptions{Removal: team.Removal{Name: "ira"}}
-				r.Sync.noteGiven(lookup.Machine{ID: "m_1", Name: "awake"})
+				r.Sync.recordDelivered(lookup.Machine{ID: "m_1", Name: "awake"})
 				start := time.Now()
 				staleAccess, err := r.awaitReports(t.Context(), func() (team.StaleAccess, error) {
 					key := team.FormerKey{Person: "ira", Still: []string{"asleep"}}
@@ -46,7 +46,7 @@ func TestRemovalWaitsOnlyForMachinesThatTookList(t *testing.T) { // R49
 
 func TestRemovalWaitsForReportOfAuthorizedKeys(t *testing.T) { // R49
 	r := new(removeOptions)
-	r.Sync.noteGiven(lookup.Machine{ID: "m_1", Name: "synced"})
+	r.Sync.recordDelivered(lookup.Machine{ID: "m_1", Name: "synced"})
 	for machine, want := range map[string]bool{"synced": true, "failed": false} {
 		staleAccess := team.StaleAccess{FormerKeys: []team.FormerKey{{Logins: []string{machine}}}}
 		if got := r.expectsReport(staleAccess); got != want {

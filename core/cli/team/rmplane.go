@@ -46,29 +46,29 @@ func (r *removeOptions) removeAtPlane(ctx context.Context, c *factory.Call, p *l
 	if r.Fingerprint != "" {
 		return nil
 	}
-	if len(r.locked) == 0 && !slices.ContainsFunc(persons.Persons, func(person wire.Person) bool { return person.Name == r.Name }) {
-		return r.endWithoutPerson(ctx, c.Call, client, persons.Invitations)
+	if len(r.lockedUsers) == 0 && !slices.ContainsFunc(persons.Persons, func(person wire.Person) bool { return person.Name == r.Name }) {
+		return r.revokeInvitationAndToken(ctx, c.Call, client, persons.Invitations)
 	}
 
-	return r.endJobToken(ctx, c.Call, client, persons.Persons)
+	return r.revokeJobToken(ctx, c.Call, client, persons.Persons)
 }
 
-// endJobToken revokes the token that a colleague created for a removed job and named after it. It leaves a token that
+// revokeJobToken revokes the token that a colleague created for a removed job and named after it. It leaves a token that
 // is named after a full member, because that token may serve another purpose; findStaleAccess reports it instead.
-func (r *removeOptions) endJobToken(ctx context.Context, c *command.Call, client *planeclient.Client, persons []wire.Person) error {
-	isLockedJob := func(p wire.Person) bool { return slices.Contains(r.locked, p.Name) && p.Role == wire.RoleLimited }
+func (r *removeOptions) revokeJobToken(ctx context.Context, c *command.Call, client *planeclient.Client, persons []wire.Person) error {
+	isLockedJob := func(p wire.Person) bool { return slices.Contains(r.lockedUsers, p.Name) && p.Role == wire.RoleLimited }
 	hasToken := func(p wire.Person) bool {
-		return !slices.Contains(r.locked, p.Name) && slices.Contains(p.Tokens, r.Name)
+		return !slices.Contains(r.lockedUsers, p.Name) && slices.Contains(p.Tokens, r.Name)
 	}
 	if slices.ContainsFunc(persons, isLockedJob) && slices.ContainsFunc(persons, hasToken) {
-		return endToken(ctx, c, client, r.Name)
+		return revokeToken(ctx, c, client, r.Name)
 	}
 	return nil
 }
 
-// endWithoutPerson handles a member who never logged in. It revokes the invitation and the token that have the member's
+// revokeInvitationAndToken handles a member who never logged in. It revokes the invitation and the token that have the member's
 // name.
-func (r *removeOptions) endWithoutPerson(ctx context.Context, c *command.Call, client *planeclient.Client, invitations []wire.Invitation) error {
+func (r *removeOptions) revokeInvitationAndToken(ctx context.Context, c *command.Call, client *planeclient.Client, invitations []wire.Invitation) error {
 	isInvited := slices.ContainsFunc(invitations, func(i wire.Invitation) bool { return i.Name == r.Name })
 	if isInvited {
 		if _, err := client.RemovePerson(ctx, r.Name); err != nil {
@@ -77,12 +77,12 @@ func (r *removeOptions) endWithoutPerson(ctx context.Context, c *command.Call, c
 		c.Notef("revoked the invitation for %s at the plane", r.Name)
 	}
 
-	err := endToken(ctx, c, client, r.Name)
+	err := revokeToken(ctx, c, client, r.Name)
 	if fault.CodeOf(err) != wire.CodeNotFound {
 		return err
 	}
 	if !isInvited {
-		r.toDo(c).Notef("the plane has no user or token named %s; if it is a job whose token has another name, revoke that token too: fleet token ls", r.Name)
+		r.todoCall(c).Notef("the plane has no user or token named %s; if it is a job whose token has another name, revoke that token too: fleet token ls", r.Name)
 	}
 
 	return nil
@@ -97,7 +97,7 @@ func (r *removeOptions) lockOut(ctx context.Context, c *command.Call, p *localst
 			Destroying("that user's login sessions"))
 	}
 
-	r.locked = append(r.locked, person.Name)
+	r.lockedUsers = append(r.lockedUsers, person.Name)
 	c.Notef("locked %s at the plane", person.Name)
 	if len(did.Tokens) > 0 {
 		c.Notef("revoked the tokens of %s: %s", person.Name, strings.Join(did.Tokens, ", "))
@@ -122,24 +122,24 @@ func (r *removeOptions) removeKeys(ctx context.Context, c *command.Call, p *loca
 	}
 
 	if len(keys) > 0 && len(person.Tokens) > 0 {
-		r.toDo(c).Notef("%s still has these tokens, which fleet token rm revokes: %s", person.Name, strings.Join(person.Tokens, ", "))
+		r.todoCall(c).Notef("%s still has these tokens, which fleet token rm revokes: %s", person.Name, strings.Join(person.Tokens, ", "))
 	}
 	if !team.MayBeLeaver(p.Team(), r.Name, person) {
 		return nil
 	}
 
-	r.inDoubt = true
-	r.toDo(c).Notef("the user %s was not locked at the plane, because no key identifies them as %s; if they are the same user, run: fleet person lock %s",
+	r.hasAmbiguousUser = true
+	r.todoCall(c).Notef("the user %s was not locked at the plane, because no key identifies them as %s; if they are the same user, run: fleet person lock %s",
 		person.Name, r.Name, command.Quote(person.Name))
 	if len(keys) == 0 && len(person.Keys) > 0 {
-		r.toDo(c).Notef("  otherwise: fleet team sync --keep %s", command.Quote(person.Keys[0].Fingerprint))
+		r.todoCall(c).Notef("  otherwise: fleet team sync --keep %s", command.Quote(person.Keys[0].Fingerprint))
 	}
 
 	return nil
 }
 
-// endToken deletes the token that has the name of a job.
-func endToken(ctx context.Context, c *command.Call, client *planeclient.Client, name string) error {
+// revokeToken deletes the token that has the name of a job.
+func revokeToken(ctx context.Context, c *command.Call, client *planeclient.Client, name string) error {
 	_, err := client.DeleteToken(ctx, name)
 	if err == nil {
 		c.Notef("revoked the token %s at the plane", name)
@@ -161,7 +161,7 @@ func (r *removeOptions) withdrawAdmissions(ctx context.Context, c *command.Call,
 		return err
 	}
 
-	withdrawn := r.perMachine(c, "revoked the unused admission for %s")
+	withdrawn := r.newMachineNotes(c, "revoked the unused admission for %s")
 	defer withdrawn.flush()
 
 	for _, m := range unused {
@@ -186,7 +186,7 @@ func (r *removeOptions) withdrawAdmissions(ctx context.Context, c *command.Call,
 // holds the entries from before the removal.
 func (r *removeOptions) restoreLabels(ctx context.Context, c *factory.Call, p *localstate.Plane, before []localstate.TeamEntry) {
 	_, client, connectErr := c.Factory.Connect()
-	restored := r.perMachine(c.Call, "restored the previous labels of %s at the plane")
+	restored := r.newMachineNotes(c.Call, "restored the previous labels of %s at the plane")
 	defer restored.flush()
 
 	for _, was := range before {
@@ -205,7 +205,7 @@ func (r *removeOptions) restoreLabels(ctx context.Context, c *factory.Call, p *l
 			continue
 		}
 
-		r.toDo(c.Call).Notef("fleet: warning: the plane may still have the dropped labels of %s; run: %s", dropped.Name, dropped.AcceptEntry())
+		r.todoCall(c.Call).Notef("fleet: warning: the plane may still have the dropped labels of %s; run: %s", dropped.Name, dropped.AcceptEntry())
 		if fault.Of(err).Exit == fault.Unreachable {
 			connectErr = err // further attempts would only wait
 		}
@@ -244,9 +244,9 @@ func (r *removeOptions) awaitReports(ctx context.Context, find func() (team.Stal
 // file, and the sync would have failed if the key had stayed.
 func (r *removeOptions) expectsReport(staleAccess team.StaleAccess) bool {
 	canConfirm := func(machine string) bool {
-		return r.Sync.hasGiven(machine) && !slices.Contains(staleAccess.OlderAgents, machine)
+		return r.Sync.wasDelivered(machine) && !slices.Contains(staleAccess.OlderAgents, machine)
 	}
 	return slices.ContainsFunc(staleAccess.FormerKeys, func(key team.FormerKey) bool {
-		return slices.ContainsFunc(slices.Concat(key.Still, key.Logins), r.Sync.hasGiven) || slices.ContainsFunc(key.Maybe, canConfirm)
+		return slices.ContainsFunc(slices.Concat(key.Still, key.Logins), r.Sync.wasDelivered) || slices.ContainsFunc(key.Maybe, canConfirm)
 	})
 }

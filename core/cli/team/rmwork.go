@@ -22,32 +22,32 @@ import (
 	"fleet.example/fleet/core/workstation/team"
 )
 
-// leftWork holds the release versions and the waiting or running orders that the removed keys wrote.
-type leftWork struct {
+// authoredWork holds the release versions and the waiting or running orders that the removed keys wrote.
+type authoredWork struct {
 	versions         []history.Authored
 	waiting, running []wire.OrderRecord
 }
 
-// endWork cancels the waiting orders with work that these keys have written, even if another key has signed the order.
+// cancelWork cancels the waiting orders with work that these keys have written, even if another key has signed the order.
 // It returns the work that it has found, also after an error.
-func (r *removeOptions) endWork(ctx context.Context, c *factory.Call, keys []string) (work leftWork, err error) {
+func (r *removeOptions) cancelWork(ctx context.Context, c *factory.Call, keys []string) (work authoredWork, err error) {
 	client, err := batchcmd.Open(c, reach.OverLinks(), r.Sync.OrOrder.SignKey)
 	if err != nil {
 		return work, err
 	}
 	defer client.Close()
 
-	ordersErr := work.findOrders(ctx, client, client.TeamRecords(client.Depot), keys, r.locked)
+	ordersErr := work.findOrders(ctx, client, client.TeamRecords(client.Depot), keys, r.lockedUsers)
 	versionsErr := work.findVersions(ctx, client, keys)
 	cancelErr := work.cancelWaiting(ctx, client)
 	if r.isBrief() {
 		r.noteWorkBriefly(c.Call, work)
 	} else {
-		work.note(c.Call, r.Name)
+		work.printSummary(c.Call, r.Name)
 	}
 
 	if len(work.versions)+len(work.waiting) > 0 {
-		err = noteOlderAgents(ctx, r.toDo(c.Call), client)
+		err = noteOlderAgents(ctx, r.todoCall(c.Call), client)
 	}
 
 	return work, errors.Join(ordersErr, versionsErr, cancelErr, err)
@@ -55,7 +55,7 @@ func (r *removeOptions) endWork(ctx context.Context, c *factory.Call, keys []str
 
 // findOrders finds the unfinished orders whose command one of "keys" wrote, according to the team's records. An
 // order without a record counts if one of "persons" submitted it.
-func (w *leftWork) findOrders(ctx context.Context, client *batchcmd.Client, records *batch.TeamRecords, keys, persons []string) error {
+func (w *authoredWork) findOrders(ctx context.Context, client *batchcmd.Client, records *batch.TeamRecords, keys, persons []string) error {
 	for _, state := range []string{wire.OrderWaiting, wire.OrderClaimed, wire.OrderRunning} {
 		orders, err := client.Results.Orders(ctx, wire.OrderFilter{State: state})
 		if err != nil {
@@ -83,7 +83,7 @@ func (w *leftWork) findOrders(ctx context.Context, client *batchcmd.Client, reco
 	return nil
 }
 
-func (w *leftWork) findVersions(ctx context.Context, client *batchcmd.Client, keys []string) error {
+func (w *authoredWork) findVersions(ctx context.Context, client *batchcmd.Client, keys []string) error {
 	snapshot, err := release.OpenIfAny(ctx, client.Batches)
 	if snapshot == nil {
 		return err
@@ -97,7 +97,7 @@ func (w *leftWork) findVersions(ctx context.Context, client *batchcmd.Client, ke
 
 // cancelWaiting cancels the orders in w.waiting, and moves any that have just started to w.running. It cancels them one
 // by one, because cancelling a whole batch would leave it undecided whether a release version is good.
-func (w *leftWork) cancelWaiting(ctx context.Context, client *batchcmd.Client) error {
+func (w *authoredWork) cancelWaiting(ctx context.Context, client *batchcmd.Client) error {
 	orders := w.waiting
 	w.waiting = nil
 	seen := map[[2]string]bool{}
@@ -120,7 +120,7 @@ func (w *leftWork) cancelWaiting(ctx context.Context, client *batchcmd.Client) e
 	return nil
 }
 
-func (w leftWork) note(c *command.Call, name string) {
+func (w authoredWork) printSummary(c *command.Call, name string) {
 	var cancelled []string
 	for _, o := range w.waiting {
 		cancelled = append(cancelled, phrase.OrderName(o))
@@ -154,9 +154,9 @@ func noteOlderAgents(ctx context.Context, c *command.Call, client *batchcmd.Clie
 	return err
 }
 
-// keepGood re-signs the removed member's good release versions with the administrator as their author, if she passed
+// reSignGoodVersions re-signs the removed member's good release versions with the administrator as their author, if she passed
 // --keep-releases or agrees at a prompt.
-func (r *removeOptions) keepGood(ctx context.Context, c *factory.Call, work leftWork, keys []string) (err error) {
+func (r *removeOptions) reSignGoodVersions(ctx context.Context, c *factory.Call, work authoredWork, keys []string) (err error) {
 	var good []string
 	for _, v := range work.versions {
 		if v.Good {
@@ -166,7 +166,7 @@ func (r *removeOptions) keepGood(ctx context.Context, c *factory.Call, work left
 
 	keep := r.keepReleases
 	canAsk := c.Interactive() && !c.WantsJSON()
-	if len(good) > 0 && !r.keepSet && !r.Distrust && canAsk {
+	if len(good) > 0 && !r.keepReleasesSet && !r.Distrust && canAsk {
 		if keep, err = c.Confirm(ctx, "Keep "+strings.Join(good, ", ")+", with you as the author (yes/no)? "); err != nil {
 			return err
 		}
@@ -174,7 +174,7 @@ func (r *removeOptions) keepGood(ctx context.Context, c *factory.Call, work left
 
 	held := work.versions
 	if keep {
-		if held, err = r.keepVersions(ctx, c, keys); err != nil {
+		if held, err = r.reSignVersions(ctx, c, keys); err != nil {
 			return err
 		}
 	}
@@ -198,19 +198,19 @@ func (r *removeOptions) keepGood(ctx context.Context, c *factory.Call, work left
 		if r.Distrust {
 			c.Notef("publish a new version of %s for all its machines with fleet run, and use new secrets, because an attacker may know the old ones", name)
 		} else {
-			noteKeep(c.Call, name, r.Name)
+			noteKeepReleaseHint(c.Call, name, r.Name)
 		}
 	}
 
 	return nil
 }
 
-func noteKeep(c *command.Call, release, author string) {
+func noteKeepReleaseHint(c *command.Call, release, author string) {
 	c.Notef("publish a new version of %s, or if you trust %s's work, run: fleet release keep %[1]s", release, author)
 }
 
-// keepVersions re-signs the good versions that "keys" wrote, and returns the versions that still depend on those keys.
-func (r *removeOptions) keepVersions(ctx context.Context, c *factory.Call, keys []string) ([]history.Authored, error) {
+// reSignVersions re-signs the good versions that "keys" wrote, and returns the versions that still depend on those keys.
+func (r *removeOptions) reSignVersions(ctx context.Context, c *factory.Call, keys []string) ([]history.Authored, error) {
 	client, err := batchcmd.Open(c, reach.OverLinks(), r.Sync.OrOrder.SignKey)
 	if err != nil {
 		return nil, err
@@ -223,12 +223,12 @@ func (r *removeOptions) keepVersions(ctx context.Context, c *factory.Call, keys 
 	}
 
 	steps, err := snapshot.KeepGood(ctx, keys...)
-	releasecmd.NoteSteps(c.Call, steps, releasecmd.Noting{})
+	releasecmd.NoteSteps(c.Call, steps, releasecmd.NoteOptions{})
 	if err != nil {
 		return nil, err
 	}
 
-	var rest leftWork
+	var rest authoredWork
 	err = rest.findVersions(ctx, client, keys)
 	return rest.versions, err
 }

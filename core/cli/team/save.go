@@ -46,7 +46,7 @@ func (opts *saveOptions) run(ctx context.Context, c *factory.Call) error {
 		return fault.Usagef("cannot use --all with --discard")
 	}
 
-	p, err := teamautosave.Plane(c)
+	p, err := teamautosave.RequireTeamPlane(c)
 	if err != nil {
 		return err
 	}
@@ -79,7 +79,7 @@ func (opts *saveOptions) save(ctx context.Context, c *factory.Call, p *localstat
 		return err
 	}
 
-	learnAdmitted(ctx, c, p)
+	fetchAdmittedKeys(ctx, c, p)
 	if err := team.Save(ctx, factory.TeamSession(c, p, opts.signKey)); err != nil {
 		return err
 	}
@@ -105,8 +105,8 @@ func (opts *saveOptions) confirmRemovals(ctx context.Context, c *command.Call) (
 	return false, nil
 }
 
-// learnAdmitted fetches the encryption keys of the machines that were admitted in advance and have since joined.
-func learnAdmitted(ctx context.Context, c *factory.Call, p *localstate.Plane) {
+// fetchAdmittedKeys fetches the encryption keys of the machines that were admitted in advance and have since joined.
+func fetchAdmittedKeys(ctx context.Context, c *factory.Call, p *localstate.Plane) {
 	ids := p.Admissions().Admitted()
 	if len(ids) == 0 {
 		return

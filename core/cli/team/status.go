@@ -101,7 +101,7 @@ func describeTeam(c *factory.Call, p *localstate.Plane) (teamDoc, error) {
 
 // printTeam prints the result of a command that has changed the team. "next" says what the user does next, or is "".
 func printTeam(c *factory.Call, p *localstate.Plane, next string) error {
-	if err := storeOrGoOn(c.Context(), c, p); err != nil {
+	if err := tryUploadChanges(c.Context(), c, p); err != nil {
 		return err
 	}
 
@@ -128,7 +128,7 @@ func (doc teamDoc) noteUnconfirmed(c *command.Call) {
 }
 
 func runStatus(ctx context.Context, c *factory.Call) error {
-	p, err := teamautosave.Plane(c)
+	p, err := teamautosave.RequireTeamPlane(c)
 	if err != nil {
 		return err
 	}
@@ -172,14 +172,14 @@ func (doc teamDoc) print(c *factory.Call, p *localstate.Plane) error {
 
 	for _, problem := range doc.Ignored {
 		c.Stdout.Printf("ignored: %s\n", problem)
-		if hint := teamdir.ProblemHint(problem); hint != "" && len(doc.Fork) == 0 { // printChain explains a fork
+		if hint := teamdir.ProblemHint(problem); hint != "" && len(doc.Fork) == 0 { // printChainStatus explains a fork
 			c.Stdout.Printf("  %s\n", hint)
 		}
 	}
 
 	switch {
 	case v.Mode().HasChain():
-		printChain(c, v, p.Login().HasLimitedKey())
+		printChainStatus(c, v, p.Login().HasLimitedKey())
 	case v.Behind && localstate.Exists(v.Dir):
 		c.Stdout.Printf("Update your copy of the directory. If another administrator's member list won a merge, run fleet team forget, and join again.\n")
 	case !v.Behind && len(doc.Ignored) > 0:

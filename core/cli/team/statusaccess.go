@@ -44,7 +44,7 @@ func (doc teamDoc) printAccess(c *command.Call) error {
 		computers[person.Name] = strconv.Itoa(len(person.Readers))
 	}
 
-	g := &termtable.Grid{Head: []string{"NAME", "ROLE", "COMPUTERS", "KEY", "PLANE", "ON", "UNTIL", "MAY"}, Optional: []int{3, 2, 4}}
+	g := &termtable.Grid{Header: []string{"NAME", "ROLE", "COMPUTERS", "KEY", "PLANE", "ON", "UNTIL", "MAY"}, OptionalColumns: []int{3, 2, 4}}
 	for _, a := range doc.Access {
 		role, count := a.Role, computers[a.Name]
 		if !a.Listed {
@@ -53,15 +53,15 @@ func (doc teamDoc) printAccess(c *command.Call) error {
 		g.Add(termtable.PlainCells(cmp.Or(a.Name, "-"), role, count, cmp.Or(a.Key, "-"), planeCell(a), machinesCell(a), untilCell(a), a.May)...)
 	}
 
-	if err := g.Write(termtable.Of(c)); err != nil {
+	if err := g.Write(termtable.ScreenOf(c)); err != nil {
 		return err
 	}
-	if g.Omits(termtable.Of(c)) {
+	if g.OmitsColumns(termtable.ScreenOf(c)) {
 		c.Stdout.Printf("(-v adds key fingerprints and the remaining columns)\n")
 	}
 
 	for _, a := range doc.Access {
-		printGaps(c.Stdout, a)
+		printAccessMismatches(c.Stdout, a)
 	}
 
 	return nil
@@ -94,8 +94,8 @@ func untilCell(a team.Access) string {
 	return "ended " + end
 }
 
-// printGaps reports where a member's key has less or more access than intended.
-func printGaps(out *command.Text, a team.Access) {
+// printAccessMismatches reports where a member's key has less or more access than intended.
+func printAccessMismatches(out *command.Text, a team.Access) {
 	if len(a.Lacking) > 0 {
 		out.Printf("these machines now match %s, but do not have %s's key: %s; to add them, run: %s\n", a.Selector, a.Name, foldNames(a.Lacking),
 			command.Quote("fleet", "team", "add", a.Name, "--key", a.Key, "--keep-limits", "--on", a.Selector))

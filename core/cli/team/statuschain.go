@@ -13,8 +13,8 @@ import (
 	"fleet.example/fleet/core/workstation/teamdir"
 )
 
-// printChain says what is left to do in the directory of a team with a chain.
-func printChain(c *factory.Call, v *teamdir.View, isLimited bool) {
+// printChainStatus says what is left to do in the directory of a team with a chain.
+func printChainStatus(c *factory.Call, v *teamdir.View, isLimited bool) {
 	for _, side := range v.Chain.Sides {
 		c.Stdout.Printf("fork: %s signed member list %d, which this workstation has not accepted (%s)\n", v.SignerName(side.Signer), side.Number, side.Pin)
 	}

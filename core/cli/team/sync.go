@@ -57,7 +57,7 @@ then fails.`,
 			command.Bool(&opts.Yes, "yes", "do not prompt for confirmation"),
 			keyring.SignKeyFlag(&opts.OrOrder.SignKey),
 		}, syncSpec.Flags()),
-		Run: factory.Run(installenv.With(b, func(ctx context.Context, e *installenv.Env, c *factory.Call) error {
+		Run: factory.Run(installenv.WithEnv(b, func(ctx context.Context, e *installenv.Env, c *factory.Call) error {
 			return runSync(ctx, e, c, opts, keep)
 		})),
 	}
@@ -81,7 +81,7 @@ func runSync(ctx context.Context, e *installenv.Env, c *factory.Call, opts *sync
 		return err
 	}
 
-	p, err := teamautosave.Plane(c)
+	p, err := teamautosave.RequireTeamPlane(c)
 	if err != nil {
 		return err
 	}

@@ -17,11 +17,11 @@ import (
 	"fleet.example/fleet/core/workstation/team"
 )
 
-// maxSteps limits the total size, in bytes, of the orders that deliver old member lists to machines that are far
+// maxStepBytes limits the total size, in bytes, of the orders that deliver old member lists to machines that are far
 // behind. It is half of the plane's quota for one user, which leaves room for the sync's own orders.
-const maxSteps = 256 << 20
+const maxStepBytes = 256 << 20
 
-func takesSteps(agent wire.MachineAgent) bool {
+func supportsListSteps(agent wire.MachineAgent) bool {
 	return slices.Contains(agent.Answers, wire.FeatureTeamSteps)
 }
 
@@ -63,7 +63,7 @@ func (s *syncRun) splitTakeOvers(jobs []batch.Job) (split []batch.Job) {
 		taken.Machines = slices.DeleteFunc(slices.Clone(job.Machines), func(m lookup.Machine) bool { return !s.takesOver(m) })
 		if len(taken.Machines) > 0 {
 			first := taken.Machines[0] // the machines of a job get the same text
-			taken.Work.Argv = s.orderWith(s.forMachine(first).OrderText(takesSteps(s.agents[first.ID]))).Argv
+			taken.Work.Argv = s.orderWith(s.forMachine(first).OrderText(supportsListSteps(s.agents[first.ID]))).Argv
 			split = append(split, taken)
 		}
 		job.Machines = slices.DeleteFunc(slices.Clone(job.Machines), s.takesOver)
@@ -79,7 +79,7 @@ func (s *syncRun) splitTakeOvers(jobs []batch.Job) (split []batch.Job) {
 type orderPlan struct {
 	rounds    [][]batch.Job // each has one step for each machine
 	jobs      []batch.Job   // they follow the steps
-	postponed []string      // the machines whose steps would pass maxSteps
+	postponed []string      // the machines whose steps would pass maxStepBytes
 	stepBytes int
 }
 
@@ -88,7 +88,7 @@ func (s *syncRun) planOrders(jobs []batch.Job) (plan orderPlan) {
 		byList := map[teamlist.Digest][]lookup.Machine{}
 		for _, m := range job.Machines {
 			known := s.reportedList(m.ID)
-			if !s.InForce.Has(known) || !takesSteps(s.agents[m.ID]) {
+			if !s.InForce.Has(known) || !supportsListSteps(s.agents[m.ID]) {
 				known = ""
 			}
 			byList[known] = append(byList[known], m)
@@ -118,7 +118,7 @@ func (s *syncRun) planFrom(known teamlist.Digest, job *batch.Job, plan *orderPla
 
 	job.Lists = new(s.InForce.Update(s.InForce.Head.Digest))
 	lacking := s.InForce.Update(known)
-	count := min(len(job.Machines), (maxSteps-plan.stepBytes)/lacking.Size())
+	count := min(len(job.Machines), (maxStepBytes-plan.stepBytes)/lacking.Size())
 	plan.stepBytes += count * lacking.Size()
 	for _, m := range job.Machines[count:] {
 		plan.postponed = append(plan.postponed, m.Label())

@@ -117,7 +117,7 @@ func TestSyncSendsLongChainInSteps(t *testing.T) { // R49
 	})
 
 	t.Run("machines over the quota are postponed", func(t *testing.T) {
-		fitting := maxSteps / latest.Update(oldest.Head.Digest).Size()
+		fitting := maxStepBytes / latest.Update(oldest.Head.Digest).Size()
 		plan := planFor(latest, fitting+1, oldest.Head.Digest, wire.FeatureTeamSteps)
 		if got := len(plan.rounds[0][0].Machines); got != fitting || len(plan.postponed) != 1 {
 			t.Errorf("%d machines get steps and %d are postponed, want %d and 1", got, len(plan.postponed), fitting)

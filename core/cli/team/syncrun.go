@@ -44,27 +44,27 @@ type syncOptions struct {
 
 	// takeOverOnly holds the names, by ID, of the machines to treat as if --take-over were given.
 	takeOverOnly map[string]string
-	// agreed skips the preview and the prompt, because the user has already confirmed the change. The preview could
+	// isConfirmed skips the preview and the prompt, because the user has already confirmed the change. The preview could
 	// also mislead here, since the machines' last reports may predate the previous change.
-	agreed bool
-	given  sync.Map // its keys are the names of the machines that have taken the list
+	isConfirmed bool
+	deliveredTo sync.Map // its keys are the names of the machines that have taken the list
 }
 
-// hasGiven reports whether Run has given the list to the machine with this name.
-func (opts *syncOptions) hasGiven(machine string) bool {
-	_, given := opts.given.Load(machine)
+// wasDelivered reports whether Run has given the list to the machine with this name.
+func (opts *syncOptions) wasDelivered(machine string) bool {
+	_, given := opts.deliveredTo.Load(machine)
 	return given
 }
 
-func (opts *syncOptions) countGiven() (count int) {
-	for range opts.given.Range {
+func (opts *syncOptions) countDelivered() (count int) {
+	for range opts.deliveredTo.Range {
 		count++
 	}
 	return count
 }
 
-func (opts *syncOptions) noteGiven(m lookup.Machine) {
-	opts.given.Store(phrase.MachineName(m.Name, m.ID), true)
+func (opts *syncOptions) recordDelivered(m lookup.Machine) {
+	opts.deliveredTo.Store(phrase.MachineName(m.Name, m.ID), true)
 }
 
 // syncSpec says how fleet team sync selects machines.
@@ -72,13 +72,13 @@ var syncSpec = fanout.Spec{Verb: "give it the team's list", AllByDefault: true}
 
 // RunOnAll is the last step of a command that the user has already agreed to.
 func (opts *syncOptions) RunOnAll(ctx context.Context, e *installenv.Env, p *localstate.Plane) error {
-	opts.agreed = true
+	opts.isConfirmed = true
 	return opts.Run(ctx, e, p, syncSpec.ListSelection())
 }
 
 // Run gives the team's list to the depot and to the selected machines.
 func (opts *syncOptions) Run(ctx context.Context, e *installenv.Env, p *localstate.Plane, machines *fanout.Selection) error {
-	if err := storeOrGoOn(ctx, e.Call, p); err != nil && !opts.TakeOver {
+	if err := tryUploadChanges(ctx, e.Call, p); err != nil && !opts.TakeOver {
 		return err
 	}
 
@@ -92,13 +92,13 @@ func (opts *syncOptions) Run(ctx context.Context, e *installenv.Env, p *localsta
 		return err
 	}
 
-	opts.OrOrder.On = true
-	opts.OrOrder.Batch = wire.NewTeamSyncID()
+	opts.OrOrder.FallsBackToOrder = true
+	opts.OrOrder.BatchID = wire.NewTeamSyncID()
 	err = opts.OrOrder.Run(ctx, e.Call, machines, s)
 
-	canContinue := !s.begun && !machines.DryRun && ctx.Err() == nil
+	canContinue := !s.isConfirmed && !machines.DryRun && ctx.Err() == nil
 	if f := fault.Of(err); f != nil && f.Exit == fault.Unreachable && canContinue {
-		s.withoutPlane(ctx)
+		s.syncWithoutPlane(ctx)
 		return fault.New(f.Exit, f.Code, "no orders were queued for the machines that SSH cannot reach: %w", err).
 			WithSteps(remedy.Fix("when the plane is back, run the command again"))
 	}
@@ -111,19 +111,19 @@ func (opts *syncOptions) Run(ctx context.Context, e *installenv.Env, p *localsta
 	return err
 }
 
-// leavesOutAddition reports whether this run holds back a new member list or key because it has not been uploaded to
+// withholdsAddition reports whether this run holds back a new member list or key because it has not been uploaded to
 // the depot yet.
-func (s *syncRun) leavesOutAddition() bool {
+func (s *syncRun) withholdsAddition() bool {
 	all, _ := s.plane.Lists().InForce() // newRun has reported the error
 	return all != nil && (all.Head.Digest != s.InForce.Head.Digest || len(all.Keys) != len(s.InForce.Keys))
 }
 
 // noteUnstored explains what it means for machines and colleagues that a change has not reached the depot yet.
 func (s *syncRun) noteUnstored() {
-	if !s.begun || !s.plane.Team().Mode().InDepot() {
+	if !s.isConfirmed || !s.plane.Team().Mode().InDepot() {
 		return
 	}
-	if s.leavesOutAddition() {
+	if s.withholdsAddition() {
 		s.call.Notef("fleet: machines get new permissions only after the depot has stored them; when it is back, run: fleet team sync")
 	}
 	if team.IsUnstoredList(s.call.Factory.Dirs, s.InForce.Head) {
@@ -146,7 +146,7 @@ func (opts *syncOptions) newRun(c *factory.Call, p *localstate.Plane) (*syncRun,
 	list := p.Lists().Flatten(inForce)
 	list.TakeOver = opts.TakeOver
 	s := &syncRun{Delivery: team.Delivery{List: list, InForce: inForce}, opts: opts, call: c, plane: p,
-		hadLogins: list.AuthorizedKeys, names: p.Team().Names(), number: agentmaint.ChangeNumber()}
+		hadAuthorizedKeys: list.AuthorizedKeys, namesByFingerprint: p.Team().Names(), changeNumber: agentmaint.ChangeNumberFlag()}
 	if opts.AuthorizedKeysSet {
 		s.List.AuthorizedKeys = opts.AuthorizedKeys
 	}
@@ -154,9 +154,9 @@ func (opts *syncOptions) newRun(c *factory.Call, p *localstate.Plane) (*syncRun,
 	return s, nil
 }
 
-// withoutPlane sends the member list over SSH to the selected machines that have a link, and prints the results. It is
+// syncWithoutPlane sends the member list over SSH to the selected machines that have a link, and prints the results. It is
 // the fallback when the plane is unreachable.
-func (s *syncRun) withoutPlane(ctx context.Context) {
+func (s *syncRun) syncWithoutPlane(ctx context.Context) {
 	selection := s.selection
 	var machines []lookup.Machine
 	links, err := s.plane.Links().All()
@@ -176,7 +176,7 @@ func (s *syncRun) withoutPlane(ctx context.Context) {
 		if s.opts.OrOrder.OnlyFailures {
 			c.Stdout = command.NewText(io.Discard)
 		}
-		selection.Each(ctx, factory.CallOf(&c), machines, agentmaint.WithLink(s.OverSSH), nil)
+		selection.Each(ctx, factory.CallOf(&c), machines, agentmaint.RequireLink(s.OverSSH), nil)
 	}
 }
 
@@ -229,7 +229,7 @@ func (s *syncRun) needsBareList(ctx context.Context, client *depot.BuiltIn) (boo
 		return false, nil
 	case team.IsUnstoredList(s.call.Factory.Dirs, s.InForce.Head): // the command ends by saying what still waits
 		return err == nil && fault.CodeOf(s.call.Factory.RetryUploadTeam(ctx, s.plane)) == factory.CodeUnstored, nil
-	case s.leavesOutAddition(): // the depot has already stored the list that the machines get
+	case s.withholdsAddition(): // the depot has already stored the list that the machines get
 		return false, nil
 	case err != nil:
 		return false, err
@@ -249,17 +249,17 @@ type syncRun struct {
 	selection *fanout.Selection
 	installer *install.Env
 	team.Delivery
-	agents    map[string]wire.MachineAgent // by ID
-	hadLogins bool                         // the team's setting, before --authorized-keys
-	names     map[string]string            // of users, by fingerprint
-	number    string
-	reports   map[string]wire.MachineSigners
-	begun     bool // the user has confirmed the change
-	depotErr  error
+	agents             map[string]wire.MachineAgent // by ID
+	hadAuthorizedKeys  bool                         // the team's setting, before --authorized-keys
+	namesByFingerprint map[string]string            // of users, by fingerprint
+	changeNumber       string
+	reports            map[string]wire.MachineSigners
+	isConfirmed        bool // the user has confirmed the change
+	depotErr           error
 }
 
 func (s *syncRun) Preview(m lookup.Machine) (string, []wire.FieldChange) {
-	difference := s.difference(m.ID)
+	difference := s.describeDifference(m.ID)
 	return difference, []wire.FieldChange{{Field: "signers", To: difference}}
 }
 
@@ -271,9 +271,9 @@ func (s *syncRun) Plan(ctx context.Context, agents map[string]wire.MachineAgent)
 
 // BeforeMachines gives the depot the list. The depot comes first, because it takes the output of the orders.
 func (s *syncRun) BeforeMachines(ctx context.Context) error {
-	s.begun = true
+	s.isConfirmed = true
 	s.depotErr = s.sendToDepot(ctx)
-	if s.selection.SelectsAll() && s.List.AuthorizedKeys != s.hadLogins {
+	if s.selection.SelectsAll() && s.List.AuthorizedKeys != s.hadAuthorizedKeys {
 		return s.plane.Changes().Note(localstate.TeamChange{Kind: localstate.ChangeLogins, On: s.List.AuthorizedKeys})
 	}
 	return nil
@@ -282,13 +282,13 @@ func (s *syncRun) BeforeMachines(ctx context.Context) error {
 // Confirm prints each difference once, with its machines, and asks at a terminal.
 func (s *syncRun) Confirm(ctx context.Context, machines []lookup.Machine) error {
 	c := s.call
-	if s.opts.agreed || c.WantsJSON() || len(machines) == 0 {
+	if s.opts.isConfirmed || c.WantsJSON() || len(machines) == 0 {
 		return nil
 	}
 
 	byDifference := map[string][]string{}
 	for _, m := range machines {
-		difference := s.difference(m.ID)
+		difference := s.describeDifference(m.ID)
 		byDifference[difference] = append(byDifference[difference], m.Label())
 	}
 
@@ -309,7 +309,7 @@ func (s *syncRun) Confirm(ctx context.Context, machines []lookup.Machine) error 
 	return fault.New(fault.Refused, "not_confirmed", "nothing was changed")
 }
 
-func (s *syncRun) args() []string {
+func (s *syncRun) agentdArgs() []string {
 	args := []string{"signers", "sync"}
 	if s.opts.Exact {
 		args = append(args, "--exact")
@@ -327,14 +327,14 @@ func (s *syncRun) forMachine(m lookup.Machine) *syncRun {
 }
 
 func (s *syncRun) OverSSH(ctx context.Context, o *fanout.MachineCall) (fanout.Outcome, error) {
-	outcome, err := s.forMachine(o.Machine).overLink(ctx, *o.Link)
+	outcome, err := s.forMachine(o.Machine).syncOverLink(ctx, *o.Link)
 	if err == nil {
-		s.opts.noteGiven(o.Machine)
+		s.opts.recordDelivered(o.Machine)
 	}
 	return outcome, err
 }
 
-func (s *syncRun) overLink(ctx context.Context, link localstate.Link) (fanout.Outcome, error) {
+func (s *syncRun) syncOverLink(ctx context.Context, link localstate.Link) (fanout.Outcome, error) {
 	known, err := s.listOnMachine(ctx, link)
 	if fault.CodeOf(err) == tooold.CodeAgent {
 		if _, err := s.overSSHWithOlderAgent(ctx, link); err != nil && fault.CodeOf(err) != tooold.CodeAgent {
@@ -349,7 +349,7 @@ func (s *syncRun) overLink(ctx context.Context, link localstate.Link) (fanout.Ou
 
 	var out []byte
 	for _, text := range s.Texts(known) {
-		if out, err = s.installer.Agentd(ctx, link, text, s.args()...); err != nil {
+		if out, err = s.installer.Agentd(ctx, link, text, s.agentdArgs()...); err != nil {
 			break
 		}
 	}
@@ -394,7 +394,7 @@ func (s *syncRun) Finish(ctx context.Context, client *batch.Client, ordered []ba
 
 	_ = client.Results.EachOrder(ctx, filter, func(o wire.OrderRecord, _ int) error {
 		if m, isOrdered := machines[o.Machine]; isOrdered && o.Succeeded() {
-			s.opts.noteGiven(m)
+			s.opts.recordDelivered(m)
 		}
 		return nil
 	})
@@ -411,7 +411,7 @@ func (s *syncRun) overSSHWithOlderAgent(ctx context.Context, link localstate.Lin
 	}
 
 	remove := func(fingerprints []string) error {
-		if err := s.installer.RemoveSigners(ctx, link, s.number, fingerprints); agentmaint.MissingSigners(err) == 0 {
+		if err := s.installer.RemoveSigners(ctx, link, s.changeNumber, fingerprints); agentmaint.CountMissingSigners(err) == 0 {
 			return err
 		}
 		return nil
@@ -428,22 +428,22 @@ func (s *syncRun) overSSHWithOlderAgent(ctx context.Context, link localstate.Lin
 	return fanout.Outcome{Description: "has the team's keys; its agent is too old to refuse an older list, or to look at authorized_keys"}, nil
 }
 
-const maxWord = 64 << 10 // Linux limits one argument to 128 KiB
+const maxArgBytes = 64 << 10 // Linux limits one argument to 128 KiB
 
 // AsOrder returns the order that delivers the member list. If the agent supports it, the order is a repair, so that it
 // does not wait behind orders signed with a removed key.
 func (s *syncRun) AsOrder(agent wire.MachineAgent) (agentmaint.Order, error) {
-	order := s.orderWith(s.OrderText(takesSteps(agent)))
+	order := s.orderWith(s.OrderText(supportsListSteps(agent)))
 	order.Repair = agentmaint.IsNewAgent(agent)
 	return order, nil
 }
 
 func (s *syncRun) orderWith(text []byte) agentmaint.Order {
 	var pieces []string
-	for piece := range slices.Chunk(text, maxWord) {
+	for piece := range slices.Chunk(text, maxArgBytes) {
 		pieces = append(pieces, string(piece))
 	}
-	args := slices.Concat(pieces, []string{"", strings.Join(s.args(), " "), s.number}, s.List.Former)
+	args := slices.Concat(pieces, []string{"", strings.Join(s.agentdArgs(), " "), s.changeNumber}, s.List.Former)
 	order := agentmaint.ShellOrder(install.SyncSignersOrder, args...)
 	order.Kind = wire.KindSigners
 	order.InTurn = false
@@ -451,12 +451,12 @@ func (s *syncRun) orderWith(text []byte) agentmaint.Order {
 	return order
 }
 
-func (s *syncRun) difference(id string) string {
+func (s *syncRun) describeDifference(id string) string {
 	list, report := s.List, s.reports[id]
 	audienceKey, _ := s.plane.Machines().AudienceKey(id) // without it, the preview names all keys
 	list.Keys = slices.DeleteFunc(slices.Clone(list.Keys), func(key wire.Signer) bool {
 		isReported := slices.ContainsFunc(report.Signers, func(r wire.ReportedSigner) bool { return r.Fingerprint == key.Fingerprint })
 		return audienceKey.Value != "" && !key.CountsOn(audienceKey.Value) && !isReported
 	})
-	return team.Difference(list, s.opts.Exact, report, s.names)
+	return team.Difference(list, s.opts.Exact, report, s.namesByFingerprint)
 }

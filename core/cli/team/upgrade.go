@@ -30,14 +30,14 @@ fleet then runs fleet team sync on all machines and exits with its exit code.`,
 			gitFlag(&git),
 			keyring.SignKeyFlag(&opts.OrOrder.SignKey),
 		),
-		Run: factory.Run(installenv.With(b, func(ctx context.Context, e *installenv.Env, c *factory.Call) error {
+		Run: factory.Run(installenv.WithEnv(b, func(ctx context.Context, e *installenv.Env, c *factory.Call) error {
 			return runUpgrade(ctx, e, c, opts, git)
 		})),
 	}
 }
 
 func runUpgrade(ctx context.Context, e *installenv.Env, c *factory.Call, opts *syncOptions, git bool) error {
-	p, err := teamautosave.Plane(c)
+	p, err := teamautosave.RequireTeamPlane(c)
 	if err != nil {
 		return err
 	}
@@ -51,7 +51,7 @@ func runUpgrade(ctx context.Context, e *installenv.Env, c *factory.Call, opts *s
 		return err
 	}
 
-	if err := teamautosave.OfferAllLabels(ctx, c, session, !opts.Yes); err != nil {
+	if err := teamautosave.OfferToSignAllLabels(ctx, c, session, !opts.Yes); err != nil {
 		return err
 	}
 

@@ -16,7 +16,7 @@ func listCommand(b installenv.Build) *command.Command {
 		Summary: "list the pinned host keys",
 		// Older versions accepted and ignored the hidden flags, so they must not become errors.
 		Flags: command.ListFlags().With(new(installenv.Destination).Flags().Hidden()...),
-		Run:   factory.Run(installenv.With(b, runList)),
+		Run:   factory.Run(installenv.WithEnv(b, runList)),
 	}
 }
 

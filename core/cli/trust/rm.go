@@ -34,7 +34,7 @@ different key, fleet removes only yours, and the team's pin applies from then on
 		Positional: []*string{&opts.host},
 		// Older versions accepted and ignored the hidden flags, so they must not become errors.
 		Flags: slices.Concat(command.JSONFlags(false), opts.destination.SSHFlags(), opts.destination.ConfirmFlags().Hidden()),
-		Run:   factory.Run(installenv.With(b, opts.run)),
+		Run:   factory.Run(installenv.WithEnv(b, opts.run)),
 	}
 }
 

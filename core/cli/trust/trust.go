@@ -52,14 +52,14 @@ In a team, the new pin also replaces the team's pin for this host.`,
 		Flags: command.JSONFlags(false).With(opts.destination.Flags()...).With(
 			command.Bool(&opts.all, "all", "instead of HOST, confirm the host keys of all your unpinned links")),
 		OptionalSub: []*command.Command{listCommand(b), removeCommand(b)},
-		Run:         factory.Run(installenv.With(b, opts.run)),
+		Run:         factory.Run(installenv.WithEnv(b, opts.run)),
 	}
 }
 
 func (opts *trustOptions) run(ctx context.Context, e *installenv.Env, c *factory.Call) error {
 	host := strings.TrimSpace(opts.host)
 	switch {
-	case opts.all && (len(c.Args) > 0 || c.WantsJSON() || len(opts.destination.Ssh.Args()) > 0):
+	case opts.all && (len(c.Args) > 0 || c.WantsJSON() || len(opts.destination.SSH.Args()) > 0):
 		return fault.Usagef("cannot use --all with HOST, ssh flags or --json")
 	case opts.all:
 		return opts.trustLinks(ctx, e, c)
@@ -131,7 +131,7 @@ func trustHost(ctx context.Context, e *installenv.Env, h factory.HostArgument, b
 	}
 
 	if ok, err := hostkey.CheckPinned(hostKeyID, old, peer.HostKey); ok && err == nil {
-		return trusted(e, peer, "already pinned")
+		return reportTrusted(e, peer, "already pinned")
 	}
 
 	seen := peer.SeenKey()
@@ -153,10 +153,10 @@ func trustHost(ctx context.Context, e *installenv.Env, h factory.HostArgument, b
 		return err
 	}
 
-	return trusted(e, peer, "pinned")
+	return reportTrusted(e, peer, "pinned")
 }
 
-func trusted(e *installenv.Env, peer *ssh.Peer, what string) error {
+func reportTrusted(e *installenv.Env, peer *ssh.Peer, what string) error {
 	if err := e.Call.Factory.QueueTeamChange(pinChange(peer.HostKeyID)); err != nil {
 		return err
 	}

@@ -34,15 +34,15 @@ type createOptions struct {
 
 // pathFlag is the value of a flag that must not be empty if it is set.
 type pathFlag struct {
-	path string
-	set  bool
+	path  string
+	isSet bool
 }
 
 func (p *pathFlag) flag(name, usage string) command.Flag {
-	return command.String(&p.path, name, "", usage).SetAnywhere(&p.set)
+	return command.String(&p.path, name, "", usage).SetAnywhere(&p.isSet)
 }
 
-func (p pathFlag) empty() bool { return p.set && p.path == "" }
+func (p pathFlag) isSetButEmpty() bool { return p.isSet && p.path == "" }
 
 func createCommand(via reach.Reach) *command.Command {
 	var opts createOptions
@@ -91,13 +91,13 @@ func (opts *createOptions) check() error {
 	switch {
 	case opts.baseSet && opts.base == "":
 		return fault.Usagef("--base is empty")
-	case opts.root.empty():
+	case opts.root.isSetButEmpty():
 		return fault.Usagef("--root is empty")
-	case opts.shell.empty():
+	case opts.shell.isSetButEmpty():
 		return fault.Usagef("--shell is empty")
-	case opts.prepare.empty():
+	case opts.prepare.isSetButEmpty():
 		return fault.Usagef("--prepare is empty")
-	case opts.cleanup.empty():
+	case opts.cleanup.isSetButEmpty():
 		return fault.Usagef("--cleanup is empty")
 	case slices.Contains(opts.binds, ""):
 		return fault.Usagef("--bind is empty")
@@ -132,7 +132,7 @@ func runCreate(ctx context.Context, c *factory.Call, via reach.Reach, opts creat
 	}
 	defer stopSSHAgent()
 
-	if err := checkAgentKnows(ctx, agent, request); err != nil {
+	if err := checkAgentSupports(ctx, agent, request); err != nil {
 		return err
 	}
 
@@ -158,9 +158,9 @@ func runCreate(ctx context.Context, c *factory.Call, via reach.Reach, opts creat
 	return err
 }
 
-// checkAgentKnows fails if the agent is too old for --base, which it would silently ignore. For other newer features,
+// checkAgentSupports fails if the agent is too old for --base, which it would silently ignore. For other newer features,
 // it only warns.
-func checkAgentKnows(ctx context.Context, agent *reach.Agent, req *wire.WorkspaceRequest) error {
+func checkAgentSupports(ctx context.Context, agent *reach.Agent, req *wire.WorkspaceRequest) error {
 	hasFirstLine := req.Shell == "" && (strings.HasPrefix(req.Prepare, "#!") || strings.HasPrefix(req.Cleanup, "#!"))
 	if len(req.Repos) == 0 && !hasFirstLine {
 		return nil
@@ -246,7 +246,7 @@ func readScript(c *command.Call, flag, name string) (string, error) {
 
 	for i, line := range strings.Split(text, "\n") {
 		if textfile.CheckEncoding(line) != nil && !strings.HasPrefix(strings.TrimSpace(line), "#") {
-			c.Notef("line %d of the %s script %s", i+1, flag, notUTF8)
+			c.Notef("line %d of the %s script %s", i+1, flag, notUTF8Warning)
 			break
 		}
 	}

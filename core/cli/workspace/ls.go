@@ -91,10 +91,10 @@ func listWorkspaces(ctx context.Context, one *fanout.MachineCall, via reach.Reac
 
 // printWorkspaces prints a table with the workspaces of one or many machines.
 func printWorkspaces(c *command.Call, done []fanout.Success, many bool) error {
-	g := &termtable.Grid{Head: []string{"WORKSPACE", "SESSIONS", "SIZE", "USED", "REPOSITORY", "BRANCH", "PATH"}, Flex: []int{4, 6}}
+	g := &termtable.Grid{Header: []string{"WORKSPACE", "SESSIONS", "SIZE", "USED", "REPOSITORY", "BRANCH", "PATH"}, TruncatableColumns: []int{4, 6}}
 	if many {
-		g.Head = append([]string{"NAME"}, g.Head...)
-		g.Flex = []int{0, 5, 7}
+		g.Header = append([]string{"NAME"}, g.Header...)
+		g.TruncatableColumns = []int{0, 5, 7}
 	}
 
 	for _, d := range done {
@@ -106,22 +106,22 @@ func printWorkspaces(c *command.Call, done []fanout.Success, many bool) error {
 			g.Add(row...)
 		}
 	}
-	defer noteAllKept(c, done)
+	defer noteKeptWorkspaces(c, done)
 
 	if len(g.Rows) == 0 {
 		c.Notef("no workspaces")
 		return nil
 	}
 
-	return g.Write(termtable.Of(c))
+	return g.Write(termtable.ScreenOf(c))
 }
 
-// noteAllKept describes removed workspaces on standard error, so that the table has only workspaces that can be used.
-func noteAllKept(c *command.Call, done []fanout.Success) {
+// noteKeptWorkspaces describes removed workspaces on standard error, so that the table has only workspaces that can be used.
+func noteKeptWorkspaces(c *command.Call, done []fanout.Success) {
 	for _, d := range done {
 		for _, kept := range d.Document.(*wire.Workspaces).Kept {
 			c.Notef("\nThe removed workspace %s on %s has unsaved work, and uses %s.", kept.Name, d.Label(), sizeCell(kept.Usage))
-			noteKept(c, d.Label(), kept, c.Getenv("SSH_AUTH_SOCK") != "")
+			noteKeptWorkspace(c, d.Label(), kept, c.Getenv("SSH_AUTH_SOCK") != "")
 		}
 	}
 }

@@ -89,7 +89,7 @@ func runRm(ctx context.Context, c *factory.Call, via reach.Reach, opts rmOptions
 	if kept := removed.Kept; kept != nil {
 		c.Notef("Workspace %s was removed, but had work that exists nowhere else:", opts.name)
 		noteUnsaved(c.Call, removed.Unsaved)
-		noteKept(c.Call, agent.MachineCall.Label(), *kept, agent.SSHSession().AgentSocket != "")
+		noteKeptWorkspace(c.Call, agent.MachineCall.Label(), *kept, agent.SSHSession().AgentSocket != "")
 	}
 
 	return nil
@@ -184,8 +184,8 @@ func noteUnsaved(c *command.Call, checkouts []wire.UnsavedCheckout) {
 	}
 }
 
-// noteKept says where the files of a removed workspace are, and how to save or delete them.
-func noteKept(c *command.Call, machine string, kept wire.KeptWorkspace, hasSSHAgent bool) {
+// noteKeptWorkspace says where the files of a removed workspace are, and how to save or delete them.
+func noteKeptWorkspace(c *command.Call, machine string, kept wire.KeptWorkspace, hasSSHAgent bool) {
 	shell := []string{"fleet", "shell", machine, "--dir", kept.Path}
 	if hasSSHAgent { // git push needs it, but -A fails without one
 		shell = append(shell, "-A")

@@ -53,7 +53,7 @@ func TestScriptDiscardsWorkOnlyOnRequest(t *testing.T) { // R34
 func TestHintToPushForwardsSSHAgent(t *testing.T) {
 	for hasSSHAgent, want := range map[bool]string{true: "--dir kept -A\n", false: "--dir kept\n"} {
 		var said strings.Builder
-		noteKept(&command.Call{Stderr: command.NewText(&said)}, "box", wire.KeptWorkspace{Path: "kept"}, hasSSHAgent)
+		noteKeptWorkspace(&command.Call{Stderr: command.NewText(&said)}, "box", wire.KeptWorkspace{Path: "kept"}, hasSSHAgent)
 		if !strings.Contains(said.String(), "fleet shell box "+want) {
 			t.Errorf("got %q, want %q", said.String(), want)
 		}

@@ -68,7 +68,7 @@ func readScriptVariables(c *command.Call, variables reach.Variables) (map[string
 
 	for _, value := range env {
 		if textfile.CheckEncoding(value) != nil {
-			c.Notef("a value in --env-file %s", notUTF8)
+			c.Notef("a value in --env-file %s", notUTF8Warning)
 			break
 		}
 	}
@@ -76,6 +76,6 @@ func readScriptVariables(c *command.Call, variables reach.Variables) (map[string
 	return env, nil
 }
 
-// notUTF8 is the shared ending of the warnings about invalid UTF-8 in a script or a variable. Workspace
+// notUTF8Warning is the shared ending of the warnings about invalid UTF-8 in a script or a variable. Workspace
 // requests can carry only UTF-8.
-const notUTF8 = "is not UTF-8 text, so each invalid byte is sent to the machine as the replacement character U+FFFD; save the file as UTF-8"
+const notUTF8Warning = "is not UTF-8 text, so each invalid byte is sent to the machine as the replacement character U+FFFD; save the file as UTF-8"

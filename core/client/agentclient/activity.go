@@ -30,7 +30,7 @@ func (c *Client) Activities(ctx context.Context, since time.Time) (*wire.Activit
 	}
 	defer resp.Body.Close()
 
-	list, err := readActivities(steady(resp.Body), since)
+	list, err := readActivities(withIdleTimeout(resp.Body), since)
 	if err != nil {
 		return nil, fmt.Errorf("cannot read the activity record: %w", err)
 	}

@@ -60,7 +60,7 @@ func (a *agent) Dial(context.Context) (net.Conn, error) {
 		if err == nil {
 			if r.ContentLength == 0 {
 				early, _ := sent.Peek(sent.Buffered())
-				far = &buffered{far, early}
+				far = &readAheadConn{far, early}
 			}
 			a.serve(n, far, r)
 		}
@@ -148,7 +148,7 @@ func TestInterruptEndsPreparationOfWorkspace(t *testing.T) {
 		nc.Read(make([]byte, 1)) // returns when the client has disconnected
 	})
 	id, _, err := c.Run(t.Context(), wire.SessionRequest{Argv: []string{"true"}, Workspace: "task"}, Attachment{Signals: signals})
-	if id == "" || !errors.Is(err, ErrUnknown) {
+	if id == "" || !errors.Is(err, ErrStartUnknown) {
 		t.Errorf("Run: got %q, error %v; want non-empty id and ErrUnknown", id, err)
 	}
 }
@@ -191,7 +191,7 @@ func TestRunFailsIfInputOfFormerProcessWasLost(t *testing.T) { // R34
 		frame.NewReader(nc).Next()
 		nc.Write(frame.AppendJSON(nil, frame.Attached, frame.AttachedAnswer{State: wire.SessionRunning, Input: true, Stdin: 3}))
 	})
-	_, _, err := c.Run(t.Context(), wire.SessionRequest{}, Attachment{Stdin: new(bytes.Buffer), Input: 5})
+	_, _, err := c.Run(t.Context(), wire.SessionRequest{}, Attachment{Stdin: new(bytes.Buffer), InputOffset: 5})
 	if f := fault.Of(err); f == nil || f.Code != CodeInputLost {
 		t.Errorf("Run: got %v, want a fault with code %v", err, CodeInputLost)
 	}
@@ -235,7 +235,7 @@ func TestRunSendsInputThatFormerProcessDidNotSend(t *testing.T) { // R34
 		}
 	})
 
-	_, _, err := c.Run(t.Context(), wire.SessionRequest{}, Attachment{Stdin: bytes.NewReader(input[read:]), Input: read, Unsent: input[read-unsent : read]})
+	_, _, err := c.Run(t.Context(), wire.SessionRequest{}, Attachment{Stdin: bytes.NewReader(input[read:]), InputOffset: read, UnsentInput: input[read-unsent : read]})
 	if err != nil || !bytes.Equal(got, input[received:]) {
 		t.Errorf("the session gets %d bytes, want %d, %v", len(got), len(input)-received, err)
 	}
@@ -383,7 +383,7 @@ func (g *gathering) written() string {
 }
 
 func TestFailedWriteIsReportedWithoutPath(t *testing.T) {
-	err := unwritten(&fs.PathError{Op: "write", Path: "/dev/stdout", Err: syscall.ENOSPC})
+	err := outputError(&fs.PathError{Op: "write", Path: "/dev/stdout", Err: syscall.ENOSPC})
 	if !errors.Is(err, ErrOutput) || !errors.Is(err, syscall.ENOSPC) || err.Error() != "cannot write output: no space left on device" {
 		t.Errorf(`unwritten: got %v, want ErrOutput, syscall.ENOSPC and error "cannot write output: no space left on device"`, err)
 	}

@@ -46,15 +46,15 @@ type Client struct {
 	// Machine is the machine's name, quoted for the shell. Hints use it in the commands that they suggest. Set it
 	// before the first request, or leave it empty.
 	Machine string
-	// Warn, if set, receives the agent's warning about a new session.
-	Warn func(text string)
+	// OnWarning, if set, receives the agent's warning about a new session.
+	OnWarning func(text string)
 
 	dialer Dialer
 	http   *http.Client
 	tr     *http.Transport
 
-	answered  atomic.Bool  // true once this client has received a response
-	roundTrip atomic.Int64 // the shortest time until the answer to an upgrade, in nanoseconds; 0 before the first
+	hasResponded atomic.Bool  // true once this client has received a response
+	minRoundTrip atomic.Int64 // the shortest time until the answer to an upgrade, in nanoseconds; 0 before the first
 
 	mu    sync.Mutex
 	token secret.Text
@@ -76,8 +76,8 @@ func New(d Dialer) *Client {
 // Close closes idle connections.
 func (c *Client) Close() { c.tr.CloseIdleConnections() }
 
-// Ready fetches a token in advance, so that the next request does not have to wait for one.
-func (c *Client) Ready(ctx context.Context) error {
+// PrefetchToken fetches a token in advance, so that the next request does not have to wait for one.
+func (c *Client) PrefetchToken(ctx context.Context) error {
 	_, err := c.currentToken(ctx, false)
 	return err
 }
@@ -139,20 +139,20 @@ func (c *Client) request(ctx context.Context, method, path string, in any, upgra
 		mint = false
 		resp, err := c.send(ctx, method, path, tok, body, upgrade, responseTimeout(in))
 		if err != nil {
-			if repeatable(method, in) && !again && connectionEnded(ctx, err) && !errors.Is(err, errNoAnswer) {
+			if isRepeatable(method, in) && !again && isConnectionLost(ctx, err) && !errors.Is(err, errNoAnswer) {
 				again = true
 				continue
 			}
-			return nil, unreached(ctx, err)
+			return nil, unreachableError(ctx, err)
 		}
 
-		c.answered.Store(true)
+		c.hasResponded.Store(true)
 		if resp.StatusCode < 300 {
-			c.passWarning(resp)
+			c.forwardWarning(resp)
 			return resp, nil
 		}
 
-		refused := refusal(resp)
+		refused := decodeRefusal(resp)
 		if resp.StatusCode == http.StatusUnauthorized && !renewed {
 			mint, renewed = true, true
 			continue
@@ -166,8 +166,8 @@ func (c *Client) request(ctx context.Context, method, path string, in any, upgra
 	}
 }
 
-// repeatable reports whether a request is safe to send twice.
-func repeatable(method string, in any) bool {
+// isRepeatable reports whether a request is safe to send twice.
+func isRepeatable(method string, in any) bool {
 	switch r := in.(type) {
 	case wire.SessionRequest:
 		return r.ID != ""
@@ -179,20 +179,20 @@ func repeatable(method string, in any) bool {
 	return method == http.MethodGet
 }
 
-// connectionEnded reports whether a request has failed in a way that a new connection can fix.
-func connectionEnded(ctx context.Context, err error) bool {
+// isConnectionLost reports whether a request has failed in a way that a new connection can fix.
+func isConnectionLost(ctx context.Context, err error) bool {
 	return err != nil && ctx.Err() == nil && !errors.As(err, new(*fault.Error))
 }
 
-// LoginRefused reports whether an SSH server or sudo has refused the login. Nothing may try again then, because servers ban an
+// IsLoginRefused reports whether an SSH server or sudo has refused the login. Nothing may try again then, because servers ban an
 // address after a few refusals. A relay that has ended counts too.
-func LoginRefused(err error) bool {
+func IsLoginRefused(err error) bool {
 	f := fault.Of(err)
 	return f != nil && (wire.RefusesLogin(f.Code) || f.Code == wire.CodeRelayEnded)
 }
 
-// unreached returns the error to report for a request that got no response.
-func unreached(ctx context.Context, err error) error {
+// unreachableError returns the error to report for a request that got no response.
+func unreachableError(ctx context.Context, err error) error {
 	var ue *url.Error // unwrap url.Error, whose text would show an internal URL
 	if errors.As(err, &ue) {
 		err = ue.Err
@@ -206,9 +206,9 @@ func unreached(ctx context.Context, err error) error {
 	return fault.New(fault.Unreachable, "agent_unreachable", "cannot reach the agent: %w", err)
 }
 
-// refusal decodes an error response and closes its body.
-func refusal(resp *http.Response) *Error {
-	b, _ := io.ReadAll(io.LimitReader(steady(resp.Body), 64<<10))
+// decodeRefusal decodes an error response and closes its body.
+func decodeRefusal(resp *http.Response) *Error {
+	b, _ := io.ReadAll(io.LimitReader(withIdleTimeout(resp.Body), 64<<10))
 	resp.Body.Close()
 	e := &Error{Status: resp.StatusCode}
 	var doc wire.Error
@@ -223,18 +223,18 @@ func refusal(resp *http.Response) *Error {
 
 func (c *Client) send(ctx context.Context, method, path string, token secret.Text, body []byte, upgrade upgradeTo, wait time.Duration) (*http.Response, error) {
 	if upgrade.protocol != "" || wait > callTimeout {
-		return c.ask(ctx, method, path, token, body, upgrade, wait)
+		return c.sendOnOwnConn(ctx, method, path, token, body, upgrade, wait)
 	}
 	req, err := http.NewRequestWithContext(ctx, method, "http://agent"+path, bytes.NewReader(body))
 	if err != nil {
 		return nil, err
 	}
 	req.Header.Set("Authorization", "Bearer "+token.Reveal())
-	return c.soon(req, callTimeout)
+	return c.doWithHeaderTimeout(req, callTimeout)
 }
 
-// soon sends a request, and cancels it if the response does not start within the given time.
-func (c *Client) soon(req *http.Request, timeout time.Duration) (*http.Response, error) {
+// doWithHeaderTimeout sends a request, and cancels it if the response does not start within the given time.
+func (c *Client) doWithHeaderTimeout(req *http.Request, timeout time.Duration) (*http.Response, error) {
 	ctx, cancel := context.WithCancelCause(req.Context())
 	late := time.AfterFunc(timeout, func() { cancel(fmt.Errorf("%w in %v", errNoAnswer, timeout)) })
 	defer late.Stop()
@@ -243,42 +243,42 @@ func (c *Client) soon(req *http.Request, timeout time.Duration) (*http.Response,
 		cancel(nil)
 		return nil, err
 	}
-	resp.Body = &bounded{resp.Body, cancel}
+	resp.Body = &cancelOnCloseBody{resp.Body, cancel}
 	return resp, nil
 }
 
-// bounded is a response body with its own context. Close cancels the context.
-type bounded struct {
+// cancelOnCloseBody is a response body with its own context. Close cancels the context.
+type cancelOnCloseBody struct {
 	io.ReadCloser
-	end context.CancelCauseFunc
+	cancel context.CancelCauseFunc
 }
 
-func (b *bounded) Close() error {
-	defer b.end(nil)
+func (b *cancelOnCloseBody) Close() error {
+	defer b.cancel(nil)
 	return b.ReadCloser.Close()
 }
 
-// steady adds an idle timeout to a response body: the request is canceled if no data arrives for callTimeout.
+// withIdleTimeout adds an idle timeout to a response body: the request is canceled if no data arrives for callTimeout.
 // Otherwise a compromised agent could block the command forever.
-func steady(body io.ReadCloser) io.Reader {
-	if b, ok := body.(*bounded); ok {
-		return steadyBody{b}
+func withIdleTimeout(body io.ReadCloser) io.Reader {
+	if b, ok := body.(*cancelOnCloseBody); ok {
+		return idleTimeoutBody{b}
 	}
 	return body
 }
 
-type steadyBody struct{ body *bounded }
+type idleTimeoutBody struct{ body *cancelOnCloseBody }
 
-func (s steadyBody) Read(p []byte) (int, error) {
-	late := time.AfterFunc(callTimeout, func() { s.body.end(fmt.Errorf("no data in %v", callTimeout)) })
+func (s idleTimeoutBody) Read(p []byte) (int, error) {
+	late := time.AfterFunc(callTimeout, func() { s.body.cancel(fmt.Errorf("no data in %v", callTimeout)) })
 	defer late.Stop()
 	return s.body.Read(p)
 }
 
-// steadily sends an upload request with an idle timeout: it cancels the request if the agent reads nothing for
+// doWithIdleTimeout sends an upload request with an idle timeout: it cancels the request if the agent reads nothing for
 // callTimeout. Time spent reading the local source is excluded. The last 4 KiB and the response get the longer
 // scriptTimeout, because net/http does not report when the agent has read the last bytes.
-func (c *Client) steadily(req *http.Request) (*http.Response, error) {
+func (c *Client) doWithIdleTimeout(req *http.Request) (*http.Response, error) {
 	ctx, cancel := context.WithCancelCause(req.Context())
 	late := time.AfterFunc(callTimeout, func() { cancel(fmt.Errorf("the upload stalled: the agent has read no data for %v", callTimeout)) })
 	defer late.Stop()
@@ -286,7 +286,7 @@ func (c *Client) steadily(req *http.Request) (*http.Response, error) {
 	req = req.WithContext(httptrace.WithClientTrace(ctx, &httptrace.ClientTrace{
 		WroteRequest: func(httptrace.WroteRequestInfo) { late.Reset(scriptTimeout) }}))
 	if req.Body != nil {
-		req.Body = &steadyContent{req.Body, late}
+		req.Body = &idleTimeoutUpload{req.Body, late}
 	}
 
 	resp, err := c.http.Do(req)
@@ -295,20 +295,20 @@ func (c *Client) steadily(req *http.Request) (*http.Response, error) {
 		return nil, err
 	}
 
-	resp.Body = &bounded{resp.Body, cancel}
+	resp.Body = &cancelOnCloseBody{resp.Body, cancel}
 	return resp, nil
 }
 
-// steadyContent is a request body that limits how long the agent may take to consume each chunk. Its timer
+// idleTimeoutUpload is a request body that limits how long the agent may take to consume each chunk. Its timer
 // runs from the end of one Read to the start of the next.
-type steadyContent struct {
+type idleTimeoutUpload struct {
 	io.ReadCloser
-	late *time.Timer
+	idleTimer *time.Timer
 }
 
-func (s *steadyContent) Read(p []byte) (int, error) {
-	s.late.Stop()
-	defer s.late.Reset(callTimeout)
+func (s *idleTimeoutUpload) Read(p []byte) (int, error) {
+	s.idleTimer.Stop()
+	defer s.idleTimer.Reset(callTimeout)
 	return s.ReadCloser.Read(p)
 }
 
@@ -335,7 +335,7 @@ func (c *Client) currentToken(ctx context.Context, renew bool) (secret.Text, err
 func (c *Client) call(ctx context.Context, method, path string, in, out any) error {
 	// Test the connection before a potentially slow request. Also test it if this is the client's first request and
 	// is not safe to repeat, because such a request cannot be retried if the connection turns out to be broken.
-	if responseTimeout(in) > callTimeout || (!repeatable(method, in) && !c.answered.Load()) {
+	if responseTimeout(in) > callTimeout || (!isRepeatable(method, in) && !c.hasResponded.Load()) {
 		if _, err := c.Identity(ctx); err != nil {
 			return err
 		}
@@ -412,37 +412,37 @@ func (c *Client) Signal(ctx context.Context, id, signal string) (*wire.Session, 
 // Stop sends a stop request. With wire.ReasonPerson, the agent stops. With wire.ReasonUpdate or
 // wire.ReasonRestart, the agent only records the reason, and the service manager does the stopping.
 func (c *Client) Stop(ctx context.Context, reason string) (*wire.AgentStatus, error) {
-	return c.act(ctx, wire.PathStop, wire.StopRequest{Reason: reason})
+	return c.sendControl(ctx, wire.PathStop, wire.StopRequest{Reason: reason})
 }
 
 // Start undoes an explicit stop by removing the latch file. It works only while the agent process is running.
 func (c *Client) Start(ctx context.Context) (*wire.AgentStatus, error) {
-	return c.act(ctx, wire.PathStart, nil)
+	return c.sendControl(ctx, wire.PathStart, nil)
 }
 
 // Restart makes the agent exec the installed version, keeping its process ID.
 func (c *Client) Restart(ctx context.Context) (*wire.AgentStatus, error) {
-	return c.act(ctx, wire.PathRestart, nil)
+	return c.sendControl(ctx, wire.PathRestart, nil)
 }
 
 // Update makes the agent switch to another version that is installed on the machine.
 func (c *Client) Update(ctx context.Context, req wire.UpdateRequest) (*wire.AgentStatus, error) {
-	return c.act(ctx, wire.PathUpdate, req)
+	return c.sendControl(ctx, wire.PathUpdate, req)
 }
 
 // Drain stops the machine from starting new sessions.
 func (c *Client) Drain(ctx context.Context) (*wire.AgentStatus, error) {
-	return c.act(ctx, wire.PathDrain, nil)
+	return c.sendControl(ctx, wire.PathDrain, nil)
 }
 
 // Undrain lets the machine start new sessions again.
 func (c *Client) Undrain(ctx context.Context) (*wire.AgentStatus, error) {
-	return c.act(ctx, wire.PathUndrain, nil)
+	return c.sendControl(ctx, wire.PathUndrain, nil)
 }
 
 // Probe runs the machine's probes now and returns the status with their findings.
 func (c *Client) Probe(ctx context.Context) (*wire.AgentStatus, error) {
-	return c.act(ctx, wire.PathProbe, nil)
+	return c.sendControl(ctx, wire.PathProbe, nil)
 }
 
 // HealthChecks returns the last result of each health check. An older agent answers wire.CodeNotFound.
@@ -461,12 +461,12 @@ func (c *Client) PickUpOrders(ctx context.Context, order string) (session string
 
 // CancelOrder tells the agent never to start an order that was signed before now.
 func (c *Client) CancelOrder(ctx context.Context, order string) error {
-	_, err := c.act(ctx, wire.PathOrderCancel, wire.OrderCancel{Order: order, At: wire.Time{Time: time.Now()}})
+	_, err := c.sendControl(ctx, wire.PathOrderCancel, wire.OrderCancel{Order: order, At: wire.Time{Time: time.Now()}})
 	return err
 }
 
-// act sends a control request, such as stop or drain, and returns the agent's resulting status.
-func (c *Client) act(ctx context.Context, path string, in any) (*wire.AgentStatus, error) {
+// sendControl sends a control request, such as stop or drain, and returns the agent's resulting status.
+func (c *Client) sendControl(ctx context.Context, path string, in any) (*wire.AgentStatus, error) {
 	var v wire.AgentStatus
 	return &v, c.call(ctx, http.MethodPost, path, in, &v)
 }
@@ -475,17 +475,17 @@ func sessionPath(id string) string { return wire.PathSessions + "/" + url.PathEs
 
 // Stream is one connection to a session.
 type Stream struct {
-	Session string
-	rw      io.ReadWriteCloser
-	begun   bool // true if the Attach frame was already sent along with the HTTP request
-	writing sync.Mutex
+	Session    string
+	rw         io.ReadWriteCloser
+	sentAttach bool // true if the Attach frame was already sent along with the HTTP request
+	writeMu    sync.Mutex
 	*frame.Reader
 }
 
 // Write sends encoded frames. Unlike the Write of an SSH channel, it is safe for concurrent use.
 func (s *Stream) Write(b []byte) (int, error) {
-	s.writing.Lock()
-	defer s.writing.Unlock()
+	s.writeMu.Lock()
+	defer s.writeMu.Unlock()
 	return s.rw.Write(b)
 }
 
@@ -498,7 +498,7 @@ func (c *Client) Open(ctx context.Context, id string) (*Stream, error) {
 }
 
 func (c *Client) openWith(ctx context.Context, id string, firstFrames []byte) (*Stream, error) {
-	return c.stream(ctx, http.MethodGet, sessionPath(id)+"/stream", nil, firstFrames)
+	return c.openStream(ctx, http.MethodGet, sessionPath(id)+"/stream", nil, firstFrames)
 }
 
 // Exec starts a session and connects to its stream in one round trip.
@@ -507,10 +507,10 @@ func (c *Client) Exec(ctx context.Context, req wire.SessionRequest) (*Stream, er
 	if req.ID == "" {
 		req.ID = wire.NewSessionID()
 	}
-	return c.stream(ctx, http.MethodPost, wire.PathSessions, req, nil)
+	return c.openStream(ctx, http.MethodPost, wire.PathSessions, req, nil)
 }
 
-func (c *Client) stream(ctx context.Context, method, path string, in any, firstFrames []byte) (*Stream, error) {
+func (c *Client) openStream(ctx context.Context, method, path string, in any, firstFrames []byte) (*Stream, error) {
 	resp, err := c.upgrade(ctx, method, path, in, upgradeTo{wire.UpgradeSession, firstFrames})
 	if err != nil {
 		return nil, err
@@ -521,13 +521,13 @@ func (c *Client) stream(ctx context.Context, method, path string, in any, firstF
 		return nil, errors.New("the agent did not upgrade the connection")
 	}
 	n, _ := strconv.Atoi(resp.Header.Get(wire.HeaderFirst))
-	return &Stream{Session: resp.Header.Get(wire.HeaderSession), rw: rw, begun: n > 0, Reader: frame.NewReader(rw)}, nil
+	return &Stream{Session: resp.Header.Get(wire.HeaderSession), rw: rw, sentAttach: n > 0, Reader: frame.NewReader(rw)}, nil
 }
 
-func (c *Client) passWarning(resp *http.Response) {
+func (c *Client) forwardWarning(resp *http.Response) {
 	text, _ := url.PathUnescape(resp.Header.Get(wire.HeaderWarning)) // "" if it is malformed
-	if text != "" && c.Warn != nil {
-		c.Warn(fault.FillMachineName(text, cmp.Or(c.Machine, "MACHINE")))
+	if text != "" && c.OnWarning != nil {
+		c.OnWarning(fault.FillMachineName(text, cmp.Or(c.Machine, "MACHINE")))
 	}
 }
 

@@ -15,7 +15,7 @@ import (
 // Copy is one attempt to copy between this computer and a machine. Source is set if this
 // computer sends, and Destination if it receives. Run does not close them.
 type Copy struct {
-	// Request is the request to the agent. Run sets its Sum, Skip, SkipAnyTime, Compress, Revise, Pace and Yield.
+	// Request is the request to the agent. Run sets its ChecksumAlgorithm, Skip, SkipAnyTime, Compress, Revise, Pace and Yield.
 	Request     wire.TreeRequest
 	Source      *filecopy.Source
 	Destination *filecopy.Destination
@@ -23,20 +23,20 @@ type Copy struct {
 	InPlace bool
 	// Codec, unless it is nil, compresses the copy if the agent supports that.
 	Codec filecopy.NewCodec
-	// Accepted, unless it is nil, gets the agent's answer before anything is written.
-	Accepted func(TreeAnswer)
-	// OnProblem is called for each file or directory that is not copied. Progress is called with the number of
+	// OnAccepted, unless it is nil, gets the agent's answer before anything is written.
+	OnAccepted func(TreeAnswer)
+	// OnProblem is called for each file or directory that is not copied. OnProgress is called with the number of
 	// files and bytes written so far. Both functions must be safe for concurrent use.
-	OnProblem func(filecopy.Problem)
-	Progress  func(files, bytes int64)
-	Flushed   filecopy.CheckpointFunc
+	OnProblem    func(filecopy.Problem)
+	OnProgress   func(files, bytes int64)
+	OnCheckpoint filecopy.CheckpointFunc
 }
 
 // CopyOutcome is the result of Copy.Run.
 type CopyOutcome struct {
-	Result filecopy.Result
-	As     string // where a receiving agent puts the copy: wire.TreeInside or wire.TreeNamed; empty if the agent sends
-	Begun  bool   // the agent accepted the request
+	Result      filecopy.Result
+	Placement   string // where a receiving agent puts the copy: wire.TreeInside or wire.TreeNamed; empty if the agent sends
+	WasAccepted bool   // the agent accepted the request
 }
 
 // Run makes one attempt at the copy and blocks until it finishes or fails.
@@ -56,17 +56,17 @@ func (c Copy) Run(ctx context.Context, client *Client) (o CopyOutcome, err error
 	req.Pace = true
 	req.Yield = SharesConnection(ctx, endpoints)
 
-	conn, a, err := client.Tree(ctx, req)
+	conn, a, err := client.OpenTreeCopy(ctx, req)
 	if err != nil {
 		return o, err
 	}
 
-	o.As, o.Begun = a.As, true
-	if c.Accepted != nil {
-		c.Accepted(a)
+	o.Placement, o.WasAccepted = a.Placement, true
+	if c.OnAccepted != nil {
+		c.OnAccepted(a)
 	}
 
-	sum := filecopy.Sum(a.Sum == wire.TreeSumXXH64)
+	sum := filecopy.Sum(a.ChecksumAlgorithm == wire.TreeSumXXH64)
 	if !a.Compresses {
 		c.Codec = nil
 	}
@@ -78,28 +78,28 @@ func (c Copy) Run(ctx context.Context, client *Client) (o CopyOutcome, err error
 	}
 
 	var meter ThroughputMeter
-	c.Progress = meter.Before(c.Progress)
+	c.OnProgress = meter.WrapProgress(c.OnProgress)
 	addLanes := func(add func(net.Conn) error) func() {
 		return func() {
 			wg.Go(func() {
-				WidenCopy(ctx, endpoints, &meter, func(lanes []net.Conn) error { return add(lanes[0]) })
+				AddLanesAsNeeded(ctx, endpoints, &meter, func(lanes []net.Conn) error { return add(lanes[0]) })
 			})
 		}
 	}
 
 	if c.Source != nil {
 		var s *filecopy.Sender
-		s = filecopy.NewSender(ctx, conn, c.Source, filecopy.SendOptions{Sum: sum, OnProblem: c.OnProblem, Progress: c.Progress,
-			Skip: a.Resumes || (a.Skips && a.Exists), Samples: a.Samples, Lookahead: a.Lookahead, Codec: c.Codec, Pacing: pacing,
-			Revise: a.Revises, Flushed: c.Flushed, WantsLanes: addLanes(func(lane net.Conn) error { return s.AddLane(lane) })})
+		s = filecopy.NewSender(ctx, conn, c.Source, filecopy.SendOptions{Sum: sum, OnProblem: c.OnProblem, Progress: c.OnProgress,
+			Skip: a.Resumes || (a.Skips && a.DestinationExists), Samples: a.Samples, Lookahead: a.Lookahead, Codec: c.Codec, Pacing: pacing,
+			Revise: a.Revises, Flushed: c.OnCheckpoint, WantsLanes: addLanes(func(lane net.Conn) error { return s.AddLane(lane) })})
 		o.Result, err = s.Run()
 		return o, err
 	}
 
 	var r *filecopy.Receiver
 	r = filecopy.NewReceiver(ctx, conn, c.Destination, filecopy.ReceiveOptions{Sum: sum, Recursive: req.Recursive, Resume: req.Resume,
-		Skip: a.Skips, Codec: c.Codec, Pacing: pacing, AwaitsSender: true, InPlace: c.InPlace, OnProblem: c.OnProblem, Progress: c.Progress,
-		Flushed: c.Flushed, WantsLanes: addLanes(func(lane net.Conn) error { return r.AddLane(lane) })})
+		Skip: a.Skips, Codec: c.Codec, Pacing: pacing, AwaitsSender: true, InPlace: c.InPlace, OnProblem: c.OnProblem, Progress: c.OnProgress,
+		Flushed: c.OnCheckpoint, WantsLanes: addLanes(func(lane net.Conn) error { return r.AddLane(lane) })})
 	o.Result, err = r.Run()
 	return o, err
 }
@@ -110,30 +110,30 @@ type CopyEndpoint struct {
 	ID     string // the ID of the copy, as in wire.TreeRequest
 }
 
-// sharingCheck is how often a copy asks the mux about other commands.
-const sharingCheck = 500 * time.Millisecond
+// sharingPollInterval is how often a copy asks the mux about other commands.
+const sharingPollInterval = 500 * time.Millisecond
 
 // SharesConnection reports whether another command uses the connection to either end of a copy.
 func SharesConnection(ctx context.Context, endpoints []CopyEndpoint) bool {
 	shares := false
 	for _, p := range endpoints { // asking also tells the mux that this command can yield, so ask at both ends
-		shares = StateOf(ctx, p.Client.dialer).Shared || shares
+		shares = ConnStateOf(ctx, p.Client.dialer).Shared || shares
 	}
 	return shares
 }
 
 // YieldWhileShared keeps pacing.Yields up to date until the context ends.
 func YieldWhileShared(ctx context.Context, endpoints []CopyEndpoint, pacing *filecopy.Pacing) {
-	for backoff.Sleep(ctx, sharingCheck) {
+	for backoff.Sleep(ctx, sharingPollInterval) {
 		pacing.Yields.Store(SharesConnection(ctx, endpoints))
 	}
 }
 
-// ThroughputMeter measures the speed of a copy for WidenCopy.
+// ThroughputMeter measures the speed of a copy for AddLanesAsNeeded.
 type ThroughputMeter struct{ written atomic.Int64 }
 
-// Before returns a progress function that feeds the meter and then calls next(), which can be nil.
-func (m *ThroughputMeter) Before(next func(files, bytes int64)) func(files, bytes int64) {
+// WrapProgress returns a progress function that feeds the meter and then calls next(), which can be nil.
+func (m *ThroughputMeter) WrapProgress(next func(files, bytes int64)) func(files, bytes int64) {
 	return func(files, bytes int64) {
 		m.written.Store(bytes)
 		if next != nil {
@@ -149,10 +149,10 @@ const (
 	minSample = 300 * time.Millisecond
 )
 
-// widenings lists the steps by which a copy grows: the connections that it adds, and the round-trip time from which they help.
-var widenings = []struct {
-	lanes int
-	from  time.Duration
+// laneSteps lists the steps by which a copy grows: the connections that it adds, and the round-trip time from which they help.
+var laneSteps = []struct {
+	lanes  int
+	minRTT time.Duration
 }{{3, 10 * time.Millisecond}, {4, 40 * time.Millisecond}}
 
 // awaitFullWindows returns true when the copy moves at least half of what the windows of its connections allow, and false when
@@ -170,18 +170,18 @@ func (m *ThroughputMeter) awaitFullWindows(ctx context.Context, connections int,
 	}
 }
 
-// WidenCopy opens parallel connections ("lanes") while the windows of SSH limit a copy. If the link limits it, lanes would only
-// lengthen the queue in which keystrokes wait. For each lane, WidenCopy dials every agent in `endpoints` and passes the
+// AddLanesAsNeeded opens parallel connections ("lanes") while the windows of SSH limit a copy. If the link limits it, lanes would only
+// lengthen the queue in which keystrokes wait. For each lane, AddLanesAsNeeded dials every agent in `endpoints` and passes the
 // connections to add(). The caller must end the context with the copy.
-func WidenCopy(ctx context.Context, endpoints []CopyEndpoint, meter *ThroughputMeter, add func([]net.Conn) error) {
+func AddLanesAsNeeded(ctx context.Context, endpoints []CopyEndpoint, meter *ThroughputMeter, add func([]net.Conn) error) {
 	var rtt time.Duration
 	for _, p := range endpoints {
-		rtt = max(rtt, time.Duration(p.Client.roundTrip.Load())) // from before the copy has filled any queue
+		rtt = max(rtt, time.Duration(p.Client.minRoundTrip.Load())) // from before the copy has filled any queue
 	}
 
 	connections := 1
-	for _, step := range widenings {
-		if rtt < step.from || !meter.awaitFullWindows(ctx, connections, rtt) {
+	for _, step := range laneSteps {
+		if rtt < step.minRTT || !meter.awaitFullWindows(ctx, connections, rtt) {
 			return
 		}
 		openLanes(ctx, endpoints, step.lanes, add)
@@ -195,7 +195,7 @@ func openLanes(ctx context.Context, endpoints []CopyEndpoint, n int, add func([]
 		wg.Go(func() {
 			var lanes []net.Conn
 			for _, p := range endpoints {
-				conn, _, err := p.Client.Tree(ctx, wire.TreeRequest{Op: wire.TreeLane, ID: p.ID})
+				conn, _, err := p.Client.OpenTreeCopy(ctx, wire.TreeRequest{Op: wire.TreeLane, ID: p.ID})
 				if err != nil { // the copy continues with fewer connections
 					break
 				}

@@ -23,9 +23,9 @@ type sharingDialer interface {
 	ConnState(ctx context.Context) wire.ConnState
 }
 
-// StateOf describes the connection that carries a Dialer's streams, without contacting the machine. It returns the zero
+// ConnStateOf describes the connection that carries a Dialer's streams, without contacting the machine. It returns the zero
 // value if the state is unknown.
-func StateOf(ctx context.Context, d Dialer) wire.ConnState {
+func ConnStateOf(ctx context.Context, d Dialer) wire.ConnState {
 	if sharing, is := d.(sharingDialer); is {
 		return sharing.ConnState(ctx)
 	}
@@ -34,14 +34,14 @@ func StateOf(ctx context.Context, d Dialer) wire.ConnState {
 
 type spareKey struct{}
 
-// withSpare returns the context for a request that is safe to repeat. See AcceptsSpare.
-func withSpare(ctx context.Context) context.Context {
+// allowSpareConn returns the context for a request that is safe to repeat. See AcceptsSpareConn.
+func allowSpareConn(ctx context.Context) context.Context {
 	return context.WithValue(ctx, spareKey{}, new(atomic.Bool))
 }
 
-// AcceptsSpare tells a Dialer whether it may return a connection that it has opened in advance, which saves a round trip. That
+// AcceptsSpareConn tells a Dialer whether it may return a connection that it has opened in advance, which saves a round trip. That
 // is so for the first attempt of Forward and Attach. If the connection turns out to be dead, the second attempt needs a new one.
-func AcceptsSpare(ctx context.Context) bool {
+func AcceptsSpareConn(ctx context.Context) bool {
 	tried, isAllowed := ctx.Value(spareKey{}).(*atomic.Bool)
 	return isAllowed && !tried.Swap(true)
 }

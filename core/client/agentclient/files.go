@@ -45,7 +45,7 @@ func (c *Client) Stat(ctx context.Context, p string, follow bool) (*wire.FileInf
 // maxLine is the maximum length of a line in a directory listing, in bytes.
 const maxLine = 64 << 10
 
-// List calls each() for every entry of a directory, in the order in which the machine sends them. An
+// List calls onEvent() for every entry of a directory, in the order in which the machine sends them. An
 // incomplete listing is an error.
 func (c *Client) List(ctx context.Context, p string, each func(wire.FileInfo) error) error {
 	resp, err := c.request(ctx, http.MethodGet, filePath(p, "list"), nil, upgradeTo{})
@@ -54,7 +54,7 @@ func (c *Client) List(ctx context.Context, p string, each func(wire.FileInfo) er
 	}
 	defer resp.Body.Close()
 
-	lines := bufio.NewScanner(steady(resp.Body))
+	lines := bufio.NewScanner(withIdleTimeout(resp.Body))
 	lines.Buffer(nil, maxLine)
 	for lines.Scan() {
 		var l wire.FileLine
@@ -90,22 +90,22 @@ const readTries = 5
 // or everything if limit is negative. If the connection is lost, it reconnects and continues at the
 // same offset, provided that the file has not changed. It verifies the machine's checksum.
 func (c *Client) Read(ctx context.Context, p string, from, limit int64, w io.Writer) (*wire.FileInfo, error) {
-	r := &reading{client: c, path: p, at: from, end: -1, w: w}
+	r := &fileDownload{client: c, path: p, offset: from, endOffset: -1, w: w}
 	if limit >= 0 {
-		r.end = from + limit
+		r.endOffset = from + limit
 	}
 
 	for failed := 0; ; {
-		before := r.at
-		done, err := r.once(ctx)
+		before := r.offset
+		done, err := r.attempt(ctx)
 		if done || err == nil {
 			return r.info, err
 		}
-		if r.at > before {
+		if r.offset > before {
 			failed = 0
 		}
 
-		if failed++; failed >= readTries || ctx.Err() != nil || LoginRefused(err) {
+		if failed++; failed >= readTries || ctx.Err() != nil || IsLoginRefused(err) {
 			return nil, err
 		}
 
@@ -117,31 +117,31 @@ func (c *Client) Read(ctx context.Context, p string, from, limit int64, w io.Wri
 	}
 }
 
-// reading holds the state of one Read call across reconnects.
-type reading struct {
-	client *Client
-	path   string
-	at     int64 // offset of the next byte to read
-	end    int64 // offset at which to stop, or a negative value to read to the end of the file
-	w      io.Writer
-	info   *wire.FileInfo // the file information from the first response
+// fileDownload holds the state of one Read call across reconnects.
+type fileDownload struct {
+	client    *Client
+	path      string
+	offset    int64 // offset of the next byte to read
+	endOffset int64 // offset at which to stop, or a negative value to read to the end of the file
+	w         io.Writer
+	info      *wire.FileInfo // the file information from the first response
 }
 
-// once makes a single download attempt. It returns done=true if the download is complete or a retry would not help.
-func (r *reading) once(ctx context.Context) (done bool, err error) {
-	if r.end == r.at {
+// attempt makes a single download attempt. It returns done=true if the download is complete or a retry would not help.
+func (r *fileDownload) attempt(ctx context.Context) (done bool, err error) {
+	if r.endOffset == r.offset {
 		i, err := r.client.Stat(ctx, r.path, true)
 		r.info = i
 		return true, err
 	}
 
 	header := http.Header{}
-	if r.at > 0 || r.end >= 0 {
+	if r.offset > 0 || r.endOffset >= 0 {
 		last := ""
-		if r.end >= 0 {
-			last = strconv.FormatInt(r.end-1, 10)
+		if r.endOffset >= 0 {
+			last = strconv.FormatInt(r.endOffset-1, 10)
 		}
-		header.Set("Range", fmt.Sprintf("bytes=%d-%s", r.at, last))
+		header.Set("Range", fmt.Sprintf("bytes=%d-%s", r.offset, last))
 	}
 
 	if r.info != nil {
@@ -168,14 +168,14 @@ func (r *reading) once(ctx context.Context) (done bool, err error) {
 	}
 
 	sum := sha256.New()
-	out := &written{w: r.w}
-	body, limit := steady(resp.Body), int64(math.MaxInt64)
-	if r.end >= 0 {
-		limit = r.end - r.at
+	out := &errTrackingWriter{w: r.w}
+	body, limit := withIdleTimeout(resp.Body), int64(math.MaxInt64)
+	if r.endOffset >= 0 {
+		limit = r.endOffset - r.offset
 	}
 
 	n, err := io.Copy(io.MultiWriter(out, sum), io.LimitReader(body, limit))
-	r.at += n
+	r.offset += n
 	more := 0
 	if err == nil { // HTTP trailers are available only after the body is read to EOF
 		if more, err = io.ReadFull(body, make([]byte, 1)); err == io.EOF {
@@ -201,13 +201,13 @@ func (r *reading) once(ctx context.Context) (done bool, err error) {
 	return true, nil
 }
 
-// written wraps a writer and records write errors, so that the caller can tell them from read errors.
-type written struct {
+// errTrackingWriter wraps a writer and records write errors, so that the caller can tell them from read errors.
+type errTrackingWriter struct {
 	w   io.Writer
 	err error
 }
 
-func (w *written) Write(p []byte) (int, error) {
+func (w *errTrackingWriter) Write(p []byte) (int, error) {
 	n, err := w.w.Write(p)
 	if err != nil {
 		w.err = err
@@ -215,22 +215,22 @@ func (w *written) Write(p []byte) (int, error) {
 	return n, err
 }
 
-// Put holds the options of Write.
-type Put struct {
-	Mode       string // octal; if empty, an existing file keeps its mode and a new one gets the default
-	OnConflict string // one of the wire.Conflict constants, or ""
-	Match      string // if set, the ETag that the existing file must have; "*" matches any file
-	Parents    bool   // create missing directories; an older agent ignores it
+// WriteOptions holds the options of Write.
+type WriteOptions struct {
+	Mode          string // octal; if empty, an existing file keeps its mode and a new one gets the default
+	OnConflict    string // one of the wire.Conflict constants, or ""
+	IfMatch       string // if set, the ETag that the existing file must have; "*" matches any file
+	CreateParents bool   // create missing directories; an older agent ignores it
 }
 
 // Write atomically replaces a file with the data from r. It cannot be repeated after a lost connection,
 // because r can be read only once.
-func (c *Client) Write(ctx context.Context, p string, how Put, r io.Reader) (*wire.FileInfo, error) {
+func (c *Client) Write(ctx context.Context, p string, how WriteOptions, r io.Reader) (*wire.FileInfo, error) {
 	query := url.Values{}
 	if how.Mode != "" {
 		query.Set("mode", how.Mode)
 	}
-	if how.Parents {
+	if how.CreateParents {
 		query.Set("parents", "true")
 	}
 	if how.OnConflict != "" {
@@ -238,14 +238,14 @@ func (c *Client) Write(ctx context.Context, p string, how Put, r io.Reader) (*wi
 	}
 
 	header := http.Header{}
-	if how.Match != "" {
-		header.Set("If-Match", strconv.Quote(how.Match))
+	if how.IfMatch != "" {
+		header.Set("If-Match", strconv.Quote(how.IfMatch))
 	}
 
 	trailer := http.Header{wire.HeaderSHA256: nil}
-	body := &summed{r: r, sum: sha256.New(), trailer: trailer}
+	body := &checksumBody{r: r, sum: sha256.New(), trailer: trailer}
 	resp, err := c.requestWith(ctx, http.MethodPut, filePath(p, query.Encode()), header, body, trailer)
-	if own := body.failed(); own != nil { // report the local read error, which caused the request to fail
+	if own := body.readErr(); own != nil { // report the local read error, which caused the request to fail
 		return nil, fmt.Errorf("cannot read the new content: %w", own)
 	}
 	if err != nil && how.OnConflict == wire.ConflictInPlace {
@@ -257,7 +257,7 @@ func (c *Client) Write(ctx context.Context, p string, how Put, r io.Reader) (*wi
 	defer resp.Body.Close()
 
 	var i wire.FileInfo
-	if err := json.NewDecoder(io.LimitReader(steady(resp.Body), maxLine)).Decode(&i); err != nil {
+	if err := json.NewDecoder(io.LimitReader(withIdleTimeout(resp.Body), maxLine)).Decode(&i); err != nil {
 		return nil, fault.New(fault.Unreachable, "agent_unreachable",
 			"the agent's response is incomplete, so the file may or may not have been written: %w", err)
 	}
@@ -265,9 +265,9 @@ func (c *Client) Write(ctx context.Context, p string, how Put, r io.Reader) (*wi
 	return &i, nil
 }
 
-// summed is a request body that is followed by its checksum. The response can arrive before the
+// checksumBody is a request body that is followed by its checksum. The response can arrive before the
 // whole body was read, so a lock protects err.
-type summed struct {
+type checksumBody struct {
 	r       io.Reader
 	sum     hash.Hash
 	trailer http.Header
@@ -276,7 +276,7 @@ type summed struct {
 	err error
 }
 
-func (s *summed) Read(p []byte) (int, error) {
+func (s *checksumBody) Read(p []byte) (int, error) {
 	n, err := s.r.Read(p)
 	s.sum.Write(p[:n])
 	switch {
@@ -290,7 +290,7 @@ func (s *summed) Read(p []byte) (int, error) {
 	return n, err
 }
 
-func (s *summed) failed() error {
+func (s *checksumBody) readErr() error {
 	s.mu.Lock()
 	defer s.mu.Unlock()
 	return s.err
@@ -334,17 +334,17 @@ func (c *Client) requestWith(ctx context.Context, method, path string, header ht
 		}
 
 		resp, err := c.sendWith(ctx, method, path, header, tok, body, trailer)
-		if method == http.MethodGet && connectionEnded(ctx, err) {
+		if method == http.MethodGet && isConnectionLost(ctx, err) {
 			resp, err = c.sendWith(ctx, method, path, header, tok, body, trailer)
 		}
 		if err != nil {
-			return nil, unreached(ctx, err)
+			return nil, unreachableError(ctx, err)
 		}
 		if resp.StatusCode < 300 {
 			return resp, nil
 		}
 
-		refused := refusal(resp)
+		refused := decodeRefusal(resp)
 		if resp.StatusCode == http.StatusUnauthorized && try == 0 && body == nil {
 			continue
 		}
@@ -364,7 +364,7 @@ func (c *Client) sendWith(
 	req.Header.Set("Authorization", "Bearer "+token.Reveal())
 	req.Trailer = trailer
 	if method != http.MethodGet { // removing a large tree or flushing a large file can be slow
-		return c.steadily(req)
+		return c.doWithIdleTimeout(req)
 	}
-	return c.soon(req, callTimeout)
+	return c.doWithHeaderTimeout(req, callTimeout)
 }

@@ -33,7 +33,7 @@ func TestOnlyChangesWaitForSlowDisk(t *testing.T) {
 		if err := c.Remove(t.Context(), "large", "", true); err != nil {
 			t.Errorf("rm: %v", err)
 		}
-		if _, err := c.Write(t.Context(), "large", Put{}, strings.NewReader("x")); err != nil {
+		if _, err := c.Write(t.Context(), "large", WriteOptions{}, strings.NewReader("x")); err != nil {
 			t.Errorf("write: %v", err)
 		}
 
@@ -119,10 +119,13 @@ func TestReadsEndIfAgentStopsSending(t *testing.T) {
 		defer c.Close()
 
 		for name, do := range map[string]func() error{
-			"ls":    func() error { return c.List(t.Context(), "dir", func(wire.FileInfo) error { return nil }) },
-			"cat":   func() error { _, err := c.Read(t.Context(), "file", 0, -1, io.Discard); return err },
-			"write": func() error { _, err := c.Write(t.Context(), "file", Put{}, strings.NewReader("x")); return err },
-			"watch": func() error { return c.Watch(t.Context(), Watching{}, func(wire.WatchEvent) error { return nil }) },
+			"ls":  func() error { return c.List(t.Context(), "dir", func(wire.FileInfo) error { return nil }) },
+			"cat": func() error { _, err := c.Read(t.Context(), "file", 0, -1, io.Discard); return err },
+			"write": func() error {
+				_, err := c.Write(t.Context(), "file", WriteOptions{}, strings.NewReader("x"))
+				return err
+			},
+			"watch": func() error { return c.Watch(t.Context(), WatchOptions{}, func(wire.WatchEvent) error { return nil }) },
 			"logs":  func() error { return c.Logs(t.Context(), 10, io.Discard) },
 		} {
 			began := time.Now()
@@ -161,7 +164,7 @@ func TestWriteEndsIfAgentStopsReading(t *testing.T) {
 				defer c.Close()
 
 				began := time.Now()
-				_, err := c.Write(t.Context(), "file", Put{}, strings.NewReader(strings.Repeat("x", x.size)))
+				_, err := c.Write(t.Context(), "file", WriteOptions{}, strings.NewReader(strings.Repeat("x", x.size)))
 				if f := fault.Of(err); f == nil || f.Code != "agent_unreachable" || time.Since(began) > x.most {
 					t.Errorf("%v after %s", err, time.Since(began))
 				}
@@ -191,7 +194,7 @@ func TestWriteWaitsForSlowSource(t *testing.T) {
 		defer a.wg.Wait()
 		c := New(a)
 		defer c.Close()
-		if _, err := c.Write(t.Context(), "file", Put{}, &slowSource{}); err != nil {
+		if _, err := c.Write(t.Context(), "file", WriteOptions{}, &slowSource{}); err != nil {
 			t.Error(err)
 		}
 	})

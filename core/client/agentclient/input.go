@@ -19,12 +19,12 @@ const maxBatch = frame.Window / 2
 
 // uplink sends input, signals, terminal sizes and acknowledgements on one connection.
 type uplink struct {
-	f     *follower
-	s     *Stream
-	keys  *keyWatch
-	acks  chan int64
-	done  chan struct{}
-	reads atomic.Int64 // incremented before and after each read, so it is odd while a read is in progress
+	follower      *follower
+	stream        *Stream
+	stallDetector *stallDetector
+	acks          chan int64
+	done          chan struct{}
+	readSequence  atomic.Int64 // incremented before and after each read, so it is odd while a read is in progress
 
 	// keepsInputOpen is set if the client has joined a terminal. The end of its input would type Ctrl-D, and log a shell out.
 	keepsInputOpen bool
@@ -42,22 +42,22 @@ func (u *uplink) ack(offset int64) {
 // run sends queued input and control frames until u.done is closed or a write fails. "sent" is the number of
 // input bytes that the session host already has.
 func (u *uplink) run(sent int64) error {
-	buf := u.f.pending.frames()
+	buf := u.follower.pendingSignals.frames()
 	if buf != nil {
-		if _, err := u.s.Write(buf); err != nil {
+		if _, err := u.stream.Write(buf); err != nil {
 			return err
 		}
 	}
 
-	u.f.input.sent.Store(sent)
+	u.follower.input.sentOffset.Store(sent)
 	eofSent := false
 	heartbeat := time.NewTicker(frame.Heartbeat)
 	defer heartbeat.Stop()
 
 	for {
-		next := u.f.input.from(sent, buf)
+		next := u.follower.input.unsentFrom(sent, buf)
 		if next.size > 0 {
-			if err := u.keys.noteKey(); err != nil {
+			if err := u.stallDetector.noteKey(); err != nil {
 				return err
 			}
 		}
@@ -66,7 +66,7 @@ func (u *uplink) run(sent int64) error {
 		switch {
 		case next.size > 0 && !next.stalled:
 			sent += next.size
-			buf = u.small(next.frames) // interleave control frames, so that a long input does not delay them
+			buf = u.appendControlFrames(next.frames) // interleave control frames, so that a long input does not delay them
 		case next.eof && !next.stalled && !eofSent:
 			buf = u.appendEndOfInput(buf, sent)
 			eofSent = true
@@ -78,15 +78,15 @@ func (u *uplink) run(sent int64) error {
 				continue
 			case <-heartbeat.C:
 				buf = frame.AppendOffset(buf, frame.Ack, 0) // has no other effect
-				buf = u.keys.appendHeartbeat(buf)
-			case <-u.keys.due():
-				buf = u.keys.escalate(buf)
+				buf = u.stallDetector.appendHeartbeat(buf)
+			case <-u.stallDetector.escalationDue():
+				buf = u.stallDetector.escalate(buf)
 			case offset := <-u.acks:
 				buf = frame.AppendOffset(buf, frame.Ack, offset)
-			case sig := <-u.f.Signals:
-				buf = u.f.pending.add(buf, sig)
-			case size := <-u.f.Sizes:
-				u.f.Size = size
+			case sig := <-u.follower.Signals:
+				buf = u.follower.pendingSignals.add(buf, sig)
+			case size := <-u.follower.Resizes:
+				u.follower.InitialSize = size
 				buf = frame.AppendResize(buf, size.Rows, size.Cols)
 			}
 		}
@@ -94,16 +94,16 @@ func (u *uplink) run(sent int64) error {
 		if len(buf) == 0 {
 			continue
 		}
-		if _, err := u.s.Write(buf); err != nil {
+		if _, err := u.stream.Write(buf); err != nil {
 			return err
 		}
-		u.f.input.sent.Store(sent)
+		u.follower.input.sentOffset.Store(sent)
 	}
 }
 
 func (u *uplink) appendEndOfInput(buf []byte, sent int64) []byte {
 	switch {
-	case u.f.LeavesAfterInput:
+	case u.follower.DetachAfterInput:
 		return frame.Append(buf, frame.Ping, []byte(pingInputSent))
 	case u.keepsInputOpen:
 		return buf
@@ -124,25 +124,25 @@ func (u *uplink) closeWhenSilent() {
 			return
 		case <-tick.C:
 		}
-		reads := u.reads.Load()
+		reads := u.readSequence.Load()
 		if reads == before && reads%2 == 1 {
-			u.s.Close()
+			u.stream.Close()
 			return
 		}
 		before = reads
 	}
 }
 
-// small appends all queued acknowledgements, signals and terminal sizes to buf.
-func (u *uplink) small(buf []byte) []byte {
+// appendControlFrames appends all queued acknowledgements, signals and terminal sizes to buf.
+func (u *uplink) appendControlFrames(buf []byte) []byte {
 	for {
 		select {
 		case offset := <-u.acks:
 			buf = frame.AppendOffset(buf, frame.Ack, offset)
-		case sig := <-u.f.Signals:
-			buf = u.f.pending.add(buf, sig)
-		case size := <-u.f.Sizes:
-			u.f.Size = size
+		case sig := <-u.follower.Signals:
+			buf = u.follower.pendingSignals.add(buf, sig)
+		case size := <-u.follower.Resizes:
+			u.follower.InitialSize = size
 			buf = frame.AppendResize(buf, size.Rows, size.Cols)
 		default:
 			return buf
@@ -152,29 +152,29 @@ func (u *uplink) small(buf []byte) []byte {
 
 // sendBuffer holds the input that the session host has not acknowledged yet.
 type sendBuffer struct {
-	writer string // identifies this client after a reconnect
+	writerID string // identifies this client after a reconnect
 
-	former int64 // input bytes read by the client process that this one replaces (see Attachment.Input)
+	inheritedBytes int64 // input bytes read by the client process that this one replaces (see Attachment.InputOffset)
 
-	sent atomic.Int64 // the offset up to which the uplink has written
+	sentOffset atomic.Int64 // the offset up to which the uplink has written
 
-	mu      sync.Mutex
-	window  int   // limits len(buf)
-	skip    int64 // bytes that fill() must drop, because the session host already has them
-	base    int64 // offset of buf[0]
-	buf     []byte
-	space   []byte // empty; buf moves back to its start when it reaches the end
-	eof     bool
-	stopped bool
-	changed chan struct{} // closed and replaced after every change
+	mu         sync.Mutex
+	window     int   // limits len(buf)
+	skipBytes  int64 // bytes that fill() must drop, because the session host already has them
+	baseOffset int64 // offset of buf[0]
+	buf        []byte
+	backing    []byte // empty; buf moves back to its start when it reaches the end
+	eof        bool
+	stopped    bool
+	changed    chan struct{} // closed and replaced after every change
 	keyGuard
 }
 
 func newSendBuffer() *sendBuffer {
-	return &sendBuffer{writer: rand.Text()[:16], window: frame.Window, changed: make(chan struct{})}
+	return &sendBuffer{writerID: rand.Text()[:16], window: frame.Window, changed: make(chan struct{})}
 }
 
-func (b *sendBuffer) signal() {
+func (b *sendBuffer) notifyChanged() {
 	close(b.changed)
 	b.changed = make(chan struct{})
 }
@@ -188,12 +188,12 @@ func (b *sendBuffer) setWindow(announced int) {
 
 // unsentFrames returns the next Stdin frames, or nil, and counts them as sent. The session host drops a duplicate.
 func (b *sendBuffer) unsentFrames() []byte {
-	sent := b.sent.Load()
-	next := b.from(sent, nil)
+	sent := b.sentOffset.Load()
+	next := b.unsentFrom(sent, nil)
 	if next.stalled {
 		return nil
 	}
-	b.sent.Store(sent + next.size)
+	b.sentOffset.Store(sent + next.size)
 	return next.frames
 }
 
@@ -215,8 +215,8 @@ func (b *sendBuffer) fill(r io.Reader) {
 			return
 		}
 
-		skip := min(b.skip, int64(n))
-		b.skip -= skip
+		skip := min(b.skipBytes, int64(n))
+		b.skipBytes -= skip
 		input := p[skip:n]
 		if b.keyboard != nil {
 			input = b.admitKeys(input)
@@ -224,7 +224,7 @@ func (b *sendBuffer) fill(r io.Reader) {
 
 		b.queue(input)
 		b.eof = err != nil && !errors.Is(err, ErrDetached)
-		b.signal()
+		b.notifyChanged()
 		b.mu.Unlock()
 		if err != nil {
 			return
@@ -243,16 +243,16 @@ func (b *sendBuffer) fill(r io.Reader) {
 // queue appends input to b.buf, and reuses the space of acknowledged input. The caller holds the mutex.
 func (b *sendBuffer) queue(input []byte) {
 	if size := len(b.buf) + len(input); size > cap(b.buf) {
-		if cap(b.space) < 2*size {
-			b.space = make([]byte, 0, 3*size)
+		if cap(b.backing) < 2*size {
+			b.backing = make([]byte, 0, 3*size)
 		}
-		b.buf = append(b.space, b.buf...)
+		b.buf = append(b.backing, b.buf...)
 	}
 	b.buf = append(b.buf, input...)
 }
 
-// unsent is the input from some offset on.
-type unsent struct {
+// unsentInput is the input from some offset on.
+type unsentInput struct {
 	frames  []byte
 	size    int64           // of the input in the frames; at most maxBatch
 	eof     bool            // no input will be added to the buffer
@@ -260,14 +260,14 @@ type unsent struct {
 	changed <-chan struct{} // closed after the next change
 }
 
-// from returns the input that begins at offset. It overwrites buf with the frames.
-func (b *sendBuffer) from(offset int64, buf []byte) unsent {
+// unsentFrom returns the input that begins at offset. It overwrites buf with the frames.
+func (b *sendBuffer) unsentFrom(offset int64, buf []byte) unsentInput {
 	b.mu.Lock()
 	defer b.mu.Unlock()
 
-	next := unsent{frames: buf[:0], eof: b.eof && !b.held, stalled: b.stalled, changed: b.changed}
-	at := offset - b.base
-	if b.held || at < 0 || at >= int64(len(b.buf)) {
+	next := unsentInput{frames: buf[:0], eof: b.eof && !b.isHeld, stalled: b.stalled, changed: b.changed}
+	at := offset - b.baseOffset
+	if b.isHeld || at < 0 || at >= int64(len(b.buf)) {
 		return next
 	}
 
@@ -278,40 +278,40 @@ func (b *sendBuffer) from(offset int64, buf []byte) unsent {
 	return next
 }
 
-// forgotten reports whether the input at offset `taken` has already been discarded from the buffer.
-func (b *sendBuffer) forgotten(taken int64) bool {
+// isDiscarded reports whether the input at offset `taken` has already been discarded from the buffer.
+func (b *sendBuffer) isDiscarded(taken int64) bool {
 	b.mu.Lock()
 	defer b.mu.Unlock()
-	return taken < b.base
+	return taken < b.baseOffset
 }
 
-func (b *sendBuffer) acknowledged(offset int64) {
+func (b *sendBuffer) acknowledge(offset int64) {
 	b.mu.Lock()
 	defer b.mu.Unlock()
 
-	n := offset - b.base
-	if n <= 0 || (n > int64(len(b.buf)) && offset > b.former) {
+	n := offset - b.baseOffset
+	if n <= 0 || (n > int64(len(b.buf)) && offset > b.inheritedBytes) {
 		return
 	}
 
-	b.skip += max(0, n-int64(len(b.buf))) // bytes that an earlier process sent and that fill() has yet to read
+	b.skipBytes += max(0, n-int64(len(b.buf))) // bytes that an earlier process sent and that fill() has yet to read
 	n = min(n, int64(len(b.buf)))
 	if b.keyboard != nil {
-		b.acked = appendRecent(b.acked, b.buf[:n])
+		b.recentAckedInput = appendRecent(b.recentAckedInput, b.buf[:n])
 	}
 
 	b.buf = b.buf[n:]
-	b.base = offset
-	for len(b.views) > 0 && b.views[0].end <= offset {
-		b.views = b.views[1:]
+	b.baseOffset = offset
+	for len(b.shownAtInput) > 0 && b.shownAtInput[0].inputEnd <= offset {
+		b.shownAtInput = b.shownAtInput[1:]
 	}
-	b.signal()
+	b.notifyChanged()
 }
 
 func (b *sendBuffer) stop() {
 	b.mu.Lock()
 	defer b.mu.Unlock()
 	b.stopped = true
-	b.stopPause()
-	b.signal()
+	b.stopPauseTimer()
+	b.notifyChanged()
 }

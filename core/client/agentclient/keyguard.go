@@ -25,42 +25,42 @@ import (
 
 // Keyboard says that Attachment.Stdin is a user's keyboard.
 type Keyboard struct {
-	// Drain, if set, discards the keys that were typed ahead of Attach, and reports whether there were any.
-	Drain func() bool
-	// Discarding is called when the client starts to discard keys, and Discarded when it delivers them again.
-	Discarding, Discarded func()
-	// Recovered is called when a connection that was reported as lost responds again.
-	Recovered func()
-	// Stalled, if set, is called before a silent connection is reported as lost. Keys still arrive if the silence ends by
+	// DiscardTypeahead, if set, discards the keys that were typed ahead of Attach, and reports whether there were any.
+	DiscardTypeahead func() bool
+	// OnDiscardStart is called when the client starts to discard keys, and OnDiscardEnd when it delivers them again.
+	OnDiscardStart, OnDiscardEnd func()
+	// OnRecovered is called when a connection that was reported as lost responds again.
+	OnRecovered func()
+	// OnStalled, if set, is called before a silent connection is reported as lost. Keys still arrive if the silence ends by
 	// this wall-clock time.
-	Stalled func(until time.Time)
-	// PendingCtrlC, if set, is called if the client leaves while a Ctrl-C is waiting for the connection. wasSent means
+	OnStalled func(until time.Time)
+	// OnPendingCtrlC, if set, is called if the client leaves while a Ctrl-C is waiting for the connection. wasSent means
 	// that one was sent before the stall was noticed, and may still arrive.
-	PendingCtrlC func(wasSent bool)
+	OnPendingCtrlC func(wasSent bool)
 }
 
 // endedConn holds the wall-clock times of a connection that has ended.
 type endedConn struct {
-	began, silentSince, ended time.Time
-	wasAbandoned              bool // see wire.ConnState
+	startedAt, silentSince, endedAt time.Time
+	wasAbandoned                    bool // see wire.ConnState
 }
 
-// onlyStalled reports whether fleet itself ended the connection, and has a new one after a short silence.
-func (c endedConn) onlyStalled() bool {
+// wasBriefStall reports whether fleet itself ended the connection, and has a new one after a short silence.
+func (c endedConn) wasBriefStall() bool {
 	return c.wasAbandoned && time.Since(c.silentSince) < frame.MaxStall
 }
 
 func (k *Keyboard) noteStall(silentSince time.Time) {
-	if k.Stalled != nil {
-		k.Stalled(silentSince.Add(frame.MaxStall))
+	if k.OnStalled != nil {
+		k.OnStalled(silentSince.Add(frame.MaxStall))
 	}
 }
 
-// askWhyEnded is called before and after a reconnect, which can either record the mux's answer or overwrite it.
-func (f *follower) askWhyEnded(ctx context.Context, d Dialer) {
-	if c := &f.previous; f.Keyboard != nil && !c.wasAbandoned {
-		at := StateOf(ctx, d).AbandonedAt
-		c.wasAbandoned = at.After(c.began) && !at.After(c.ended)
+// queryDisconnectCause is called before and after a reconnect, which can either record the mux's answer or overwrite it.
+func (f *follower) queryDisconnectCause(ctx context.Context, d Dialer) {
+	if c := &f.previousConn; f.Keyboard != nil && !c.wasAbandoned {
+		at := ConnStateOf(ctx, d).AbandonedAt
+		c.wasAbandoned = at.After(c.startedAt) && !at.After(c.endedAt)
 	}
 }
 
@@ -75,20 +75,20 @@ const (
 type keyGuard struct {
 	keyboard *Keyboard // nil for other input; never changes
 
-	shown  int64       // the offset after the output on the screen
-	output []byte      // the output just before `shown`
-	acked  []byte      // the input just before sendBuffer.base
-	views  []inputView // for the unacknowledged keys
+	shownOffset      int64       // the offset after the output on the screen
+	recentOutput     []byte      // the output just before shownOffset
+	recentAckedInput []byte      // the input just before sendBuffer.baseOffset
+	shownAtInput     []inputView // for the unacknowledged keys
 
 	stalled    bool // the current connection is reported as lost
-	held       bool
+	isHeld     bool
 	heldFrom   int64 // the offset of the first undelivered key
 	discarding bool
-	pause      *time.Timer // ends the discarding
+	pauseTimer *time.Timer // ends the discarding
 }
 
-// inputView says that the output below `shown` was on the screen when the input up to `end` was typed.
-type inputView struct{ end, shown int64 }
+// inputView says that the output below shownOffset was on the screen when the input up to inputEnd was typed.
+type inputView struct{ inputEnd, shownOffset int64 }
 
 // holdKeys starts a connection. If the user may have missed output, no key is sent until that output is shown.
 func (f *follower) holdKeys(attached frame.AttachedAnswer) {
@@ -97,21 +97,21 @@ func (f *follower) holdKeys(attached frame.AttachedAnswer) {
 	}
 
 	if attached.State == wire.SessionExited { // it reads no keys, and may not know which ones it received
-		f.holding = false
+		f.isHoldingKeys = false
 		return
 	}
 
-	if f.begun {
-		f.hadOutage = f.hadOutage || !f.previous.onlyStalled()
-	} else if f.joins && attached.End > 0 && f.Keyboard.Drain != nil {
-		f.typedEarly = f.Keyboard.Drain()
+	if f.hasAttached {
+		f.hadOutage = f.hadOutage || !f.previousConn.wasBriefStall()
+	} else if f.joinsExisting && attached.End > 0 && f.Keyboard.DiscardTypeahead != nil {
+		f.typedEarly = f.Keyboard.DiscardTypeahead()
 	}
 
-	f.holding = f.begun || f.typedEarly
-	if f.holding {
-		f.input.hold(attached.Stdin)
+	f.isHoldingKeys = f.hasAttached || f.typedEarly
+	if f.isHoldingKeys {
+		f.input.holdKeysFrom(attached.Stdin)
 	}
-	f.noteShown(f.at, nil)
+	f.noteShown(f.outputOffset, nil)
 }
 
 // noteShown is called just before the output that ends at an offset is shown. `data` is nil if that output is skipped.
@@ -120,10 +120,10 @@ func (f *follower) noteShown(end int64, data []byte) {
 		return
 	}
 	f.input.noteShown(end, data)
-	if f.holding && end >= f.replayEnd {
+	if f.isHoldingKeys && end >= f.replayEnd {
 		f.input.releaseKeys(f.typedEarly, f.hadOutage)
 		f.hadOutage = false
-		f.holding = false
+		f.isHoldingKeys = false
 		f.typedEarly = false
 	}
 }
@@ -131,11 +131,11 @@ func (f *follower) noteShown(end int64, data []byte) {
 func (b *sendBuffer) noteShown(end int64, data []byte) {
 	b.mu.Lock()
 	defer b.mu.Unlock()
-	if end-int64(len(data)) != b.shown {
-		b.output = nil
+	if end-int64(len(data)) != b.shownOffset {
+		b.recentOutput = nil
 	}
-	b.output = appendRecent(b.output, data)
-	b.shown = end
+	b.recentOutput = appendRecent(b.recentOutput, data)
+	b.shownOffset = end
 }
 
 // appendRecent appends data, and keeps the last maxEcho bytes.
@@ -148,36 +148,36 @@ func appendRecent(recent, data []byte) []byte {
 func (b *sendBuffer) admitKeys(input []byte) []byte {
 	if b.discarding {
 		kept := ansi.WithoutKeys(input)
-		if len(kept) < len(input) && b.pause != nil {
-			b.restartPause()
+		if len(kept) < len(input) && b.pauseTimer != nil {
+			b.restartPauseTimer()
 		}
 		input = kept
 	}
 	if len(input) > 0 {
-		b.views = append(b.views, inputView{b.base + int64(len(b.buf)+len(input)), b.shown})
+		b.shownAtInput = append(b.shownAtInput, inputView{b.baseOffset + int64(len(b.buf)+len(input)), b.shownOffset})
 	}
 	return input
 }
 
-// seenAt returns how much output was shown when the input at an offset was typed, or is shown now if it is still to come.
+// shownOffsetAt returns how much output was shown when the input at an offset was typed, or is shown now if it is still to come.
 // The caller holds the mutex.
-func (b *sendBuffer) seenAt(offset int64) int64 {
-	for _, view := range b.views {
-		if view.end > offset {
-			return view.shown
+func (b *sendBuffer) shownOffsetAt(offset int64) int64 {
+	for _, view := range b.shownAtInput {
+		if view.inputEnd > offset {
+			return view.shownOffset
 		}
 	}
-	return b.shown
+	return b.shownOffset
 }
 
-// hold stops sending keys until releaseKeys. Those from an offset on are undelivered.
-func (b *sendBuffer) hold(from int64) {
+// holdKeysFrom stops sending keys until releaseKeys. Those from an offset on are undelivered.
+func (b *sendBuffer) holdKeysFrom(from int64) {
 	b.mu.Lock()
 	defer b.mu.Unlock()
-	b.held = b.keyboard != nil
+	b.isHeld = b.keyboard != nil
 	b.heldFrom = from
 	b.stalled = false
-	b.stopPause()
+	b.stopPauseTimer()
 }
 
 // setStalled stops or resumes sending keys on the current connection.
@@ -185,31 +185,31 @@ func (b *sendBuffer) setStalled(stalled bool) {
 	b.mu.Lock()
 	defer b.mu.Unlock()
 	b.stalled = stalled
-	b.signal()
+	b.notifyChanged()
 }
 
 // noteDroppedKeys is called when the client leaves.
 func (b *sendBuffer) noteDroppedKeys() {
-	if b.keyboard == nil || b.keyboard.PendingCtrlC == nil {
+	if b.keyboard == nil || b.keyboard.OnPendingCtrlC == nil {
 		return
 	}
 
 	b.mu.Lock()
-	sent := min(max(b.sent.Load()-b.base, 0), int64(len(b.buf)))
+	sent := min(max(b.sentOffset.Load()-b.baseOffset, 0), int64(len(b.buf)))
 	isWaiting := ansi.HasKey(b.buf[sent:], ansi.ControlKey('c'))
 	wasSent := ansi.HasKey(b.buf[:sent], ansi.ControlKey('c'))
 	isPending := isWaiting || (wasSent && b.stalled)
 	b.mu.Unlock()
 
 	if isPending {
-		b.keyboard.PendingCtrlC(wasSent)
+		b.keyboard.OnPendingCtrlC(wasSent)
 	}
 }
 
-func (b *sendBuffer) stopPause() {
-	if b.pause != nil {
-		b.pause.Stop()
-		b.pause = nil
+func (b *sendBuffer) stopPauseTimer() {
+	if b.pauseTimer != nil {
+		b.pauseTimer.Stop()
+		b.pauseTimer = nil
 	}
 }
 
@@ -217,66 +217,66 @@ func (b *sendBuffer) stopPause() {
 // already discarded.
 func (b *sendBuffer) releaseKeys(hasGap, hadOutage bool) {
 	b.mu.Lock()
-	delivered := int(min(max(b.heldFrom-b.base, 0), int64(len(b.buf))))
+	delivered := int(min(max(b.heldFrom-b.baseOffset, 0), int64(len(b.buf))))
 	if hasGap || (hadOutage && !b.missedOnlyEcho(delivered)) {
 		kept := append(b.buf[:delivered:delivered], ansi.WithoutKeys(b.buf[delivered:])...)
 		b.discarding = b.discarding || hasGap || len(kept) < len(b.buf)
 		b.buf = kept
 	}
 
-	b.views = []inputView{{b.base + int64(len(b.buf)), b.shown}}
-	b.held = false
+	b.shownAtInput = []inputView{{b.baseOffset + int64(len(b.buf)), b.shownOffset}}
+	b.isHeld = false
 	discarding := b.discarding
 
-	b.signal()
+	b.notifyChanged()
 	b.mu.Unlock()
 
 	if discarding {
-		b.keyboard.Discarding() // again after each reconnect, whose messages replace the notice
-		b.awaitPause()
+		b.keyboard.OnDiscardStart() // again after each reconnect, whose messages replace the notice
+		b.awaitTypingPause()
 	}
 }
 
-// echoForm removes the differences between keys and their echo by a terminal driver or readline. A fancier echo, as in fish,
+// echoNormalizer removes the differences between keys and their echo by a terminal driver or readline. A fancier echo, as in fish,
 // counts as new output.
-var echoForm = strings.NewReplacer(" \r", "", "\r", "", "\n", "", "\b \b", "\x7f", "\b\x1b[K", "\x7f")
+var echoNormalizer = strings.NewReplacer(" \r", "", "\r", "", "\n", "", "\b \b", "\x7f", "\b\x1b[K", "\x7f")
 
 // missedOnlyEcho reports whether the output since the first held key only repeats the keys before it. The first `delivered`
 // bytes of the buffer are not held. The caller holds the mutex.
 func (b *sendBuffer) missedOnlyEcho(delivered int) bool {
-	start := int64(len(b.output)) - (b.shown - b.seenAt(b.heldFrom))
+	start := int64(len(b.recentOutput)) - (b.shownOffset - b.shownOffsetAt(b.heldFrom))
 	if start < 0 {
 		return false
 	}
-	keys := string(b.acked) + string(b.buf[:delivered])
-	return strings.HasSuffix(echoForm.Replace(keys), echoForm.Replace(string(b.output[start:])))
+	keys := string(b.recentAckedInput) + string(b.buf[:delivered])
+	return strings.HasSuffix(echoNormalizer.Replace(keys), echoNormalizer.Replace(string(b.recentOutput[start:])))
 }
 
-// awaitPause ends the discarding once the user has paused, unless a new hold begins first.
-func (b *sendBuffer) awaitPause() {
+// awaitTypingPause ends the discarding once the user has paused, unless a new hold begins first.
+func (b *sendBuffer) awaitTypingPause() {
 	b.mu.Lock()
 	defer b.mu.Unlock()
-	if !b.held && !b.stopped {
-		b.restartPause()
+	if !b.isHeld && !b.stopped {
+		b.restartPauseTimer()
 	}
 }
 
-// restartPause replaces the timer, because the old one may have fired and be waiting for the mutex, which the caller holds.
-func (b *sendBuffer) restartPause() {
-	b.stopPause()
+// restartPauseTimer replaces the timer, because the old one may have fired and be waiting for the mutex, which the caller holds.
+func (b *sendBuffer) restartPauseTimer() {
+	b.stopPauseTimer()
 	var pause *time.Timer
 	pause = time.AfterFunc(typingPause, func() {
 		b.mu.Lock()
-		isCurrent := b.pause == pause
+		isCurrent := b.pauseTimer == pause
 		if isCurrent {
 			b.discarding = false
-			b.stopPause()
+			b.stopPauseTimer()
 		}
 		b.mu.Unlock()
 		if isCurrent {
-			b.keyboard.Discarded()
+			b.keyboard.OnDiscardEnd()
 		}
 	})
 
-	b.pause = pause
+	b.pauseTimer = pause
 }

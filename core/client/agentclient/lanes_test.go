@@ -21,7 +21,7 @@ func TestCopyWidensOnlyWhileWindowsLimitIt(t *testing.T) {
 			var meter ThroughputMeter
 			go func() { // this goroutine ends with the context
 				for written := 0; backoff.Sleep(ctx, rtt); written += c.mbit * 1e6 / 8 / 10 {
-					meter.Before(nil)(0, int64(written))
+					meter.WrapProgress(nil)(0, int64(written))
 				}
 			}()
 			if got := meter.awaitFullWindows(ctx, c.connections, rtt); got != c.want {

@@ -22,12 +22,12 @@ func (c *Client) Logs(ctx context.Context, n int, w io.Writer) error {
 	}
 	defer resp.Body.Close()
 
-	size, err := io.Copy(w, io.LimitReader(steady(resp.Body), maxLog))
+	size, err := io.Copy(w, io.LimitReader(withIdleTimeout(resp.Body), maxLog))
 	switch {
 	case err != nil && ctx.Err() != nil:
 		return ctx.Err()
 	case err != nil:
-		return cutShort("log", err)
+		return endedEarlyError("log", err)
 	case size == maxLog:
 		return fault.New(fault.Failure, wire.CodeTooLarge, "the agent sent more than %d bytes of its log", maxLog)
 	}
@@ -43,28 +43,28 @@ const maxLog = 64 << 20
 // after the last byte that it received. It reports each reconnect through notice(), and warns that lines
 // may be missing if the agent cannot find the position in its log.
 func (c *Client) FollowLogs(ctx context.Context, n int, notice func(string), w io.Writer) error {
-	p := &persistent{notice: notice}
-	seen := &lastLine{w: w}
+	p := &reconnectLoop{onNotice: notice}
+	seen := &tailWriter{w: w}
 	return p.run(ctx, func() (bool, error) {
 		q := url.Values{"follow": {"1"}, "n": {strconv.Itoa(n)}}
-		if len(seen.b) > 0 {
+		if len(seen.tail) > 0 {
 			q.Set("n", "0")
-			q.Set("after", string(seen.b))
+			q.Set("after", string(seen.tail))
 		}
 
 		resp, err := c.request(ctx, http.MethodGet, wire.PathLogs+"?"+q.Encode(), nil, upgradeTo{})
 		if err != nil {
-			return false, refusedFinally(err)
+			return false, finalIfRefused(err)
 		}
 		defer resp.Body.Close()
 
-		again := p.begun
-		p.connected()
-		if again && resp.Header.Get(wire.HeaderAfter) == "" && (len(seen.b) > 0 || n == 0) {
-			p.say("some log lines may be missing")
+		again := p.hasConnected
+		p.markConnected()
+		if again && resp.Header.Get(wire.HeaderAfter) == "" && (len(seen.tail) > 0 || n == 0) {
+			p.notify("some log lines may be missing")
 		}
 
-		out := &written{w: seen}
+		out := &errTrackingWriter{w: seen}
 		came, err := io.Copy(out, resp.Body)
 		switch {
 		case out.err != nil:
@@ -73,44 +73,44 @@ func (c *Client) FollowLogs(ctx context.Context, n int, notice func(string), w i
 			err = errHungUp
 		}
 
-		return came > 0, cutShort("log", err)
+		return came > 0, endedEarlyError("log", err)
 	})
 }
 
 var errHungUp = errors.New("the agent closed the connection")
 
-// maxAfter limits the text that lastLine keeps, in bytes, because this text becomes part of a URL.
-const maxAfter = 1 << 10
+// maxTailBytes limits the text that tailWriter keeps, in bytes, because this text becomes part of a URL.
+const maxTailBytes = 1 << 10
 
-// lastLine copies a log to w and remembers its tail, from the start of the last complete line. After a
+// tailWriter copies a log to w and remembers its tail, from the start of the last complete line. After a
 // reconnect, the agent searches its log for that tail to find where to resume.
-type lastLine struct {
-	w io.Writer
-	b []byte
+type tailWriter struct {
+	w    io.Writer
+	tail []byte
 }
 
-func (l *lastLine) Write(p []byte) (int, error) {
+func (l *tailWriter) Write(p []byte) (int, error) {
 	n, err := l.w.Write(p)
-	l.b = append(l.b, p[:n]...)
-	end := max(bytes.LastIndexByte(l.b, '\n'), 0)
-	from := max(bytes.LastIndexByte(l.b[:end], '\n')+1, len(l.b)-maxAfter)
-	l.b = append([]byte(nil), l.b[from:]...)
+	l.tail = append(l.tail, p[:n]...)
+	end := max(bytes.LastIndexByte(l.tail, '\n'), 0)
+	from := max(bytes.LastIndexByte(l.tail[:end], '\n')+1, len(l.tail)-maxTailBytes)
+	l.tail = append([]byte(nil), l.tail[from:]...)
 	return n, err
 }
 
-// WatchSessions requests the list of the machine's sessions at regular intervals, and calls each() with the
-// list. It returns when the context ends or each() fails. If the connection is lost, it reconnects, and
+// WatchSessions requests the list of the machine's sessions at regular intervals, and calls onEvent() with the
+// list. It returns when the context ends or onEvent() fails. If the connection is lost, it reconnects, and
 // reports that through notice().
 func (c *Client) WatchSessions(ctx context.Context, interval time.Duration, notice func(string), each func(*wire.Sessions) error) error {
-	p := &persistent{notice: notice}
+	p := &reconnectLoop{onNotice: notice}
 	return p.run(ctx, func() (useful bool, err error) {
 		for {
 			list, err := c.Sessions(ctx)
 			if err != nil {
-				return useful, refusedFinally(err)
+				return useful, finalIfRefused(err)
 			}
 
-			p.connected()
+			p.markConnected()
 			useful = true
 			if err := each(list); err != nil {
 				return true, &finalError{err}

@@ -26,9 +26,9 @@ const closing = "HTTP/1.1 200 OK\r\nConnection: close\r\n"
 // After a reconnect, the log continues after the last received byte, even within a line. An older agent cannot search
 // its log for the last received line, so the client then warns that lines may be missing.
 func TestFollowLogsContinuesAfterReconnect(t *testing.T) {
-	long := strings.Repeat("x", 2*maxAfter)
+	long := strings.Repeat("x", 2*maxTailBytes)
 	parts := []string{"one\ntwo\n", "three\nfo", "", "ur\n", long + "\n", "five\n"}
-	after := []string{"", "two\n", "three\nfo", "three\nfo", "four\n", long[:maxAfter-1] + "\n"}
+	after := []string{"", "two\n", "three\nfo", "three\nfo", "four\n", long[:maxTailBytes-1] + "\n"}
 	for confirmed, missing := range map[string]int{wire.HeaderAfter + ": 1\r\n": 0, "": len(parts) - 1} {
 		synctest.Test(t, func(t *testing.T) {
 			a := &agent{t: t, serve: func(n int, nc net.Conn, r *http.Request) {

@@ -5,10 +5,10 @@ import (
 	"fleet.example/fleet/core/protocol/wire"
 )
 
-// Match verifies that the client has reached the intended machine (R5). The agent must run as uid, the account
+// VerifyIdentity verifies that the client has reached the intended machine (R5). The agent must run as uid, the account
 // that SSH authenticated; a negative uid skips this check. The plane must also have confirmed that the agent's
 // credential belongs to `machine`. The SSH connection has already verified the host key.
-func Match(id wire.Identity, machine string, uid int) error {
+func VerifyIdentity(id wire.Identity, machine string, uid int) error {
 	switch {
 	case uid >= 0 && id.UID != uid:
 		return fault.New(fault.Refused, "account_mismatch", "the agent runs as uid %d, but SSH logged in as uid %d", id.UID, uid)

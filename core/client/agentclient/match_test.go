@@ -25,7 +25,7 @@ func TestMatchRequiresAccountAndPlaneRecord(t *testing.T) { // R5
 	} {
 		c.id.Machine = "m_1" // the agent's own claim must not count
 		got := ""
-		if err := Match(c.id, "m_1", c.uid); err != nil {
+		if err := VerifyIdentity(c.id, "m_1", c.uid); err != nil {
 			got = fault.Of(err).Code
 		}
 		if got != c.want {

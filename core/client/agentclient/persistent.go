@@ -6,37 +6,37 @@ import (
 	"time"
 )
 
-// persistent runs an open-ended operation, such as a watch. It reconnects when the connection is lost.
-type persistent struct {
+// reconnectLoop runs an open-ended operation, such as a watch. It reconnects when the connection is lost.
+type reconnectLoop struct {
 	reconnectTimeout time.Duration     // see Attachment.ReconnectTimeout
-	notice           func(text string) // see Attachment.Notice; can be nil
+	onNotice         func(text string) // see Attachment.OnNotice; can be nil
 
-	begun bool      // the agent has answered at least once
-	up    time.Time // when the current connection started; zero while disconnected
+	hasConnected bool      // the agent has answered at least once
+	connectedAt  time.Time // when the current connection started; zero while disconnected
 }
 
-func (p *persistent) say(text string) {
-	if p.notice != nil {
-		p.notice(text)
+func (p *reconnectLoop) notify(text string) {
+	if p.onNotice != nil {
+		p.onNotice(text)
 	}
 }
 
-// connected records a successful connection to the agent.
-func (p *persistent) connected() {
-	if !p.up.IsZero() {
+// markConnected records a successful connection to the agent.
+func (p *reconnectLoop) markConnected() {
+	if !p.connectedAt.IsZero() {
 		return
 	}
-	if p.begun {
-		p.say("reconnected")
+	if p.hasConnected {
+		p.notify("reconnected")
 	}
-	p.begun, p.up = true, time.Now()
+	p.hasConnected, p.connectedAt = true, time.Now()
 }
 
 // run calls once() in a reconnect loop. Each call serves one connection and reports whether it made progress.
 // The loop ends when ctx is done, when once() returns a finalError, when the login is refused, or when reconnecting
 // times out. A failure of the very first connection is not retried.
-func (p *persistent) run(ctx context.Context, once func() (useful bool, err error)) error {
-	back := newRedial(p.reconnectTimeout)
+func (p *reconnectLoop) run(ctx context.Context, once func() (useful bool, err error)) error {
+	back := newRedialBackoff(p.reconnectTimeout)
 	for {
 		useful, err := once()
 		var final *finalError
@@ -45,18 +45,18 @@ func (p *persistent) run(ctx context.Context, once func() (useful bool, err erro
 			return final.err
 		case ctx.Err() != nil:
 			return ctx.Err()
-		case !p.begun || back.timeout < 0 || LoginRefused(err):
+		case !p.hasConnected || back.timeout < 0 || IsLoginRefused(err):
 			return err
 		}
 
-		if !p.up.IsZero() {
-			p.say("connection lost (" + err.Error() + "), reconnecting")
-			useful = useful || time.Since(p.up) >= usefulAfter
-			p.up = time.Time{}
+		if !p.connectedAt.IsZero() {
+			p.notify("connection lost (" + err.Error() + "), reconnecting")
+			useful = useful || time.Since(p.connectedAt) >= backoffResetAfter
+			p.connectedAt = time.Time{}
 		}
 
 		if useful {
-			back.restart()
+			back.reset()
 		} else if time.Now().After(back.deadline) {
 			return err
 		}
@@ -67,9 +67,9 @@ func (p *persistent) run(ctx context.Context, once func() (useful bool, err erro
 	}
 }
 
-// refusedFinally wraps an error response from the agent in finalError, so that the request is not retried. It
+// finalIfRefused wraps an error response from the agent in finalError, so that the request is not retried. It
 // returns other errors unchanged.
-func refusedFinally(err error) error {
+func finalIfRefused(err error) error {
 	if errors.As(err, new(*Error)) {
 		return &finalError{err}
 	}

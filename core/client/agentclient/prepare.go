@@ -11,20 +11,20 @@ import (
 	"fleet.example/fleet/core/protocol/wire"
 )
 
-// prepareSilence is how long the client waits for a first response before it assumes that the agent is too
+// prepareResponseTimeout is how long the client waits for a first response before it assumes that the agent is too
 // old to support wire.HeaderPrepare.
-const prepareSilence = 3 * time.Second
+const prepareResponseTimeout = 3 * time.Second
 
 type prepareKey struct{}
 
 // prepareFollower receives the output of a prepare script.
 type prepareFollower struct {
-	out    io.Writer
-	silent func()
+	out           io.Writer
+	onUnsupported func()
 }
 
 // FollowPrepare returns a context that makes Run and Create copy the output of the workspace's prepare script
-// to "out". Both methods call silent() once if the agent seems too old to send that output.
+// to "out". Both methods call onUnsupported() once if the agent seems too old to send that output.
 func FollowPrepare(ctx context.Context, out io.Writer, silent func()) context.Context {
 	return context.WithValue(ctx, prepareKey{}, &prepareFollower{out, sync.OnceFunc(silent)})
 }
@@ -45,19 +45,19 @@ func (f *prepareFollower) header() string {
 	return wire.HeaderPrepare + ": follow\r\n"
 }
 
-// final calls next() until it gets the final HTTP response. Interim (1xx) responses carry the prepare script's
+// awaitFinalResponse calls next() until it gets the final HTTP response. Interim (1xx) responses carry the prepare script's
 // output, which is copied to f.out.
-func (f *prepareFollower) final(next func() (*http.Response, error)) (*http.Response, error) {
+func (f *prepareFollower) awaitFinalResponse(next func() (*http.Response, error)) (*http.Response, error) {
 	if f == nil {
 		return next()
 	}
 
-	late := time.AfterFunc(prepareSilence, f.silent)
+	late := time.AfterFunc(prepareResponseTimeout, f.onUnsupported)
 	resp, err := next()
 	if !late.Stop() {
-		// The timer has fired. silent is a sync.OnceFunc, so this call only waits until the timer's call has
+		// The timer has fired. onUnsupported is a sync.OnceFunc, so this call only waits until the timer's call has
 		// finished.
-		f.silent()
+		f.onUnsupported()
 	}
 
 	last := byte('\n')

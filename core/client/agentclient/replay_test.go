@@ -26,12 +26,12 @@ func TestOldOutputAsksTheTerminalNothing(t *testing.T) {
 	const live = "1m\x1b[6n"
 	for _, c := range replays {
 		for _, piece := range []int{1, 3, 1 << 20} {
-			f := &follower{replay: &replay{}, replayEnd: int64(len(c.old))}
+			f := &follower{replay: &replayFilter{}, replayEnd: int64(len(c.old))}
 			var got []byte
 			for rest := []byte(c.old + live); len(rest) > 0; {
 				n := min(piece, len(rest))
 				got = append(got, f.withoutQueries(rest[:n])...)
-				f.at, rest = f.at+int64(n), rest[n:]
+				f.outputOffset, rest = f.outputOffset+int64(n), rest[n:]
 			}
 			if string(got) != c.want+live {
 				t.Errorf("%s, in pieces of %d bytes: got %q, want %q", c.name, piece, got, c.want+live)
@@ -46,9 +46,9 @@ func FuzzReplay(f *testing.F) {
 		f.Add([]byte(c.old))
 	}
 	f.Fuzz(func(t *testing.T, old []byte) {
-		var first, second replay
+		var first, second replayFilter
 		once := first.filter(old)
-		if twice := second.filter(once); !bytes.Equal(once, twice) || len(first.partial) > maxSequence {
+		if twice := second.filter(once); !bytes.Equal(once, twice) || len(first.partialSequence) > maxSequence {
 			t.Errorf("%q became %q and then %q", old, once, twice)
 		}
 	})

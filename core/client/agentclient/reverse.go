@@ -15,33 +15,33 @@ import (
 	"fleet.example/fleet/core/protocol/wire"
 )
 
-// ErrNoReverse means that agentd is too old for reverse forwards.
-var ErrNoReverse = errors.New("the machine's agent is too old to support reverse forwarding")
+// ErrReverseUnsupported means that agentd is too old for reverse forwards.
+var ErrReverseUnsupported = errors.New("the machine's agent is too old to support reverse forwarding")
 
 // Listener is a port or socket on a machine. Connections to it are forwarded to this client.
 type Listener struct {
 	// Address is the listening address, as reported by the machine.
 	Address string
 
-	client *Client
-	path   string
-	first  net.Conn
+	client      *Client
+	path        string
+	initialConn net.Conn
 }
 
 // Listen opens a listener on the machine, at a loopback address with a port or at the path of a UNIX
 // socket. The caller must call Serve, which closes the listener when it returns.
 func (c *Client) Listen(ctx context.Context, address string) (l *Listener, err error) {
 	l = &Listener{client: c, path: wire.PathReverse + "/" + rand.Text()}
-	if l.first, l.Address, err = l.open(ctx, address); err != nil {
+	if l.initialConn, l.Address, err = l.open(ctx, address); err != nil {
 		return nil, err
 	}
 	return l, nil
 }
 
 func (l *Listener) open(ctx context.Context, address string) (_ net.Conn, chosen string, _ error) {
-	conn, header, err := l.client.connect(ctx, l.path+"?"+url.Values{"listen": {address}}.Encode(), wire.UpgradeReverse)
+	conn, header, err := l.client.dialUpgrade(ctx, l.path+"?"+url.Values{"listen": {address}}.Encode(), wire.UpgradeReverse)
 	if isMissing(err) {
-		err = ErrNoReverse
+		err = ErrReverseUnsupported
 	}
 	chosen, _ = url.PathUnescape(header.Get(wire.HeaderListen))
 	return conn, chosen, err
@@ -50,20 +50,20 @@ func (l *Listener) open(ctx context.Context, address string) (_ net.Conn, chosen
 // Serve runs until the context ends. It calls arrived() whenever a new connection is ready for Accept. After
 // a lost connection, Serve listens again at the same address, and tells the person through notice().
 func (l *Listener) Serve(ctx context.Context, notice func(text string), arrived func()) error {
-	p := persistent{reconnectTimeout: Forever, notice: notice}
+	p := reconnectLoop{reconnectTimeout: Forever, onNotice: notice}
 	return p.run(ctx, func() (_ bool, err error) {
-		conn := l.first
-		if l.first = nil; conn == nil {
+		conn := l.initialConn
+		if l.initialConn = nil; conn == nil {
 			conn, _, err = l.open(ctx, l.Address)
 		}
 		if err != nil {
-			if errors.Is(err, ErrNoReverse) || fault.Of(err).Exit == fault.HostKey {
+			if errors.Is(err, ErrReverseUnsupported) || fault.Of(err).Exit == fault.HostKey {
 				return false, &finalError{err}
 			}
-			return false, refusedFinally(err)
+			return false, finalIfRefused(err)
 		}
 
-		p.connected()
+		p.markConnected()
 		return false, awaitArrivals(ctx, conn, arrived)
 	})
 }
@@ -102,12 +102,12 @@ func awaitArrivals(ctx context.Context, conn net.Conn, arrived func()) error {
 // Accept returns one connection that is already waiting at the listener. Canceling ctx does not close the
 // returned connection.
 func (l *Listener) Accept(ctx context.Context) (net.Conn, error) {
-	conn, _, err := l.client.connect(ctx, l.path+wire.PathAccept, wire.UpgradeForward)
+	conn, _, err := l.client.dialUpgrade(ctx, l.path+wire.PathAccept, wire.UpgradeForward)
 	return conn, err
 }
 
-// connect sends an HTTP Upgrade request, and returns the upgraded connection and the response header.
-func (c *Client) connect(ctx context.Context, path, protocol string) (net.Conn, http.Header, error) {
+// dialUpgrade sends an HTTP Upgrade request, and returns the upgraded connection and the response header.
+func (c *Client) dialUpgrade(ctx context.Context, path, protocol string) (net.Conn, http.Header, error) {
 	resp, err := c.upgrade(ctx, http.MethodGet, path, nil, upgradeTo{protocol: protocol})
 	if err != nil {
 		return nil, nil, err

@@ -55,14 +55,14 @@ func appendSignal(buf []byte, name string) []byte {
 	return frame.Append(frame.Append(buf, frame.Signal, []byte(name)), frame.Ping, nil)
 }
 
-// apart handles signals during a connection attempt. The caller closes onItsWay as soon as the request could
+// interruptibleContext handles signals during a connection attempt. The caller closes onItsWay as soon as the request could
 // reach the agent. Until then, a signal cancels the returned context immediately. Afterwards, the signal is
 // queued for the remote command and cancels the context only after signalTimeout. The caller must call
-// settled() after the attempt. It stops signal handling and reports whether a signal canceled the context.
-func (f *follower) apart(ctx context.Context, onItsWay <-chan struct{}) (_ context.Context, finish func() bool) {
+// finish() after the attempt. It stops signal handling and reports whether a signal canceled the context.
+func (f *follower) interruptibleContext(ctx context.Context, onItsWay <-chan struct{}) (_ context.Context, finish func() bool) {
 	ctx, cancel := context.WithCancelCause(ctx)
 	done, ended := make(chan struct{}), make(chan struct{})
-	go func() { // this goroutine ends when settled() is called
+	go func() { // this goroutine ends when finish() is called
 		defer close(ended)
 		if f.awaitInterrupt(onItsWay, done) {
 			cancel(ErrInterrupted)
@@ -82,11 +82,11 @@ func (f *follower) apart(ctx context.Context, onItsWay <-chan struct{}) (_ conte
 func (f *follower) awaitInterrupt(onItsWay, done <-chan struct{}) bool {
 	for {
 		var late <-chan time.Time
-		if f.pending.frames() != nil {
-			if f.giveUp.IsZero() {
-				f.giveUp = time.Now().Add(signalTimeout)
+		if f.pendingSignals.frames() != nil {
+			if f.signalDeadline.IsZero() {
+				f.signalDeadline = time.Now().Add(signalTimeout)
 			}
-			late = time.After(time.Until(f.giveUp))
+			late = time.After(time.Until(f.signalDeadline))
 		}
 
 		select {
@@ -97,7 +97,7 @@ func (f *follower) awaitInterrupt(onItsWay, done <-chan struct{}) bool {
 		case sig := <-f.Signals:
 			select {
 			case <-onItsWay:
-				f.pending.add(nil, sig)
+				f.pendingSignals.add(nil, sig)
 			default:
 				return true
 			}

@@ -56,7 +56,7 @@ func TestSilentAgentEndsRequests(t *testing.T) {
 
 		start := time.Now()
 		_, _, err := c.Run(t.Context(), wire.SessionRequest{}, Attachment{Signals: signals})
-		if !errors.Is(err, ErrUnknown) || time.Since(start) != signalTimeout {
+		if !errors.Is(err, ErrStartUnknown) || time.Since(start) != signalTimeout {
 			t.Errorf("with a signal: %v after %v", err, time.Since(start))
 		}
 
@@ -78,7 +78,7 @@ func TestOnlyTheStreamOnATerminalLosesQueries(t *testing.T) {
 	})
 
 	var out, errOut bytes.Buffer
-	_, _, err := c.Attach(t.Context(), "s_1", 0, Attachment{Stdout: &out, Stderr: &errOut, StderrTerminal: true})
+	_, _, err := c.Attach(t.Context(), "s_1", 0, Attachment{Stdout: &out, Stderr: &errOut, IsStderrTerminal: true})
 	if err != nil || out.String() != string(query) || errOut.String() != "x" {
 		t.Errorf(`Attach: got output %q, %q, error %v; want the query on stdout and only "x" on stderr`, &out, &errOut, err)
 	}

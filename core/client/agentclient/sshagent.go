@@ -25,8 +25,8 @@ const (
 // touch a hardware key.
 const sshAgentTimeout = 2 * time.Minute
 
-// ErrNoForwarding means that agentd is too old to forward an ssh-agent.
-var ErrNoForwarding = errors.New("the machine's agent is too old to forward an ssh-agent")
+// ErrSSHAgentUnsupported means that agentd is too old to forward an ssh-agent.
+var ErrSSHAgentUnsupported = errors.New("the machine's agent is too old to forward an ssh-agent")
 
 // LendSSHAgent forwards the ssh-agent at the socket path `local` to a session until stop() is called. It
 // returns the value of SSH_AUTH_SOCK for the session. The session need not exist yet. LendSSHAgent reconnects
@@ -37,7 +37,7 @@ func (c *Client) LendSSHAgent(ctx context.Context, session, local string) (remot
 	}
 	resp, err := open(ctx)
 	if isMissing(err) {
-		err = ErrNoForwarding
+		err = ErrSSHAgentUnsupported
 	}
 	if err != nil {
 		return "", nil, err
@@ -50,13 +50,13 @@ func (c *Client) LendSSHAgent(ctx context.Context, session, local string) (remot
 	go func() {
 		defer close(ended)
 		answerRequests(ctx, resp.Body, local)
-		p := persistent{begun: true, reconnectTimeout: Forever}
+		p := reconnectLoop{hasConnected: true, reconnectTimeout: Forever}
 		p.run(ctx, func() (bool, error) { // no notice here, because the session's stream already reports a lost connection
 			resp, err := open(ctx)
 			if err != nil {
 				return false, err
 			}
-			p.connected()
+			p.markConnected()
 			return false, answerRequests(ctx, resp.Body, local)
 		})
 	}()
@@ -99,7 +99,7 @@ func answerRequests(ctx context.Context, stream io.ReadCloser, local string) err
 // or cannot be delivered, it returns a failure message.
 func askSSHAgent(ctx context.Context, local string, request []byte) []byte {
 	refusal := []byte(wire.SSHAgentFailure)
-	if kind := request[4]; (kind != sshAgentList && kind != sshAgentSign) || signsForFleet(request) {
+	if kind := request[4]; (kind != sshAgentList && kind != sshAgentSign) || isFleetSignRequest(request) {
 		return refusal
 	}
 
@@ -121,10 +121,10 @@ func askSSHAgent(ctx context.Context, local string, request []byte) []byte {
 	return answer
 }
 
-// signsForFleet reports whether a request contains an SSHSIG header with one of fleet's namespaces (see
+// isFleetSignRequest reports whether a request contains an SSHSIG header with one of fleet's namespaces (see
 // OpenSSH's PROTOCOL.sshsig). With such a signature, a machine could log in to the plane or give orders to
 // other machines.
-func signsForFleet(request []byte) bool {
+func isFleetSignRequest(request []byte) bool {
 	for _, after := range bytes.Split(request, []byte("SSHSIG"))[1:] {
 		if len(after) > 4 && bytes.HasPrefix(after[4:], []byte("fleet")) { // skip the 4-byte length prefix
 			return true

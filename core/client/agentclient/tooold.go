@@ -9,9 +9,9 @@ import (
 
 // orTooOld replaces an agent's refusal that ends with `unknown` by an error that names the feature. It returns
 // other errors unchanged.
-func orTooOld(err error, unknown compat.Unknown, feature string) error {
+func orTooOld(err error, unknown compat.RefusalSuffix, feature string) error {
 	refused := new(Error)
-	if !errors.As(err, &refused) || !unknown.In(refused.Detail.Message) {
+	if !errors.As(err, &refused) || !unknown.Matches(refused.Detail.Message) {
 		return err
 	}
 	return tooold.Agent("", "for "+feature)

@@ -12,7 +12,7 @@ import (
 func TestRefusalOfAReleasedAgentSaysItIsTooOld(t *testing.T) {
 	for _, c := range []struct {
 		message string
-		unknown compat.Unknown
+		unknown compat.RefusalSuffix
 		want    string
 	}{
 		{"a copy's op is send, receive or lane", compat.UnknownTreeOp, tooold.CodeAgent},
@@ -21,7 +21,7 @@ func TestRefusalOfAReleasedAgentSaysItIsTooOld(t *testing.T) {
 		{"no such path", compat.UnknownPath, tooold.CodeAgent},
 		{"mode must be octal, for example 0644", compat.UnknownConflict, wire.CodeBadRequest},
 	} {
-		refused := Refusal(wire.ErrorDetail{Code: wire.CodeBadRequest, Message: c.message})
+		refused := ErrorFromDetail(wire.ErrorDetail{Code: wire.CodeBadRequest, Message: c.message})
 		if got := fault.Of(orTooOld(refused, c.unknown, "--in-place")).Code; got != c.want {
 			t.Errorf("%s: got %s, want %s", c.message, got, c.want)
 		}

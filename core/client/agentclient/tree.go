@@ -15,20 +15,20 @@ import (
 
 // TreeAnswer is the agent's answer to a wire.TreeRequest.
 type TreeAnswer struct {
-	As      string // where a receiving agent puts the copy: wire.TreeInside or wire.TreeNamed; empty if the agent sends
-	Sum     string // the agent's checksum algorithm, as in wire.TreeRequest
-	Resumes bool   // the request has asked to resume, and the agent supports that
+	Placement         string // where a receiving agent puts the copy: wire.TreeInside or wire.TreeNamed; empty if the agent sends
+	ChecksumAlgorithm string // the agent's checksum algorithm, as in wire.TreeRequest
+	Resumes           bool   // the request has asked to resume, and the agent supports that
 	// Skips, Compresses, Paces and Revises mean that the agent accepted the request's Skip, Compress, Pace and Revise.
 	Skips, Compresses, Paces, Revises bool
 
-	Exists    bool // a receiving agent's destination exists
-	Samples   bool // see wire.HeaderTreeSamples
-	Lookahead int  // at most the request's; 0 from an older agent
+	DestinationExists bool // a receiving agent's destination exists
+	Samples           bool // see wire.HeaderTreeSamples
+	Lookahead         int  // at most the request's; 0 from an older agent
 }
 
-// Tree opens a connection for a copy. ctx limits only the time to connect. Canceling it later does not
+// OpenTreeCopy opens a connection for a copy. ctx limits only the time to connect. Canceling it later does not
 // close the returned connection.
-func (c *Client) Tree(ctx context.Context, req wire.TreeRequest) (net.Conn, TreeAnswer, error) {
+func (c *Client) OpenTreeCopy(ctx context.Context, req wire.TreeRequest) (net.Conn, TreeAnswer, error) {
 	var a TreeAnswer
 	resp, err := c.upgrade(ctx, http.MethodPost, wire.PathTree, req, upgradeTo{protocol: wire.UpgradeTree})
 	if err != nil {
@@ -41,18 +41,18 @@ func (c *Client) Tree(ctx context.Context, req wire.TreeRequest) (net.Conn, Tree
 		return nil, a, errors.New("the agent did not upgrade the connection")
 	}
 
-	if r, ok := conn.(*buffered); ok {
+	if r, ok := conn.(*readAheadConn); ok {
 		socket.GrowSendBuffer(r.Conn)
 	}
 
-	a.As, a.Sum = resp.Header.Get(wire.HeaderTreeAs), resp.Header.Get(wire.HeaderTreeSum)
+	a.Placement, a.ChecksumAlgorithm = resp.Header.Get(wire.HeaderTreeAs), resp.Header.Get(wire.HeaderTreeSum)
 	a.Resumes = req.Resume && resp.Header.Get(wire.HeaderTreeResume) == "1"
 	a.Skips = req.Skip && resp.Header.Get(wire.HeaderTreeSkip) == "1"
 	a.Compresses = req.Compress && resp.Header.Get(wire.HeaderTreeCompress) == "1"
 	a.Paces = req.Pace && resp.Header.Get(wire.HeaderTreePace) == "1"
 	a.Revises = req.Revise && resp.Header.Get(wire.HeaderTreeRevise) == "1"
 	a.Samples = resp.Header.Get(wire.HeaderTreeSamples) == "1"
-	a.Exists = resp.Header.Get(wire.HeaderTreeExists) == "1"
+	a.DestinationExists = resp.Header.Get(wire.HeaderTreeExists) == "1"
 	if n, err := strconv.Atoi(resp.Header.Get(wire.HeaderTreeLookahead)); err == nil {
 		a.Lookahead = min(n, req.Lookahead)
 	}
@@ -76,5 +76,5 @@ func (c *Client) Checkpoint(ctx context.Context, id string) (filecopy.Checkpoint
 	return filecopy.DecodeCheckpoint(encoded)
 }
 
-// Refusal converts error details from the agent to an error with the matching exit code.
-func Refusal(d wire.ErrorDetail) error { return (&Error{Detail: d}).asFault() }
+// ErrorFromDetail converts error details from the agent to an error with the matching exit code.
+func ErrorFromDetail(d wire.ErrorDetail) error { return (&Error{Detail: d}).asFault() }

@@ -23,47 +23,47 @@ const (
 	pingInputSent = "input"
 )
 
-// keysWait is part of each notice about a stall.
-const keysWait = "keys are waiting"
+// keysWaitNotice is part of each notice about a stall.
+const keysWaitNotice = "keys are waiting"
 
 type keyState int
 
 const (
-	answered keyState = iota
-	unanswered
-	probed
-	lost
+	keyAnswered keyState = iota
+	keyUnanswered
+	keyProbed
+	keyLost
 )
 
-// keyWatch notices when one connection stops answering keys. It is safe for concurrent use. A nil keyWatch does nothing.
-type keyWatch struct {
-	f     *follower
-	began time.Time
-	timer *time.Timer
+// stallDetector notices when one connection stops answering keys. It is safe for concurrent use. A nil stallDetector does nothing.
+type stallDetector struct {
+	follower  *follower
+	startedAt time.Time
+	timer     *time.Timer
 
-	mu          sync.Mutex
-	state       keyState
-	busy        bool      // a frame is being written to the terminal, which can block
-	awakeAt     time.Time // the last frame, key or heartbeat
-	silentSince time.Time // when an answer became due; zero if none is
-	slept       bool      // this computer has slept since the last frame
+	mu             sync.Mutex
+	state          keyState
+	isWritingFrame bool      // a frame is being written to the terminal, which can block
+	awakeAt        time.Time // the last frame, key or heartbeat
+	silentSince    time.Time // when an answer became due; zero if none is
+	hasSlept       bool      // this computer has slept since the last frame
 }
 
 // wallClock returns the time without its monotonic reading, which stops while the computer sleeps.
 func wallClock() time.Time { return time.Now().Round(0) }
 
-func newKeyWatch(f *follower) *keyWatch {
+func newStallDetector(f *follower) *stallDetector {
 	if f.Keyboard == nil {
 		return nil
 	}
 	now := wallClock()
-	w := &keyWatch{f: f, began: now, awakeAt: now, timer: time.NewTimer(probeAfter)}
+	w := &stallDetector{follower: f, startedAt: now, awakeAt: now, timer: time.NewTimer(probeAfter)}
 	w.timer.Stop()
 	return w
 }
 
 // noteFrame records that a frame has arrived.
-func (w *keyWatch) noteFrame() {
+func (w *stallDetector) noteFrame() {
 	if w == nil {
 		return
 	}
@@ -71,37 +71,37 @@ func (w *keyWatch) noteFrame() {
 	w.mu.Lock()
 	defer w.mu.Unlock()
 
-	if w.state == lost {
-		w.f.input.setStalled(false)
-		w.f.connected(true)
-		w.f.Keyboard.Recovered()
+	if w.state == keyLost {
+		w.follower.input.setStalled(false)
+		w.follower.notifyConnected(true)
+		w.follower.Keyboard.OnRecovered()
 	}
 
-	w.state = answered
-	w.busy = true
+	w.state = keyAnswered
+	w.isWritingFrame = true
 	w.silentSince = time.Time{}
-	w.slept = false
+	w.hasSlept = false
 }
 
 // noteIdle records that the client waits for the next frame.
-func (w *keyWatch) noteIdle() {
+func (w *stallDetector) noteIdle() {
 	if w == nil {
 		return
 	}
 	w.mu.Lock()
 	defer w.mu.Unlock()
-	w.busy = false
+	w.isWritingFrame = false
 	w.awakeAt = wallClock()
 }
 
 // expectAnswer starts measuring a silence. The caller holds the mutex.
-func (w *keyWatch) expectAnswer() {
-	if w.busy {
+func (w *stallDetector) expectAnswer() {
+	if w.isWritingFrame {
 		return
 	}
 	now := wallClock()
 	if now.Sub(w.awakeAt) > sleptAfter {
-		w.slept = true
+		w.hasSlept = true
 		w.silentSince = w.awakeAt
 	} else if w.silentSince.IsZero() {
 		w.silentSince = now
@@ -110,7 +110,7 @@ func (w *keyWatch) expectAnswer() {
 }
 
 // appendHeartbeat asks for an answer, so that an idle session is not mistaken for a silent connection.
-func (w *keyWatch) appendHeartbeat(buf []byte) []byte {
+func (w *stallDetector) appendHeartbeat(buf []byte) []byte {
 	if w == nil {
 		return buf
 	}
@@ -124,7 +124,7 @@ var errSlept = errors.New("this computer was asleep")
 
 // noteKey starts the wait for an answer. It returns errSlept if the key needs a new connection, which shows whether the user
 // missed output.
-func (w *keyWatch) noteKey() error {
+func (w *stallDetector) noteKey() error {
 	if w == nil {
 		return nil
 	}
@@ -133,31 +133,31 @@ func (w *keyWatch) noteKey() error {
 	defer w.mu.Unlock()
 
 	w.expectAnswer()
-	if w.slept {
+	if w.hasSlept {
 		return errSlept
 	}
 
-	if w.state == answered && !w.busy {
-		w.state = unanswered
+	if w.state == keyAnswered && !w.isWritingFrame {
+		w.state = keyUnanswered
 		w.timer.Reset(probeAfter)
 	}
 
 	return nil
 }
 
-// end describes the connection, which has just ended.
-func (w *keyWatch) end() endedConn {
+// endedConn describes the connection, which has just ended.
+func (w *stallDetector) endedConn() endedConn {
 	if w == nil {
 		return endedConn{}
 	}
 	w.mu.Lock()
 	defer w.mu.Unlock()
 	w.expectAnswer()
-	return endedConn{began: w.began, silentSince: w.silentSince, ended: wallClock()}
+	return endedConn{startedAt: w.startedAt, silentSince: w.silentSince, endedAt: wallClock()}
 }
 
-// due delivers when escalate must be called.
-func (w *keyWatch) due() <-chan time.Time {
+// escalationDue delivers when escalate must be called.
+func (w *stallDetector) escalationDue() <-chan time.Time {
 	if w == nil {
 		return nil
 	}
@@ -165,21 +165,21 @@ func (w *keyWatch) due() <-chan time.Time {
 }
 
 // escalate takes the next step for an unanswered key. It can append a frame to buf.
-func (w *keyWatch) escalate(buf []byte) []byte {
+func (w *stallDetector) escalate(buf []byte) []byte {
 	w.mu.Lock()
 	defer w.mu.Unlock()
 
 	switch w.state {
-	case unanswered:
-		w.state = probed
+	case keyUnanswered:
+		w.state = keyProbed
 		w.timer.Reset(lostAfter - probeAfter)
 		return frame.Append(buf, frame.Ping, []byte(pingProbe))
-	case probed:
-		w.state = lost
-		w.f.input.setStalled(true)
-		w.f.Keyboard.noteStall(w.silentSince)
-		w.f.connected(false)
-		w.f.notice("connection lost (no answer); " + keysWait)
+	case keyProbed:
+		w.state = keyLost
+		w.follower.input.setStalled(true)
+		w.follower.Keyboard.noteStall(w.silentSince)
+		w.follower.notifyConnected(false)
+		w.follower.notice("connection lost (no answer); " + keysWaitNotice)
 	}
 
 	return buf

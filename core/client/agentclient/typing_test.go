@@ -9,11 +9,11 @@ import (
 )
 
 func TestKeyAfterSleepNeedsNewConnection(t *testing.T) { // R34
-	night := func(*keyWatch) { time.Sleep(8 * time.Hour) }
-	idle := func(*keyWatch) { time.Sleep(frame.Heartbeat) }
-	heartbeat := func(w *keyWatch) { w.appendHeartbeat(nil) }
-	output, shown := (*keyWatch).noteFrame, (*keyWatch).noteIdle
-	type events []func(*keyWatch)
+	night := func(*stallDetector) { time.Sleep(8 * time.Hour) }
+	idle := func(*stallDetector) { time.Sleep(frame.Heartbeat) }
+	heartbeat := func(w *stallDetector) { w.appendHeartbeat(nil) }
+	output, shown := (*stallDetector).noteFrame, (*stallDetector).noteIdle
+	type events []func(*stallDetector)
 
 	for name, c := range map[string]struct {
 		events events
@@ -29,7 +29,7 @@ func TestKeyAfterSleepNeedsNewConnection(t *testing.T) { // R34
 		"blocked terminal":     {events{output, night}, nil},
 	} {
 		synctest.Test(t, func(t *testing.T) {
-			w := newKeyWatch(newFollower(Attachment{Keyboard: &Keyboard{}}, 0))
+			w := newStallDetector(newFollower(Attachment{Keyboard: &Keyboard{}}, 0))
 			for _, event := range c.events {
 				event(w)
 			}
@@ -52,9 +52,9 @@ func TestLeavingReportsPendingCtrlC(t *testing.T) {
 	} {
 		var reported, wasSent bool
 		b := newSendBuffer()
-		b.keyboard = &Keyboard{PendingCtrlC: func(sent bool) { reported, wasSent = true, sent }}
+		b.keyboard = &Keyboard{OnPendingCtrlC: func(sent bool) { reported, wasSent = true, sent }}
 		b.buf = []byte(c.sent + c.waiting)
-		b.sent.Store(int64(len(c.sent)))
+		b.sentOffset.Store(int64(len(c.sent)))
 		b.setStalled(c.stalled)
 
 		b.noteDroppedKeys()
@@ -65,9 +65,9 @@ func TestLeavingReportsPendingCtrlC(t *testing.T) {
 }
 
 func TestKeysWaitWhileConnectionIsLost(t *testing.T) { // R34
-	f := newFollower(Attachment{Keyboard: &Keyboard{Recovered: func() {}}}, 0)
-	w := newKeyWatch(f)
-	w.state = probed
+	f := newFollower(Attachment{Keyboard: &Keyboard{OnRecovered: func() {}}}, 0)
+	w := newStallDetector(f)
+	w.state = keyProbed
 
 	w.escalate(nil)
 	if !f.input.stalled {

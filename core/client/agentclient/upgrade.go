@@ -27,12 +27,12 @@ type upgradeTo struct {
 	firstFrames []byte
 }
 
-// ask sends a request on its own connection. It is for streams, and for requests whose response may be
+// sendOnOwnConn sends a request on its own connection. It is for streams, and for requests whose response may be
 // slow.
 //
 // If ctx ends before the response arrives, or if the response takes longer than "wait", ask closes the
 // connection, because SSH channels have no deadlines. After the response, ctx no longer matters.
-func (c *Client) ask(
+func (c *Client) sendOnOwnConn(
 	ctx context.Context, method, path string, token secret.Text, body []byte, upgrade upgradeTo, wait time.Duration,
 ) (_ *http.Response, err error) {
 	nc, err := c.dialer.Dial(ctx)
@@ -59,7 +59,7 @@ func (c *Client) ask(
 
 	prepare := prepareFollowerOf(ctx, path)
 	head := fmt.Sprintf("%s %s HTTP/1.1\r\nHost: agent\r\nAuthorization: Bearer %s\r\n%sContent-Length: %d\r\n\r\n",
-		method, path, token.Reveal(), connection(upgrade.protocol)+prepare.header(), len(body))
+		method, path, token.Reveal(), connectionHeaders(upgrade.protocol)+prepare.header(), len(body))
 	asked := time.Now()
 	if _, err := nc.Write(slices.Concat([]byte(head), body, upgrade.firstFrames)); err != nil {
 		return nil, err
@@ -67,7 +67,7 @@ func (c *Client) ask(
 
 	limit := &io.LimitedReader{R: nc, N: maxHead}
 	r := bufio.NewReader(limit)
-	resp, err := prepare.final(func() (*http.Response, error) {
+	resp, err := prepare.awaitFinalResponse(func() (*http.Response, error) {
 		limit.N = maxHead
 		return http.ReadResponse(r, &http.Request{Method: method})
 	})
@@ -88,41 +88,41 @@ func (c *Client) ask(
 	if !stop() {
 		return nil, ctx.Err()
 	}
-	if took, best := int64(time.Since(asked)), c.roundTrip.Load(); best == 0 || took < best {
-		c.roundTrip.Store(took)
+	if took, best := int64(time.Since(asked)), c.minRoundTrip.Load(); best == 0 || took < best {
+		c.minRoundTrip.Store(took)
 	}
 
 	early, _ := r.Peek(r.Buffered()) // bytes of the stream that arrived with the header
-	resp.Body = &buffered{nc, early}
+	resp.Body = &readAheadConn{nc, early}
 	return resp, nil
 }
 
-// connection returns the headers that request an upgrade to the protocol. If the protocol is empty,
+// connectionHeaders returns the headers that request an upgrade to the protocol. If the protocol is empty,
 // the headers ask the agent to close the connection after the response.
-func connection(protocol string) string {
+func connectionHeaders(protocol string) string {
 	if protocol == "" {
 		return "Connection: close\r\n"
 	}
 	return "Connection: Upgrade\r\nUpgrade: " + protocol + "\r\n"
 }
 
-// buffered is a connection whose Read first returns the bytes that arrived along with the HTTP header.
-type buffered struct {
+// readAheadConn is a connection whose Read first returns the bytes that arrived along with the HTTP header.
+type readAheadConn struct {
 	net.Conn
-	ahead []byte
+	unread []byte
 }
 
-func (r *buffered) Read(p []byte) (int, error) {
-	if len(r.ahead) > 0 {
-		n := copy(p, r.ahead)
-		r.ahead = r.ahead[n:]
+func (r *readAheadConn) Read(p []byte) (int, error) {
+	if len(r.unread) > 0 {
+		n := copy(p, r.unread)
+		r.unread = r.unread[n:]
 		return n, nil
 	}
 	return r.Conn.Read(p)
 }
 
 // CloseWrite half-closes the connection. If half-close is unsupported, it closes the connection fully.
-func (r *buffered) CloseWrite() error {
+func (r *readAheadConn) CloseWrite() error {
 	if h, ok := r.Conn.(interface{ CloseWrite() error }); ok {
 		return h.CloseWrite()
 	}

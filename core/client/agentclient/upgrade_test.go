@@ -42,8 +42,11 @@ func TestRequestsToHangingAgentEnd(t *testing.T) {
 		}
 
 		for what, do := range map[string]func() error{
-			"rm":    func() error { return c.Remove(t.Context(), "file", "", false) },
-			"write": func() error { _, err := c.Write(t.Context(), "file", Put{}, strings.NewReader("x")); return err },
+			"rm": func() error { return c.Remove(t.Context(), "file", "", false) },
+			"write": func() error {
+				_, err := c.Write(t.Context(), "file", WriteOptions{}, strings.NewReader("x"))
+				return err
+			},
 			"workspace create": func() error {
 				_, err := c.CreateWorkspace(t.Context(), wire.WorkspaceRequest{Name: "task"})
 				return err

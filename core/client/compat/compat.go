@@ -8,19 +8,19 @@ package compat
 
 import "strings"
 
-// Unknown is how a released agent ends the message with which it refuses a request that it does not know. The code of
+// RefusalSuffix is how a released agent ends the message with which it refuses a request that it does not know. The code of
 // such a refusal also has other causes.
-type Unknown string
+type RefusalSuffix string
 
 // The refusals of the agents of d764ad5 and 1edeeb83.
 const (
-	UnknownPath     Unknown = "no such path"
-	UnknownTreeOp   Unknown = "send, receive or lane"
-	UnknownConflict Unknown = "replace, merge-json or fail"
+	UnknownPath     RefusalSuffix = "no such path"
+	UnknownTreeOp   RefusalSuffix = "send, receive or lane"
+	UnknownConflict RefusalSuffix = "replace, merge-json or fail"
 )
 
-// In reports whether an agent's message is this refusal.
-func (u Unknown) In(message string) bool { return strings.HasSuffix(message, string(u)) }
+// Matches reports whether an agent's message is this refusal.
+func (u RefusalSuffix) Matches(message string) bool { return strings.HasSuffix(message, string(u)) }
 
 // RejectsField reports whether a plane has refused a request because it does not know this field. Such a plane states no
 // features.

@@ -5,17 +5,17 @@ import (
 	"fleet.example/fleet/core/protocol/wire"
 )
 
-// RefusedWithoutLimits is an argument of `agentd signers add` that changes nothing, but is a usage error for an agent
+// RequireLimitsArg is an argument of `agentd signers add` that changes nothing, but is a usage error for an agent
 // that knows no limited keys.
 //
 // It serves the agent of 1edeeb83, which would call their lines malformed.
-const RefusedWithoutLimits = "--number=0"
+const RequireLimitsArg = "--number=0"
 
-// RefusedWithoutReleases does the same for an agent that knows neither --allow-files nor --allow-release. Such an agent
+// RequireReleasesArg does the same for an agent that knows neither --allow-files nor --allow-release. Such an agent
 // would accept the key without these rights.
 //
 // It serves the agent of 93ec24a9.
-const RefusedWithoutReleases = "--allow-files=false"
+const RequireReleasesArg = "--allow-files=false"
 
 // SyncWithoutTeams gives an agent as much of a team's list as it can take. add() gets the full signers as the input of
 // `agentd signers add`, and remove() gets the fingerprints of the former keys. `whole` is false if the list asks for more.
@@ -34,10 +34,10 @@ func SyncWithoutTeams(list signerfile.TeamList, add func(keys []byte) error, rem
 	return !list.AuthorizedKeys && len(full) == len(list.Keys), nil
 }
 
-// NotNarrowed returns the fingerprint of the first of these keys that is not orders-only among the machine's signers, or "".
+// FirstNotOrdersOnly returns the fingerprint of the first of these keys that is not orders-only among the machine's signers, or "".
 //
 // It serves the agent of 1edeeb83, which accepts --orders-only, but leaves a full signer as it is.
-func NotNarrowed(keys, have []wire.Signer) string {
+func FirstNotOrdersOnly(keys, have []wire.Signer) string {
 	for _, key := range keys {
 		if got, _ := signerfile.Find(have, key.Fingerprint); !got.OrdersOnly {
 			return key.Fingerprint

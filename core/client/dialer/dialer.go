@@ -17,8 +17,8 @@ func With(ctx context.Context, dial Func) context.Context {
 	return context.WithValue(ctx, key{}, dial)
 }
 
-// Or returns a Func that dials as its context says, or else with d.
-func Or(d *net.Dialer) Func {
+// FromContextOr returns a Func that dials as its context says, or else with d.
+func FromContextOr(d *net.Dialer) Func {
 	return func(ctx context.Context, network, address string) (net.Conn, error) {
 		if dial, chosen := ctx.Value(key{}).(Func); chosen {
 			return dial(ctx, network, address)

@@ -14,7 +14,7 @@ func TestContextChoosesNetwork(t *testing.T) {
 	}
 	defer listener.Close()
 
-	dial := Or(new(net.Dialer))
+	dial := FromContextOr(new(net.Dialer))
 	conn, err := dial(t.Context(), "tcp", listener.Addr().String())
 	if err != nil {
 		t.Fatalf("without a choice: %v", err)

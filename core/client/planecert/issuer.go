@@ -12,8 +12,8 @@ import (
 // InspectionHint is the remedy for a certificate from an issuer for which IsFromPlane is false.
 const InspectionHint = "if the network uses TLS inspection or a captive portal, it must exempt the plane's host name"
 
-// Rejected returns the server's certificate that caused err, or nil.
-func Rejected(err error) *x509.Certificate {
+// RejectedCertificate returns the server's certificate that caused err, or nil.
+func RejectedCertificate(err error) *x509.Certificate {
 	failure, ok := errors.AsType[*tls.CertificateVerificationError](err)
 	if !ok || len(failure.UnverifiedCertificates) == 0 {
 		return nil
@@ -21,8 +21,8 @@ func Rejected(err error) *x509.Certificate {
 	return failure.UnverifiedCertificates[0]
 }
 
-// Issuer returns the name of a certificate's issuer: quoted, escaped and shortened.
-func Issuer(c *x509.Certificate) string {
+// IssuerName returns the name of a certificate's issuer: quoted, escaped and shortened.
+func IssuerName(c *x509.Certificate) string {
 	return fmt.Sprintf("%.64q", cmp.Or(c.Issuer.CommonName, c.Issuer.String()))
 }
 

@@ -27,21 +27,21 @@ type ApprovalRequest struct {
 	Installation, Credential secret.Digest
 	Report                   wire.EnrollReport
 	SealedAudienceKey        []byte // see wire.EnrollRequest
-	// Show displays the approval code to a person.
-	Show func(wire.EnrollAnswer)
-	// Notice tells the person about problems while AwaitApproval waits.
-	Notice func(format string, args ...any)
+	// ShowCode displays the approval code to a person.
+	ShowCode func(wire.EnrollAnswer)
+	// OnNotice tells the person about problems while AwaitApproval waits.
+	OnNotice func(format string, args ...any)
 }
 
 const (
 	// The plane chooses how often to poll and how long the request is valid. The client clamps both values to
 	// these limits.
-	minPoll            = time.Second
-	maxPoll            = time.Minute
+	minPollInterval    = time.Second
+	maxPollInterval    = time.Minute
 	maxRequestLifetime = time.Hour
-	// ApprovalOvertime is how long AwaitApproval keeps polling after the request expires, to allow for clock
+	// ApprovalGracePeriod is how long AwaitApproval keeps polling after the request expires, to allow for clock
 	// skew and a late response.
-	ApprovalOvertime = 30 * time.Second
+	ApprovalGracePeriod = 30 * time.Second
 )
 
 // AwaitApproval sends an enrollment request and waits until a person has approved or denied it, or until the
@@ -57,18 +57,18 @@ func AwaitApproval(ctx context.Context, p Approver, r ApprovalRequest) (wire.Enr
 		return wire.EnrollPollAnswer{}, err
 	}
 
-	r.Show(a)
+	r.ShowCode(a)
 	lifetime := min(time.Duration(a.ExpiresS*float64(time.Second)), maxRequestLifetime)
-	ctx, cancel := context.WithTimeoutCause(ctx, lifetime+ApprovalOvertime, errRanOut)
+	ctx, cancel := context.WithTimeoutCause(ctx, lifetime+ApprovalGracePeriod, errApprovalTimeout)
 	defer cancel()
 
-	interval := between(a.PollS)
+	interval := clampPollInterval(a.PollS)
 	failed := false // the last poll got no response
 	for {
 		select {
 		case <-ctx.Done():
-			if errors.Is(context.Cause(ctx), errRanOut) {
-				return wire.EnrollPollAnswer{}, errRanOut
+			if errors.Is(context.Cause(ctx), errApprovalTimeout) {
+				return wire.EnrollPollAnswer{}, errApprovalTimeout
 			}
 			return wire.EnrollPollAnswer{}, ctx.Err()
 		case <-time.After(interval):
@@ -85,31 +85,31 @@ func AwaitApproval(ctx context.Context, p Approver, r ApprovalRequest) (wire.Enr
 		case err == nil:
 			failed = false
 			if got.PollS > 0 {
-				interval = between(got.PollS)
+				interval = clampPollInterval(got.PollS)
 			}
 		case ctx.Err() != nil:
 		case errors.As(err, &f) && f.Code == wire.CodeUnauthorized && failed:
-			return wire.EnrollPollAnswer{}, errOver.WithHint(
+			return wire.EnrollPollAnswer{}, errDeniedOrExpired.WithHint(
 				"a response from the plane was lost; run this command again and approve the new code, even if the machine was already approved")
 		case errors.As(err, &f) && f.Code == wire.CodeUnauthorized:
-			return wire.EnrollPollAnswer{}, errOver
+			return wire.EnrollPollAnswer{}, errDeniedOrExpired
 		default:
 			if !failed {
-				r.Notice("%s; trying again", err)
+				r.OnNotice("%s; trying again", err)
 			}
 			failed = true
 		}
 	}
 }
 
-func between(s float64) time.Duration {
-	return min(max(time.Duration(s*float64(time.Second)), minPoll), maxPoll)
+func clampPollInterval(s float64) time.Duration {
+	return min(max(time.Duration(s*float64(time.Second)), minPollInterval), maxPollInterval)
 }
 
-// The plane does not say whether a request was denied or has expired, so errOver covers both.
+// The plane does not say whether a request was denied or has expired, so errDeniedOrExpired covers both.
 var (
-	errOver = fault.New(fault.NeedPerson, "not_approved", "the enrollment request was refused or has expired").
-		WithHint("run this command again to get a new code")
-	errRanOut = fault.New(fault.NeedPerson, "not_approved", "the machine was not approved in time").
-			WithHint("run this command again to get a new code")
+	errDeniedOrExpired = fault.New(fault.NeedPerson, "not_approved", "the enrollment request was refused or has expired").
+				WithHint("run this command again to get a new code")
+	errApprovalTimeout = fault.New(fault.NeedPerson, "not_approved", "the machine was not approved in time").
+				WithHint("run this command again to get a new code")
 )

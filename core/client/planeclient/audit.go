@@ -19,11 +19,11 @@ type AuditFilter struct {
 }
 
 const (
-	// auditPage is how many entries one request asks for.
-	auditPage = 1000
-	// auditFor limits the total time spent fetching the pages of one audit query. A plane could otherwise send
+	// auditPageSize is how many entries one request asks for.
+	auditPageSize = 1000
+	// auditTimeout limits the total time spent fetching the pages of one audit query. A plane could otherwise send
 	// new entries forever.
-	auditFor = time.Hour
+	auditTimeout = time.Hour
 )
 
 // Audit returns all selected entries.
@@ -31,7 +31,7 @@ func (c *Client) Audit(ctx context.Context, f AuditFilter) (wire.Audit, error) {
 	all := wire.Audit{Schema: wire.SchemaAudit}
 	memory := 0
 	var err error
-	all.Head, err = c.EachEntry(ctx, f, func(e wire.AuditEntry, size int) error {
+	all.Head, err = c.EachAuditEntry(ctx, f, func(e wire.AuditEntry, size int) error {
 		memory += size
 		all.Entries = append(all.Entries, e)
 		return checkMemory(memory, "select fewer entries with --since, or print them with fleet audit --jsonl")
@@ -39,20 +39,20 @@ func (c *Client) Audit(ctx context.Context, f AuditFilter) (wire.Audit, error) {
 	return all, err
 }
 
-// EachEntry calls each() for every selected entry, in the order of Seq. `memory` is the entry's approximate size in
-// bytes. EachEntry sends as many requests as necessary, and holds one page of entries in memory. It returns the head
+// EachAuditEntry calls each() for every selected entry, in the order of Seq. `memory` is the entry's approximate size in
+// bytes. EachAuditEntry sends as many requests as necessary, and holds one page of entries in memory. It returns the head
 // of the audit log from the last response. This head is never older than the last entry passed to each().
-func (c *Client) EachEntry(ctx context.Context, f AuditFilter, each func(e wire.AuditEntry, memory int) error) (wire.AuditHead, error) {
-	return c.eachEntry(ctx, f, func(_ wire.AuditHead, e *entry) error { return each(e.AuditEntry, e.memory) })
+func (c *Client) EachAuditEntry(ctx context.Context, f AuditFilter, each func(e wire.AuditEntry, memory int) error) (wire.AuditHead, error) {
+	return c.eachAuditEntry(ctx, f, func(_ wire.AuditHead, e *auditEntry) error { return each(e.AuditEntry, e.memoryBytes) })
 }
 
 var errPastHead = errors.New("the audit entry is newer than the head of the log")
 
-// EachEntryUpToHead is like EachEntry, but first calls begin() with the current head of the audit log. It
+// EachAuditEntryUpToHead is like EachAuditEntry, but first calls begin() with the current head of the audit log. It
 // skips entries that are appended after that head.
-func (c *Client) EachEntryUpToHead(ctx context.Context, f AuditFilter, begin func(wire.AuditHead), each func(e *wire.AuditEntry, memory int) error) error {
+func (c *Client) EachAuditEntryUpToHead(ctx context.Context, f AuditFilter, begin func(wire.AuditHead), each func(e *wire.AuditEntry, memory int) error) error {
 	var first *wire.AuditHead
-	last, err := c.eachEntry(ctx, f, func(head wire.AuditHead, e *entry) error {
+	last, err := c.eachAuditEntry(ctx, f, func(head wire.AuditHead, e *auditEntry) error {
 		if first == nil {
 			first = new(head)
 			begin(head)
@@ -60,7 +60,7 @@ func (c *Client) EachEntryUpToHead(ctx context.Context, f AuditFilter, begin fun
 		if head != *first && e.Seq > first.Seq {
 			return errPastHead
 		}
-		return each(&e.AuditEntry, e.memory)
+		return each(&e.AuditEntry, e.memoryBytes)
 	})
 	if err != nil && !errors.Is(err, errPastHead) {
 		return err
@@ -73,11 +73,11 @@ func (c *Client) EachEntryUpToHead(ctx context.Context, f AuditFilter, begin fun
 	return nil
 }
 
-// eachEntry passes every entry to each(), along with the audit head from the same response.
-func (c *Client) eachEntry(ctx context.Context, f AuditFilter, each func(wire.AuditHead, *entry) error) (wire.AuditHead, error) {
-	for left := auditFor; ; {
+// eachAuditEntry passes every entry to each(), along with the audit head from the same response.
+func (c *Client) eachAuditEntry(ctx context.Context, f AuditFilter, each func(wire.AuditHead, *auditEntry) error) (wire.AuditHead, error) {
+	for left := auditTimeout; ; {
 		began := time.Now()
-		page, err := c.auditPage(ctx, f, min(left, requestFor))
+		page, err := c.fetchAuditPage(ctx, f, min(left, requestTimeout))
 		if err != nil {
 			return page.Head, err
 		}
@@ -85,7 +85,7 @@ func (c *Client) eachEntry(ctx context.Context, f AuditFilter, each func(wire.Au
 		// Time spent in each() does not count toward the limit, because each() may block while a person reads
 		// the output.
 		if left -= time.Since(began); left <= 0 {
-			return page.Head, fault.New(fault.Failure, wire.CodeTooLarge, "the plane did not send the complete audit log within %s", auditFor).
+			return page.Head, fault.New(fault.Failure, wire.CodeTooLarge, "the plane did not send the complete audit log within %s", auditTimeout).
 				WithHint("select fewer entries with fleet audit --since")
 		}
 
@@ -99,25 +99,25 @@ func (c *Client) eachEntry(ctx context.Context, f AuditFilter, each func(wire.Au
 			f.After = e.Seq
 		}
 
-		if len(page.entries) < auditPage {
+		if len(page.entries) < auditPageSize {
 			return page.Head, nil
 		}
 	}
 }
 
-type page struct {
+type auditPage struct {
 	wire.Audit
-	entries []entry
+	entries []auditEntry
 }
 
-type entry struct {
+type auditEntry struct {
 	wire.AuditEntry
-	memory int
+	memoryBytes int
 }
 
-// auditPage requests one page of entries.
-func (c *Client) auditPage(ctx context.Context, f AuditFilter, limit time.Duration) (p page, err error) {
-	q := url.Values{"limit": {strconv.Itoa(auditPage)}}
+// fetchAuditPage requests one page of entries.
+func (c *Client) fetchAuditPage(ctx context.Context, f AuditFilter, limit time.Duration) (p auditPage, err error) {
+	q := url.Values{"limit": {strconv.Itoa(auditPageSize)}}
 	if !f.Since.IsZero() {
 		q.Set("since", f.Since.UTC().Format(time.RFC3339Nano))
 	}
@@ -133,14 +133,14 @@ func (c *Client) auditPage(ctx context.Context, f AuditFilter, limit time.Durati
 
 	memory := 0
 	err = decodeRows(ctx, c, wire.PathAudit+"?"+q.Encode(), "entries", &p.Audit, func(e wire.AuditEntry, size int) error {
-		if len(p.entries) == auditPage {
-			return fault.New(fault.Failure, "audit_broken", "the plane sent more than the %d audit entries that fleet asked for", auditPage)
+		if len(p.entries) == auditPageSize {
+			return fault.New(fault.Failure, "audit_broken", "the plane sent more than the %d audit entries that fleet asked for", auditPageSize)
 		}
 		size += 256 + 64*len(e.Detail)
 		memory += size
-		p.entries = append(p.entries, entry{e, size})
+		p.entries = append(p.entries, auditEntry{e, size})
 		if memory > maxPage {
-			return tooLarge("a page of the plane's audit log", maxPage)
+			return tooLargeError("a page of the plane's audit log", maxPage)
 		}
 		return nil
 	})

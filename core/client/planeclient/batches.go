@@ -13,8 +13,8 @@ import (
 // CodeNoBatches is the code of the error for a plane that is too old for batches.
 const CodeNoBatches = "no_batches"
 
-// withoutBatches replaces the "not found" error of a path that every plane with batches has.
-func (c *Client) withoutBatches(err error) error {
+// explainNoBatches replaces the "not found" error of a path that every plane with batches has.
+func (c *Client) explainNoBatches(err error) error {
 	if err == nil || fault.Of(err).Code != wire.CodeNotFound {
 		return err
 	}
@@ -25,31 +25,31 @@ func batchPath(submitter, id string) string {
 	return wire.PathBatches + "/" + url.PathEscape(submitter) + "/" + url.PathEscape(id)
 }
 
-// Older says which of the wire.OrderFeatures the programs lack.
-type Older struct {
-	Plane  Lacks
-	Agents map[string]Lacks // by machine ID
+// MissingFeatures says which of the wire.OrderFeatures the programs lack.
+type MissingFeatures struct {
+	Plane  MissingFeatureSet
+	Agents map[string]MissingFeatureSet // by machine ID
 	// UTCOffsets has the wire.FactUTCOffset of the machines that report it, by ID.
 	UTCOffsets map[string]string
 }
 
-// Lacks is the set of the features that one program lacks.
-type Lacks map[string]bool
+// MissingFeatureSet is the set of the features that one program lacks.
+type MissingFeatureSet map[string]bool
 
-// OlderAgents returns what the plane and the agents of these machines lack.
-func (c *Client) OlderAgents(ctx context.Context, machines []string) (Older, error) {
-	older := Older{Plane: Lacks{}, Agents: map[string]Lacks{}, UTCOffsets: map[string]string{}}
+// MissingFeatures returns what the plane and the agents of these machines lack.
+func (c *Client) MissingFeatures(ctx context.Context, machines []string) (MissingFeatures, error) {
+	older := MissingFeatures{Plane: MissingFeatureSet{}, Agents: map[string]MissingFeatureSet{}, UTCOffsets: map[string]string{}}
 	for part := range slices.Chunk(machines, wire.MaxOrderSupport) {
 		answer, err := request[wire.OrderSupport](ctx, c, "POST", wire.PathOrderSupport, wire.OrderSupportRequest{Machines: part})
 		if err != nil {
-			return Older{}, c.withoutBatches(err)
+			return MissingFeatures{}, c.explainNoBatches(err)
 		}
 		older.add(answer)
 	}
 	return older, nil
 }
 
-func (o Older) add(answer wire.OrderSupport) {
+func (o MissingFeatures) add(answer wire.OrderSupport) {
 	for offset, machines := range answer.UTCOffsets {
 		for _, id := range machines {
 			o.UTCOffsets[id] = offset
@@ -63,7 +63,7 @@ func (o Older) add(answer wire.OrderSupport) {
 		}
 		for _, id := range machines {
 			if o.Agents[id] == nil {
-				o.Agents[id] = Lacks{}
+				o.Agents[id] = MissingFeatureSet{}
 			}
 			o.Agents[id][feature] = true
 		}
@@ -78,7 +78,7 @@ func (c *Client) SubmitBatch(ctx context.Context, s *wire.BatchSubmission) (Unve
 		answer, err = request[wire.BatchSubmitted](ctx, c, "POST", wire.PathBatches, s)
 	}
 	if err != nil {
-		return Unverified[[]wire.OrderResult]{}, c.withoutBatches(err)
+		return Unverified[[]wire.OrderResult]{}, c.explainNoBatches(err)
 	}
 	return Unverified[[]wire.OrderResult]{answer.Results}, c.checkResults(answer.Results,
 		len(s.Orders), func(i int) (string, string) { return s.Orders[i].Machine, s.Orders[i].ID })
@@ -88,7 +88,7 @@ func (c *Client) SubmitBatch(ctx context.Context, s *wire.BatchSubmission) (Unve
 func (c *Client) SubmitStops(ctx context.Context, stops []wire.SealedStop) (Unverified[[]wire.OrderResult], error) {
 	answer, err := request[wire.StopsSubmitted](ctx, c, "POST", wire.PathOrderStops, wire.StopSubmissions{Stops: stops})
 	if err != nil {
-		return Unverified[[]wire.OrderResult]{}, c.withoutBatches(err)
+		return Unverified[[]wire.OrderResult]{}, c.explainNoBatches(err)
 	}
 	return Unverified[[]wire.OrderResult]{answer.Results}, c.checkResults(answer.Results, len(stops), func(i int) (string, string) {
 		return stops[i].Machine, stops[i].Order
@@ -114,7 +114,7 @@ func (c *Client) ResultError(r wire.OrderResult) error {
 		status = http.StatusInternalServerError
 	}
 
-	return c.refused(&http.Response{StatusCode: status}, *r.Error)
+	return c.refusalError(&http.Response{StatusCode: status}, *r.Error)
 }
 
 // checkResults refuses an answer that is about other orders than the request.
@@ -142,7 +142,7 @@ func (c *Client) Batches(ctx context.Context, id string) ([]wire.Batch, error) {
 		path += "?" + url.Values{"id": {id}}.Encode()
 	}
 	answer, err := request[wire.Batches](ctx, c, "GET", path, nil)
-	return answer.Batches, c.withoutBatches(err)
+	return answer.Batches, c.explainNoBatches(err)
 }
 
 // Batch returns one batch.
@@ -153,7 +153,7 @@ func (c *Client) Batch(ctx context.Context, submitter, id string) (wire.Batch, e
 // LookUpBatches is Batch for many names at once. The result has nil for a batch that the plane lacks. It is empty if the plane
 // is too old for the request.
 func (c *Client) LookUpBatches(ctx context.Context, names []wire.BatchName) (map[wire.BatchName]*wire.Batch, error) {
-	ctx, cancel := context.WithTimeout(ctx, requestFor)
+	ctx, cancel := context.WithTimeout(ctx, requestTimeout)
 	defer cancel()
 
 	found := map[wire.BatchName]*wire.Batch{}

@@ -11,32 +11,32 @@ import (
 	"fleet.example/fleet/core/protocol/wire"
 )
 
-// Sign signs a wire.ChangeMessage with the person's SSH key and returns the value of wire.HeaderSignature. If
+// SignFunc signs a wire.ChangeMessage with the person's SSH key and returns the value of wire.HeaderSignature. If
 // `touch` is true, the person must sign with a security key and touch it.
-type Sign func(ctx context.Context, nonce string, c wire.Change, touch bool) (string, error)
+type SignFunc func(ctx context.Context, nonce string, c wire.Change, touch bool) (string, error)
 
 // SignWith sets the function that signs changes to access rights (R8). A client without this function can make
 // such changes only for ten minutes after a login.
-func (c *Client) SignWith(f Sign) { c.signer = &signer{sign: f} }
+func (c *Client) SignWith(f SignFunc) { c.signer = &changeSigner{sign: f} }
 
-// signer serializes signing, so that a person never gets two prompts at once to touch a security key.
-type signer struct {
-	sign Sign
+// changeSigner serializes signing, so that a person never gets two prompts at once to touch a security key.
+type changeSigner struct {
+	sign SignFunc
 
-	mu     sync.Mutex
-	of     wire.Change
-	touch  bool
-	header string
-	at     time.Time
+	mu            sync.Mutex
+	lastChange    wire.Change
+	lastHadTouch  bool
+	lastSignature string
+	signedAt      time.Time
 }
 
-// reusable is how long one signature is reused when several machines are transferred to a new owner. It is
+// signatureReuseWindow is how long one signature is reused when several machines are transferred to a new owner. It is
 // shorter than the lifetime of the signed nonce.
-const reusable = time.Minute
+const signatureReuseWindow = time.Minute
 
-// change sends a request that modifies access rights (R8). If the plane demands a signature, the request is
+// doSigned sends a request that modifies access rights (R8). If the plane demands a signature, the request is
 // signed and sent again.
-func (c *Client) change(ctx context.Context, method, path string, in, out any) error {
+func (c *Client) doSigned(ctx context.Context, method, path string, in, out any) error {
 	var body []byte
 	if in != nil {
 		b, err := json.Marshal(in)
@@ -53,23 +53,23 @@ func (c *Client) change(ctx context.Context, method, path string, in, out any) e
 	}
 
 	as := *c
-	if as.signed, err = c.signature(ctx, wire.ChangeOf(method, path, body), path, f.Code == wire.CodeTouchRequired); err != nil {
+	if as.requestSignature, err = c.signChange(ctx, wire.ChangeOf(method, path, body), path, f.Code == wire.CodeTouchRequired); err != nil {
 		return err
 	}
 
 	return as.do(ctx, method, path, in, out)
 }
 
-func (c *Client) signature(ctx context.Context, what wire.Change, path string, touch bool) (string, error) {
+func (c *Client) signChange(ctx context.Context, what wire.Change, path string, touch bool) (string, error) {
 	s := c.signer
 	s.mu.Lock()
 	defer s.mu.Unlock()
 
 	// A signature is reused only for machine transfers: their signed path omits the machine ID, so one signature can
 	// cover several machines. For all other changes, the signed path equals the request path.
-	touchSuffices := s.touch || !touch
-	if what.Path != path && what == s.of && touchSuffices && time.Since(s.at) < reusable {
-		return s.header, nil
+	touchSuffices := s.lastHadTouch || !touch
+	if what.Path != path && what == s.lastChange && touchSuffices && time.Since(s.signedAt) < signatureReuseWindow {
+		return s.lastSignature, nil
 	}
 
 	at := time.Now()
@@ -80,14 +80,14 @@ func (c *Client) signature(ctx context.Context, what wire.Change, path string, t
 
 	header, err := s.sign(ctx, ch.Nonce, what, touch)
 	if err == nil {
-		s.of, s.touch, s.header, s.at = what, touch, header, at
+		s.lastChange, s.lastHadTouch, s.lastSignature, s.signedAt = what, touch, header, at
 	}
 
 	return header, err
 }
 
-// askChange is like change, but returns the response as a T.
-func askChange[T any](ctx context.Context, c *Client, method, path string, in any) (answer T, err error) {
-	err = c.change(ctx, method, path, in, &answer)
+// requestSigned is like doSigned, but returns the response as a T.
+func requestSigned[T any](ctx context.Context, c *Client, method, path string, in any) (answer T, err error) {
+	err = c.doSigned(ctx, method, path, in, &answer)
 	return answer, err
 }

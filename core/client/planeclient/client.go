@@ -53,10 +53,10 @@ import (
 const SystemRoots = wire.SystemRoots
 
 const (
-	connectFor = 10 * time.Second
-	headerFor  = 30 * time.Second
-	requestFor = time.Minute
-	listFor    = 10 * time.Minute
+	connectTimeout = 10 * time.Second
+	headerTimeout  = 30 * time.Second
+	requestTimeout = time.Minute
+	listTimeout    = 10 * time.Minute
 
 	maxAnswer  = 4 << 20  // size limit for a successful response, in bytes
 	maxRefusal = 64 << 10 // size limit for an error response, in bytes
@@ -71,11 +71,11 @@ type Options struct {
 	Automation bool
 	// Interactive means that a user at a terminal runs the command. See wire.HeaderInteractive.
 	Interactive bool
-	// TokenEnds, if set, is called for each answer which says that the automation token expires soon.
-	TokenEnds func(wire.Token)
-	// RootReplaced, if set, is called for each response which says that the automation token's job trusts a replaced root.
-	RootReplaced func()
-	Gate         secret.Text // the gate token, sent when enrolling a machine; can be empty
+	// OnTokenExpiring, if set, is called for each answer which says that the automation token expires soon.
+	OnTokenExpiring func(wire.Token)
+	// OnRootReplaced, if set, is called for each response which says that the automation token's job trusts a replaced root.
+	OnRootReplaced func()
+	GateToken      secret.Text // the gate token, sent when enrolling a machine; can be empty
 	// Context optionally carries a shared connection pool (see Connections.With). It is not used for
 	// cancellation.
 	Context context.Context
@@ -84,29 +84,29 @@ type Options struct {
 	// Receipts, if set, makes the client a witness of rollbacks. Close saves the latest receipt.
 	Receipts *receipt.Keeper
 	// Joining is set by a machine that asks to join. It verifies the plane as its check-ins will: see package planecert. Do not
-	// use it with shared connections or with Client.At.
+	// use it with shared connections or with Client.WithURL.
 	Joining bool
 }
 
 // Client is a client for one plane. It is safe for concurrent use.
 type Client struct {
-	url   string
-	token secret.Text
-	auto  bool // the token comes from a token file (Options.Automation)
-	gate  secret.Text
-	http  *http.Client
-	kept  bool // the HTTP transport is shared with other clients (see Connections)
+	url             string
+	token           secret.Text
+	isAutomation    bool // the token comes from a token file (Options.Automation)
+	gateToken       secret.Text
+	http            *http.Client
+	sharesTransport bool // the HTTP transport is shared with other clients (see Connections)
 
-	interactive  bool
-	tokenEnds    func(wire.Token) // can be nil
-	rootReplaced func()           // can be nil
-	roots        string           // the value of wire.HeaderRoots
+	interactive     bool
+	onTokenExpiring func(wire.Token) // can be nil
+	onRootReplaced  func()           // can be nil
+	rootsHeader     string           // the value of wire.HeaderRoots
 
 	receipts *receipt.Keeper // can be nil
 	renewal  *Renewal        // can be nil
 
-	signer *signer // signs changes to access rights; nil unless SignWith was called
-	signed string  // the signature for a single request; change() sets it on a copy of the client
+	signer           *changeSigner // signs changes to access rights; nil unless SignWith was called
+	requestSignature string        // the signature for a single request; doSigned() sets it on a copy of the client
 }
 
 // New returns a client. It does not connect yet.
@@ -134,12 +134,12 @@ func New(o Options) (*Client, error) {
 			via = *o.Proxy
 		}
 
-		conf.NextProtos = slices.Concat(personProtocols, cahint.OfRoots(o.RootsPEM))
+		conf.NextProtos = slices.Concat(userALPN, cahint.OfRoots(o.RootsPEM))
 		return via.Apply(&http.Transport{
-			DialContext:            dialer.Or(&net.Dialer{Timeout: connectFor, KeepAlive: 15 * time.Second}),
+			DialContext:            dialer.FromContextOr(&net.Dialer{Timeout: connectTimeout, KeepAlive: 15 * time.Second}),
 			TLSClientConfig:        conf,
-			TLSHandshakeTimeout:    connectFor,
-			ResponseHeaderTimeout:  headerFor,
+			TLSHandshakeTimeout:    connectTimeout,
+			ResponseHeaderTimeout:  headerTimeout,
 			IdleConnTimeout:        90 * time.Second,
 			MaxIdleConnsPerHost:    128, // one command sends up to this many requests at the same time
 			MaxResponseHeaderBytes: 64 << 10,
@@ -147,8 +147,8 @@ func New(o Options) (*Client, error) {
 		}, o.RootsPEM)
 	})
 
-	return &Client{url: u, token: o.Token, auto: o.Automation, gate: o.Gate, kept: kept, receipts: o.Receipts,
-		interactive: o.Interactive, tokenEnds: o.TokenEnds, rootReplaced: o.RootReplaced, roots: strings.Join(cahint.OfRoots(o.RootsPEM), " "),
+	return &Client{url: u, token: o.Token, isAutomation: o.Automation, gateToken: o.GateToken, sharesTransport: kept, receipts: o.Receipts,
+		interactive: o.Interactive, onTokenExpiring: o.OnTokenExpiring, onRootReplaced: o.OnRootReplaced, rootsHeader: strings.Join(cahint.OfRoots(o.RootsPEM), " "),
 		http: &http.Client{
 			Transport:     t,
 			CheckRedirect: func(*http.Request, []*http.Request) error { return http.ErrUseLastResponse },
@@ -159,8 +159,8 @@ func New(o Options) (*Client, error) {
 // form.
 func (c *Client) URL() string { return c.url }
 
-// At returns a copy of the client that reaches the plane at a different URL.
-func (c *Client) At(plane string) (*Client, error) {
+// WithURL returns a copy of the client that reaches the plane at a different URL.
+func (c *Client) WithURL(plane string) (*Client, error) {
 	u, err := wire.PlaneURL(plane)
 	if err != nil {
 		return nil, fault.Usagef("%q: %s", plane, err)
@@ -170,8 +170,8 @@ func (c *Client) At(plane string) (*Client, error) {
 	return &n, nil
 }
 
-// As returns a copy of the client that authenticates with a different token.
-func (c *Client) As(token secret.Text) *Client {
+// WithToken returns a copy of the client that authenticates with a different token.
+func (c *Client) WithToken(token secret.Text) *Client {
 	n := *c
 	n.token = token
 	n.renewal = nil
@@ -181,14 +181,14 @@ func (c *Client) As(token secret.Text) *Client {
 // Close closes idle connections, unless other clients use them too.
 func (c *Client) Close() {
 	c.receipts.Save()
-	if !c.kept {
+	if !c.sharesTransport {
 		c.http.CloseIdleConnections()
 	}
 }
 
 // do sends a request and decodes the response into out.
 func (c *Client) do(ctx context.Context, method, path string, in, out any) error {
-	ctx, cancel := context.WithTimeout(ctx, requestFor)
+	ctx, cancel := context.WithTimeout(ctx, requestTimeout)
 	defer cancel()
 	resp, err := c.open(ctx, method, path, in)
 	if err != nil {
@@ -208,18 +208,18 @@ func (c *Client) decode(ctx context.Context, resp *http.Response, limit int, out
 
 	if err := json.NewDecoder(r).Decode(out); err != nil {
 		if r.N <= 0 {
-			return tooLarge("the plane's response", limit)
+			return tooLargeError("the plane's response", limit)
 		}
-		return c.unreadable(ctx, resp, err)
+		return c.unreadableError(ctx, resp, err)
 	}
 
-	readEnd(resp.Body)
+	drainBody(resp.Body)
 	return c.checkComplete(out)
 }
 
-// readEnd drains any bytes after the JSON document, because net/http reuses a connection only if the response
+// drainBody drains any bytes after the JSON document, because net/http reuses a connection only if the response
 // body was read to EOF.
-func readEnd(body io.Reader) { io.CopyN(io.Discard, body, 64) }
+func drainBody(body io.Reader) { io.CopyN(io.Discard, body, 64) }
 
 // request is like do, but returns the response as a T.
 func request[T any](ctx context.Context, c *Client, method, path string, in any) (answer T, err error) {
@@ -254,36 +254,36 @@ func (c *Client) openOnce(ctx context.Context, method, path string, in any) (*ht
 		req.Header.Set("Content-Type", "application/json")
 	}
 
-	if !c.gate.Empty() {
-		req.Header.Set(wire.HeaderGate, c.gate.Reveal())
+	if !c.gateToken.Empty() {
+		req.Header.Set(wire.HeaderGate, c.gateToken.Reveal())
 	}
-	if c.auto && c.roots != "" {
-		req.Header.Set(wire.HeaderRoots, c.roots)
+	if c.isAutomation && c.rootsHeader != "" {
+		req.Header.Set(wire.HeaderRoots, c.rootsHeader)
 	}
 	if c.interactive {
 		req.Header.Set(wire.HeaderInteractive, "1")
 	}
 
-	if c.signed != "" {
-		req.Header.Set(wire.HeaderSignature, c.signed)
+	if c.requestSignature != "" {
+		req.Header.Set(wire.HeaderSignature, c.requestSignature)
 	}
 	if !c.token.Empty() {
 		req.Header.Set("Authorization", "Bearer "+c.token.Reveal())
 	}
 
-	c.receipts.Present(req.Header)
+	c.receipts.AddToRequest(req.Header)
 	resp, err := c.send(req)
 	if err != nil {
-		return nil, c.unreachable(err)
+		return nil, c.unreachableError(err)
 	}
 
-	c.receipts.Take(resp.Header)
+	c.receipts.UpdateFromResponse(resp.Header)
 	if isList && resp.Header.Get("Content-Encoding") == "gzip" {
 		resp.Header.Del("Content-Encoding")
 		resp.Body = &gzipBody{ReadCloser: resp.Body}
 	}
 
-	if err := c.accept(resp); err != nil {
+	if err := c.checkResponse(resp); err != nil {
 		resp.Body.Close()
 		return nil, err
 	}
@@ -291,10 +291,10 @@ func (c *Client) openOnce(ctx context.Context, method, path string, in any) (*ht
 	return resp, nil
 }
 
-// accept returns an error unless the response comes from a plane and reports success.
-func (c *Client) accept(resp *http.Response) error {
+// checkResponse returns an error unless the response comes from a plane and reports success.
+func (c *Client) checkResponse(resp *http.Response) error {
 	if !isJSON(resp) {
-		return c.notAPlane(resp)
+		return c.notAPlaneError(resp)
 	}
 
 	if e := resp.Header.Get("Content-Encoding"); e != "" && e != "identity" {
@@ -304,48 +304,48 @@ func (c *Client) accept(resp *http.Response) error {
 	}
 
 	if resp.StatusCode == http.StatusOK {
-		if token, ends := expiringToken(resp.Header); ends && c.auto && c.tokenEnds != nil {
-			c.tokenEnds(token)
+		if token, ends := expiringToken(resp.Header); ends && c.isAutomation && c.onTokenExpiring != nil {
+			c.onTokenExpiring(token)
 		}
-		if resp.Header.Get(wire.HeaderRootReplaced) != "" && c.rootReplaced != nil {
-			c.rootReplaced()
+		if resp.Header.Get(wire.HeaderRootReplaced) != "" && c.onRootReplaced != nil {
+			c.onRootReplaced()
 		}
 		return nil
 	}
 
 	var e wire.Error
 	if err := json.NewDecoder(io.LimitReader(resp.Body, maxRefusal)).Decode(&e); err != nil || e.Error.Code == "" {
-		return c.notAPlane(resp)
+		return c.notAPlaneError(resp)
 	}
 
-	return c.refused(resp, e.Error)
+	return c.refusalError(resp, e.Error)
 }
 
-func tooLarge(what string, limit int) *fault.Error {
+func tooLargeError(what string, limit int) *fault.Error {
 	return fault.New(fault.Failure, wire.CodeTooLarge, "%s is larger than %d bytes", what, limit)
 }
 
-// unreadable returns the error for a successful response that cannot be decoded.
-func (c *Client) unreadable(ctx context.Context, resp *http.Response, err error) error {
-	if ctx.Err() != nil || errors.Is(err, io.ErrUnexpectedEOF) || isNet(err) {
-		return c.unreachable(fmt.Errorf("the response was cut off: %w", err))
+// unreadableError returns the error for a successful response that cannot be decoded.
+func (c *Client) unreadableError(ctx context.Context, resp *http.Response, err error) error {
+	if ctx.Err() != nil || errors.Is(err, io.ErrUnexpectedEOF) || isNetworkError(err) {
+		return c.unreachableError(fmt.Errorf("the response was cut off: %w", err))
 	}
-	return c.notAPlane(resp)
+	return c.notAPlaneError(resp)
 }
 
 func (c *Client) checkComplete(out any) error {
-	if complete(out) {
+	if hasRequiredFields(out) {
 		return nil
 	}
-	return c.incomplete()
+	return c.incompleteError()
 }
 
-func (c *Client) incomplete() error {
+func (c *Client) incompleteError() error {
 	return fault.New(fault.Unreachable, "not_a_plane", "the server at %s is not a plane: its response is incomplete", c.url).
 		WithHint("the response may have come from a captive portal or proxy, or the plane may be faulty; nothing was stored")
 }
 
-func isNet(err error) bool {
+func isNetworkError(err error) bool {
 	var ne net.Error
 	return errors.As(err, &ne)
 }
@@ -358,9 +358,9 @@ func isJSON(r *http.Response) bool {
 // codeUnreachable is the error code for a request that got no complete response.
 const codeUnreachable = "plane_unreachable"
 
-// unreachable returns the error for a request that got no complete response. Its text contains the
+// unreachableError returns the error for a request that got no complete response. Its text contains the
 // cause.
-func (c *Client) unreachable(err error) error {
+func (c *Client) unreachableError(err error) error {
 	var ue *url.Error
 	if errors.As(err, &ue) {
 		err = ue.Err
@@ -369,7 +369,7 @@ func (c *Client) unreachable(err error) error {
 		return err
 	}
 
-	if cause := proxy.Failure(err); cause != nil {
+	if cause := proxy.AsProxyError(err); cause != nil {
 		err = cause
 	}
 
@@ -378,7 +378,7 @@ func (c *Client) unreachable(err error) error {
 	var unknown x509.UnknownAuthorityError
 	var host x509.HostnameError
 	var invalid x509.CertificateInvalidError
-	cert := planecert.Rejected(err)
+	cert := planecert.RejectedCertificate(err)
 
 	isForeign := cert != nil && !planecert.IsFromPlane(cert)
 	switch {
@@ -406,12 +406,12 @@ func (c *Client) unreachable(err error) error {
 }
 
 func foreignIssuerHint(cert *x509.Certificate) string {
-	return "the certificate was issued by " + planecert.Issuer(cert) + "; " + planecert.InspectionHint
+	return "the certificate was issued by " + planecert.IssuerName(cert) + "; " + planecert.InspectionHint
 }
 
-// notAPlane returns the error for a response that does not come from a plane, such as a captive portal page, a
+// notAPlaneError returns the error for a response that does not come from a plane, such as a captive portal page, a
 // proxy error or a redirect.
-func (c *Client) notAPlane(resp *http.Response) error {
+func (c *Client) notAPlaneError(resp *http.Response) error {
 	what := resp.Header.Get("Content-Type")
 	if what == "" {
 		what = "no content type"
@@ -440,8 +440,8 @@ func (e *DeletedError) Error() string {
 	return fmt.Sprintf("%s was deleted at %s by %s; %s", name, d.At.Shown(), d.By, last)
 }
 
-// refused converts the plane's error response to an error with an exit code.
-func (c *Client) refused(resp *http.Response, d wire.ErrorDetail) error {
+// refusalError converts the plane's error response to an error with an exit code.
+func (c *Client) refusalError(resp *http.Response, d wire.ErrorDetail) error {
 	msg := d.Message
 	if msg == "" {
 		msg = d.Code
@@ -453,11 +453,11 @@ func (c *Client) refused(resp *http.Response, d wire.ErrorDetail) error {
 		e.Code, e.Exit = wire.CodeLoginRequired, fault.NeedPerson
 		e.Msg = "the plane " + c.url + " does not accept this session or token: it is unknown or has expired"
 		e.Hint = "fleet login " + printable.Shell(c.url)
-		if c.auto {
+		if c.isAutomation {
 			e.Msg = "the plane " + c.url + " does not accept this token: it is unknown or has expired"
 			e.Hint = "fleet token add NAME --scope read --expires 30d --out FILE"
 		}
-		if token, ended := expiringToken(resp.Header); ended && c.auto {
+		if token, ended := expiringToken(resp.Header); ended && c.isAutomation {
 			e.Msg = "the plane " + c.url + " does not accept this token: " + token.Name + " expired at " + token.ExpiresAt.Shown()
 			e.Hint = RenewalHint(token)
 		}

@@ -297,7 +297,7 @@ func TestVerifyPinAcceptsOnlyPinnedRoot(t *testing.T) {
 	}
 
 	chain := []*x509.Certificate{leaf.Leaf, mallory.Intermediate, authority.Root}
-	if _, err := pinned(chain, sha256.Sum256(authority.Root.RawSubjectPublicKeyInfo), "127.0.0.1"); !errors.As(err, new(x509.UnknownAuthorityError)) {
+	if _, err := verifyPinnedRoot(chain, sha256.Sum256(authority.Root.RawSubjectPublicKeyInfo), "127.0.0.1"); !errors.As(err, new(x509.UnknownAuthorityError)) {
 		t.Errorf("a leaf of another CA: got %v, want an unknown authority", err)
 	}
 
@@ -308,7 +308,7 @@ func TestVerifyPinAcceptsOnlyPinnedRoot(t *testing.T) {
 	}
 
 	chain = []*x509.Certificate{good.Leaf, authority.Intermediate, authority.Root}
-	if _, err := pinned(chain, sha256.Sum256(authority.Root.RawSubjectPublicKeyInfo), "plane.example"); !errors.As(err, new(x509.HostnameError)) {
+	if _, err := verifyPinnedRoot(chain, sha256.Sum256(authority.Root.RawSubjectPublicKeyInfo), "plane.example"); !errors.As(err, new(x509.HostnameError)) {
 		t.Errorf("the certificate of another host: got %v, want a host name mismatch", err)
 	}
 }

@@ -7,9 +7,9 @@ import (
 	"fleet.example/fleet/core/protocol/wire"
 )
 
-// complete reports whether a successful response has its required fields. A server that is not a plane, or a
+// hasRequiredFields reports whether a successful response has its required fields. A server that is not a plane, or a
 // faulty plane, could answer {}. fleet must not store or show the missing values as if they were empty.
-func complete(out any) bool {
+func hasRequiredFields(out any) bool {
 	switch a := out.(type) {
 	case *wire.Version:
 		return a.Schema == wire.SchemaVersion
@@ -30,7 +30,7 @@ func complete(out any) bool {
 	case *wire.Batch: // the ID ends up in hints too
 		return wire.IsOrderID(a.ID) && a.State != ""
 	case *wire.Batches:
-		return a.Schema == wire.SchemaBatches && !slices.ContainsFunc(a.Batches, func(b wire.Batch) bool { return !complete(&b) })
+		return a.Schema == wire.SchemaBatches && !slices.ContainsFunc(a.Batches, func(b wire.Batch) bool { return !hasRequiredFields(&b) })
 	case *wire.ReleaseReport:
 		return a.Latest != nil && a.Machines != nil
 	case *wire.Words:

@@ -20,8 +20,8 @@ const maxConnections = 16
 // seconds of wall clock time, so stale connections are not reused after the computer wakes from sleep. The
 // zero value is ready to use.
 type Connections struct {
-	mu sync.Mutex
-	by map[string]*http.Transport // keyed by plane URL and root certificates
+	mu         sync.Mutex
+	transports map[string]*http.Transport // keyed by plane URL and root certificates
 }
 
 type connectionsKey struct{}
@@ -46,34 +46,34 @@ func transport(ctx context.Context, url, roots string, create func() *http.Trans
 	defer k.mu.Unlock()
 
 	key := url + "\n" + roots
-	if t := k.by[key]; t != nil {
+	if t := k.transports[key]; t != nil {
 		return t, true
 	}
 
-	if len(k.by) >= maxConnections { // empty the pool: most entries are stale, and the rest are recreated on demand
-		for _, t := range k.by {
+	if len(k.transports) >= maxConnections { // empty the pool: most entries are stale, and the rest are recreated on demand
+		for _, t := range k.transports {
 			t.CloseIdleConnections()
 		}
-		clear(k.by)
+		clear(k.transports)
 	}
 
-	if k.by == nil {
-		k.by = map[string]*http.Transport{}
+	if k.transports == nil {
+		k.transports = map[string]*http.Transport{}
 	}
 
-	k.by[key] = create()
-	return k.by[key], true
+	k.transports[key] = create()
+	return k.transports[key], true
 }
 
-// standbyAfter is how long a request waits for a response on a shared connection before the client repeats
+// hedgeDelay is how long a request waits for a response on a shared connection before the client repeats
 // the request on a new connection.
-const standbyAfter = time.Second
+const hedgeDelay = time.Second
 
 // send sends a request. The network may have silently dropped a shared connection while it was idle. If a GET request
-// on a reused connection gets no response within standbyAfter, send repeats it on a new connection, and returns
+// on a reused connection gets no response within hedgeDelay, send repeats it on a new connection, and returns
 // whichever response arrives first.
 func (c *Client) send(req *http.Request) (*http.Response, error) {
-	if !c.kept || req.Method != http.MethodGet {
+	if !c.sharesTransport || req.Method != http.MethodGet {
 		return c.http.Do(req)
 	}
 
@@ -98,7 +98,7 @@ func (c *Client) send(req *http.Request) (*http.Response, error) {
 	}
 
 	go try(req.WithContext(httptrace.WithClientTrace(req.Context(), trace)))
-	late := time.After(standbyAfter)
+	late := time.After(hedgeDelay)
 	for running := 1; ; {
 		select {
 		case <-req.Context().Done():
@@ -117,5 +117,5 @@ func (c *Client) send(req *http.Request) (*http.Response, error) {
 	}
 }
 
-// personProtocols is the ALPN list for the TLS handshake. It lets an overloaded plane serve users first (R19).
-var personProtocols = []string{alpn.HTTP, alpn.User}
+// userALPN is the ALPN list for the TLS handshake. It lets an overloaded plane serve users first (R19).
+var userALPN = []string{alpn.HTTP, alpn.User}

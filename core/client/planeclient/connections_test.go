@@ -92,8 +92,8 @@ func TestOldPlanesMakeRoomForNewOnes(t *testing.T) {
 	ctx, create := kept.With(t.Context()), func() *http.Transport { return &http.Transport{} }
 	for i := range 3 * maxConnections {
 		first, _ := transport(ctx, strconv.Itoa(i), "", create)
-		if second, _ := transport(ctx, strconv.Itoa(i), "", create); first != second || len(kept.by) > maxConnections {
-			t.Fatalf("plane %d: shared: %v; %d planes are kept", i, first == second, len(kept.by))
+		if second, _ := transport(ctx, strconv.Itoa(i), "", create); first != second || len(kept.transports) > maxConnections {
+			t.Fatalf("plane %d: shared: %v; %d planes are kept", i, first == second, len(kept.transports))
 		}
 	}
 }

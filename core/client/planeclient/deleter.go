@@ -12,15 +12,15 @@ import (
 // Deleter batches concurrent Delete calls into one request. A Delete call leaves nothing queued: once it has
 // returned, no further request is sent for its machine. All calls must use the same context.
 type Deleter struct {
-	client  *Client
-	alone   chan struct{} // semaphore that limits concurrent single-machine requests
-	sending sync.Mutex    // held while a batch is being sent
-	mu      sync.Mutex    // guards the field "open"
-	open    *deletions    // the batch that is still accepting IDs, or nil
+	client             *Client
+	singleRequestSlots chan struct{} // semaphore that limits concurrent single-machine requests
+	sendMu             sync.Mutex    // held while a batch is being sent
+	mu                 sync.Mutex    // guards pendingBatch
+	pendingBatch       *deleteBatch  // the batch that is still accepting IDs, or nil
 }
 
-// deletions is a batch of machines to delete in one request.
-type deletions struct {
+// deleteBatch is a batch of machines to delete in one request.
+type deleteBatch struct {
 	ids    []string
 	once   sync.Once
 	answer wire.Deletions
@@ -28,15 +28,17 @@ type deletions struct {
 }
 
 // Deleter returns a Deleter for one command.
-func (c *Client) Deleter() *Deleter { return &Deleter{client: c, alone: make(chan struct{}, 16)} }
+func (c *Client) Deleter() *Deleter {
+	return &Deleter{client: c, singleRequestSlots: make(chan struct{}, 16)}
+}
 
 // Delete deletes a machine like Client.Delete, but may share one request with concurrent calls.
 func (d *Deleter) Delete(ctx context.Context, id string) (wire.DeleteAnswer, error) {
 	d.mu.Lock()
-	if d.open == nil || len(d.open.ids) == wire.MaxDeletions {
-		d.open = &deletions{}
+	if d.pendingBatch == nil || len(d.pendingBatch.ids) == wire.MaxDeletions {
+		d.pendingBatch = &deleteBatch{}
 	}
-	group := d.open
+	group := d.pendingBatch
 	group.ids = append(group.ids, id)
 	d.mu.Unlock()
 
@@ -49,18 +51,18 @@ func (d *Deleter) Delete(ctx context.Context, id string) (wire.DeleteAnswer, err
 	}
 	// Either the plane is too old for batches, or it refused to delete this machine. A separate request
 	// deletes the machine or returns the reason for the refusal.
-	d.alone <- struct{}{}
-	defer func() { <-d.alone }()
+	d.singleRequestSlots <- struct{}{}
+	defer func() { <-d.singleRequestSlots }()
 	return d.client.Delete(ctx, id)
 }
 
-func (d *Deleter) send(ctx context.Context, group *deletions) {
-	d.sending.Lock()
-	defer d.sending.Unlock()
+func (d *Deleter) send(ctx context.Context, group *deleteBatch) {
+	d.sendMu.Lock()
+	defer d.sendMu.Unlock()
 
 	d.mu.Lock()
-	if d.open == group {
-		d.open = nil
+	if d.pendingBatch == group {
+		d.pendingBatch = nil
 	}
 	d.mu.Unlock()
 

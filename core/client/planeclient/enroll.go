@@ -27,28 +27,28 @@ func (c *Client) Enroll(ctx context.Context, r wire.EnrollRequest) (a wire.Enrol
 
 	// Do not trust the URL and the approval code that the plane sent, because people will open the URL and paste the
 	// code into a shell.
-	a.URL = c.own(a.URL)
+	a.URL = c.rebaseURL(a.URL)
 	code, ok := wire.NormalCode(a.Code)
 	if !ok {
-		return a, c.incomplete()
+		return a, c.incompleteError()
 	}
 
 	a.Code = wire.ShowCode(code)
 	return a, nil
 }
 
-// longestPage limits the path and query of a plane-supplied URL, in bytes, so that the URL fits in a QR code.
-const longestPage = 1024
+// maxLinkPathBytes limits the path and query of a plane-supplied URL, in bytes, so that the URL fits in a QR code.
+const maxLinkPathBytes = 1024
 
-// own rewrites a URL from the plane to point at the host that this client uses, so that a compromised plane
+// rebaseURL rewrites a URL from the plane to point at the host that this client uses, so that a compromised plane
 // cannot send a person elsewhere.
-func (c *Client) own(link string) string {
+func (c *Client) rebaseURL(link string) string {
 	u, err := url.Parse(link)
 	if err != nil || !strings.HasPrefix(u.Path, "/") {
 		return c.url
 	}
 	page := (&url.URL{Path: u.Path, RawPath: u.RawPath, RawQuery: u.RawQuery}).RequestURI()
-	if len(page) > longestPage {
+	if len(page) > maxLinkPathBytes {
 		return c.url
 	}
 	return c.url + page
@@ -57,7 +57,7 @@ func (c *Client) own(link string) string {
 // PollEnroll asks whether a person has approved an enrollment request. `poll` is the secret of that request. If
 // the request ended without approval, the error has the code wire.CodeUnauthorized.
 func (c *Client) PollEnroll(ctx context.Context, poll secret.Text) (a wire.EnrollPollAnswer, err error) {
-	as := c.As(poll)
+	as := c.WithToken(poll)
 	err = as.do(ctx, "POST", wire.PathEnrollPoll, struct{}{}, &a)
 	var f *fault.Error
 	if errors.As(err, &f) && f.Code == wire.CodeLoginRequired {
@@ -66,8 +66,8 @@ func (c *Client) PollEnroll(ctx context.Context, poll secret.Text) (a wire.Enrol
 	return a, err
 }
 
-// LookAtCode returns the enrollment request with this code.
-func (c *Client) LookAtCode(ctx context.Context, code string) (wire.Enrollment, error) {
+// EnrollmentByCode returns the enrollment request with this code.
+func (c *Client) EnrollmentByCode(ctx context.Context, code string) (wire.Enrollment, error) {
 	return request[wire.Enrollment](ctx, c, "POST", wire.PathEnrollmentLook, wire.CodeRequest{Code: code})
 }
 
@@ -84,17 +84,17 @@ func (c *Client) Deny(ctx context.Context, code string) (wire.Enrolled, error) {
 // EnrollImage asks for approval as a copy of an image, and returns the decision so far. `credential` is the secret that an
 // approval admits.
 func (c *Client) EnrollImage(ctx context.Context, credential secret.Text, r wire.ImageRequest) (a wire.EnrollPollAnswer, err error) {
-	err = c.As(credential).do(ctx, "POST", wire.PathEnrollImage, r, &a)
+	err = c.WithToken(credential).do(ctx, "POST", wire.PathEnrollImage, r, &a)
 	if err != nil && fault.Of(err).Code == wire.CodeLoginRequired {
 		return a, ErrNoApprovals
 	}
-	return a, withoutImages(err)
+	return a, explainNoImages(err)
 }
 
 // ImageRequests returns the requests of the copies of images that wait now.
 func (c *Client) ImageRequests(ctx context.Context) (a wire.ImageRequests, err error) {
 	err = c.do(ctx, "GET", wire.PathImageRequests, nil, &a)
-	return a, withoutImages(err)
+	return a, explainNoImages(err)
 }
 
 // Readmissions returns the requests of machines that ask for their former IDs. The plane has not verified them.
@@ -106,7 +106,7 @@ func (c *Client) Readmissions(ctx context.Context) (wire.Readmissions, error) {
 	return list, err
 }
 
-func withoutImages(err error) error {
+func explainNoImages(err error) error {
 	if err != nil && fault.Of(err).Code == wire.CodeNotFound {
 		return tooold.Plane("for disk images")
 	}

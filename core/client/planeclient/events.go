@@ -23,7 +23,7 @@ func (c *Client) Events(ctx context.Context, ids []string, since time.Time) (wir
 		case err != nil:
 			return all, err
 		case page.Machines < min(1, len(asked)), page.Machines > len(asked):
-			return all, c.incomplete()
+			return all, c.incompleteError()
 		}
 
 		all.RecordedSince = page.RecordedSince

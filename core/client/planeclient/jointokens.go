@@ -22,7 +22,7 @@ func (c *Client) AddImageToken(ctx context.Context, r wire.ImageTokenRequest) er
 	return c.do(ctx, "POST", wire.PathJoinTokens, r, nil)
 }
 
-// EndImageToken makes the plane refuse the join token with this digest.
-func (c *Client) EndImageToken(ctx context.Context, digest string) error {
+// RevokeImageToken makes the plane refuse the join token with this digest.
+func (c *Client) RevokeImageToken(ctx context.Context, digest string) error {
 	return c.do(ctx, "DELETE", wire.PathJoinTokens+"/"+url.PathEscape(digest), nil, nil)
 }

@@ -20,7 +20,7 @@ func (c *Client) Machines(ctx context.Context, f wire.MachineFilter) (wire.Machi
 	m, err := c.EachMachine(ctx, f, func(one wire.Machine, size int) error {
 		memory += size
 		all = append(all, one)
-		return checkMemory(memory, selectFewer)
+		return checkMemory(memory, selectFewerHint)
 	})
 	if err != nil {
 		return wire.Machines{}, err
@@ -40,12 +40,12 @@ func (c *Client) NamesAndIDs(ctx context.Context, f wire.MachineFilter) (all []w
 			Name: strings.Clone(m.Name),
 			ID:   strings.Clone(m.ID),
 		}) // clone the strings, so that they do not keep the whole JSON row in memory
-		return checkMemory(memory, selectFewer)
+		return checkMemory(memory, selectFewerHint)
 	})
 	return all, err
 }
 
-const selectFewer = "select fewer machines, for example with --selector"
+const selectFewerHint = "select fewer machines, for example with --selector"
 
 // SortMachines sorts machines by name and then by ID.
 func SortMachines(m []wire.Machine) {
@@ -54,12 +54,12 @@ func SortMachines(m []wire.Machine) {
 	})
 }
 
-// EachMachine is like EachPage, but calls each() once per machine. `memory` is the machine record's approximate
+// EachMachine is like EachMachinePage, but calls each() once per machine. `memory` is the machine record's approximate
 // size in bytes. `head` is the last response without its list of machines.
 func (c *Client) EachMachine(ctx context.Context, f wire.MachineFilter, each func(m wire.Machine, memory int) error) (head wire.Machines, err error) {
-	err = c.eachPage(ctx, f, func(p *machinePage) error {
+	err = c.eachMachinePage(ctx, f, func(p *machinePage) error {
 		for _, m := range p.Machines.Machines {
-			if err := each(m, p.memory/len(p.Machines.Machines)); err != nil {
+			if err := each(m, p.memoryBytes/len(p.Machines.Machines)); err != nil {
 				return err
 			}
 		}
@@ -70,17 +70,17 @@ func (c *Client) EachMachine(ctx context.Context, f wire.MachineFilter, each fun
 	return head, err
 }
 
-// EachPage passes the selected machines to each() one page at a time, sorted by name and ID. There is always at
+// EachMachinePage passes the selected machines to each() one page at a time, sorted by name and ID. There is always at
 // least one page. A machine that is renamed during the listing can appear twice or not at all. `memory` is the
 // page's approximate size in bytes.
 //
-// Older planes neither paginate nor sort by name. EachPage then sorts the machines itself, in batches of about
+// Older planes neither paginate nor sort by name. EachMachinePage then sorts the machines itself, in batches of about
 // 100,000.
-func (c *Client) EachPage(ctx context.Context, f wire.MachineFilter, each func(page wire.Machines, memory int) error) error {
-	return c.eachPage(ctx, f, func(p *machinePage) error {
+func (c *Client) EachMachinePage(ctx context.Context, f wire.MachineFilter, each func(page wire.Machines, memory int) error) error {
+	return c.eachMachinePage(ctx, f, func(p *machinePage) error {
 		doc := p.Machines
 		doc.Paged, doc.Next = false, ""
-		return each(doc, p.memory)
+		return each(doc, p.memoryBytes)
 	})
 }
 
@@ -91,19 +91,19 @@ const sortMemory = 256 << 20
 // machinePage is one fetched page of the machine list.
 type machinePage struct {
 	wire.Machines
-	memory int // approximate size of the page in memory, in bytes
-	took   time.Duration
-	err    error
+	memoryBytes int // approximate size of the page in memory, in bytes
+	elapsed     time.Duration
+	err         error
 }
 
-// eachPage fetches the next page while each() handles the current one. Time spent in each(), for example while it
+// eachMachinePage fetches the next page while each() handles the current one. Time spent in each(), for example while it
 // writes to a pager, does not count toward the time limit for the requests.
-func (c *Client) eachPage(ctx context.Context, f wire.MachineFilter, each func(*machinePage) error) error {
+func (c *Client) eachMachinePage(ctx context.Context, f wire.MachineFilter, each func(*machinePage) error) error {
 	if f.Match == "" && wire.CheckName(f.Names) == nil { // the plane can look up a single name or ID
 		one := f
 		one.Match = f.Names
 		query, _ := machineQueries(one)
-		page := c.fetchPage(ctx, one, query, listFor, nil)
+		page := c.fetchPage(ctx, one, query, listTimeout, nil)
 		if page.err != nil {
 			return page.err
 		}
@@ -122,13 +122,13 @@ func (c *Client) eachPage(ctx context.Context, f wire.MachineFilter, each func(*
 	defer cancel()
 
 	basic, full := machineQueries(f)
-	page := c.fetchPage(ctx, f, full, listFor, each)
+	page := c.fetchPage(ctx, f, full, listTimeout, each)
 	if e := fault.Of(page.err); e != nil && e.Exit == fault.Usage && page.Schema == "" && len(full) > len(basic) {
-		page = c.fetchPage(ctx, f, basic, listFor, each) // an older plane refuses unknown parameters
+		page = c.fetchPage(ctx, f, basic, listTimeout, each) // an older plane refuses unknown parameters
 	}
 
 	var after wire.MachineSortKey
-	for left := listFor; page.err == nil; ahead.Wait() {
+	for left := listTimeout; page.err == nil; ahead.Wait() {
 		current := page
 		if current.Next == "" {
 			return each(current)
@@ -139,7 +139,7 @@ func (c *Client) eachPage(ctx context.Context, f wire.MachineFilter, each func(*
 			return fault.New(fault.Unreachable, "not_a_plane", "the plane %s sent pages that are not in ascending order", c.url)
 		}
 
-		after, left = next, left-current.took
+		after, left = next, left-current.elapsed
 		full.Set("after", current.Next)
 		ahead.Go(func() { page = c.fetchPage(ctx, f, full, left, nil) })
 		if err := each(current); err != nil {
@@ -201,30 +201,30 @@ func (c *Client) fetchPage(ctx context.Context, f wire.MachineFilter, q url.Valu
 	}
 
 	p.err = decodeRows(ctx, c, strings.TrimSuffix(wire.PathMachines+"?"+q.Encode(), "?"), "machines", &p.Machines, func(m wire.Machine, size int) error {
-		if !complete(&m) {
-			return c.incomplete()
+		if !hasRequiredFields(&m) {
+			return c.incompleteError()
 		}
 		if selected, err := local.match(&m); !selected {
 			return err
 		}
 
 		*list = append(*list, m)
-		p.memory += memoryOf(&m, size)
-		if p.memory > maxPage && (p.Paged || overflow == nil) {
-			return tooLarge("a page of the plane's list", maxPage)
+		p.memoryBytes += memoryOf(&m, size)
+		if p.memoryBytes > maxPage && (p.Paged || overflow == nil) {
+			return tooLargeError("a page of the plane's list", maxPage)
 		}
-		if p.memory < sortMemory {
+		if p.memoryBytes < sortMemory {
 			return nil
 		}
 
 		SortMachines(*list)
 		err := overflow(p)
-		*list, p.memory = nil, 0
+		*list, p.memoryBytes = nil, 0
 		return err
 	})
 
 	SortMachines(*list)
-	p.took = time.Since(began)
+	p.elapsed = time.Since(began)
 	return p
 }
 

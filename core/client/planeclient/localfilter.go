@@ -52,7 +52,7 @@ func (l *localFilter) match(m *wire.Machine) (bool, error) {
 	var unknown error
 	for _, condition := range l.facts {
 		switch {
-		case mayHide(m.Facts[condition.Key], condition.Value):
+		case mayBeAlteredFrom(m.Facts[condition.Key], condition.Value):
 			unknown = fault.New(fault.Usage, "fact_hidden",
 				"cannot tell whether the fact %s of %s is %q, because the plane hides values that look like network addresses",
 				condition.Key, cmp.Or(m.Name, m.ID), condition.Value).
@@ -65,7 +65,7 @@ func (l *localFilter) match(m *wire.Machine) (bool, error) {
 	return unknown == nil, unknown
 }
 
-// mayHide reports whether the plane may have made the stored value of a fact out of this one (R18).
-func mayHide(stored, value string) bool {
+// mayBeAlteredFrom reports whether the plane may have made the stored value of a fact out of this one (R18).
+func mayBeAlteredFrom(stored, value string) bool {
 	return stored != value && (stored == redact.Addresses(value) || (stored == redact.Placeholder && redact.LooksLikeAddress(value)))
 }

@@ -42,7 +42,7 @@ func (c *Client) Whoami(ctx context.Context) (wire.Whoami, error) {
 func (c *Client) WebLink(ctx context.Context) (wire.WebLink, error) {
 	l, err := request[wire.WebLink](ctx, c, "POST", wire.PathWebLinks, struct{}{})
 	if err == nil {
-		l.URL = c.own(l.URL)
+		l.URL = c.rebaseURL(l.URL)
 		l.PagesURL, _ = wire.PlaneURL(l.PagesURL) // "" unless it is a valid URL
 	}
 	return l, err

@@ -17,9 +17,9 @@ func (c *Client) Admit(ctx context.Context, r wire.AdmitRequest) (wire.AdmitAnsw
 
 func machinePath(id string) string { return wire.PathMachines + "/" + url.PathEscape(id) }
 
-// askMachine sends a request about one machine and returns the machine. It refuses a response about
+// requestMachine sends a request about one machine and returns the machine. It refuses a response about
 // another machine, because fleet could otherwise run the person's next command on that machine.
-func (c *Client) askMachine(ctx context.Context, method, id, action string, in any) (wire.Machine, error) {
+func (c *Client) requestMachine(ctx context.Context, method, id, action string, in any) (wire.Machine, error) {
 	m, err := request[wire.Machine](ctx, c, method, machinePath(id)+action, in)
 	return m, c.checkMachine(id, m.ID, err)
 }
@@ -38,13 +38,13 @@ func (c *Client) checkMachine(asked, got string, err error) error {
 // Machine returns one machine by its ID. If the machine was deleted, the error wraps a
 // *DeletedError.
 func (c *Client) Machine(ctx context.Context, id string) (wire.Machine, error) {
-	return c.askMachine(ctx, "GET", id, "", nil)
+	return c.requestMachine(ctx, "GET", id, "", nil)
 }
 
-// MachineAndPolling is like Machine, but also returns the time between the machine's polls for orders. That is 0 if it waits
+// MachineAndPollInterval is like Machine, but also returns the time between the machine's polls for orders. That is 0 if it waits
 // for its next check-in, if the plane is too old to tell, and without Options.Interactive.
-func (c *Client) MachineAndPolling(ctx context.Context, id string) (m wire.Machine, pollInterval time.Duration, err error) {
-	ctx, cancel := context.WithTimeout(ctx, requestFor)
+func (c *Client) MachineAndPollInterval(ctx context.Context, id string) (m wire.Machine, pollInterval time.Duration, err error) {
+	ctx, cancel := context.WithTimeout(ctx, requestTimeout)
 	defer cancel()
 	resp, err := c.open(ctx, "GET", machinePath(id), nil)
 	if err == nil {
@@ -56,23 +56,23 @@ func (c *Client) MachineAndPolling(ctx context.Context, id string) (m wire.Machi
 
 // Rename sets the display name of a machine.
 func (c *Client) Rename(ctx context.Context, id, name string) (wire.Machine, error) {
-	return c.askMachine(ctx, "POST", id, "/rename", wire.RenameRequest{Name: name})
+	return c.requestMachine(ctx, "POST", id, "/rename", wire.RenameRequest{Name: name})
 }
 
 // Label sets and removes labels of a machine.
 func (c *Client) Label(ctx context.Context, id string, r wire.LabelRequest) (wire.Machine, error) {
-	return c.askMachine(ctx, "POST", id, "/labels", r)
+	return c.requestMachine(ctx, "POST", id, "/labels", r)
 }
 
-// Ask queues a request for a machine. The plane delivers it at the machine's next check-in. `kind` is one of the
+// QueueRequest queues a request for a machine. The plane delivers it at the machine's next check-in. `kind` is one of the
 // wire.Request constants.
-func (c *Client) Ask(ctx context.Context, id, kind string) (wire.Machine, error) {
-	return c.askMachine(ctx, "POST", id, "/requests", wire.AskRequest{Kind: kind})
+func (c *Client) QueueRequest(ctx context.Context, id, kind string) (wire.Machine, error) {
+	return c.requestMachine(ctx, "POST", id, "/requests", wire.AskRequest{Kind: kind})
 }
 
 // AskForLog asks a machine to upload the last lines of its log.
 func (c *Client) AskForLog(ctx context.Context, id string, lines int) (wire.Machine, error) {
-	return c.askMachine(ctx, "POST", id, "/requests", wire.AskRequest{Kind: wire.RequestLogs, Lines: lines})
+	return c.requestMachine(ctx, "POST", id, "/requests", wire.AskRequest{Kind: wire.RequestLogs, Lines: lines})
 }
 
 // Log returns the machine's most recently uploaded log.
@@ -85,7 +85,7 @@ func (c *Client) Log(ctx context.Context, id string) (wire.Log, error) {
 // keeps it. If the credential is younger than olderThan, the plane stores no request. `kind` is "bearer" or
 // "mtls", or "" to keep the current credential kind.
 func (c *Client) AskToRotate(ctx context.Context, id string, olderThan time.Duration, kind string) (wire.Machine, error) {
-	return c.askMachine(ctx, "POST", id, "/requests", wire.AskRequest{Kind: wire.ScopeRotate, OlderThanS: olderThan.Seconds(), CredentialKind: kind})
+	return c.requestMachine(ctx, "POST", id, "/requests", wire.AskRequest{Kind: wire.ScopeRotate, OlderThanS: olderThan.Seconds(), CredentialKind: kind})
 }
 
 // Delete deletes a machine. The plane no longer accepts the machine's credential. The machine can
@@ -97,6 +97,6 @@ func (c *Client) Delete(ctx context.Context, id string) (wire.DeleteAnswer, erro
 
 // Transfer changes a machine's owner.
 func (c *Client) Transfer(ctx context.Context, id string, r wire.TransferRequest) (wire.Machine, error) {
-	m, err := askChange[wire.Machine](ctx, c, "POST", machinePath(id)+"/transfer", r)
+	m, err := requestSigned[wire.Machine](ctx, c, "POST", machinePath(id)+"/transfer", r)
 	return m, c.checkMachine(id, m.ID, err)
 }

@@ -13,19 +13,19 @@ import (
 // Names returns up to wire.MaxPage machine names that start with prefix, in sorted order. Invalid names are
 // dropped, so the result is safe to use in a shell. Older planes answer with wire.CodeNotFound.
 func (c *Client) Names(ctx context.Context, prefix string) (wire.Words, error) {
-	return c.words(ctx, wire.PathNames, prefix, func(word string) bool { return wire.CheckName(word) == nil })
+	return c.fetchCompletions(ctx, wire.PathNames, prefix, func(word string) bool { return wire.CheckName(word) == nil })
 }
 
 // Labels returns the label keys that start with prefix. If prefix contains "=", it returns KEY=VALUE pairs
 // instead. The same limits apply as for Names.
 func (c *Client) Labels(ctx context.Context, prefix string) (wire.Words, error) {
-	return c.words(ctx, wire.PathLabels, prefix, func(word string) bool {
+	return c.fetchCompletions(ctx, wire.PathLabels, prefix, func(word string) bool {
 		key, value, _ := strings.Cut(word, "=")
 		return wire.CheckName(key) == nil && wire.CheckLabelValue(value) == nil
 	})
 }
 
-func (c *Client) words(ctx context.Context, path, prefix string, valid func(string) bool) (wire.Words, error) {
+func (c *Client) fetchCompletions(ctx context.Context, path, prefix string, valid func(string) bool) (wire.Words, error) {
 	w, err := request[wire.Words](ctx, c, "GET", path+"?prefix="+url.QueryEscape(prefix), nil)
 	w.Words = slices.DeleteFunc(w.Words, func(word string) bool { return !valid(word) })
 	return w, err
@@ -35,7 +35,7 @@ func (c *Client) words(ctx context.Context, path, prefix string, valid func(stri
 // only the words that match exactly one machine. Long lists are split into requests of wire.MaxResolve words.
 // Older planes answer with wire.CodeNotFound.
 func (c *Client) Resolve(ctx context.Context, words []string) (map[string]wire.Machine, error) {
-	ctx, cancel := context.WithTimeout(ctx, requestFor)
+	ctx, cancel := context.WithTimeout(ctx, requestTimeout)
 	defer cancel()
 
 	found, memory := make(map[string]wire.Machine, len(words)), 0
@@ -47,8 +47,8 @@ func (c *Client) Resolve(ctx context.Context, words []string) (map[string]wire.M
 
 		err = readRows(ctx, c, resp, "found", new(wire.Resolved), func(r wire.ResolvedWord, size int) error {
 			m := r.Machine
-			if fits := m.ID == r.Word || (!wire.IsMachineID(r.Word) && strings.HasPrefix(m.Name, r.Word)); !fits || !complete(&m) {
-				return c.incomplete()
+			if fits := m.ID == r.Word || (!wire.IsMachineID(r.Word) && strings.HasPrefix(m.Name, r.Word)); !fits || !hasRequiredFields(&m) {
+				return c.incompleteError()
 			}
 			found[r.Word] = m
 			memory += memoryOf(&m, size)
@@ -73,12 +73,12 @@ func (c *Client) Signers(ctx context.Context, ids []string) (map[string]wire.Mac
 	return c.signers(ctx, ids, "")
 }
 
-// SignersAhead is like Signers, but omits the machines whose list of members has at most this number. Older planes omit none.
+// SignersWithNewerList is like Signers, but omits the machines whose list of members has at most this number. Older planes omit none.
 // The result can have further machines.
-func (c *Client) SignersAhead(ctx context.Context, ids []string, number int64) (map[string]wire.MachineSigners, error) {
-	const worthNaming = 100
+func (c *Client) SignersWithNewerList(ctx context.Context, ids []string, number int64) (map[string]wire.MachineSigners, error) {
+	const maxNamedIDs = 100
 	query := "?list_above=" + strconv.FormatInt(number, 10)
-	if len(ids) > worthNaming {
+	if len(ids) > maxNamedIDs {
 		if all, err := c.signers(ctx, []string{"*"}, query); err == nil { // an older plane refuses the word
 			return all, nil
 		}
@@ -87,7 +87,7 @@ func (c *Client) SignersAhead(ctx context.Context, ids []string, number int64) (
 }
 
 func (c *Client) signers(ctx context.Context, ids []string, query string) (map[string]wire.MachineSigners, error) {
-	ctx, cancel := context.WithTimeout(ctx, requestFor)
+	ctx, cancel := context.WithTimeout(ctx, requestTimeout)
 	defer cancel()
 
 	found := make(map[string]wire.MachineSigners, len(ids))
@@ -100,7 +100,7 @@ func (c *Client) signers(ctx context.Context, ids []string, query string) (map[s
 
 		err = readRows(ctx, c, resp, "found", new(wire.Resolved), func(r wire.ResolvedWord, size int) error {
 			if r.Machine.ID != r.Word || r.Signers == nil {
-				return c.incomplete()
+				return c.incompleteError()
 			}
 			found[r.Word] = *r.Signers
 			memory += memoryOf(&r.Machine, size)

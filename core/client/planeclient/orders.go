@@ -52,16 +52,16 @@ func (c *Client) requestOrder(ctx context.Context, method, path string, in any, 
 			c.url, o.ID, o.Machine, id, machine)
 	}
 	if err != nil {
-		return none, c.withoutOrders(ctx, err)
+		return none, c.explainNoOrders(ctx, err)
 	}
 
 	clearLocalFields(&o)
 	return Unverified[wire.OrderRecord]{o}, nil
 }
 
-// withoutOrders replaces a "not found" error with a clearer one if the plane is too old to support orders.
+// explainNoOrders replaces a "not found" error with a clearer one if the plane is too old to support orders.
 // Otherwise it returns err unchanged.
-func (c *Client) withoutOrders(ctx context.Context, err error) error {
+func (c *Client) explainNoOrders(ctx context.Context, err error) error {
 	if f := fault.Of(err); err == nil || f.Code != wire.CodeNotFound {
 		return err
 	}
@@ -80,7 +80,7 @@ func errNoOrders(url string) error {
 // EachOrder calls each() for every order that the filter selects, newest first. `memory` is the order's
 // approximate size in bytes.
 func (c *Client) EachOrder(ctx context.Context, f wire.OrderFilter, each func(o Unverified[wire.OrderRecord], memory int) error) error {
-	ctx, cancel := context.WithTimeout(ctx, listFor)
+	ctx, cancel := context.WithTimeout(ctx, listTimeout)
 	defer cancel()
 
 	for before := uint64(math.MaxUint64); ; {

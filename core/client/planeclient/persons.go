@@ -22,47 +22,47 @@ func (c *Client) Person(ctx context.Context, name string) (wire.Person, error) {
 
 // Invite creates an invitation for a new person. The caller must be an owner of the plane.
 func (c *Client) Invite(ctx context.Context, r wire.PersonRequest) (wire.PersonInvited, error) {
-	return askChange[wire.PersonInvited](ctx, c, "POST", wire.PathPersons, r)
+	return requestSigned[wire.PersonInvited](ctx, c, "POST", wire.PathPersons, r)
 }
 
 // LockPerson ends the login sessions and automation tokens of a person, and refuses new logins.
 func (c *Client) LockPerson(ctx context.Context, name string) (wire.PersonChanged, error) {
-	return askChange[wire.PersonChanged](ctx, c, "POST", personPath(name)+"/lock", struct{}{})
+	return requestSigned[wire.PersonChanged](ctx, c, "POST", personPath(name)+"/lock", struct{}{})
 }
 
 // UnlockPerson lets a locked person log in again.
 func (c *Client) UnlockPerson(ctx context.Context, name string) (wire.PersonChanged, error) {
-	return askChange[wire.PersonChanged](ctx, c, "POST", personPath(name)+"/unlock", struct{}{})
+	return requestSigned[wire.PersonChanged](ctx, c, "POST", personPath(name)+"/unlock", struct{}{})
 }
 
 // UnlockPersonSince unlocks a person and removes the keys that were added since the given time, except those
 // whose fingerprints are in `keep`.
 func (c *Client) UnlockPersonSince(ctx context.Context, name string, since time.Time, keep []string) (wire.PersonChanged, error) {
-	return askChange[wire.PersonChanged](ctx, c, "POST", personPath(name)+"/unlock-since", wire.UnlockRequest{Since: wire.Time{Time: since}, Keep: keep})
+	return requestSigned[wire.PersonChanged](ctx, c, "POST", personPath(name)+"/unlock-since", wire.UnlockRequest{Since: wire.Time{Time: since}, Keep: keep})
 }
 
 // SetRole gives a person another role.
 func (c *Client) SetRole(ctx context.Context, name, role string) (wire.PersonChanged, error) {
-	return askChange[wire.PersonChanged](ctx, c, "POST", personPath(name)+"/role", wire.RoleRequest{Role: role})
+	return requestSigned[wire.PersonChanged](ctx, c, "POST", personPath(name)+"/role", wire.RoleRequest{Role: role})
 }
 
 // SetAccess gives a person a role and keys. The plane needs wire.FeatureAccess.
 func (c *Client) SetAccess(ctx context.Context, name string, r wire.AccessRequest) (wire.PersonChanged, error) {
-	return askChange[wire.PersonChanged](ctx, c, "POST", personPath(name)+"/access", r)
+	return requestSigned[wire.PersonChanged](ctx, c, "POST", personPath(name)+"/access", r)
 }
 
 // RemovePerson removes a person, or an invitation that nobody has used yet.
 func (c *Client) RemovePerson(ctx context.Context, name string) (wire.PersonChanged, error) {
-	return askChange[wire.PersonChanged](ctx, c, "DELETE", personPath(name), nil)
+	return requestSigned[wire.PersonChanged](ctx, c, "DELETE", personPath(name), nil)
 }
 
 // AddKey registers an SSH public key, in authorized_keys format, for a person.
 func (c *Client) AddKey(ctx context.Context, name, key string) (wire.PersonChanged, error) {
-	return askChange[wire.PersonChanged](ctx, c, "POST", personPath(name)+"/keys", wire.KeyRequest{PublicKey: key})
+	return requestSigned[wire.PersonChanged](ctx, c, "POST", personPath(name)+"/keys", wire.KeyRequest{PublicKey: key})
 }
 
 // RemoveKey removes a key from a person, and ends the login sessions that were started with this
 // key.
 func (c *Client) RemoveKey(ctx context.Context, name, fingerprint string) (wire.PersonChanged, error) {
-	return askChange[wire.PersonChanged](ctx, c, "DELETE", personPath(name)+"/keys/"+url.PathEscape(fingerprint), nil)
+	return requestSigned[wire.PersonChanged](ctx, c, "DELETE", personPath(name)+"/keys/"+url.PathEscape(fingerprint), nil)
 }

@@ -48,12 +48,12 @@ func VerifyPin(ctx context.Context, plane, pin string) (rootsPEM string, err err
 
 // VerifyPinVia is like VerifyPin, but ignores HTTPS_PROXY and NO_PROXY and uses the given setting.
 func VerifyPinVia(ctx context.Context, plane, pin string, via proxy.Setting) (rootsPEM string, err error) {
-	rootsPEM, err = verifyPin(ctx, plane, pin, via, personProtocols)
+	rootsPEM, err = verifyPin(ctx, plane, pin, via, userALPN)
 	if f := fault.Of(err); f == nil || f.Code != "plane_pin_mismatch" {
 		return rootsPEM, err
 	}
 	// A plane with --tls-cert presents the certificate of its own CA only on request.
-	own, ownErr := verifyPin(ctx, plane, pin, via, slices.Concat(personProtocols, []string{cahint.Any}))
+	own, ownErr := verifyPin(ctx, plane, pin, via, slices.Concat(userALPN, []string{cahint.Any}))
 	if ownErr != nil {
 		return "", err
 	}
@@ -71,7 +71,7 @@ func verifyPin(ctx context.Context, plane, pin string, via proxy.Setting, protoc
 		return "", err
 	}
 
-	ctx, cancel := context.WithTimeout(ctx, 2*connectFor)
+	ctx, cancel := context.WithTimeout(ctx, 2*connectTimeout)
 	defer cancel()
 
 	req, err := http.NewRequestWithContext(ctx, http.MethodGet, plane+wire.PathHealthz, nil)
@@ -81,8 +81,8 @@ func verifyPin(ctx context.Context, plane, pin string, via proxy.Setting, protoc
 
 	var root atomic.Pointer[x509.Certificate]
 	t := via.Apply(&http.Transport{
-		DialContext:            dialer.Or(&net.Dialer{Timeout: connectFor}),
-		TLSHandshakeTimeout:    connectFor,
+		DialContext:            dialer.FromContextOr(&net.Dialer{Timeout: connectTimeout}),
+		TLSHandshakeTimeout:    connectTimeout,
 		MaxResponseHeaderBytes: 64 << 10,
 		DisableKeepAlives:      true,
 		TLSClientConfig: &tls.Config{
@@ -91,7 +91,7 @@ func verifyPin(ctx context.Context, plane, pin string, via proxy.Setting, protoc
 			// Skip the default verification. VerifyConnection checks the chain against the pinned root instead.
 			InsecureSkipVerify: true,
 			VerifyConnection: func(cs tls.ConnectionState) error {
-				found, err := pinned(cs.PeerCertificates, want, req.URL.Hostname())
+				found, err := verifyPinnedRoot(cs.PeerCertificates, want, req.URL.Hostname())
 				root.Store(found)
 				return err
 			},
@@ -105,15 +105,15 @@ func verifyPin(ctx context.Context, plane, pin string, via proxy.Setting, protoc
 		if errors.As(err, &f) {
 			return "", f
 		}
-		return "", fault.New(fault.Unreachable, codeUnreachable, "cannot reach the plane %s: %w", plane, cmp.Or(proxy.Failure(err), err))
+		return "", fault.New(fault.Unreachable, codeUnreachable, "cannot reach the plane %s: %w", plane, cmp.Or(proxy.AsProxyError(err), err))
 	}
 
 	resp.Body.Close()
 	return string(pem.EncodeToMemory(&pem.Block{Type: "CERTIFICATE", Bytes: root.Load().Raw})), nil
 }
 
-// pinned searches the chain for the pinned root certificate, and verifies the chain against that root alone.
-func pinned(chain []*x509.Certificate, want [sha256.Size]byte, host string) (*x509.Certificate, error) {
+// verifyPinnedRoot searches the chain for the pinned root certificate, and verifies the chain against that root alone.
+func verifyPinnedRoot(chain []*x509.Certificate, want [sha256.Size]byte, host string) (*x509.Certificate, error) {
 	if len(chain) == 0 {
 		return nil, errors.New("the plane presented no certificate")
 	}
@@ -147,9 +147,9 @@ func pinned(chain []*x509.Certificate, want [sha256.Size]byte, host string) (*x5
 	return root, nil
 }
 
-// OneRoot parses PEM data that must contain exactly one root certificate. It returns only the PEM block,
+// ParseSingleRoot parses PEM data that must contain exactly one root certificate. It returns only the PEM block,
 // without any other text. A wire.Statement contains the certificate in this form.
-func OneRoot(b []byte) (string, error) {
+func ParseSingleRoot(b []byte) (string, error) {
 	block, rest := pem.Decode(b)
 	if block == nil || block.Type != "CERTIFICATE" {
 		return "", fault.Usagef("the file contains no PEM certificate")

@@ -22,7 +22,7 @@ const maxReleaseReport = 128 << 20
 // the time orders versions.
 func (c *Client) Releases(ctx context.Context) (Unverified[wire.ReleaseReport], error) {
 	var report wire.ReleaseReport
-	ctx, cancel := context.WithTimeout(ctx, requestFor)
+	ctx, cancel := context.WithTimeout(ctx, requestTimeout)
 	defer cancel()
 
 	resp, err := c.open(ctx, "GET", wire.PathReleases, nil)
@@ -66,9 +66,9 @@ func checkClock(h http.Header, now time.Time) error {
 // CodeClockWrong means that the clocks of this computer and the plane differ by more than maxClockError.
 const CodeClockWrong = "clock_wrong"
 
-// WrongClock returns an error if the plane's time or the dates of its certificate contradict this computer's clock. It needs no
+// DetectClockSkew returns an error if the plane's time or the dates of its certificate contradict this computer's clock. It needs no
 // login, and returns nil if the plane does not answer.
-func (c *Client) WrongClock(ctx context.Context) error {
+func (c *Client) DetectClockSkew(ctx context.Context) error {
 	const timeout = 3 * time.Second
 	ctx, cancel := context.WithTimeout(ctx, timeout)
 	defer cancel()
@@ -82,6 +82,6 @@ func (c *Client) WrongClock(ctx context.Context) error {
 	}
 	defer resp.Body.Close()
 
-	io.CopyN(io.Discard, resp.Body, maxRefusal) // see readEnd
+	io.CopyN(io.Discard, resp.Body, maxRefusal) // see drainBody
 	return checkClock(resp.Header, time.Now())
 }

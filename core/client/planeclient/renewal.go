@@ -45,5 +45,5 @@ func (c *Client) open(ctx context.Context, method, path string, in any) (*http.R
 			return nil, err
 		}
 	}
-	return c.As(*r.token.Load()).openOnce(ctx, method, path, in)
+	return c.WithToken(*r.token.Load()).openOnce(ctx, method, path, in)
 }

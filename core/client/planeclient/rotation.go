@@ -13,7 +13,7 @@ func (c *Client) MaterialRotation(ctx context.Context, kind string) (wire.Materi
 	return request[wire.MaterialRotation](ctx, c, "GET", wire.PathRotations+"/"+url.PathEscape(kind), nil)
 }
 
-// SteerRotation starts, changes or aborts a rotation of the gate token, URL or trust roots.
-func (c *Client) SteerRotation(ctx context.Context, kind string, req wire.RotationRequest) (wire.MaterialRotation, error) {
+// UpdateRotation starts, changes or aborts a rotation of the gate token, URL or trust roots.
+func (c *Client) UpdateRotation(ctx context.Context, kind string, req wire.RotationRequest) (wire.MaterialRotation, error) {
 	return request[wire.MaterialRotation](ctx, c, "POST", wire.PathRotations+"/"+url.PathEscape(kind), req)
 }

@@ -20,14 +20,14 @@ const (
 	maxRow = 1 << 20
 	// maxPage limits the memory for one page of a list, in bytes.
 	maxPage = 64 << 20
-	// maxKept limits the memory, in bytes, for a list that is returned as a whole. A list that is read
+	// maxListBytes limits the memory, in bytes, for a list that is returned as a whole. A list that is read
 	// row by row has no such limit.
-	maxKept = 512 << 20
+	maxListBytes = 512 << 20
 )
 
 // decodeRows fetches a JSON object and streams the array named `field`. It calls each() for every element as it
 // arrives, passing the approximate length of the element's JSON in bytes. All other fields are decoded into
-// `head`. The fields that complete() requires must precede the array. If the response is cut off, rows returns
+// `head`. The fields that hasRequiredFields() requires must precede the array. If the response is cut off, rows returns
 // an error, but each() may already have been called.
 func decodeRows[T any](ctx context.Context, c *Client, path, field string, head any, each func(row T, size int) error) error {
 	resp, err := c.open(ctx, "GET", path, nil)
@@ -40,7 +40,7 @@ func decodeRows[T any](ctx context.Context, c *Client, path, field string, head 
 // readRows is like rows, but reads from an existing response. It closes the body.
 func readRows[T any](ctx context.Context, c *Client, resp *http.Response, field string, head any, each func(row T, size int) error) error {
 	defer resp.Body.Close()
-	in := &values{r: bufio.NewReader(resp.Body)}
+	in := &jsonScanner{r: bufio.NewReader(resp.Body)}
 	var refused error // the error from each() or checkComplete, which is returned unchanged
 	var row T
 
@@ -48,14 +48,14 @@ func readRows[T any](ctx context.Context, c *Client, resp *http.Response, field 
 		if err := decodeNext(in, &row); err != nil {
 			return err
 		}
-		refused = each(row, len(in.value))
+		refused = each(row, len(in.buf))
 		return refused
 	}
 
 	fields := 0
-	err := in.list('{', '}', func() error {
+	err := in.eachElement('{', '}', func() error {
 		name, err := fieldName(in)
-		if fields++; err != nil || fields > maxOthers+1 {
+		if fields++; err != nil || fields > maxOtherFields+1 {
 			return cmp.Or(err, errSyntax)
 		}
 		if !strings.EqualFold(name, field) { // ignore case, as encoding/json does
@@ -69,25 +69,25 @@ func readRows[T any](ctx context.Context, c *Client, resp *http.Response, field 
 			return decodeNext(in, new(*bool))
 		}
 
-		return in.list('[', ']', element)
+		return in.eachElement('[', ']', element)
 	})
 
 	switch {
 	case refused != nil:
 		return refused
 	case errors.Is(err, errLongRow):
-		return tooLarge("a row of the plane's list", maxRow)
+		return tooLargeError("a row of the plane's list", maxRow)
 	case errors.Is(err, io.EOF):
-		return c.unreadable(ctx, resp, io.ErrUnexpectedEOF)
+		return c.unreadableError(ctx, resp, io.ErrUnexpectedEOF)
 	case err != nil:
-		return c.unreadable(ctx, resp, err)
+		return c.unreadableError(ctx, resp, err)
 	}
 
-	readEnd(resp.Body)
+	drainBody(resp.Body)
 	return c.checkComplete(head)
 }
 
-func decodeNext[T any](in *values, v *T) error {
+func decodeNext[T any](in *jsonScanner, v *T) error {
 	text, err := in.next()
 	if err != nil {
 		return err
@@ -96,7 +96,7 @@ func decodeNext[T any](in *values, v *T) error {
 }
 
 // fieldName reads a JSON object key and the colon after it.
-func fieldName(in *values) (name string, err error) {
+func fieldName(in *jsonScanner) (name string, err error) {
 	if err := decodeNext(in, &name); err != nil {
 		return "", err
 	}
@@ -104,8 +104,8 @@ func fieldName(in *values) (name string, err error) {
 }
 
 // decodeField decodes the current field's value into `head`. Call it right after fieldName.
-func decodeField(in *values, head any) error {
-	start := "{" + string(in.value) + ":"
+func decodeField(in *jsonScanner, head any) error {
+	start := "{" + string(in.buf) + ":"
 	text, err := in.next()
 	if err != nil {
 		return err
@@ -113,14 +113,14 @@ func decodeField(in *values, head any) error {
 	return json.Unmarshal([]byte(start+string(text)+"}"), head)
 }
 
-// maxOthers limits how many fields a response can have in addition to its list.
-const maxOthers = 32
+// maxOtherFields limits how many fields a response can have in addition to its list.
+const maxOtherFields = 32
 
-// checkMemory returns an error if a list needs more than maxKept bytes of memory. hint tells the person
+// checkMemory returns an error if a list needs more than maxListBytes bytes of memory. hint tells the person
 // how to get a shorter list.
 func checkMemory(memory int, hint string) error {
-	if memory <= maxKept {
+	if memory <= maxListBytes {
 		return nil
 	}
-	return fault.New(fault.Failure, wire.CodeTooLarge, "the plane's list needs more than %d bytes of memory", maxKept).WithHint("%s", hint)
+	return fault.New(fault.Failure, wire.CodeTooLarge, "the plane's list needs more than %d bytes of memory", maxListBytes).WithHint("%s", hint)
 }

@@ -73,10 +73,10 @@ func upTo(n uint64) (numbers []uint64) {
 
 func TestAuditLogMustMakeProgress(t *testing.T) {
 	for name, numbers := range map[string][]uint64{
-		"a repeated page":  upTo(auditPage),
+		"a repeated page":  upTo(auditPageSize),
 		"a repeated entry": {1, 1},
 		"a falling number": {2, 1},
-		"an endless page":  upTo(auditPage + 1),
+		"an endless page":  upTo(auditPageSize + 1),
 	} {
 		a, err := client(t, pages(numbers...)).Audit(t.Context(), AuditFilter{})
 		if f := fault.Of(err); f == nil || f.Code != "audit_broken" {
@@ -98,10 +98,10 @@ func TestLongRowsAreRefused(t *testing.T) {
 }
 
 func TestListThatNeedsTooMuchMemoryIsRefused(t *testing.T) {
-	if f := fault.Of(checkMemory(maxKept+1, "use --since")); f == nil || f.Code != wire.CodeTooLarge || f.Hint != "use --since" {
+	if f := fault.Of(checkMemory(maxListBytes+1, "use --since")); f == nil || f.Code != wire.CodeTooLarge || f.Hint != "use --since" {
 		t.Errorf(`checkMemory(maxKept + 1, "use --since"): got %+v, want a fault with code wire.CodeTooLarge and hint "use --since"`, f)
 	}
-	if err := checkMemory(maxKept, ""); err != nil {
+	if err := checkMemory(maxListBytes, ""); err != nil {
 		t.Error(err)
 	}
 }

@@ -42,7 +42,7 @@ func SuccessorName(t wire.Token) string {
 func RenewalCommand(t wire.Token) string {
 	const day = 24 * time.Hour
 	name := SuccessorName(t)
-	const leastDays = 30 // a shorter lifetime would soon cause the next warning
-	days := max(leastDays, int(t.ExpiresAt.Sub(t.CreatedAt.Time).Round(day)/day))
+	const minDays = 30 // a shorter lifetime would soon cause the next warning
+	days := max(minDays, int(t.ExpiresAt.Sub(t.CreatedAt.Time).Round(day)/day))
 	return printable.Shell("fleet", "token", "add", name, "--scope", strings.Join(t.Scopes, ","), "--expires", fmt.Sprint(days, "d"), "--out", name+".token")
 }

@@ -9,7 +9,7 @@ import (
 
 // CreateToken creates an automation token.
 func (c *Client) CreateToken(ctx context.Context, r wire.TokenRequest) (wire.TokenCreated, error) {
-	return askChange[wire.TokenCreated](ctx, c, "POST", wire.PathTokens, r)
+	return requestSigned[wire.TokenCreated](ctx, c, "POST", wire.PathTokens, r)
 }
 
 // Tokens lists the automation tokens that the person is allowed to see.
@@ -19,5 +19,5 @@ func (c *Client) Tokens(ctx context.Context) (wire.Tokens, error) {
 
 // DeleteToken deletes an automation token.
 func (c *Client) DeleteToken(ctx context.Context, name string) (wire.TokenDeleted, error) {
-	return askChange[wire.TokenDeleted](ctx, c, "DELETE", wire.PathTokens+"/"+url.PathEscape(name), nil)
+	return requestSigned[wire.TokenDeleted](ctx, c, "DELETE", wire.PathTokens+"/"+url.PathEscape(name), nil)
 }

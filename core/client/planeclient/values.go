@@ -11,14 +11,14 @@ var (
 	errSyntax  = errors.New("malformed JSON")
 )
 
-// values splits a JSON stream into values. It finds their boundaries but does not validate them.
-type values struct {
-	r     *bufio.Reader
-	value []byte
+// jsonScanner splits a JSON stream into values. It finds their boundaries but does not validate them.
+type jsonScanner struct {
+	r   *bufio.Reader
+	buf []byte
 }
 
 // peek skips white space, and returns the next byte without consuming it.
-func (v *values) peek() (byte, error) {
+func (v *jsonScanner) peek() (byte, error) {
 	for range maxRow {
 		c, err := v.r.ReadByte()
 		if err != nil {
@@ -31,7 +31,7 @@ func (v *values) peek() (byte, error) {
 	return 0, errLongRow
 }
 
-func (v *values) expect(want byte) error {
+func (v *jsonScanner) expect(want byte) error {
 	c, err := v.peek()
 	if err != nil {
 		return err
@@ -43,8 +43,8 @@ func (v *values) expect(want byte) error {
 	return err
 }
 
-// list reads an array or an object. Each call to element() must read one element or field.
-func (v *values) list(open, end byte, element func() error) error {
+// eachElement reads an array or an object. Each call to element() must read one element or field.
+func (v *jsonScanner) eachElement(open, end byte, element func() error) error {
 	if err := v.expect(open); err != nil {
 		return err
 	}
@@ -70,15 +70,15 @@ var punctuation = [256]bool{'"': true, '\\': true, ',': true, ':': true, '{': tr
 
 // next returns the text of the next value, without the delimiter that follows it. The text is at most maxRow
 // bytes long, and is valid until the next call.
-func (v *values) next() ([]byte, error) {
-	v.value = v.value[:0]
+func (v *jsonScanner) next() ([]byte, error) {
+	v.buf = v.buf[:0]
 	depth, quoted, escaped := 0, false, false
-	for len(v.value) < maxRow {
+	for len(v.buf) < maxRow {
 		if _, err := v.r.Peek(1); err != nil {
 			return nil, err
 		}
 
-		part, _ := v.r.Peek(min(v.r.Buffered(), maxRow-len(v.value)))
+		part, _ := v.r.Peek(min(v.r.Buffered(), maxRow-len(v.buf)))
 		for i, c := range part {
 			if !punctuation[c] && !escaped {
 				continue
@@ -92,9 +92,9 @@ func (v *values) next() ([]byte, error) {
 			case quoted:
 				escaped = c == '\\'
 			case depth == 0 && c != '{' && c != '[':
-				v.value = append(v.value, part[:i]...)
+				v.buf = append(v.buf, part[:i]...)
 				v.r.Discard(i)
-				return v.value, nil
+				return v.buf, nil
 			case c == '{' || c == '[':
 				depth++
 			case c == '}' || c == ']':
@@ -102,7 +102,7 @@ func (v *values) next() ([]byte, error) {
 			}
 		}
 
-		v.value = append(v.value, part...)
+		v.buf = append(v.buf, part...)
 		v.r.Discard(len(part))
 	}
 

@@ -4,13 +4,13 @@ import "fleet.example/fleet/core/secret"
 
 // These keywords are accepted in place of a proxy URL.
 const (
-	Off   = "off"   // connect directly
-	Login = "login" // use the proxy variables from the account's login environment
+	Off       = "off"   // connect directly
+	FromLogin = "login" // use the proxy variables from the account's login environment
 )
 
 // Choice is the proxy configuration that a person has requested. The zero value means no preference.
 type Choice struct {
-	Value   secret.Text // a URL, Off or Login
+	Value   secret.Text // a URL, Off or FromLogin
 	NoProxy *string     // if nil, NO_PROXY from the login environment is used
 }
 
@@ -19,29 +19,29 @@ type Choice struct {
 func (c Choice) Resolve(login Setting, stored *Setting) *Setting {
 	s := login
 	if c.NoProxy != nil {
-		s.NoProxy, s.Chosen = *c.NoProxy, true
+		s.NoProxy, s.IsExplicit = *c.NoProxy, true
 	}
 
 	switch c.Value.Reveal() {
 	case "":
-		if login.URL.Empty() || (stored != nil && stored.Chosen) {
+		if login.URL.Empty() || (stored != nil && stored.IsExplicit) {
 			return nil
 		}
-	case Login:
+	case FromLogin:
 	case Off:
-		s = Setting{Chosen: true}
+		s = Setting{IsExplicit: true}
 	default:
-		s.URL, s.Chosen = c.Value, true
+		s.URL, s.IsExplicit = c.Value, true
 	}
 
 	return &s
 }
 
-// InstallingVariable is set when fleet install runs Choice.Command. Unlike a flag, it does not disturb an older agentd.
+// InstallingVariable is set when fleet install runs Choice.AgentdArgs. Unlike a flag, it does not disturb an older agentd.
 const InstallingVariable = "FLEET_INSTALLING"
 
-// Command returns the arguments and standard input for the agentd command that applies the choice.
-func (c Choice) Command() (args []string, stdin []byte) {
+// AgentdArgs returns the arguments and standard input for the agentd command that applies the choice.
+func (c Choice) AgentdArgs() (args []string, stdin []byte) {
 	if c.Value.Empty() {
 		return []string{"proxy", "detect"}, nil
 	}

@@ -12,23 +12,23 @@ import (
 	"fleet.example/fleet/core/system/durable"
 )
 
-// File names the file in the agent's data directory that holds the proxy setting.
-const File = "proxy.json"
+// SettingFile names the file in the agent's data directory that holds the proxy setting.
+const SettingFile = "proxy.json"
 
-// nextFile holds the setting that takes over when the current one stops working.
-const nextFile = "proxy-next.json"
+// nextSettingFile holds the setting that takes over when the current one stops working.
+const nextSettingFile = "proxy-next.json"
 
-type file struct {
+type storedSetting struct {
 	URL     string `json:"url"`
 	NoProxy string `json:"no_proxy"`
 	Chosen  bool   `json:"chosen"`
 }
 
 // Load reads the proxy setting from the agent's data directory. It returns nil if none is stored.
-func Load(data string) (*Setting, error) { return load(data, File) }
+func Load(data string) (*Setting, error) { return load(data, SettingFile) }
 
 // LoadNext is like Load for the setting of StoreNext.
-func LoadNext(data string) (*Setting, error) { return load(data, nextFile) }
+func LoadNext(data string) (*Setting, error) { return load(data, nextSettingFile) }
 
 func load(data, name string) (*Setting, error) {
 	b, err := durable.ReadPrivate(filepath.Join(data, name), 16*MaxText)
@@ -39,7 +39,7 @@ func load(data, name string) (*Setting, error) {
 		return nil, fmt.Errorf("cannot read the proxy setting: %w", err)
 	}
 
-	var f file
+	var f storedSetting
 	err = json.Unmarshal(b, &f)
 	s := &Setting{secret.FromString(f.URL), f.NoProxy, f.Chosen}
 	if err != nil || s.Check() != nil {
@@ -50,13 +50,13 @@ func load(data, name string) (*Setting, error) {
 }
 
 // Store writes the proxy setting to the agent's data directory, replacing any previous one.
-func (s Setting) Store(data string) error { return s.store(data, File) }
+func (s Setting) Store(data string) error { return s.store(data, SettingFile) }
 
 // StoreNext is like Store, but only prepares the setting for AdoptNext.
-func (s Setting) StoreNext(data string) error { return s.store(data, nextFile) }
+func (s Setting) StoreNext(data string) error { return s.store(data, nextSettingFile) }
 
 // ClearNext removes the setting of StoreNext, if there is one.
-func ClearNext(data string) error { return durable.Remove(filepath.Join(data, nextFile)) }
+func ClearNext(data string) error { return durable.Remove(filepath.Join(data, nextSettingFile)) }
 
 // AdoptNext atomically makes s the current setting, unless it is no longer the next one.
 func (s Setting) AdoptNext(data string) error {
@@ -68,14 +68,14 @@ func (s Setting) AdoptNext(data string) error {
 		return errors.New("the next proxy setting has changed")
 	}
 
-	if err := os.Rename(filepath.Join(data, nextFile), filepath.Join(data, File)); err != nil {
+	if err := os.Rename(filepath.Join(data, nextSettingFile), filepath.Join(data, SettingFile)); err != nil {
 		return err
 	}
 	return durable.SyncDir(data)
 }
 
 func (s Setting) store(data, name string) error {
-	b, err := json.Marshal(file{s.URL.Reveal(), s.NoProxy, s.Chosen})
+	b, err := json.Marshal(storedSetting{s.URL.Reveal(), s.NoProxy, s.IsExplicit})
 	if err == nil {
 		err = durable.WriteFile(filepath.Join(data, name), append(b, '\n'), 0o600)
 	}

@@ -21,7 +21,7 @@ func TestNoProxyList(t *testing.T) {
 		{".bücher.example", "https://a.xn--bcher-kva.example", false},
 	} {
 		setting := Setting{URL: secret.FromString("proxy:3128"), NoProxy: c.list}
-		if got := setting.UsedFor(c.target); got != c.wantProxy {
+		if got := setting.IsUsedFor(c.target); got != c.wantProxy {
 			t.Errorf("NO_PROXY=%q: UsedFor(%s) = %v, want %v", c.list, c.target, got, c.wantProxy)
 		}
 	}
@@ -30,7 +30,7 @@ func TestNoProxyList(t *testing.T) {
 func FuzzNoProxy(f *testing.F) {
 	f.Add("https://bücher.example:8443", "*.bücher.example:8443, 192.0.2.0/24 [::1]:1")
 	f.Fuzz(func(t *testing.T, target, list string) {
-		if (Setting{URL: secret.FromString("proxy:3128"), NoProxy: list + ",*"}).UsedFor(target) {
+		if (Setting{URL: secret.FromString("proxy:3128"), NoProxy: list + ",*"}).IsUsedFor(target) {
 			t.Errorf("%q uses the proxy, although the list ends with *", target)
 		}
 	})

@@ -30,9 +30,9 @@ const MaxText = 32 << 10
 
 // Setting is the proxy configuration for connections to the plane. The zero value means a direct connection.
 type Setting struct {
-	URL     secret.Text
-	NoProxy string // the hosts that are reached directly, as in NO_PROXY
-	Chosen  bool   // a person chose the setting, so the login environment does not override it
+	URL        secret.Text
+	NoProxy    string // the hosts that are reached directly, as in NO_PROXY
+	IsExplicit bool   // a person chose the setting, so the login environment does not override it
 }
 
 // FromEnv returns the setting given by HTTPS_PROXY and NO_PROXY, or by their lower-case forms.
@@ -88,9 +88,9 @@ func (s Setting) Address() string {
 	return u.Scheme + "://" + u.Host
 }
 
-// UsedFor reports whether requests to `target`, an https:// URL, go through the proxy. As in net/http, the proxy is
+// IsUsedFor reports whether requests to `target`, an https:// URL, go through the proxy. As in net/http, the proxy is
 // bypassed if the target is a loopback address, or if the proxy's URL is invalid.
-func (s Setting) UsedFor(target string) bool {
+func (s Setting) IsUsedFor(target string) bool {
 	u, err := url.Parse(target)
 	if err != nil {
 		return false

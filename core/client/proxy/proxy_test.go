@@ -53,7 +53,7 @@ func checkFailures(t *testing.T, route func(Setting, *http.Transport, string) *h
 		}
 
 		client.CloseIdleConnections()
-		got := fmt.Sprint(Failure(err))
+		got := fmt.Sprint(AsProxyError(err))
 		if (err == nil) != (c.want == "") || !strings.Contains(got, c.want) || strings.Contains(got, "127.") || strings.Contains(got, "hidden") {
 			t.Errorf("%s: want %q, got %s from %v", c.url, c.want, got, err)
 		}
@@ -63,7 +63,7 @@ func checkFailures(t *testing.T, route func(Setting, *http.Transport, string) *h
 func TestNoProxy(t *testing.T) {
 	for list, want := range map[string]bool{"": true, "other.test": true, "corp.test:1": true, "*": false, "a, .corp.test": false, "corp.test:8443": false} {
 		env := map[string]string{"https_proxy": "proxy.test:3128", "no_proxy": list}
-		if got := FromEnv(func(k string) string { return env[k] }).UsedFor("https://plane.corp.test:8443"); got != want {
+		if got := FromEnv(func(k string) string { return env[k] }).IsUsedFor("https://plane.corp.test:8443"); got != want {
 			t.Errorf("no_proxy=%s: want %v, got %v", list, want, got)
 		}
 	}
@@ -71,7 +71,7 @@ func TestNoProxy(t *testing.T) {
 
 func TestLoginReplacesOnlySettingOfLogin(t *testing.T) {
 	login := Setting{URL: secret.FromString("new.test")}
-	if (Choice{}).Resolve(login, &Setting{Chosen: true}) != nil || (Choice{}).Resolve(Setting{}, &login) != nil {
+	if (Choice{}).Resolve(login, &Setting{IsExplicit: true}) != nil || (Choice{}).Resolve(Setting{}, &login) != nil {
 		t.Error("the stored setting must stay")
 	}
 	if s := (Choice{}).Resolve(login, &Setting{URL: secret.FromString("old.test")}); s == nil || s.Address() != "http://new.test:80" {
@@ -94,7 +94,7 @@ func FuzzPassword(f *testing.F) {
 
 func TestNoProxyMayHaveSpacesBetweenEntries(t *testing.T) {
 	for list, used := range map[string]bool{"a.example plane.example": false, "a.example,\tplane.example ": false, "a.example b.example": true} {
-		if got := (Setting{URL: secret.FromString("proxy:3128"), NoProxy: list}).UsedFor("https://plane.example:8443"); got != used {
+		if got := (Setting{URL: secret.FromString("proxy:3128"), NoProxy: list}).IsUsedFor("https://plane.example:8443"); got != used {
 			t.Errorf("with NO_PROXY=%q, the proxy is used: %v", list, got)
 		}
 	}

@@ -22,24 +22,24 @@ func withFirstByteTimeout(dial dialFunc, address string) dialFunc {
 		if err != nil || addr != address {
 			return conn, err
 		}
-		return &firstAnswer{Conn: conn}, nil
+		return &firstByteTimeoutConn{Conn: conn}, nil
 	}
 }
 
-// firstAnswer is a connection whose first Read has a deadline.
-type firstAnswer struct {
+// firstByteTimeoutConn is a connection whose first Read has a deadline.
+type firstByteTimeoutConn struct {
 	net.Conn
-	read bool
+	hasRead bool
 }
 
 // NetConn returns the underlying connection, as tls.Conn does.
-func (c *firstAnswer) NetConn() net.Conn { return c.Conn }
+func (c *firstByteTimeoutConn) NetConn() net.Conn { return c.Conn }
 
-func (c *firstAnswer) Read(p []byte) (int, error) {
-	if c.read {
+func (c *firstByteTimeoutConn) Read(p []byte) (int, error) {
+	if c.hasRead {
 		return c.Conn.Read(p)
 	}
-	c.read = true
+	c.hasRead = true
 	c.SetReadDeadline(time.Now().Add(answerTimeout))
 	defer c.SetReadDeadline(time.Time{})
 	n, err := c.Conn.Read(p)

@@ -27,7 +27,7 @@ func TestSilentProxyIsGivenUp(t *testing.T) {
 			go io.Copy(io.Discard, theirs)
 			return ours, nil
 		})
-		if Failure(err) != errSilent || time.Since(began) != answerTimeout {
+		if AsProxyError(err) != errSilent || time.Since(began) != answerTimeout {
 			t.Errorf("got %v after %s", err, time.Since(began))
 		}
 	})

@@ -5,8 +5,8 @@ import "sync"
 // Source decides which proxy a machine uses: the stored setting if there is one, and otherwise that of the agent's service.
 // It is safe for concurrent use.
 type Source struct {
-	Data    string  // the agent's data directory
-	Service Setting // from the service's HTTPS_PROXY and NO_PROXY
+	DataDir        string  // the agent's data directory
+	ServiceSetting Setting // from the service's HTTPS_PROXY and NO_PROXY
 
 	mu     sync.Mutex
 	stored *Setting // from the last read that succeeded
@@ -18,12 +18,12 @@ func (s *Source) Read() (setting Setting, isStored bool, err error) {
 	s.mu.Lock()
 	defer s.mu.Unlock()
 
-	stored, err := Load(s.Data)
+	stored, err := Load(s.DataDir)
 	if err == nil {
 		s.stored = stored
 	}
 	if s.stored == nil {
-		return s.Service, false, err
+		return s.ServiceSetting, false, err
 	}
 	return *s.stored, true, err
 }

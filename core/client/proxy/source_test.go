@@ -12,9 +12,9 @@ func TestSourceFollowsStoredSetting(t *testing.T) {
 	const service, stored = "http://service:80", "http://stored:80"
 	type step func(data string) error
 	store := Setting{URL: secret.FromString(stored)}.Store
-	off := Setting{Chosen: true}.Store
-	damage := func(data string) error { return os.WriteFile(filepath.Join(data, File), []byte("x"), 0o600) }
-	remove := func(data string) error { return os.Remove(filepath.Join(data, File)) }
+	off := Setting{IsExplicit: true}.Store
+	damage := func(data string) error { return os.WriteFile(filepath.Join(data, SettingFile), []byte("x"), 0o600) }
+	remove := func(data string) error { return os.Remove(filepath.Join(data, SettingFile)) }
 
 	for _, c := range []struct {
 		name  string
@@ -29,10 +29,10 @@ func TestSourceFollowsStoredSetting(t *testing.T) {
 		{"removed", []step{store, remove}, service},
 	} {
 		t.Run(c.name, func(t *testing.T) {
-			source := Source{Data: t.TempDir(), Service: Setting{URL: secret.FromString(service)}}
+			source := Source{DataDir: t.TempDir(), ServiceSetting: Setting{URL: secret.FromString(service)}}
 			got := source.Current()
 			for _, change := range c.steps {
-				if err := change(source.Data); err != nil {
+				if err := change(source.DataDir); err != nil {
 					t.Fatal(err)
 				}
 				got = source.Current()

@@ -17,7 +17,7 @@ import (
 const handshakeTimeout = 10 * time.Second
 
 // Apply configures t with this proxy setting, and returns t. t must have a DialContext. An https:// proxy is
-// verified against the system's roots and planeRoots (PEM). If a request fails, call Failure to find out
+// verified against the system's roots and planeRoots (PEM). If a request fails, call AsProxyError to find out
 // whether the proxy was the cause.
 func (s Setting) Apply(t *http.Transport, planeRoots string) *http.Transport {
 	if s.URL.Empty() {
@@ -26,12 +26,12 @@ func (s Setting) Apply(t *http.Transport, planeRoots string) *http.Transport {
 
 	via, err := Parse(s.URL)
 	if err != nil {
-		t.DialContext = withoutProxy(t.DialContext, err)
+		t.DialContext = explainDirectDial(t.DialContext, err)
 		return t
 	}
 
 	t.Proxy = func(r *http.Request) (*url.URL, error) {
-		if !s.UsedFor(r.URL.String()) {
+		if !s.IsUsedFor(r.URL.String()) {
 			return nil, nil
 		}
 		return via, nil
@@ -52,12 +52,12 @@ func (s Setting) Apply(t *http.Transport, planeRoots string) *http.Transport {
 	// net/http would use the plane's TLS configuration for the proxy, including the client
 	// certificate. To prevent that, give net/http a plain HTTP proxy with a placeholder name. The dialer
 	// recognizes the name and adds TLS itself.
-	const placeholder = "tls-proxy.invalid:443"
+	const placeholderHost = "tls-proxy.invalid:443"
 	dial, address, name := t.DialContext, via.Host, via.Hostname()
-	via.Scheme, via.Host = "http", placeholder
+	via.Scheme, via.Host = "http", placeholderHost
 
 	t.DialContext = withFirstByteTimeout(func(ctx context.Context, network, addr string) (net.Conn, error) {
-		if addr != placeholder {
+		if addr != placeholderHost {
 			return dial(ctx, network, addr)
 		}
 		conn, err := dial(ctx, network, address)
@@ -65,14 +65,14 @@ func (s Setting) Apply(t *http.Transport, planeRoots string) *http.Transport {
 			return nil, err
 		}
 		return handshake(ctx, conn, name, planeRoots)
-	}, placeholder)
+	}, placeholderHost)
 
 	return t
 }
 
-// withoutProxy wraps dial() for a direct connection that is made because the proxy's URL is invalid. It adds that
+// explainDirectDial wraps dial() for a direct connection that is made because the proxy's URL is invalid. It adds that
 // reason to dial errors.
-func withoutProxy(dial dialFunc, why error) dialFunc {
+func explainDirectDial(dial dialFunc, why error) dialFunc {
 	return func(ctx context.Context, network, addr string) (net.Conn, error) {
 		conn, err := dial(ctx, network, addr)
 		if err != nil {
@@ -117,8 +117,8 @@ func (r refusal) Error() string {
 	return fmt.Sprintf("the proxy did not connect to the server (status %d)", int(r))
 }
 
-// Forbids reports whether err says that the proxy works, and that its rules do not allow the connection.
-func Forbids(err error) bool {
+// IsForbidden reports whether err says that the proxy works, and that its rules do not allow the connection.
+func IsForbidden(err error) bool {
 	if r, ok := errors.AsType[refusal](err); ok {
 		return r < http.StatusInternalServerError
 	}
@@ -139,9 +139,9 @@ func RejectsCredentials(err error) bool {
 	return ok && strings.HasPrefix(op.Op, "socks") && strings.Contains(op.Err.Error(), "authentication")
 }
 
-// Failure returns a descriptive error if the proxy caused err, and nil otherwise. The result does not wrap
+// AsProxyError returns a descriptive error if the proxy caused err, and nil otherwise. The result does not wrap
 // err, so that callers cannot mistake a bad proxy certificate for a bad plane certificate.
-func Failure(err error) error {
+func AsProxyError(err error) error {
 	if r, ok := errors.AsType[refusal](err); ok {
 		return r
 	}
@@ -180,7 +180,7 @@ type connectError struct {
 
 func (e connectError) Error() string { return "cannot connect to the proxy: " + e.why }
 
-// IsUnusable reports whether a result of Failure says that the proxy is unreachable or rejects its credentials. It is
+// IsUnusable reports whether a result of AsProxyError says that the proxy is unreachable or rejects its credentials. It is
 // false if an HTTP proxy works, but does not connect to the server.
 func IsUnusable(err error) bool {
 	return RejectsCredentials(err) || errors.Is(err, errSilent) || errors.As(err, new(connectError))

@@ -79,14 +79,14 @@ func requestCONNECT(conn net.Conn, via *url.URL, address string) error {
 
 // requestSOCKS asks a SOCKS proxy for a tunnel (RFC 1928).
 func requestSOCKS(conn net.Conn, via *url.URL, address string) error {
-	client, err := socks.FromURL(via, connected{conn})
+	client, err := socks.FromURL(via, openConnDialer{conn})
 	if err == nil {
 		_, err = client.Dial("tcp", address)
 	}
 	return err
 }
 
-// connected is a dialer whose connection is already open.
-type connected struct{ conn net.Conn }
+// openConnDialer is a dialer whose connection is already open.
+type openConnDialer struct{ conn net.Conn }
 
-func (c connected) Dial(_, _ string) (net.Conn, error) { return c.conn, nil }
+func (c openConnDialer) Dial(_, _ string) (net.Conn, error) { return c.conn, nil }

@@ -36,7 +36,7 @@ func TestTunnelThroughSOCKS(t *testing.T) {
 		if err != nil || !strings.Contains(sent, "\x04dana\x02pw") || !strings.HasSuffix(sent, "depot.invalid\x01\xbb") {
 			t.Errorf("%s: sent %q, got %v", scheme, sent, err)
 		}
-		if _, err := tunnelThrough(t, scheme, loggedIn+"\x05\x02"+boundAddress); !Forbids(err) {
+		if _, err := tunnelThrough(t, scheme, loggedIn+"\x05\x02"+boundAddress); !IsForbidden(err) {
 			t.Errorf("%s: got %v, want a refusal by the proxy's rules", scheme, err)
 		}
 	}
@@ -50,7 +50,7 @@ func FuzzTunnel(f *testing.F) {
 	f.Fuzz(func(t *testing.T, reply string) {
 		for _, scheme := range []string{"http", "socks5"} {
 			_, err := tunnelThrough(t, scheme, reply)
-			if failure := Failure(err); err != nil && (failure == nil || strings.Contains(failure.Error(), "hidden")) {
+			if failure := AsProxyError(err); err != nil && (failure == nil || strings.Contains(failure.Error(), "hidden")) {
 				t.Errorf("%s: got %v from %v", scheme, failure, err)
 			}
 		}

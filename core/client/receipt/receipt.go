@@ -22,11 +22,11 @@ const saveInterval = 5 * time.Minute
 type Keeper struct {
 	path string
 
-	mu      sync.Mutex
-	latest  string
-	saved   string
-	savedAt time.Time
-	isDue   bool
+	mu        sync.Mutex
+	latest    string
+	saved     string
+	savedAt   time.Time
+	isSaveDue bool
 }
 
 // Open reads the receipt in the file at path, if there is one.
@@ -45,8 +45,8 @@ func isReceipt(text string) bool {
 	return len(text) == wire.ReceiptLen && strings.Trim(text, alphabet) == ""
 }
 
-// Present adds the receipt to the header of a request.
-func (k *Keeper) Present(request http.Header) {
+// AddToRequest adds the receipt to the header of a request.
+func (k *Keeper) AddToRequest(request http.Header) {
 	if k == nil {
 		return
 	}
@@ -55,8 +55,8 @@ func (k *Keeper) Present(request http.Header) {
 	request.Set(wire.HeaderReceipt, k.latest)
 }
 
-// Take keeps the receipt in the header of a response, if there is one. It does not use the disk.
-func (k *Keeper) Take(response http.Header) {
+// UpdateFromResponse keeps the receipt in the header of a response, if there is one. It does not use the disk.
+func (k *Keeper) UpdateFromResponse(response http.Header) {
 	text := response.Get(wire.HeaderReceipt)
 	if k == nil || !isReceipt(text) {
 		return
@@ -64,7 +64,7 @@ func (k *Keeper) Take(response http.Header) {
 	k.mu.Lock()
 	defer k.mu.Unlock()
 	k.latest = text
-	k.isDue = time.Since(k.savedAt) >= saveInterval
+	k.isSaveDue = time.Since(k.savedAt) >= saveInterval
 }
 
 // SaveIfDue calls Save if a receipt arrived at least five minutes after the previous write.
@@ -73,7 +73,7 @@ func (k *Keeper) SaveIfDue() {
 		return
 	}
 	k.mu.Lock()
-	isDue := k.isDue
+	isDue := k.isSaveDue
 	k.mu.Unlock()
 	if isDue {
 		k.Save()
@@ -90,7 +90,7 @@ func (k *Keeper) Save() {
 	text, changed := k.latest, k.latest != k.saved
 	k.saved = k.latest
 	k.savedAt = time.Now()
-	k.isDue = false
+	k.isSaveDue = false
 	k.mu.Unlock()
 
 	if !changed {

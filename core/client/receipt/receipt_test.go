@@ -13,14 +13,14 @@ import (
 
 func presented(k *Keeper) string {
 	h := http.Header{}
-	k.Present(h)
+	k.AddToRequest(h)
 	return h.Get(wire.HeaderReceipt)
 }
 
 func take(k *Keeper, text string) {
 	h := http.Header{}
 	h.Set(wire.HeaderReceipt, text)
-	k.Take(h)
+	k.UpdateFromResponse(h)
 }
 
 func TestReceiptIsSavedEveryFiveMinutes(t *testing.T) { // R55

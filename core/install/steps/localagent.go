@@ -18,7 +18,7 @@ import (
 // OpenAgent connects to the local agentd.
 func (l localConnection) OpenAgent(ctx context.Context, d agentpath.Dirs) (Agent, error) {
 	c := agentclient.New(runtimeDir(d.Runtime))
-	if err := c.Ready(ctx); err != nil {
+	if err := c.PrefetchToken(ctx); err != nil {
 		return nil, err
 	}
 	if l.session != "" {

@@ -65,7 +65,7 @@ func (f *Factory) ConnectWithoutPrompt() (*localstate.Plane, *planeclient.Client
 		return nil, nil, err
 	}
 
-	client := anonymous.As(token)
+	client := anonymous.WithToken(token)
 	if !f.Identity.HasToken() { // a token may belong to someone else than the login key
 		client.SignWith(f.changeSigner(p))
 	}
@@ -95,14 +95,14 @@ func (f *Factory) cachedClient(at planeKey, receiptFile string) (*planeclient.Cl
 	}
 
 	client, err := planeclient.New(planeclient.Options{
-		URL:          at.url,
-		RootsPEM:     at.rootsOrPin,
-		Automation:   at.hasAutomationToken,
-		Interactive:  f.call.Interactive(),
-		TokenEnds:    f.warnTokenExpiring,
-		RootReplaced: f.warnRootReplaced,
-		Receipts:     receipt.Open(receiptFile),
-		Context:      f.call.Context(),
+		URL:             at.url,
+		RootsPEM:        at.rootsOrPin,
+		Automation:      at.hasAutomationToken,
+		Interactive:     f.call.Interactive(),
+		OnTokenExpiring: f.warnTokenExpiring,
+		OnRootReplaced:  f.warnRootReplaced,
+		Receipts:        receipt.Open(receiptFile),
+		Context:         f.call.Context(),
 	})
 	if err == nil {
 		f.clients.planes[at] = client
@@ -140,7 +140,7 @@ func (f *Factory) warnRootReplaced() {
 }
 
 // changeSigner signs changes of rights with the login key, when the plane asks for that.
-func (f *Factory) changeSigner(p *localstate.Plane) planeclient.Sign {
+func (f *Factory) changeSigner(p *localstate.Plane) planeclient.SignFunc {
 	return func(_ context.Context, nonce string, change wire.Change, touch bool) (string, error) {
 		if touch || strings.HasPrefix(p.Login().PublicKey(), "sk-") {
 			f.call.Notef("touch your security key to sign this change")

@@ -158,7 +158,7 @@ func (f *Factory) EditedPlane() *localstate.Plane {
 const CodeUnstored = "team_unstored"
 
 // UploadTeam uploads this workstation's pending team files to the depot. A caller may ignore CodeUnstored and continue;
-// teamautosave.Around tries again at the end, and reports that error if they are still pending.
+// teamautosave.WrapCommand tries again at the end, and reports that error if they are still pending.
 func (f *Factory) UploadTeam(ctx context.Context, p *localstate.Plane) error {
 	if team.Unstored(f.Dirs, p.Team()) == 0 {
 		return nil

@@ -44,7 +44,7 @@ func (f *Factory) token(p *localstate.Plane, client *planeclient.Client) (secret
 		return token, err
 	}
 
-	if wrong := fault.Of(client.WrongClock(f.call.Context())); wrong != nil { // another login would not help
+	if wrong := fault.Of(client.DetectClockSkew(f.call.Context())); wrong != nil { // another login would not help
 		wrong.Exit = fault.NeedPerson
 		return token, wrong
 	}
@@ -157,7 +157,7 @@ func hasFreshSession(c *command.Call, p *localstate.Plane, client *planeclient.C
 	if err != nil {
 		return false, nil
 	}
-	me, err := client.As(token).Whoami(c.Context())
+	me, err := client.WithToken(token).Whoami(c.Context())
 	if fault.CodeOf(err) == wire.CodeLoginRequired {
 		return false, nil
 	}

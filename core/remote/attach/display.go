@@ -137,7 +137,7 @@ type gapReporter struct {
 	skippedBytes atomic.Int64
 }
 
-// onLost implements agentclient.Attachment.Lost.
+// onLost implements agentclient.Attachment.OnOutputLost.
 func (g *gapReporter) onLost(from, to int64) {
 	g.agent.MachineCall.Notef("fleet: %d bytes of output are missing, because the machine deleted them", to-from)
 	if from > 0 || !g.streams.FromOldest {
@@ -145,7 +145,7 @@ func (g *gapReporter) onLost(from, to int64) {
 	}
 }
 
-// onSkipped implements agentclient.Attachment.Skipped. The note goes to the main screen, where it stays in the scrollback.
+// onSkipped implements agentclient.Attachment.OnOutputSkipped. The note goes to the main screen, where it stays in the scrollback.
 func (g *gapReporter) onSkipped(from, to int64) {
 	g.skippedBytes.Add(to - from)
 	g.display.resetModes()

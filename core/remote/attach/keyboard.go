@@ -94,7 +94,7 @@ type keyFilter struct {
 	detachKey  ansi.Key
 	disconnect context.CancelCauseFunc
 	offline    atomic.Bool
-	stallEnd   atomic.Int64 // in Unix nanoseconds; see agentclient.Keyboard.Stalled
+	stallEnd   atomic.Int64 // in Unix nanoseconds; see agentclient.Keyboard.OnStalled
 	prompt     enterPrompt
 
 	sequence        []byte // the incomplete escape sequence

@@ -49,14 +49,14 @@ func setUpTerminal(c *command.Call, at *agentclient.Attachment, detach DetachKey
 		forwardSizes(size, winch, shown.redraws, sizes, done)
 	}()
 
-	at.Size = size()
-	at.Sizes = sizes
+	at.InitialSize = size()
+	at.Resizes = sizes
 	input := &keyFilter{r: c.Stdin, detachKey: detach.key(), disconnect: cancel}
 	at.Stdin = input
-	at.Keyboard.Stalled = input.stallUntil
+	at.Keyboard.OnStalled = input.stallUntil
 	raw := false
 
-	at.Connected = func(connected bool) {
+	at.OnConnectionChange = func(connected bool) {
 		shown.status.connectionChanged(&input.prompt)
 		input.setConnected(connected)
 		if !connected {

@@ -18,13 +18,13 @@ const (
 // typeaheadGuard returns the hooks with which a session drops keys that were typed at an outdated screen.
 func typeaheadGuard(agent *reach.Agent, shown *display, announce func(text string)) *agentclient.Keyboard {
 	hooks := &agentclient.Keyboard{
-		Discarding: func() { announce(discardingKeysNote) },
-		Discarded:  func() { announce(discardedKeysNote) },
-		Recovered:  shown.repairStatusRow,
+		OnDiscardStart: func() { announce(discardingKeysNote) },
+		OnDiscardEnd:   func() { announce(discardedKeysNote) },
+		OnRecovered:    shown.repairStatusRow,
 	}
 	if reach.AnnouncedWait(agent.Target) { // the user may have pressed Enter out of impatience
 		fd := int(agent.MachineCall.Stdin.(interface{ Fd() uintptr }).Fd())
-		hooks.Drain = func() bool { return drainInput(fd) }
+		hooks.DiscardTypeahead = func() bool { return drainInput(fd) }
 	}
 	return hooks
 }

@@ -42,7 +42,7 @@ func (via Reach) OpenAgentFor(ctx context.Context, one *fanout.MachineCall) (*Ag
 
 	client := agentclient.New(target)
 	client.Machine = command.Quote(one.Label())
-	client.Warn = func(text string) {
+	client.OnWarning = func(text string) {
 		end := "\n"
 		if command.IsTerminal(one.Stderr) { // it may be in raw mode already
 			end = "\r\n"

@@ -41,7 +41,7 @@ type MuxClient interface {
 
 // BeginSession connects to the agent, and then tells the client process that the session starts now.
 func BeginSession(ctx context.Context, client MuxClient, a *Agent, req *wire.SessionRequest) (context.Context, error) {
-	if err := a.Ready(ctx); err != nil {
+	if err := a.PrefetchToken(ctx); err != nil {
 		return nil, err
 	}
 	if err := client.SetMachine(a.Target.ID()); err != nil {

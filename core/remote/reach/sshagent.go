@@ -48,7 +48,7 @@ func (a *Agent) ForwardSSHAgent(ctx context.Context, f SSHAgentFlag, session str
 
 	probe.Close()
 	remoteSocket, stop, err := a.LendSSHAgent(ctx, session, localSocket)
-	if errors.Is(err, agentclient.ErrNoForwarding) {
+	if errors.Is(err, agentclient.ErrSSHAgentUnsupported) {
 		if !f.Forward {
 			return func() {}, nil
 		}

@@ -26,7 +26,7 @@ type Item struct {
 // Facts is the input from which the advice is derived. Parts that the caller may not read are empty.
 type Facts struct {
 	Now      time.Time
-	ClockErr error // see planeclient.Client.WrongClock
+	ClockErr error // see planeclient.Client.DetectClockSkew
 	Caller   Caller
 	Overview wire.Overview
 	// Machines holds the machines that the overview reports problems with, keyed by ID, and also by name if that is

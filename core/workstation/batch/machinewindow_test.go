@@ -62,14 +62,14 @@ func TestWindowMustOpenBeforeBucketURLsExpire(t *testing.T) {
 
 func TestOlderProgramGetsNoOrderWithoutItsWindow(t *testing.T) {
 	for feature, window := range map[string]wire.DailyWindow{wire.FeatureWindows: "02:00-04:00", wire.FeatureWeekdays: "sun"} {
-		lacks := planeclient.Lacks{feature: true}
+		lacks := planeclient.MissingFeatureSet{feature: true}
 		labelled := &PendingOrder{job: new(Job), lacks: lacks, labelWindow: window}
 		other := &PendingOrder{job: labelled.job, lacks: lacks}
 		p := &Plan{Pending: []*PendingOrder{labelled, other}}
 		if err := checkAgents(p.Pending); err != nil || fault.CodeOf(labelled.LeftOut) != tooold.CodeAgent || other.LeftOut != nil {
 			t.Errorf("an agent without %s: %v, %v and %v", feature, err, labelled.LeftOut, other.LeftOut)
 		}
-		if p.markOlder(planeclient.Older{Plane: lacks}, false) == nil {
+		if p.markOlder(planeclient.MissingFeatures{Plane: lacks}, false) == nil {
 			t.Errorf("a plane without %s gets the orders", feature)
 		}
 	}

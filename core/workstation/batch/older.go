@@ -61,7 +61,7 @@ func (p *Plan) readOlder(ctx context.Context) error {
 	for i, po := range p.Pending {
 		ids[i] = po.ID
 	}
-	older, err := p.by.Client.OlderAgents(ctx, ids)
+	older, err := p.by.Client.MissingFeatures(ctx, ids)
 	olderPlane := fault.CodeOf(err) == planeclient.CodeNoBatches
 	if err != nil && !olderPlane {
 		return err
@@ -71,7 +71,7 @@ func (p *Plan) readOlder(ctx context.Context) error {
 
 // markOlder records which features the plane and each agent are missing. It returns an error if the plane is too old
 // for one of the orders. "olderPlane" means that the plane does not support batches at all.
-func (p *Plan) markOlder(older planeclient.Older, olderPlane bool) error {
+func (p *Plan) markOlder(older planeclient.MissingFeatures, olderPlane bool) error {
 	p.olderPlane = olderPlane
 	planeLacks := func(feature string) bool { return olderPlane || older.Plane[feature] }
 	p.keepsAbout = !planeLacks(wire.FeatureReleases)

@@ -14,11 +14,11 @@ import (
 )
 
 func TestWhatOlderProgramsGet(t *testing.T) {
-	agentLacks := func(feature string) planeclient.Older {
-		return planeclient.Older{Agents: map[string]planeclient.Lacks{"box": {feature: true}}}
+	agentLacks := func(feature string) planeclient.MissingFeatures {
+		return planeclient.MissingFeatures{Agents: map[string]planeclient.MissingFeatureSet{"box": {feature: true}}}
 	}
-	planeLacks := func(feature string) planeclient.Older {
-		return planeclient.Older{Plane: planeclient.Lacks{feature: true}}
+	planeLacks := func(feature string) planeclient.MissingFeatures {
+		return planeclient.MissingFeatures{Plane: planeclient.MissingFeatureSet{feature: true}}
 	}
 	noBatches := agentLacks(wire.FeatureBatches)
 	noReleases := agentLacks(wire.FeatureReleases)
@@ -28,7 +28,7 @@ func TestWhatOlderProgramsGet(t *testing.T) {
 	release := orderspec.Work{Release: &wire.ReleaseMark{Name: "till", Version: "v1"}}
 	for name, c := range map[string]struct {
 		job        Job
-		older      planeclient.Older
+		older      planeclient.MissingFeatures
 		olderPlane bool
 		want       string // the form of the order, or the code of the refusal
 	}{

@@ -93,8 +93,8 @@ type PendingOrder struct {
 
 	job            *Job
 	audienceKey    order.AudienceKey
-	older          bool              // the agent or the plane predates batches
-	lacks          planeclient.Lacks // the features that the agent is missing
+	older          bool                          // the agent or the plane predates batches
+	lacks          planeclient.MissingFeatureSet // the features that the agent is missing
 	each           *wire.OrderEach
 	labelWindow    wire.DailyWindow
 	overridesLabel bool // the job's window overrides the machine's fleet.window label

@@ -65,7 +65,7 @@ func (c *Client) RequestRelays(ctx context.Context, builtIn depot.Location, mach
 // ableToRelay returns a pending order for each machine, with either its encryption key or the reason why it cannot open a
 // relayed connection.
 func (p *Plan) ableToRelay(ctx context.Context, job *Job, machines []lookup.Machine) ([]*PendingOrder, error) {
-	older, err := p.by.Client.OlderAgents(ctx, lookup.IDs(machines))
+	older, err := p.by.Client.MissingFeatures(ctx, lookup.IDs(machines))
 	if older.Plane[wire.FeatureRelays] || (err != nil && fault.Of(err).Code == planeclient.CodeNoBatches) {
 		return nil, tooold.Plane("for relayed connections")
 	}

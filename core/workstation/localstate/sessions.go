@@ -144,7 +144,7 @@ func (s Login) EndSessions(ctx context.Context, connect func(url, rootsPEM strin
 	var planeErr error
 	for _, session := range all {
 		// Revoke even a session that looks expired, because this workstation's clock may be wrong.
-		err := client.As(session.token).Logout(ctx)
+		err := client.WithToken(session.token).Logout(ctx)
 		if err != nil && fault.Of(err).Code != wire.CodeLoginRequired && !session.expired() {
 			planeErr = err
 			break

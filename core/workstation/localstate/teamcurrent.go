@@ -50,7 +50,7 @@ func (s Lists) CheckLatest(ctx context.Context, client *planeclient.Client, d *D
 
 	var reports map[string]wire.MachineSigners
 	if client != nil {
-		reports, _ = client.SignersAhead(ctx, machines, v.List.Number)
+		reports, _ = client.SignersWithNewerList(ctx, machines, v.List.Number)
 	}
 	asking.Wait()
 	if s.lacksList(inForce, atDepot.List) {
@@ -151,7 +151,7 @@ func (s Lists) CheckNoneDropped(ctx context.Context, client *planeclient.Client,
 	}
 
 	// The depot does not name restricted keys, or removed keys that its own file of signers still accepts.
-	reports, _ := client.SignersAhead(ctx, slices.Sorted(maps.Keys(shared)), v.List.Number)
+	reports, _ := client.SignersWithNewerList(ctx, slices.Sorted(maps.Keys(shared)), v.List.Number)
 	for id, report := range reports {
 		if report.Incomplete || !s.HasUnknown(inForce, id, report) || report.Team.Number <= v.List.Number {
 			continue

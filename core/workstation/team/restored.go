@@ -310,7 +310,7 @@ func (u *catchUp) images(ctx context.Context) error {
 		if !images[machinekey.Public(token.Key)].Retired {
 			continue
 		}
-		if err := u.client.EndImageToken(ctx, token.Digest); err != nil {
+		if err := u.client.RevokeImageToken(ctx, token.Digest); err != nil {
 			return err
 		}
 		u.Notef("retired the image %s again", token.Name)

@@ -25,8 +25,8 @@ type Change interface {
 	AsOrder(agent wire.MachineAgent) (Order, error)
 }
 
-// Planned is a Change that differs from machine to machine, and that a user may have to confirm.
-type Planned interface {
+// PlannedChange is a Change that differs from machine to machine, and that a user may have to confirm.
+type PlannedChange interface {
 	Change
 	// Plan gets the agents as the plane knows them, by machine ID. It is called before all other methods.
 	Plan(ctx context.Context, agents map[string]wire.MachineAgent) error
@@ -36,9 +36,9 @@ type Planned interface {
 	Confirm(ctx context.Context, machines []lookup.Machine) error
 }
 
-// Starter is a Change that has work to do before it contacts any machine. It is used only if Options.On is set.
+// Starter is a Change that has work to do before it contacts any machine. It is used only if Options.FallsBackToOrder is set.
 type Starter interface {
-	// BeforeMachines is called after Planned.Confirm, even if no machine is selected.
+	// BeforeMachines is called after PlannedChange.Confirm, even if no machine is selected.
 	BeforeMachines(ctx context.Context) error
 }
 
@@ -70,8 +70,8 @@ func (o *Options) Parse(c *command.Call, spec fanout.Spec) (*fanout.Selection, e
 // Run makes a change on the selected machines, and prints the results.
 func (o *Options) Run(ctx context.Context, c *factory.Call, sel *fanout.Selection, change Change) error {
 	sel.CanaryShare = o.canary
-	if o.On {
-		r := &orOrder{opts: o, call: c, sel: sel, change: change}
+	if o.FallsBackToOrder {
+		r := &orOrderRun{opts: o, call: c, sel: sel, change: change}
 		return r.run(ctx, func() ([]lookup.Machine, error) { return sel.Machines(ctx, c, r.findMachine) })
 	}
 
@@ -89,13 +89,13 @@ func (o *Options) Run(ctx context.Context, c *factory.Call, sel *fanout.Selectio
 	}
 
 	if o.ordersUnlinked(c.Call) && slices.ContainsFunc(machines, func(m lookup.Machine) bool { return m.Link == nil }) {
-		r := &orOrder{opts: o, call: c, sel: sel, change: change, onlyUnlinked: true}
+		r := &orOrderRun{opts: o, call: c, sel: sel, change: change, onlyUnlinked: true}
 		return r.run(ctx, func() ([]lookup.Machine, error) { return machines, nil })
 	}
 
-	planned, isPlanned := change.(Planned)
+	planned, isPlanned := change.(PlannedChange)
 	if !isPlanned {
-		return sel.Each(ctx, c, machines, WithLink(change.OverSSH), nil)
+		return sel.Each(ctx, c, machines, RequireLink(change.OverSSH), nil)
 	}
 
 	planErr := planFromPlane(ctx, c, planned, machines) // a real run goes on without a plan, and reports its own errors
@@ -103,7 +103,7 @@ func (o *Options) Run(ctx context.Context, c *factory.Call, sel *fanout.Selectio
 		if err := planned.Confirm(ctx, machines); err != nil {
 			return err
 		}
-		return sel.Each(ctx, c, machines, WithLink(change.OverSSH), nil)
+		return sel.Each(ctx, c, machines, RequireLink(change.OverSSH), nil)
 	}
 
 	if planErr != nil {
@@ -118,11 +118,11 @@ func (o *Options) Run(ctx context.Context, c *factory.Call, sel *fanout.Selectio
 	}
 
 	sel.Spec.HandlesDryRun = true
-	return sel.Each(ctx, c, machines, WithLink(preview), nil)
+	return sel.Each(ctx, c, machines, RequireLink(preview), nil)
 }
 
-// WithLink returns work that fails on a machine without a link, and otherwise calls do().
-func WithLink(do fanout.MachineFunc) fanout.MachineFunc {
+// RequireLink returns work that fails on a machine without a link, and otherwise calls do().
+func RequireLink(do fanout.MachineFunc) fanout.MachineFunc {
 	return func(ctx context.Context, one *fanout.MachineCall) (fanout.Outcome, error) {
 		if one.Link == nil {
 			return fanout.Outcome{}, fanout.NoDestinationError(one.Call, one.Machine)
@@ -132,7 +132,7 @@ func WithLink(do fanout.MachineFunc) fanout.MachineFunc {
 }
 
 // planFromPlane asks the plane for the agents of the machines, and passes them to the change.
-func planFromPlane(ctx context.Context, c *factory.Call, change Planned, machines []lookup.Machine) error {
+func planFromPlane(ctx context.Context, c *factory.Call, change PlannedChange, machines []lookup.Machine) error {
 	_, client, err := c.Factory.Connect()
 	if err != nil {
 		return err

@@ -29,7 +29,7 @@ type Steps func(ctx context.Context, in *install.Env, link localstate.Link) (*wi
 
 // NewInstaller returns an Installer for the selected machines. A dry run needs no login.
 func (o *Options) NewInstaller(e *installenv.Env, sel *fanout.Selection) (*Installer, error) {
-	in := &Installer{orOrder: o.On, showsSteps: !o.On && !sel.IsList()}
+	in := &Installer{orOrder: o.FallsBackToOrder, showsSteps: !o.FallsBackToOrder && !sel.IsList()}
 	if sel.DryRun {
 		return in, nil
 	}

@@ -14,18 +14,18 @@ import (
 // Order is the order for one machine.
 type Order struct {
 	orderspec.Work
-	Kind     string           // see wire.BatchAbout; the default is wire.KindUpkeep
-	Bring    batch.LocalFiles // in the place of Work.Files
-	Input    []byte           // the standard input
-	Needless string           // why the machine needs no order; ignored if Work must replace a waiting order
+	Kind       string           // see wire.BatchAbout; the default is wire.KindUpkeep
+	LocalFiles batch.LocalFiles // in the place of Work.Files
+	Input      []byte           // the standard input
+	SkipReason string           // why the machine needs no order; ignored if Work must replace a waiting order
 	// RollsBack is set if the order may leave the machine with an older agent that does not sign its results.
 	RollsBack bool
 	// Complete, if set, adds the parts that take time or need a key. It is called only for an order that is submitted.
 	Complete func(*Order) error
 }
 
-// orderLimit is the time limit of an order that changes an agent.
-const orderLimit = time.Hour
+// orderTimeout is the time limit of an order that changes an agent.
+const orderTimeout = time.Hour
 
 // AgentdScript is the script of AgentdOrder.
 const AgentdScript = `exec "$FLEET_AGENTD" "$@"`
@@ -37,7 +37,7 @@ func AgentdOrder(args ...string) Order {
 
 // ShellOrder returns an order that runs a script with these arguments.
 func ShellOrder(script string, args ...string) Order {
-	work := orderspec.Work{InTurn: true, TimeoutS: int64(orderLimit.Seconds())}
+	work := orderspec.Work{InTurn: true, TimeoutS: int64(orderTimeout.Seconds())}
 	for _, word := range append([]string{"/bin/sh", "-c", script, wire.UpkeepName}, args...) {
 		work.Argv = append(work.Argv, wire.Exact(word))
 	}

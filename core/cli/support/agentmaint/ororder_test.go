@@ -11,18 +11,18 @@ import (
 )
 
 func TestDryRunPromisesNoOrderToAnOldAgent(t *testing.T) {
-	r := orOrder{change: needsBatches{}, sel: fanout.Spec{Verb: "restart"}.ListSelection(), rows: map[string]wire.Machine{"old": {}}}
-	outcome, err := r.wouldDo(t.Context(), &fanout.MachineCall{Machine: lookup.Machine{ID: "old", Link: &localstate.Link{}}})
+	r := orOrderRun{change: needsBatches{}, sel: fanout.Spec{Verb: "restart"}.ListSelection(), machineByID: map[string]wire.Machine{"old": {}}}
+	outcome, err := r.previewOne(t.Context(), &fanout.MachineCall{Machine: lookup.Machine{ID: "old", Link: &localstate.Link{}}})
 	if want := "would restart, only if SSH works"; err != nil || outcome.Description != want {
 		t.Errorf("with a link: got %q and %v, want %q", outcome.Description, err, want)
 	}
-	if _, err := r.wouldDo(t.Context(), &fanout.MachineCall{Machine: lookup.Machine{ID: "old"}}); err == nil {
+	if _, err := r.previewOne(t.Context(), &fanout.MachineCall{Machine: lookup.Machine{ID: "old"}}); err == nil {
 		t.Error("without a link: want an error")
 	}
 }
 
 func TestMachineThatHasNotJoinedIsNotCalledTooOld(t *testing.T) {
-	r := orOrder{change: needsBatches{}, rows: map[string]wire.Machine{"new": {Presence: wire.Never}}}
+	r := orOrderRun{change: needsBatches{}, machineByID: map[string]wire.Machine{"new": {Presence: wire.Never}}}
 	if _, err := r.orderFor("new"); err == nil || !strings.Contains(err.Error(), "never checked in") {
 		t.Errorf("got %v, want an error that says that the machine has never checked in", err)
 	}

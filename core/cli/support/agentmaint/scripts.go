@@ -7,20 +7,20 @@ import (
 	"fleet.example/fleet/core/install"
 )
 
-// PlainUpdate is the script of an update.
-const PlainUpdate = `exec "$FLEET_AGENTD" update "$@"`
+// UpdateScript is the script of an update.
+const UpdateScript = `exec "$FLEET_AGENTD" update "$@"`
 
-// WatchedUpdate is the script for an update whose new version must keep running for the period in $1. If the current
+// WatchedUpdateScript is the script for an update whose new version must keep running for the period in $1. If the current
 // agent has no --stay-up, the script updates it first, and lets the new version do the watching.
-const WatchedUpdate = `period=$1; shift
+const WatchedUpdateScript = `period=$1; shift
 watches() { "$FLEET_AGENTD" help update | grep -q -e --stay-up; }
 watches || "$FLEET_AGENTD" update "$@" || exit
 watches || exit 0
 exec "$FLEET_AGENTD" update --stay-up "$period" "$@"`
 
-// RequireKnownPlugins precedes the update of an agent that does not guard its plugins itself. It fails if the machine has a
+// RequireKnownPluginsScript precedes the update of an agent that does not guard its plugins itself. It fails if the machine has a
 // vendor's plugin that is not one of the words in $1.
-const RequireKnownPlugins = `known=$1; shift
+const RequireKnownPluginsScript = `known=$1; shift
 for file in "${FLEET_AGENTD%/*}"/fleet-probe-* "${FLEET_AGENTD%/*}"/fleet-service-*; do
   [ -f "$file" ] && [ ! -L "$file" ] || continue
   name=${file##*/fleet-}
@@ -39,9 +39,9 @@ code=$?
 [ $code = 2 ] || exit $code
 echo "this agent is too old to add keys by an order; update it" >&2; exit 1`
 
-// WithoutOwnScript shortens one of fleet's own maintenance scripts to the agentd command that it runs, for display. It
+// ShortenScript shortens one of fleet's own maintenance scripts to the agentd command that it runs, for display. It
 // returns any other command unchanged, so that nobody can disguise a command as maintenance. argv may be truncated.
-func WithoutOwnScript(argv []string) []string {
+func ShortenScript(argv []string) []string {
 	if len(argv) < 5 || argv[0] != "/bin/sh" || argv[1] != "-c" {
 		return argv
 	}
@@ -55,13 +55,13 @@ func WithoutOwnScript(argv []string) []string {
 		return call("", slices.Concat(args[1:], args[:1]))
 	case install.RemoveSignersOrder:
 		return call("signers rm", args[1:])
-	case PlainUpdate:
+	case UpdateScript:
 		return call("update", args)
-	case WatchedUpdate:
+	case WatchedUpdateScript:
 		return call("update --stay-up", args)
-	case RequireKnownPlugins + PlainUpdate:
+	case RequireKnownPluginsScript + UpdateScript:
 		return call("update", args[1:])
-	case RequireKnownPlugins + WatchedUpdate:
+	case RequireKnownPluginsScript + WatchedUpdateScript:
 		return call("update --stay-up", args[1:])
 	case install.SyncSignersOrder: // the pieces of the list end with an empty word, and the arguments of agentd follow
 		if i := slices.Index(args, ""); i >= 0 && i+1 < len(args) {

@@ -14,9 +14,9 @@ import (
 	"fleet.example/fleet/core/workstation/localstate"
 )
 
-// ChangeNumber returns the --number flag, a timestamp that lets agentd order changes to its signers, so that a delayed
+// ChangeNumberFlag returns the --number flag, a timestamp that lets agentd order changes to its signers, so that a delayed
 // order cannot undo a later removal (R37).
-func ChangeNumber() string { return "--number=" + strconv.FormatInt(time.Now().UnixMilli(), 10) }
+func ChangeNumberFlag() string { return "--number=" + strconv.FormatInt(time.Now().UnixMilli(), 10) }
 
 // AgentTooOld is tooold.Agent for a linked machine. Its hint has the ID, because the link's name can be outdated.
 func AgentTooOld(link localstate.Link, what string) error {
@@ -37,9 +37,9 @@ func ReportedSigners(ctx context.Context, c *factory.Call, ids []string) (map[st
 	return reports, err
 }
 
-// MissingSigners returns how many of the keys passed to install.Env.RemoveSigners the machine did not have. The other
+// CountMissingSigners returns how many of the keys passed to install.Env.RemoveSigners the machine did not have. The other
 // keys were removed despite the error. For any other error, it returns 0.
-func MissingSigners(err error) int {
+func CountMissingSigners(err error) int {
 	if missing := new(install.NotSignersError); errors.As(err, &missing) {
 		return len(missing.Fingerprints)
 	}

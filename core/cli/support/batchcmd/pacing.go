@@ -13,10 +13,10 @@ import (
 type Pacing struct {
 	canary, parallel command.CountOrPercent
 	maxFailed        int
-	// parallelTyped is true only if --parallel is on the command line. The "parallel" setting in the configuration
+	// parallelOnCommandLine is true only if --parallel is on the command line. The "parallel" setting in the configuration
 	// limits SSH connections, and must not pace a batch.
-	parallelTyped  bool
-	MaxFailedGiven bool
+	parallelOnCommandLine bool
+	MaxFailedGiven        bool
 }
 
 // Flags returns --canary, --parallel and --max-failed.
@@ -25,21 +25,21 @@ func (o *Pacing) Flags() command.Flags {
 		command.NumberOrPercent(&o.canary, "canary", 0, "wait for `N` machines, or N%, to succeed before starting the rest"),
 		command.NumberOrPercent(&o.parallel, "parallel", 0,
 			"run on at most `N` machines at a time, or on N% (default: all; with --max-failed or phases, one more after each success)").
-			SetOnCommandLine(&o.parallelTyped),
+			SetOnCommandLine(&o.parallelOnCommandLine),
 		command.Int(&o.maxFailed, "max-failed", 0, "cancel the rest after `N` failures; 0 means no limit").SetOutsideConfig(&o.MaxFailedGiven),
 	}
 }
 
 // Check returns an error for a value that is out of range.
 func (o *Pacing) Check() error {
-	if o.canary.N < 0 || o.maxFailed < 0 || (o.parallelTyped && o.parallel.N < 1) {
+	if o.canary.N < 0 || o.maxFailed < 0 || (o.parallelOnCommandLine && o.parallel.N < 1) {
 		return fault.Usagef("--parallel must be at least 1, and --canary and --max-failed at least 0")
 	}
 	return nil
 }
 
-// Paces reports whether the flags set any limit.
-func (o *Pacing) Paces() bool { return o.Value(1, false) != wire.Pacing{} }
+// HasLimits reports whether the flags set any limit.
+func (o *Pacing) HasLimits() bool { return o.Value(1, false) != wire.Pacing{} }
 
 // Value returns the pacing for a batch of this size. A change with phases stops at its first failure by default.
 func (o *Pacing) Value(machines int, phased bool) wire.Pacing {
@@ -47,15 +47,15 @@ func (o *Pacing) Value(machines int, phased bool) wire.Pacing {
 	if phased && !o.MaxFailedGiven {
 		pacing.MaxFailed = 1
 	}
-	if o.parallelTyped {
+	if o.parallelOnCommandLine {
 		pacing.Parallel = o.parallel.Of(machines)
 	}
 	return pacing
 }
 
-// KeepPercentages handles a resubmitted batch whose pacing is given in percent, by reusing the batch's existing
+// ReuseBatchLimits handles a resubmitted batch whose pacing is given in percent, by reusing the batch's existing
 // numbers. The selector may now match a different number of machines, and the plane refuses a change of pacing.
-func (o *Pacing) KeepPercentages(ctx context.Context, client *Client, request *batch.Request) error {
+func (o *Pacing) ReuseBatchLimits(ctx context.Context, client *Client, request *batch.Request) error {
 	if !o.canary.Percent && !o.parallel.Percent {
 		return nil
 	}

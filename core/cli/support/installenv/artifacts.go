@@ -9,7 +9,7 @@ import (
 
 // Artifacts returns the source of the artifacts for all machines of the command.
 func (e *Env) Artifacts() (*addplugins.Composer, error) {
-	signers, err := e.Signers()
+	signers, err := e.ArtifactSigners()
 	if err != nil {
 		return nil, err
 	}

@@ -15,7 +15,7 @@ import (
 
 // Destination holds the flags that say how to reach a HOST, and how its host key is confirmed.
 type Destination struct {
-	Ssh          sshconfig.Flags // with paths as they were typed
+	SSH          sshconfig.Flags // with paths as they were typed
 	Fingerprints []string
 	trust        string
 }
@@ -24,7 +24,7 @@ type Destination struct {
 func (d *Destination) Flags() command.Flags { return d.SSHFlags().With(d.ConfirmFlags()...) }
 
 // SSHFlags returns the flags that ssh has too.
-func (d *Destination) SSHFlags() command.Flags { return cmdflags.SSHFlags(&d.Ssh) }
+func (d *Destination) SSHFlags() command.Flags { return cmdflags.SSHFlags(&d.SSH) }
 
 // ConfirmFlags returns the flags that confirm host keys without a prompt.
 func (d *Destination) ConfirmFlags() command.Flags {
@@ -44,9 +44,9 @@ func (d *Destination) Check(c *command.Call, hosts ...string) error {
 			return err
 		}
 	}
-	portGiven := c.FirstGiven(command.Flags{cmdflags.PortFlag(&d.Ssh.Port)}) != ""
-	if portGiven && (d.Ssh.Port < 1 || d.Ssh.Port > 65535) {
-		return fault.Usagef("-p must be a port from 1 to 65535, not %d", d.Ssh.Port)
+	portGiven := c.FirstGiven(command.Flags{cmdflags.PortFlag(&d.SSH.Port)}) != ""
+	if portGiven && (d.SSH.Port < 1 || d.SSH.Port > 65535) {
+		return fault.Usagef("-p must be a port from 1 to 65535, not %d", d.SSH.Port)
 	}
 	return nil
 }
@@ -62,7 +62,7 @@ func (d *Destination) Confirmation(c *command.Call) (ssh.Confirmation, error) {
 
 // Find interprets a HOST argument, which can be the name of a machine.
 func (d *Destination) Find(ctx context.Context, c *factory.Call, word string) (factory.HostArgument, error) {
-	return factory.FindHost(ctx, c, word, d.Ssh.WithAbsolutePaths())
+	return factory.FindHost(ctx, c, word, d.SSH.WithAbsolutePaths())
 }
 
 // ScopeFlag returns --scope.

@@ -29,35 +29,35 @@ import (
 type progress struct {
 	w        *command.Text
 	quiet    bool
-	terminal bool
+	animates bool
 
-	mu      sync.Mutex
-	pending *time.Timer // starts the spinner
-	shown   *mpb.Progress
-	bar     *mpb.Bar
-	text    *atomic.Value // text of the spinner; nil if there is a progress bar
+	mu           sync.Mutex
+	spinnerTimer *time.Timer // starts the spinner
+	display      *mpb.Progress
+	bar          *mpb.Bar
+	spinnerText  *atomic.Value // text of the spinner; nil if there is a progress bar
 }
 
 // spinnerDelay is how long a step must run before its spinner appears.
 const spinnerDelay = 200 * time.Millisecond
 
-// maxText is the maximum number of characters beside a spinner, so that the line fits into 80 columns.
-const maxText = 72
+// maxSpinnerText is the maximum number of characters beside a spinner, so that the line fits into 80 columns.
+const maxSpinnerText = 72
 
 func newProgress(c *command.Call) *progress {
-	return &progress{w: c.Stderr.WithoutJSON(), quiet: c.WantsJSON(), terminal: moves(c.Stderr, c.Getenv("TERM"), cmdflags.GlobalsOf(c).Verbose)}
+	return &progress{w: c.Stderr.WithoutJSON(), quiet: c.WantsJSON(), animates: shouldAnimate(c.Stderr, c.Getenv("TERM"), cmdflags.GlobalsOf(c).Verbose)}
 }
 
-// moves reports whether to show an animated progress line. -v disables the line, because verbose messages
+// shouldAnimate reports whether to show an animated progress line. -v disables the line, because verbose messages
 // would garble it.
-func moves(w any, term string, verbose bool) bool {
+func shouldAnimate(w any, term string, verbose bool) bool {
 	return command.IsTerminal(w) && term != "dumb" && !verbose
 }
 
 // Silence hides the steps. Call it before the first one.
 func (p *progress) Silence() { p.quiet = true }
 
-func (p *progress) step(s wire.Step) {
+func (p *progress) printStep(s wire.Step) {
 	if p.quiet {
 		return
 	}
@@ -79,18 +79,18 @@ func (p *progress) step(s wire.Step) {
 	p.w.Printf("%-12s %-8s %6d ms%s\n", s.Name, s.Status, s.MS, detail)
 }
 
-// notice shows the current step in the spinner.
-func (p *progress) notice(format string, args ...any) {
-	if p.quiet || !p.terminal {
+// showStatus shows the current step in the spinner.
+func (p *progress) showStatus(format string, args ...any) {
+	if p.quiet || !p.animates {
 		return
 	}
 
-	text := printable.Truncate(command.Sprintf(format, args...), maxText)
+	text := printable.Truncate(command.Sprintf(format, args...), maxSpinnerText)
 	p.mu.Lock()
 	defer p.mu.Unlock()
 
-	if p.text != nil {
-		p.text.Store(text)
+	if p.spinnerText != nil {
+		p.spinnerText.Store(text)
 		return
 	}
 
@@ -99,38 +99,38 @@ func (p *progress) notice(format string, args ...any) {
 	t = time.AfterFunc(spinnerDelay, func() {
 		p.mu.Lock()
 		defer p.mu.Unlock()
-		if p.pending == t { // the timer has not been replaced or canceled
-			p.spin(text)
+		if p.spinnerTimer == t { // the timer has not been replaced or canceled
+			p.showSpinner(text)
 		}
 	})
 
-	p.pending = t
+	p.spinnerTimer = t
 }
 
-func (p *progress) spin(text string) {
-	p.pending = nil
-	p.text = &atomic.Value{}
-	p.text.Store(text)
-	shown := p.text
-	p.shown = p.container()
-	p.bar = p.shown.New(0, mpb.SpinnerStyle("|", "/", "-", "\\").PositionLeft(), mpb.BarWidth(4), mpb.BarFillerTrim(),
+func (p *progress) showSpinner(text string) {
+	p.spinnerTimer = nil
+	p.spinnerText = &atomic.Value{}
+	p.spinnerText.Store(text)
+	shown := p.spinnerText
+	p.display = p.newContainer()
+	p.bar = p.display.New(0, mpb.SpinnerStyle("|", "/", "-", "\\").PositionLeft(), mpb.BarWidth(4), mpb.BarFillerTrim(),
 		mpb.PrependDecorators(decor.Name("  ")),
 		mpb.AppendDecorators(decor.Any(func(decor.Statistics) string { return " " + shown.Load().(string) })))
 }
 
-// sent shows the progress of an upload.
-func (p *progress) sent(n, total int64) {
-	if p.quiet || !p.terminal {
+// showUpload shows the progress of an upload.
+func (p *progress) showUpload(n, total int64) {
+	if p.quiet || !p.animates {
 		return
 	}
 
 	p.mu.Lock()
 	defer p.mu.Unlock()
 
-	if p.bar == nil || p.text != nil {
+	if p.bar == nil || p.spinnerText != nil {
 		p.clear()
-		p.shown = p.container()
-		p.bar = p.shown.New(total, mpb.BarStyle().Lbound("[").Filler("=").Tip(">").Padding(" ").Rbound("]"),
+		p.display = p.newContainer()
+		p.bar = p.display.New(total, mpb.BarStyle().Lbound("[").Filler("=").Tip(">").Padding(" ").Rbound("]"),
 			mpb.BarWidth(36), mpb.BarRemoveOnComplete(),
 			mpb.PrependDecorators(decor.Name("  uploading ")),
 			mpb.AppendDecorators(decor.Counters(decor.SizeB1024(0), " % .1f / % .1f"), decor.Percentage(decor.WC{W: 6})))
@@ -139,7 +139,7 @@ func (p *progress) sent(n, total int64) {
 	p.bar.SetCurrent(n)
 }
 
-func (p *progress) container() *mpb.Progress {
+func (p *progress) newContainer() *mpb.Progress {
 	return mpb.New(mpb.WithOutput(p.w.Raw()), mpb.WithRefreshRate(100*time.Millisecond))
 }
 
@@ -151,18 +151,18 @@ func (p *progress) Done() {
 
 // clear removes the progress line.
 func (p *progress) clear() {
-	if p.pending != nil {
-		p.pending.Stop()
+	if p.spinnerTimer != nil {
+		p.spinnerTimer.Stop()
 	}
-	if p.shown != nil {
+	if p.display != nil {
 		p.bar.Abort(true)
-		p.shown.Wait()
+		p.display.Wait()
 	}
-	p.pending, p.shown, p.bar, p.text = nil, nil, nil, nil
+	p.spinnerTimer, p.display, p.bar, p.spinnerText = nil, nil, nil, nil
 }
 
-// Ask returns a callback that erases the progress line and then prompts the user to confirm a host key.
-func (p *progress) Ask(c *command.Call) func(context.Context, hostkey.SeenKey) (bool, error) {
+// AskHostKey returns a callback that erases the progress line and then prompts the user to confirm a host key.
+func (p *progress) AskHostKey(c *command.Call) func(context.Context, hostkey.SeenKey) (bool, error) {
 	question := AskHostKey(c)
 	return func(ctx context.Context, m hostkey.SeenKey) (bool, error) {
 		p.Done()
@@ -173,20 +173,20 @@ func (p *progress) Ask(c *command.Call) func(context.Context, hostkey.SeenKey) (
 // ShowProgress makes the installer report its steps on standard error. The caller must call Done on the result.
 func ShowProgress(c *command.Call, installer *install.Env) *progress {
 	p := newProgress(c)
-	installer.Report = p.step
-	installer.Notice = p.notice
-	installer.Sent = p.sent
+	installer.Report = p.printStep
+	installer.Notice = p.showStatus
+	installer.Sent = p.showUpload
 	withPassword := installer.SudoWithPassword
 	installer.SudoWithPassword = func(ctx context.Context, conn *ssh.Conn) error {
 		p.Done()
 		return withPassword(ctx, conn)
 	}
-	p.yieldToLogin(&installer.Connector)
+	p.eraseBeforeLoginPrompts(&installer.Connector)
 	return p
 }
 
-// yieldToLogin erases the spinner before a login talks to the user, because it would overwrite the last line.
-func (p *progress) yieldToLogin(connector *ssh.Connector) {
+// eraseBeforeLoginPrompts erases the spinner before a login talks to the user, because it would overwrite the last line.
+func (p *progress) eraseBeforeLoginPrompts(connector *ssh.Connector) {
 	if connector.Output != nil {
 		connector.Output = erasingWriter{p, connector.Output}
 	}

@@ -124,31 +124,31 @@ const stepLines = "connect      ok            3 ms  dana@box\n" +
 	"match        failed        1 ms\n"
 
 func playSteps(p *progress, between func(what string)) {
-	p.notice("connect")
-	p.step(wire.Step{Name: "connect", Status: wire.StepOK, MS: 3, Detail: "dana@box"})
-	p.notice("upload")
+	p.showStatus("connect")
+	p.printStep(wire.Step{Name: "connect", Status: wire.StepOK, MS: 3, Detail: "dana@box"})
+	p.showStatus("upload")
 
 	for i := int64(1); i <= 10; i++ {
-		p.sent(i*540<<10, 5400<<10)
+		p.showUpload(i*540<<10, 5400<<10)
 		if i == 5 {
 			between("50 %")
 		}
 	}
 
-	p.step(wire.Step{Name: "upload", Status: wire.StepOK, MS: 1234, Detail: "5.4 MiB by sftp"})
-	p.notice("service")
+	p.printStep(wire.Step{Name: "upload", Status: wire.StepOK, MS: 1234, Detail: "5.4 MiB by sftp"})
+	p.showStatus("service")
 	between("service")
-	p.notice("waiting for \x1b[2Ja unit whose name is %s", strings.Repeat("very ", 40)+"long")
+	p.showStatus("waiting for \x1b[2Ja unit whose name is %s", strings.Repeat("very ", 40)+"long")
 	between("waiting for")
-	p.step(wire.Step{Name: "service", Status: wire.StepOK, MS: 10})
-	p.step(wire.Step{Name: "match", Status: wire.StepFailed, MS: 1, Detail: "said later"})
+	p.printStep(wire.Step{Name: "service", Status: wire.StepOK, MS: 10})
+	p.printStep(wire.Step{Name: "match", Status: wire.StepFailed, MS: 1, Detail: "said later"})
 	p.Done()
 }
 
 func TestProgressLineIsRemovedFromTerminal(t *testing.T) {
 	for _, columns := range []uint16{80, 40, 200} {
 		x := newTerminal(t, columns)
-		p := &progress{w: command.NewText(x.tty), terminal: true}
+		p := &progress{w: command.NewText(x.tty), animates: true}
 		playSteps(p, func(what string) { x.until(t, what) })
 		x.until(t, "match        failed")
 
@@ -179,10 +179,10 @@ func TestProgressLineIsRemovedFromTerminal(t *testing.T) {
 
 func TestDumbTerminalHasNoProgressLine(t *testing.T) {
 	tty := newTerminal(t, 80).tty
-	if !moves(tty, "xterm", false) {
+	if !shouldAnimate(tty, "xterm", false) {
 		t.Error("a terminal has none")
 	}
-	if moves(tty, "dumb", false) || moves(tty, "xterm", true) || moves(new(bytes.Buffer), "xterm", false) {
+	if shouldAnimate(tty, "dumb", false) || shouldAnimate(tty, "xterm", true) || shouldAnimate(new(bytes.Buffer), "xterm", false) {
 		t.Error("a dumb terminal, -v or a pipe has them")
 	}
 }
@@ -193,22 +193,22 @@ func TestFileGetsOnlyStepLines(t *testing.T) {
 	if b.String() != stepLines {
 		t.Errorf("got %q, want %q", b.String(), stepLines)
 	}
-	playSteps(&progress{w: command.NewText(io.Discard), terminal: true, quiet: true}, func(string) {})
+	playSteps(&progress{w: command.NewText(io.Discard), animates: true, quiet: true}, func(string) {})
 }
 
 func TestProgressLeavesNoGoroutine(t *testing.T) {
 	x := newTerminal(t, 80)
-	p := &progress{w: command.NewText(x.tty), terminal: true}
-	p.notice("something that is interrupted")
+	p := &progress{w: command.NewText(x.tty), animates: true}
+	p.showStatus("something that is interrupted")
 	p.Done() // end the step before its spinner appears
-	p.notice("something that is interrupted")
+	p.showStatus("something that is interrupted")
 	x.until(t, "interrupted")
 	p.Done()
 
 	p.mu.Lock()
 	defer p.mu.Unlock()
 
-	if p.pending != nil || p.shown != nil {
+	if p.spinnerTimer != nil || p.display != nil {
 		t.Error("it goes on")
 	}
 }

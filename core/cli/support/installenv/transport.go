@@ -15,7 +15,7 @@ import (
 // because starting a plugin would take longer than opening its TCP connection.
 func (e *Env) transport(ctx context.Context, name string, th sdk.TransportHost) (ssh.Transport, error) {
 	if name == direct.Describe("").Name {
-		return ownDirect{th}, nil
+		return directTransport{th}, nil
 	}
 	t, err := e.plugins.Transport(ctx, name, th)
 	if err != nil {
@@ -40,10 +40,10 @@ func (c checkedTransport) Dial(ctx context.Context, t sdk.Target) (conn net.Conn
 	return c.Transport.Dial(ctx, t)
 }
 
-// ownDirect runs the "direct" transport in this process.
-type ownDirect struct{ host sdk.TransportHost }
+// directTransport runs the "direct" transport in this process.
+type directTransport struct{ host sdk.TransportHost }
 
-func (d ownDirect) Dial(ctx context.Context, t sdk.Target) (conn net.Conn, detached bool, err error) {
+func (d directTransport) Dial(ctx context.Context, t sdk.Target) (conn net.Conn, detached bool, err error) {
 	if err := plugin.CheckOptions(direct.Describe(""), t.Options); err != nil {
 		return nil, false, err
 	}
@@ -52,6 +52,6 @@ func (d ownDirect) Dial(ctx context.Context, t sdk.Target) (conn net.Conn, detac
 }
 
 // SocketDir returns "". Only transports that use jump hosts need a directory, to hold their ssh-agent sockets.
-func (ownDirect) SocketDir() string { return "" }
+func (directTransport) SocketDir() string { return "" }
 
-func (ownDirect) Close() error { return nil }
+func (directTransport) Close() error { return nil }

@@ -14,9 +14,9 @@ import (
 	"fleet.example/fleet/core/text/phrase"
 )
 
-// Until polls the machine's record until test() returns true. It keeps retrying if the plane is unreachable.
+// PollUntil polls the machine's record until test() returns true. It keeps retrying if the plane is unreachable.
 // If limit is 0, it waits forever. "want" names the state in the error for a timeout.
-func Until(
+func PollUntil(
 	ctx context.Context,
 	m wire.Machine,
 	test func(wire.Machine) bool,
@@ -45,7 +45,7 @@ func Until(
 		case ctx.Err() != nil:
 			return m, ctx.Err()
 		case timeoutCtx.Err() != nil:
-			return m, notYet(m, want, limit)
+			return m, notReachedError(m, want, limit)
 		case fault.Of(err).Exit != fault.Unreachable:
 			return m, err
 		}
@@ -54,8 +54,8 @@ func Until(
 	return m, nil
 }
 
-// notYet returns the error for a machine that did not reach the wanted state in time.
-func notYet(m wire.Machine, want string, limit time.Duration) error {
+// notReachedError returns the error for a machine that did not reach the wanted state in time.
+func notReachedError(m wire.Machine, want string, limit time.Duration) error {
 	name := phrase.MachineName(m.Name, m.ID)
 	if m.Lifecycle.State == wire.LifecycleStopped && (want == wire.Ready || want == wire.Present) {
 		return fault.New(fault.NotYet, "not_yet", "after %v, %s is still not %s: its agent is %s",

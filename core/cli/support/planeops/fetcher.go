@@ -44,7 +44,7 @@ type machineCache struct {
 
 	mu            sync.Mutex
 	refreshDelays backoff.Delays // how long each response is used
-	expires       time.Time
+	expiresAt     time.Time
 	byID          map[string]wire.Machine
 	err           error // the error of the last request
 }
@@ -53,14 +53,14 @@ func (c *machineCache) machine(ctx context.Context, id string) (wire.Machine, er
 	c.mu.Lock()
 	defer c.mu.Unlock()
 
-	if !time.Now().Before(c.expires) {
+	if !time.Now().Before(c.expiresAt) {
 		byID, err := c.fetchAll(ctx)
 		if ctx.Err() != nil {
 			return wire.Machine{}, ctx.Err()
 		}
 		c.byID = byID
 		c.err = err
-		c.expires = time.Now().Add(c.refreshDelays.Next())
+		c.expiresAt = time.Now().Add(c.refreshDelays.Next())
 	}
 	if c.err != nil {
 		return wire.Machine{}, c.err

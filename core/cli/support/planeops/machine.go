@@ -20,9 +20,9 @@ func FindAtPlane(client *planeclient.Client) fanout.FindFunc {
 	}
 }
 
-// UnknownPerson improves a "not found" error by saying whether the user does not exist or is invited but has
+// ExplainUnknownPerson improves a "not found" error by saying whether the user does not exist or is invited but has
 // never logged in. Other errors are returned unchanged.
-func UnknownPerson(ctx context.Context, p *planeclient.Client, name string, err error) error {
+func ExplainUnknownPerson(ctx context.Context, p *planeclient.Client, name string, err error) error {
 	f := fault.Of(err)
 	if f.Exit != fault.NotFound {
 		return err

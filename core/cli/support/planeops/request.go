@@ -14,12 +14,12 @@ import (
 	"fleet.example/fleet/core/text/phrase"
 )
 
-// AnswerWait is the default timeout for a machine to answer a request.
-const AnswerWait = 5 * time.Minute
+// DefaultAnswerTimeout is the default timeout for a machine to answer a request.
+const DefaultAnswerTimeout = 5 * time.Minute
 
-// RequireAnswers returns an error if the machine's agent does not support this kind of request. It returns the
+// RequireRequestSupport returns an error if the machine's agent does not support this kind of request. It returns the
 // same error if the plane is too old to report what the agent supports.
-func RequireAnswers(ctx context.Context, p *planeclient.Client, id, kind string) error {
+func RequireRequestSupport(ctx context.Context, p *planeclient.Client, id, kind string) error {
 	m, err := p.Machine(ctx, id)
 	if err != nil || m.Presence == wire.Never || slices.Contains(m.Agent.Answers, kind) {
 		return err
@@ -30,8 +30,8 @@ func RequireAnswers(ctx context.Context, p *planeclient.Client, id, kind string)
 		WithHint("fleet update %s", command.Quote(name))
 }
 
-// WhenAnswered describes when the machine can be expected to answer a pending request.
-func WhenAnswered(m wire.Machine) string {
+// DescribeAnswerTime describes when the machine can be expected to answer a pending request.
+func DescribeAnswerTime(m wire.Machine) string {
 	switch {
 	case m.Lifecycle.State == wire.LifecycleStopped:
 		return "the agent is " + phrase.Sanitize(phrase.DescribeLifecycle(m.Lifecycle)) + " and will respond when it is running again"
@@ -52,11 +52,11 @@ func AwaitAnswer(
 	fetch func(context.Context) (wire.Machine, error),
 ) error {
 	if m.Lifecycle.State != wire.LifecycleRunning {
-		o.Notef("waiting: %s", WhenAnswered(m))
+		o.Notef("waiting: %s", DescribeAnswerTime(m))
 	}
-	m, err := Until(ctx, m, answered, "done", limit, fetch)
+	m, err := PollUntil(ctx, m, answered, "done", limit, fetch)
 	if f := fault.Of(err); f != nil && f.Exit == fault.NotYet {
-		return fault.New(f.Exit, f.Code, "%[2]s did not respond within %[1]v: %[3]s", limit, o.Label(), WhenAnswered(m))
+		return fault.New(f.Exit, f.Code, "%[2]s did not respond within %[1]v: %[3]s", limit, o.Label(), DescribeAnswerTime(m))
 	}
 	return err
 }

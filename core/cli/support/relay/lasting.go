@@ -24,8 +24,8 @@ type reconnectingTarget struct {
 	current atomic.Pointer[target]
 
 	lifetime context.Context // ends at Close
-	end      context.CancelFunc
-	renewing sync.WaitGroup
+	cancel   context.CancelFunc
+	renewals sync.WaitGroup
 
 	mu      sync.Mutex
 	renewal *renewal // the last one, unless it has succeeded
@@ -40,7 +40,7 @@ type renewal struct {
 
 func newReconnectingTarget(m *opener, first *target) *reconnectingTarget {
 	l := &reconnectingTarget{opener: m}
-	l.lifetime, l.end = context.WithCancel(context.Background())
+	l.lifetime, l.cancel = context.WithCancel(context.Background())
 	l.current.Store(first)
 	return l
 }
@@ -49,22 +49,22 @@ func newReconnectingTarget(m *opener, first *target) *reconnectingTarget {
 func (l *reconnectingTarget) Relayed() {}
 
 // AnnouncedWait is called by reach.AnnouncedWait.
-func (l *reconnectingTarget) AnnouncedWait() bool { return l.opener.announced.Load() }
+func (l *reconnectingTarget) AnnouncedWait() bool { return l.opener.hasAnnouncedWait.Load() }
 
-// ConnState is called by agentclient.StateOf.
+// ConnState is called by agentclient.ConnStateOf.
 func (l *reconnectingTarget) ConnState(ctx context.Context) wire.ConnState {
-	return agentclient.StateOf(ctx, l.current.Load().Target)
+	return agentclient.ConnStateOf(ctx, l.current.Load().Target)
 }
 
 // SetPerson is called by reach.Agent.SetPerson.
-func (l *reconnectingTarget) SetPerson(p reach.Person) { l.opener.person.Store(&p) }
+func (l *reconnectingTarget) SetPerson(p reach.Person) { l.opener.attendingUser.Store(&p) }
 
 func (l *reconnectingTarget) ID() string   { return l.current.Load().ID() }
 func (l *reconnectingTarget) Name() string { return l.current.Load().Name() }
 
 // Dial implements reach.Target.
 func (l *reconnectingTarget) Dial(ctx context.Context) (conn net.Conn, err error) {
-	err = l.use(ctx, func(t *target) (err error) {
+	err = l.withRelay(ctx, func(t *target) (err error) {
 		conn, err = t.Dial(ctx)
 		return err
 	})
@@ -73,7 +73,7 @@ func (l *reconnectingTarget) Dial(ctx context.Context) (conn net.Conn, err error
 
 // Token implements reach.Target.
 func (l *reconnectingTarget) Token(ctx context.Context, renew bool) (token secret.Text, err error) {
-	err = l.use(ctx, func(t *target) (err error) {
+	err = l.withRelay(ctx, func(t *target) (err error) {
 		token, err = t.Token(ctx, renew)
 		return err
 	})
@@ -88,17 +88,17 @@ func (l *reconnectingTarget) Control(_ context.Context, verb string) (*wire.Agen
 // Close implements reach.Target.
 func (l *reconnectingTarget) Close() error {
 	l.mu.Lock()
-	l.end()
+	l.cancel()
 	l.mu.Unlock()
-	l.renewing.Wait()
+	l.renewals.Wait()
 	return l.current.Load().Close()
 }
 
-// use makes a request at the current relay, and again at a new one if needed.
-func (l *reconnectingTarget) use(ctx context.Context, request func(*target) error) error {
+// withRelay makes a request at the current relay, and again at a new one if needed.
+func (l *reconnectingTarget) withRelay(ctx context.Context, request func(*target) error) error {
 	t := l.current.Load()
 	err := request(t)
-	if l.opener.person.Load() == nil || !(hasRunOut(err) || needsLogin(err)) {
+	if l.opener.attendingUser.Load() == nil || !(isRelayExpired(err) || needsLogin(err)) {
 		return err
 	}
 
@@ -126,13 +126,13 @@ func (l *reconnectingTarget) renew(old *target) *renewal {
 	if l.current.Load() != old || l.lifetime.Err() != nil {
 		return nil
 	}
-	if r := l.renewal; r != nil && (r.err == nil || isEnded(r.err)) {
+	if r := l.renewal; r != nil && (r.err == nil || isRelayEnded(r.err)) {
 		return r
 	}
 
 	r := &renewal{done: make(chan struct{})}
 	l.renewal = r
-	l.renewing.Go(func() {
+	l.renewals.Go(func() {
 		defer close(r.done)
 		l.opener.forgetFailures()
 		next, err := l.opener.relayWithLogin(l.lifetime, old.call, old.machine)
@@ -155,28 +155,28 @@ func (l *reconnectingTarget) renew(old *target) *renewal {
 // renewalError gives an error the code wire.CodeRelayEnded exactly if another attempt is in vain. Clients stop at that code.
 func (t *target) renewalError(err error) error {
 	switch f := fault.Of(err); {
-	case hasRunOut(err):
+	case isRelayExpired(err):
 		return fault.New(fault.Unreachable, wire.CodeNotAtDepot, "%s", f.Msg)
-	case !isEnded(err) && (f.Exit == fault.Refused || f.Exit == fault.NeedPerson || f.Exit == fault.NotFound || f.Exit == fault.Usage):
+	case !isRelayEnded(err) && (f.Exit == fault.Refused || f.Exit == fault.NeedPerson || f.Exit == fault.NotFound || f.Exit == fault.Usage):
 		return t.endedError(errors.New(f.Msg)).WithHint("%s", f.Hint)
 	}
 	return err
 }
 
-func hasRunOut(err error) bool { return errors.As(err, new(ranOut)) }
+func isRelayExpired(err error) bool { return errors.As(err, new(expiredError)) }
 
 // forgetFailures lets the command ask for relays again, with the present login.
 func (m *opener) forgetFailures() {
 	m.mu.Lock()
 	defer m.mu.Unlock()
-	m.stale = true
-	clear(m.failed)
+	m.isClientStale = true
+	clear(m.errByMachine)
 }
 
 // notef tells the person why the command waits.
 func (m *opener) notef(c *command.Call, format string, args ...any) {
-	m.announced.Store(true)
-	if person := m.person.Load(); person != nil {
+	m.hasAnnouncedWait.Store(true)
+	if person := m.attendingUser.Load(); person != nil {
 		(*person).SetStatus(fmt.Sprintf(format, args...))
 	} else {
 		c.Notef("fleet: "+format, args...)

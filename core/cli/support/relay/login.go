@@ -18,8 +18,8 @@ func needsLogin(err error) bool {
 	return err != nil && (fault.CodeOf(err) == wire.CodeLoginRequired || needsLogin(errors.Unwrap(err)))
 }
 
-// offersLogin reports whether a new login would fix an error, and a person can agree to it.
-func (m *opener) offersLogin(ctx context.Context, c *factory.Call, err error) bool {
+// shouldOfferLogin reports whether a new login would fix an error, and a person can agree to it.
+func (m *opener) shouldOfferLogin(ctx context.Context, c *factory.Call, err error) bool {
 	return needsLogin(err) && fanout.SelectedMachines(ctx) == nil && canOfferLogin(c)
 }
 
@@ -32,7 +32,7 @@ func (m *opener) withLogin(ctx context.Context, c *factory.Call, try func() erro
 	if canOfferLogin(c) && fanout.SelectedMachines(ctx) == nil {
 		c.Factory.SkipLoginOffer()
 	}
-	if err := try(); !m.offersLogin(ctx, c, err) || !m.agreesToLogin(ctx, c.Call) {
+	if err := try(); !m.shouldOfferLogin(ctx, c, err) || !m.agreesToLogin(ctx, c.Call) {
 		return err
 	}
 
@@ -52,7 +52,7 @@ func (m *opener) agreesToLogin(ctx context.Context, c *command.Call) bool {
 	if m.mayLogIn.Load() {
 		return true
 	}
-	if person := m.person.Load(); person != nil {
+	if person := m.attendingUser.Load(); person != nil {
 		return (*person).Confirm(ctx, loginReason, loginAction)
 	}
 	return confirmLogin(ctx, c)
@@ -65,7 +65,7 @@ func confirmLogin(ctx context.Context, c *command.Call) bool {
 
 func (m *opener) relayWithLogin(ctx context.Context, c *factory.Call, machine lookup.Machine) (t *target, err error) {
 	err = m.withLogin(ctx, c, func() (err error) {
-		t, err = m.meet(ctx, c, machine)
+		t, err = m.connectRelay(ctx, c, machine)
 		return err
 	})
 	return t, err

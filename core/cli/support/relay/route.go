@@ -17,17 +17,17 @@ const (
 	overRelay route = "relay"
 )
 
-// situation holds everything that decides the route to one machine.
-type situation struct {
-	viaDepot   bool // --via-depot
-	orDepot    bool // --or-depot
-	notOrDepot bool // --or-depot=false
+// routeInputs holds everything that decides the route to one machine.
+type routeInputs struct {
+	viaDepot        bool // --via-depot
+	orDepot         bool // --or-depot
+	orDepotDisabled bool // --or-depot=false
 
 	hasLink  bool
 	hasDepot bool
 
-	many bool // the machine is part of a selection
-	few  bool // the selection is small, and its command sets fanout.Spec.RelaysSmallSelection
+	inSelection      bool // the machine is part of a selection
+	isSmallSelection bool // the selection is small, and its command sets fanout.Spec.RelaysSmallSelection
 
 	scripted    bool // a job, a token, a limited key, --strict or --no-input
 	hasTerminal bool // the process has a controlling terminal
@@ -35,11 +35,11 @@ type situation struct {
 }
 
 // chooseRoute uses a machine's link if it has one, and otherwise a relay. Scripts get a relay only if they ask for it.
-func chooseRoute(s situation) route {
+func chooseRoute(s routeInputs) route {
 	switch {
 	case s.viaDepot:
 		return overRelay
-	case s.hasLink, s.notOrDepot:
+	case s.hasLink, s.orDepotDisabled:
 		return overLink
 	case s.orDepot:
 		return overRelay
@@ -49,9 +49,9 @@ func chooseRoute(s situation) route {
 		return overRelay
 	case s.scripted:
 		return overLink
-	case s.many && s.interactive: // fleet can ask before it opens many relays
+	case s.inSelection && s.interactive: // fleet can ask before it opens many relays
 		return overRelay
-	case !s.many && s.hasTerminal:
+	case !s.inSelection && s.hasTerminal:
 		return overRelay
 	}
 
@@ -60,19 +60,21 @@ func chooseRoute(s situation) route {
 
 // isAttended reports whether someone is typing a command that needs only a few relays. Such a command relays even with a
 // token or --strict, and after SSH rejects a team member's login.
-func (s situation) isAttended() bool { return s.interactive && (!s.many || s.few) }
+func (s routeInputs) isAttended() bool {
+	return s.interactive && (!s.inSelection || s.isSmallSelection)
+}
 
-// situationOf describes the command and one of its machines.
-func (m *opener) situationOf(c *factory.Call, machine lookup.Machine, many bool) situation {
+// routeInputsFor describes the command and one of its machines.
+func (m *opener) routeInputsFor(c *factory.Call, machine lookup.Machine, many bool) routeInputs {
 	flags := cmdflags.RelayOptionsOf(c.Call)
-	s := situation{
-		viaDepot:    flags.ViaDepot,
-		orDepot:     flags.FallBackToDepot,
-		notOrDepot:  flags.FallBackGiven && !flags.FallBackToDepot,
-		hasLink:     machine.Link != nil,
-		many:        many,
-		few:         m.few,
-		interactive: m.interactive || c.Interactive(),
+	s := routeInputs{
+		viaDepot:         flags.ViaDepot,
+		orDepot:          flags.FallBackToDepot,
+		orDepotDisabled:  flags.FallBackGiven && !flags.FallBackToDepot,
+		hasLink:          machine.Link != nil,
+		inSelection:      many,
+		isSmallSelection: m.isSmallSelection,
+		interactive:      m.interactive || c.Interactive(),
 	}
 	if s.hasLink { // the remaining facts cost file reads, and cannot change the route
 		return s
@@ -90,5 +92,5 @@ func (m *opener) situationOf(c *factory.Call, machine lookup.Machine, many bool)
 
 // wantsRelay reports whether the command reaches a machine over a relay.
 func (m *opener) wantsRelay(ctx context.Context, c *factory.Call, machine lookup.Machine) bool {
-	return chooseRoute(m.situationOf(c, machine, fanout.SelectedMachines(ctx) != nil)) == overRelay
+	return chooseRoute(m.routeInputsFor(c, machine, fanout.SelectedMachines(ctx) != nil)) == overRelay
 }

@@ -4,19 +4,19 @@ import "testing"
 
 func TestChooseRoute(t *testing.T) {
 	// The callers have a depot, and their machine has no link.
-	typed := situation{hasDepot: true, hasTerminal: true, interactive: true}
-	piped := situation{hasDepot: true, hasTerminal: true}
-	cron := situation{hasDepot: true}
+	typed := routeInputs{hasDepot: true, hasTerminal: true, interactive: true}
+	piped := routeInputs{hasDepot: true, hasTerminal: true}
+	cron := routeInputs{hasDepot: true}
 
-	many := func(s *situation) { s.many = true }
-	few := func(s *situation) { s.few = true }
-	scripted := func(s *situation) { s.scripted = true }
-	linked := func(s *situation) { s.hasLink = true }
-	noDepot := func(s *situation) { s.hasDepot = false }
-	orDepot := func(s *situation) { s.orDepot = true }
-	notOrDepot := func(s *situation) { s.notOrDepot = true }
-	viaDepot := func(s *situation) { s.viaDepot = true }
-	with := func(s situation, changes ...func(*situation)) situation {
+	many := func(s *routeInputs) { s.inSelection = true }
+	few := func(s *routeInputs) { s.isSmallSelection = true }
+	scripted := func(s *routeInputs) { s.scripted = true }
+	linked := func(s *routeInputs) { s.hasLink = true }
+	noDepot := func(s *routeInputs) { s.hasDepot = false }
+	orDepot := func(s *routeInputs) { s.orDepot = true }
+	notOrDepot := func(s *routeInputs) { s.orDepotDisabled = true }
+	viaDepot := func(s *routeInputs) { s.viaDepot = true }
+	with := func(s routeInputs, changes ...func(*routeInputs)) routeInputs {
 		for _, change := range changes {
 			change(&s)
 		}
@@ -25,7 +25,7 @@ func TestChooseRoute(t *testing.T) {
 
 	for _, tc := range []struct {
 		name string
-		in   situation
+		in   routeInputs
 		want route
 	}{
 		{"one machine at a terminal", typed, overRelay},
@@ -63,14 +63,14 @@ func TestChooseRoute(t *testing.T) {
 func TestRejectedLoginFallsBackOnlyWhenAttended(t *testing.T) {
 	for _, tc := range []struct {
 		name string
-		in   situation
+		in   routeInputs
 		want bool
 	}{
-		{"one machine at a terminal", situation{interactive: true}, true},
-		{"sessions of a few machines", situation{interactive: true, many: true, few: true}, true},
-		{"other selections", situation{interactive: true, many: true}, false},
-		{"pipeline", situation{hasTerminal: true}, false},
-		{"--or-depot", situation{orDepot: true}, false},
+		{"one machine at a terminal", routeInputs{interactive: true}, true},
+		{"sessions of a few machines", routeInputs{interactive: true, inSelection: true, isSmallSelection: true}, true},
+		{"other selections", routeInputs{interactive: true, inSelection: true}, false},
+		{"pipeline", routeInputs{hasTerminal: true}, false},
+		{"--or-depot", routeInputs{orDepot: true}, false},
 	} {
 		if got := tc.in.isAttended(); got != tc.want {
 			t.Errorf("%s: falls back to a relay: %v, want %v", tc.name, got, tc.want)

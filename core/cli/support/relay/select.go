@@ -16,8 +16,8 @@ import (
 )
 
 const (
-	// maxFew is how many relays a command opens without asking.
-	maxFew = 10
+	// maxUnpromptedRelays is how many relays a command opens without asking.
+	maxUnpromptedRelays = 10
 	// presenceTimeout limits how long the linked machines of a selection wait for the plane's report about the others.
 	presenceTimeout = 5 * time.Second
 )
@@ -37,7 +37,7 @@ func (m *opener) findMany(ctx context.Context, c *factory.Call, selection *fanou
 	}
 
 	m.interactive = c.Interactive()
-	m.few = selection.Spec.RelaysSmallSelection && len(machines) <= maxFew
+	m.isSmallSelection = selection.Spec.RelaysSmallSelection && len(machines) <= maxUnpromptedRelays
 	var unlinked []*lookup.Machine
 	for i, machine := range machines {
 		if machine.Link == nil && machine.LeftOut == nil {
@@ -45,7 +45,7 @@ func (m *opener) findMany(ctx context.Context, c *factory.Call, selection *fanou
 		}
 	}
 
-	if len(unlinked) == 0 || chooseRoute(m.situationOf(c, *unlinked[0], selection.IsList())) != overRelay {
+	if len(unlinked) == 0 || chooseRoute(m.routeInputsFor(c, *unlinked[0], selection.IsList())) != overRelay {
 		return machines, nil
 	}
 
@@ -65,7 +65,7 @@ func planRelays(ctx context.Context, c *factory.Call, machines []*lookup.Machine
 	}
 
 	if p.Login().HasLimitedKey() && !cmdflags.RelayOptionsOf(c.Call).FallBackToDepot {
-		leaveUnreached(c, machines)
+		markUnreachable(c, machines)
 		return nil
 	}
 
@@ -98,7 +98,7 @@ func planRelays(ctx context.Context, c *factory.Call, machines []*lookup.Machine
 func whyNoRelay(machine lookup.Machine, presence string, isStored bool, planeErr error) error {
 	switch {
 	case presence != "" && presence != wire.Present:
-		return errAway(machine, presence)
+		return errMachineAbsent(machine, presence)
 	case isStored: // it works without the plane
 		return nil
 	case needsLogin(planeErr), reach.IsUnreachable(planeErr):
@@ -118,7 +118,7 @@ func readPresence(ctx context.Context, c *factory.Call, machines []*lookup.Machi
 	defer cancel()
 
 	presence := map[string]string{}
-	if len(machines) > maxFew {
+	if len(machines) > maxUnpromptedRelays {
 		_, err = client.EachMachine(timeoutCtx, wire.MachineFilter{}, func(row wire.Machine, _ int) error {
 			presence[row.ID] = presenceOf(row)
 			return nil
@@ -159,7 +159,7 @@ const (
 
 func consentFor(newRelays int, orDepot, canAsk bool) consent {
 	switch {
-	case orDepot, newRelays <= maxFew:
+	case orDepot, newRelays <= maxUnpromptedRelays:
 		return proceed
 	case canAsk:
 		return askUser
@@ -176,7 +176,7 @@ func confirmRelays(ctx context.Context, c *factory.Call, awaited []*lookup.Machi
 
 	switch consentFor(len(awaited), cmdflags.RelayOptionsOf(c.Call).FallBackToDepot, c.Interactive() && !c.WantsJSON()) {
 	case refuse:
-		leaveUnreached(c, awaited)
+		markUnreachable(c, awaited)
 	case askUser:
 		c.Notef("fleet: no link to %s; --reachable skips machines without a link", fanout.NamesWithCount(labels))
 		c.Notef("for many machines, an order is cheaper: %s", fanout.RunCommandHint(c.Call, labels))
@@ -194,8 +194,8 @@ func confirmRelays(ctx context.Context, c *factory.Call, awaited []*lookup.Machi
 	return nil
 }
 
-// leaveUnreached makes machines fail for their missing link, as they do in a script.
-func leaveUnreached(c *factory.Call, machines []*lookup.Machine) {
+// markUnreachable makes machines fail for their missing link, as they do in a script.
+func markUnreachable(c *factory.Call, machines []*lookup.Machine) {
 	for _, machine := range machines {
 		machine.Relayed = false
 		machine.LeftOut = suggestRelay(c, fanout.NoDestinationError(c, *machine))

@@ -63,10 +63,10 @@ func TestConsentFor(t *testing.T) {
 		orDepot, canAsk bool
 		want            consent
 	}{
-		{"a few", maxFew, false, true, proceed},
-		{"a few with --json", maxFew, false, false, proceed},
-		{"many", maxFew + 1, false, true, askUser},
-		{"many with --json", maxFew + 1, false, false, refuse},
+		{"a few", maxUnpromptedRelays, false, true, proceed},
+		{"a few with --json", maxUnpromptedRelays, false, false, proceed},
+		{"many", maxUnpromptedRelays + 1, false, true, askUser},
+		{"many with --json", maxUnpromptedRelays + 1, false, false, refuse},
 		{"many with --or-depot", 500, true, true, proceed},
 		{"many in a job with --or-depot", 500, true, false, proceed},
 	} {

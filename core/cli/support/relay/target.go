@@ -31,9 +31,9 @@ const (
 	// arrivalTimeout is how long a machine that has started its relay has to come to the depot.
 	arrivalTimeout = time.Minute
 	// explainAfter is how long a connection may take before fleet says that it cannot ask the plane. It gives up after
-	// withoutPlane, which leaves time for a second key exchange.
-	explainAfter = 2 * time.Second
-	withoutPlane = 15 * time.Second
+	// timeoutWithoutPlane, which leaves time for a second key exchange.
+	explainAfter        = 2 * time.Second
+	timeoutWithoutPlane = 15 * time.Second
 	// keepAliveInterval is how often a command uses its relay, so that a forward without connections keeps it open.
 	keepAliveInterval = time.Minute
 )
@@ -47,8 +47,8 @@ type target struct {
 	machine lookup.Machine
 	relay   *localstate.Relay
 
-	stop    context.CancelFunc
-	keeping sync.WaitGroup
+	stopKeepAlive context.CancelFunc
+	keepAliveDone sync.WaitGroup
 }
 
 // connectAtDepot returns a target when the machine has answered at the depot.
@@ -76,8 +76,8 @@ func (m *opener) connectAtDepot(ctx context.Context, c *factory.Call, p *localst
 	}
 
 	keep, stop := context.WithCancel(context.WithoutCancel(ctx))
-	t.stop = stop
-	t.keeping.Go(func() { t.keepOpen(keep) })
+	t.stopKeepAlive = stop
+	t.keepAliveDone.Go(func() { t.keepOpen(keep) })
 	return t, nil
 }
 
@@ -120,8 +120,8 @@ func (t *target) Token(ctx context.Context, renew bool) (token secret.Text, err 
 
 // Close implements reach.Target. The relay stays open for further commands.
 func (t *target) Close() error {
-	t.stop()
-	t.keeping.Wait()
+	t.stopKeepAlive()
+	t.keepAliveDone.Wait()
 	return t.Target.Close()
 }
 
@@ -150,7 +150,7 @@ func (t *target) connectWhileWatching(ctx context.Context, first bool, connect f
 // gives up if both the depot and the plane refuse the person, as they do after fleet team rm.
 func (t *target) readOrderOnce(ctx context.Context, first bool, fromDepot error) error {
 	if time.Now().After(t.relay.Until) {
-		return t.endedError(errUnused)
+		return t.endedError(errIdleOrExpired)
 	}
 
 	p, client, err := t.call.Factory.ConnectWithoutPrompt()
@@ -179,7 +179,7 @@ func (t *target) watchOrder(ctx context.Context, first bool) error {
 
 	began := time.Now()
 	if began.After(t.relay.Until) {
-		return t.endedError(errUnused)
+		return t.endedError(errIdleOrExpired)
 	}
 
 	deadline := began.Add(arrivalTimeout)
@@ -187,9 +187,9 @@ func (t *target) watchOrder(ctx context.Context, first bool) error {
 	var planeErr error
 
 	answered, explained := false, false
-	for timeout := withdrawTimeout; time.Now().Before(deadline); timeout = withoutPlane {
+	for timeout := withdrawTimeout; time.Now().Before(deadline); timeout = timeoutWithoutPlane {
 		var o wire.OrderRecord
-		o, planeErr = t.askPlane(ctx, timeout)
+		o, planeErr = t.fetchOrder(ctx, timeout)
 		if planeErr == nil && o.State == wire.OrderWaiting && time.Now().Before(o.ExpiresAt.Time) {
 			deadline = time.Now().Add(arrivalTimeout)
 		}
@@ -205,7 +205,7 @@ func (t *target) watchOrder(ctx context.Context, first bool) error {
 
 		switch waited := askPlaneAfter + time.Since(began); {
 		case planeErr == nil, waited < explainAfter, ctx.Err() != nil:
-		case (first || t.opener.person.Load() != nil) && t.opener.offersLogin(ctx, t.call, planeErr), !answered && waited >= withoutPlane:
+		case (first || t.opener.attendingUser.Load() != nil) && t.opener.shouldOfferLogin(ctx, t.call, planeErr), !answered && waited >= timeoutWithoutPlane:
 			return errWithoutPlane(t.machine, planeErr)
 		case !explained:
 			explained = true
@@ -225,8 +225,8 @@ func (t *target) watchOrder(ctx context.Context, first bool) error {
 		WithHint("to see whether it still checks in: fleet show %s", command.Quote(t.machine.Label()))
 }
 
-// askPlane reads the relay's order. It connects each time, because the person may have logged in meanwhile.
-func (t *target) askPlane(ctx context.Context, timeout time.Duration) (wire.OrderRecord, error) {
+// fetchOrder reads the relay's order. It connects each time, because the person may have logged in meanwhile.
+func (t *target) fetchOrder(ctx context.Context, timeout time.Duration) (wire.OrderRecord, error) {
 	p, client, err := t.call.Factory.ConnectWithoutPrompt()
 	if err != nil {
 		return wire.OrderRecord{}, err
@@ -252,22 +252,22 @@ func (t *target) reasonToGiveUp(o wire.OrderRecord, err error, first bool) error
 	})
 
 	switch {
-	case fault.CodeOf(err) == wire.CodeNotFound && (first || t.opener.person.Load() != nil):
+	case fault.CodeOf(err) == wire.CodeNotFound && (first || t.opener.attendingUser.Load() != nil):
 		t.plane.Relays().Drop(t.relay)
-		return t.endedError(ranOut{errors.New("the plane has no record of the connection request")})
+		return t.endedError(expiredError{errors.New("the plane has no record of the connection request")})
 	case err != nil:
 		return nil
 	case wire.OrderEnded(o.State):
 		t.plane.Relays().Drop(t.relay)
 		return t.explainEnd(o)
 	case away >= 0:
-		return errAway(t.machine, o.WaitsFor[away])
+		return errMachineAbsent(t.machine, o.WaitsFor[away])
 	}
 
 	return nil
 }
 
-func errAway(m lookup.Machine, state string) error {
+func errMachineAbsent(m lookup.Machine, state string) error {
 	description := map[string]string{wire.Never: "has never checked in", wire.LifecycleStopped: "is stopped"}[state]
 	if description == "" {
 		description = "is absent"
@@ -276,10 +276,10 @@ func errAway(m lookup.Machine, state string) error {
 		WithHint("to queue a command for it: fleet run %s -- CMD", command.Quote(m.Label()))
 }
 
-// ranOut is an end of a relay that nobody has decided, so another relay can follow.
-type ranOut struct{ error }
+// expiredError is an end of a relay that nobody has decided, so another relay can follow.
+type expiredError struct{ error }
 
-var errUnused error = ranOut{errors.New("it was idle for five minutes, or reached its eight-hour limit")}
+var errIdleOrExpired error = expiredError{errors.New("it was idle for five minutes, or reached its eight-hour limit")}
 
 // exitDescriptions explains the exit codes of a relay.
 var exitDescriptions = map[int]string{
@@ -294,7 +294,7 @@ var exitDescriptions = map[int]string{
 func (t *target) explainEnd(o wire.OrderRecord) error {
 	switch {
 	case o.Succeeded():
-		return t.endedError(errUnused)
+		return t.endedError(errIdleOrExpired)
 	case o.Code == wire.OrderRelaysOff:
 		return t.endedError(errors.New("the machine's owner turned off relayed connections"))
 	case o.Code == wire.OrderNotAllowed:
@@ -302,16 +302,16 @@ func (t *target) explainEnd(o wire.OrderRecord) error {
 	case o.Code == wire.OrderStopped, o.Code == wire.OrderKilled, o.State == wire.OrderCancelled && o.Code == "":
 		return t.endedError(errors.New("a user cancelled it"))
 	case o.Code == wire.OrderShutDown, o.State == wire.OrderInterrupted:
-		return t.endedError(ranOut{errors.New("the machine shut down or crashed")})
+		return t.endedError(expiredError{errors.New("the machine shut down or crashed")})
 	case o.State == wire.OrderExpired:
-		return t.endedError(ranOut{errors.New("the machine did not fetch the connection request in time")})
+		return t.endedError(expiredError{errors.New("the machine did not fetch the connection request in time")})
 	case o.Exit != nil && *o.Exit == wire.ExitRelayNoDepot:
-		return t.endedError(ranOut{errors.New(exitDescriptions[*o.Exit])})
+		return t.endedError(expiredError{errors.New(exitDescriptions[*o.Exit])})
 	case o.Exit != nil && exitDescriptions[*o.Exit] != "":
 		return t.endedError(errors.New(exitDescriptions[*o.Exit]))
 	}
 
-	if _, err := follow.Exit(o); err != nil {
+	if _, err := follow.ExitCode(o); err != nil {
 		f := fault.Of(err)
 		return t.endedError(errors.New(f.Msg)).WithHint("%s", f.Hint)
 	}
@@ -324,4 +324,4 @@ func (t *target) endedError(why error) *fault.Error {
 	return fault.New(fault.Refused, wire.CodeRelayEnded, "no relayed connection to %s: %w", t.machine.Label(), why)
 }
 
-func isEnded(err error) bool { return fault.Of(err).Code == wire.CodeRelayEnded }
+func isRelayEnded(err error) bool { return fault.Of(err).Code == wire.CodeRelayEnded }

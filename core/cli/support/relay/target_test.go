@@ -39,11 +39,11 @@ func TestOnlyRelayThatRanOutIsReplaced(t *testing.T) { // R50
 		{refused(wire.OrderSignerUnknown), "signer_unknown", false},
 	} {
 		err := kioskTarget().explainEnd(tc.order)
-		if !isEnded(err) || !strings.Contains(err.Error(), tc.says) {
+		if !isRelayEnded(err) || !strings.Contains(err.Error(), tc.says) {
 			t.Errorf("got %q with code %s, want an ended relay and %q", err, codeOf(err), tc.says)
 		}
-		if hasRunOut(err) != tc.ranOut {
-			t.Errorf("%q: another relay may follow: %v, want %v", err, hasRunOut(err), tc.ranOut)
+		if isRelayExpired(err) != tc.ranOut {
+			t.Errorf("%q: another relay may follow: %v, want %v", err, isRelayExpired(err), tc.ranOut)
 		}
 	}
 }
@@ -80,9 +80,9 @@ func TestRenewalStopsOnlyIfRetryingIsPointless(t *testing.T) {
 		err  error
 		want string
 	}{
-		{"new relay ran out too", old.endedError(errUnused), wire.CodeNotAtDepot},
+		{"new relay ran out too", old.endedError(errIdleOrExpired), wire.CodeNotAtDepot},
 		{"plane is down", errPlaneDown, "plane_unreachable"},
-		{"machine is absent", errAway(kiosk, wire.Absent), wire.Absent},
+		{"machine is absent", errMachineAbsent(kiosk, wire.Absent), wire.Absent},
 		{"cancelled", old.endedError(errors.New("a user cancelled it")), wire.CodeRelayEnded},
 		{"login declined", errLoggedOut, wire.CodeRelayEnded},
 		{"forbidden", errForbidden, wire.CodeRelayEnded},

@@ -16,8 +16,8 @@ import (
 	"fleet.example/fleet/core/workstation/release/planner"
 )
 
-// Show prints a plan and its warnings on standard error. With --json, it prints only the warnings.
-func Show(c *command.Call, plan *release.Plan) {
+// ShowPlan prints a plan and its warnings on standard error. With --json, it prints only the warnings.
+func ShowPlan(c *command.Call, plan *release.Plan) {
 	if !c.WantsJSON() {
 		showChanges(c, &plan.Preview)
 	}
@@ -31,12 +31,12 @@ func noteAll(c *command.Call, prefix string, lines []string) {
 	}
 }
 
-const question = "Continue (yes/no)? "
+const confirmQuestion = "Continue (yes/no)? "
 
 // Confirm prints doubts as warnings. At a terminal it then asks, unless "yes" is set.
 func Confirm(ctx context.Context, c *command.Call, doubts []string, yes bool) error {
 	noteAll(c, "fleet: warning:", doubts)
-	return c.RequireConsent(ctx, yes, question)
+	return c.RequireConsent(ctx, yes, confirmQuestion)
 }
 
 // YesFlag returns --yes, for a command that asks about a doubtful plan.
@@ -44,7 +44,7 @@ func YesFlag(yes *bool) command.Flag {
 	return command.Bool(yes, "yes", "do not prompt for confirmation")
 }
 
-// ShowSync is Show for one release of a sync. It prints nothing if nothing changes, so that cron sends no mail.
+// ShowSync is ShowPlan for one release of a sync. It prints nothing if nothing changes, so that cron sends no mail.
 func ShowSync(c *command.Call, plan *planner.Preview, dryRun bool) {
 	changes := plan.Has(planner.Installs, planner.RenewsCheck, planner.Leaves, planner.CancelsOrder)
 	if !c.WantsJSON() && (changes || (dryRun && plan.Has(planner.Skipped))) {
@@ -61,7 +61,7 @@ func showChanges(c *command.Call, plan *planner.Preview) {
 	changes := plan.Changes()
 	width := 0
 	for _, change := range changes {
-		width = max(width, len(headOf(change.Effect)))
+		width = max(width, len(describeEffect(change.Effect)))
 	}
 
 	for _, change := range changes {
@@ -72,12 +72,12 @@ func showChanges(c *command.Call, plan *planner.Preview) {
 		if change.Reason != "" {
 			text += ": " + change.Reason
 		}
-		c.Notef("%s", printable.Line(fmt.Sprintf("%-*s   %s", width, headOf(change.Effect), text)))
+		c.Notef("%s", printable.Line(fmt.Sprintf("%-*s   %s", width, describeEffect(change.Effect), text)))
 	}
 }
 
-// headOf returns the first column of a line in a plan, such as "v1 -> v2".
-func headOf(e planner.Effect) string {
+// describeEffect returns the first column of a line in a plan, such as "v1 -> v2".
+func describeEffect(e planner.Effect) string {
 	switch e.Action {
 	case planner.Installs, planner.Leaves:
 		return cmp.Or(e.From, "none") + " -> " + cmp.Or(e.To, "none")
@@ -87,8 +87,8 @@ func headOf(e planner.Effect) string {
 	return string(e.Action)
 }
 
-// Foretell returns the result of a dry run: an error if the real command would fail for some machines.
-func Foretell(plan *release.Plan) error {
+// DryRunError returns the result of a dry run: an error if the real command would fail for some machines.
+func DryRunError(plan *release.Plan) error {
 	failed := slices.DeleteFunc(slices.Clone(plan.Outcomes), func(o planner.Outcome) bool { return o.Err == nil })
 	if len(failed) == 0 {
 		return nil
@@ -97,10 +97,10 @@ func Foretell(plan *release.Plan) error {
 		WithSteps(fault.Of(failed[0].Err).Steps()...)
 }
 
-// Apply carries out a plan that Show has printed. At a terminal, it first asks about a doubtful plan, unless "yes" is set.
+// Apply carries out a plan that ShowPlan has printed. At a terminal, it first asks about a doubtful plan, unless "yes" is set.
 func Apply(ctx context.Context, c *command.Call, plan *release.Plan, yes bool) (release.Sent, error) {
 	if len(plan.Doubts) > 0 {
-		if err := c.RequireConsent(ctx, yes, question); err != nil {
+		if err := c.RequireConsent(ctx, yes, confirmQuestion); err != nil {
 			return release.Sent{}, err
 		}
 	}

@@ -20,8 +20,8 @@ import (
 	"fleet.example/fleet/core/workstation/release/planner"
 )
 
-// Following says how a command reports on a batch.
-type Following struct {
+// FollowOptions says how a command reports on a batch.
+type FollowOptions struct {
 	Quiet       bool // see fanout.Report.SetQuiet
 	Many, Group bool // see follow.NewReport
 	Detach      bool
@@ -29,9 +29,9 @@ type Following struct {
 
 // Follow reports on a batch as fleet run does. It then records what has become of the version, removes older ones, and
 // says what the team should do next.
-func Follow(ctx context.Context, client *batchcmd.Client, snapshot *release.Snapshot, sent release.Sent, how Following) error {
+func Follow(ctx context.Context, client *batchcmd.Client, snapshot *release.Snapshot, sent release.Sent, how FollowOptions) error {
 	c := client.Call
-	defer conclude(ctx, c.Call, snapshot, sent)
+	defer concludeRelease(ctx, c.Call, snapshot, sent)
 
 	if len(sent.Targets) == 0 {
 		if !c.WantsJSON() {
@@ -61,12 +61,12 @@ func noteExpiry(c *command.Call, sent release.Sent) {
 	}
 }
 
-func conclude(ctx context.Context, c *command.Call, snapshot *release.Snapshot, sent release.Sent) {
+func concludeRelease(ctx context.Context, c *command.Call, snapshot *release.Snapshot, sent release.Sent) {
 	if ctx.Err() != nil {
 		return
 	}
 	end, err := snapshot.Conclude(ctx, sent)
-	NoteSteps(c, end.Steps, Noting{})
+	NoteSteps(c, end.Steps, NoteOptions{})
 	if err != nil && ctx.Err() == nil {
 		c.Notef("fleet: cannot update %s in the depot: %s; fleet release sync tries again", sent.Version.Name, err)
 	}

@@ -49,8 +49,8 @@ func decodeScript(name string, saved []byte) ([]byte, error) {
 	return script, nil
 }
 
-// Name returns the name under which lists show a script.
-func Name(file string) wire.Exact {
+// DisplayName returns the name under which lists show a script.
+func DisplayName(file string) wire.Exact {
 	if file == "-" {
 		return "script"
 	}

@@ -16,10 +16,10 @@ import (
 // interpreters are the programs whose first argument is a script.
 var interpreters = []string{"sh", "bash", "dash", "zsh", "python", "python3", "perl", "ruby", "node"}
 
-// Suggest prints a hint to use --script if a command failed and names a script on this workstation. It returns err.
-func Suggest(c *command.Call, err error) error {
+// SuggestScriptFlag prints a hint to use --script if a command failed and names a script on this workstation. It returns err.
+func SuggestScriptFlag(c *command.Call, err error) error {
 	sendsFiles := slices.ContainsFunc(c.TypedFlags(), func(f command.TypedFlag) bool { return f.Name == "script" || f.Name == "file" })
-	if c.Strict || sendsFiles || len(c.Rest) == 0 || !mayLackFile(err) {
+	if c.Strict || sendsFiles || len(c.Rest) == 0 || !mayBeMissingScript(err) {
 		return err
 	}
 
@@ -36,11 +36,11 @@ func Suggest(c *command.Call, err error) error {
 	return err
 }
 
-// mayLackFile reports whether a missing script can explain the result of a command.
-func mayLackFile(err error) bool {
-	const cannotOpen, notFound = 2, 127 // exit codes of dash and python, and of bash and fleet
+// mayBeMissingScript reports whether a missing script can explain the result of a command.
+func mayBeMissingScript(err error) bool {
+	const exitCannotOpen, exitNotFound = 2, 127 // exit codes of dash and python, and of bash and fleet
 	if exit, ok := errors.AsType[*command.Exit](err); ok {
-		return exit.Status == cannotOpen || exit.Status == notFound || exit.Status == fault.Partial
+		return exit.Status == exitCannotOpen || exit.Status == exitNotFound || exit.Status == fault.Partial
 	}
 	return err != nil && fault.Of(err).Exit == fault.Partial
 }

@@ -12,7 +12,7 @@ import (
 	"fleet.example/fleet/core/fault"
 )
 
-func TestSuggest(t *testing.T) {
+func TestSuggestScriptFlag(t *testing.T) {
 	home := t.TempDir()
 	for name, content := range map[string]string{"a.sh": "true", "b.py": "#!/usr/bin/python3", "plain.py": "pass", "notes": "text"} {
 		if err := os.WriteFile(filepath.Join(home, name), []byte(content), 0o600); err != nil {
@@ -20,28 +20,28 @@ func TestSuggest(t *testing.T) {
 		}
 	}
 
-	notFound := &command.Exit{Status: 127}
+	exitNotFound := &command.Exit{Status: 127}
 	for _, x := range []struct {
 		line   string
 		result error
 		hint   string // "" for none
 	}{
-		{"-- ./a.sh", notFound, "t exec pi --script ./a.sh\n"},
+		{"-- ./a.sh", exitNotFound, "t exec pi --script ./a.sh\n"},
 		{"-- sh a.sh v1", &command.Exit{Status: 2}, "t exec pi --script a.sh -- v1\n"},
 		{"-- /usr/bin/python3 b.py", &command.Exit{Status: fault.Partial}, "t exec pi --script b.py\n"},
-		{"-- " + home + "/a.sh", notFound, "/a.sh\n"},
+		{"-- " + home + "/a.sh", exitNotFound, "/a.sh\n"},
 		{"-- ./a.sh", nil, ""},
 		{"-- ./a.sh", &command.Exit{Status: 1}, ""},
 		{"-- ./a.sh", fault.Usagef("bad flag"), ""},
-		{"-- ./missing.sh", notFound, ""},
-		{"-- python3 plain.py", notFound, ""}, // --script would run it with sh
-		{"-- notes", notFound, ""},
-		{"-- cat a.sh", notFound, ""},
-		{"--script b.py -- a.sh", notFound, ""},
+		{"-- ./missing.sh", exitNotFound, ""},
+		{"-- python3 plain.py", exitNotFound, ""}, // --script would run it with sh
+		{"-- notes", exitNotFound, ""},
+		{"-- cat a.sh", exitNotFound, ""},
+		{"--script b.py -- a.sh", exitNotFound, ""},
 	} {
 		app := &command.App{Name: "t", Commands: []*command.Command{{
 			Name: "exec", MaxArgs: 1, Rest: command.RestRequired, Flags: command.Flags{command.String(new(string), "script", "", "")},
-			Run: func(_ context.Context, c *command.Call) error { return Suggest(c, x.result) },
+			Run: func(_ context.Context, c *command.Call) error { return SuggestScriptFlag(c, x.result) },
 		}}}
 		var out bytes.Buffer
 		getenv := func(name string) string { return map[string]string{"HOME": home}[name] }

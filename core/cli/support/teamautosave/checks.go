@@ -10,8 +10,8 @@ import (
 	"fleet.example/fleet/core/workstation/localstate"
 )
 
-// Plane returns the current plane. It fails if that has no team.
-func Plane(c *factory.Call) (*localstate.Plane, error) {
+// RequireTeamPlane returns the current plane. It fails if that has no team.
+func RequireTeamPlane(c *factory.Call) (*localstate.Plane, error) {
 	p, err := c.Factory.Plane()
 	if err == nil && p.Team() == nil {
 		err = errNoTeam(p)

@@ -14,9 +14,9 @@ import (
 	"fleet.example/fleet/core/workstation/team"
 )
 
-// OfferLabels asks the user whether to sign labels that exist only at the plane. This is the only way that a label from
+// OfferToSignLabels asks the user whether to sign labels that exist only at the plane. This is the only way that a label from
 // the plane becomes a signed label (R48), so if it cannot prompt, it only warns.
-func OfferLabels(ctx context.Context, c *command.Call, p *localstate.Plane, disputes []team.LabelDispute, mayAsk bool) error {
+func OfferToSignLabels(ctx context.Context, c *command.Call, p *localstate.Plane, disputes []team.LabelDispute, mayAsk bool) error {
 	disputes = slices.DeleteFunc(disputes, func(d team.LabelDispute) bool { return len(d.Unsigned()) == 0 })
 	if len(disputes) == 0 {
 		return nil
@@ -48,9 +48,9 @@ func OfferLabels(ctx context.Context, c *command.Call, p *localstate.Plane, disp
 	return nil
 }
 
-// OfferAllLabels is OfferLabels for all machines of a new or upgraded team, and saves the result. The team works without
+// OfferToSignAllLabels is OfferToSignLabels for all machines of a new or upgraded team, and saves the result. The team works without
 // the labels, so a plane that does not answer causes only a warning.
-func OfferAllLabels(ctx context.Context, c *factory.Call, s team.Session, mayAsk bool) error {
+func OfferToSignAllLabels(ctx context.Context, c *factory.Call, s team.Session, mayAsk bool) error {
 	if entries, err := s.Plane.Entries().All(); len(entries) == 0 {
 		return err
 	}
@@ -65,7 +65,7 @@ func OfferAllLabels(ctx context.Context, c *factory.Call, s team.Session, mayAsk
 		return ctx.Err()
 	}
 
-	if err := OfferLabels(ctx, c.Call, s.Plane, disputes, mayAsk); err != nil {
+	if err := OfferToSignLabels(ctx, c.Call, s.Plane, disputes, mayAsk); err != nil {
 		return err
 	}
 

@@ -23,26 +23,26 @@ type Screen struct {
 	Verbose  bool
 }
 
-// tableWidth is the minimum screen width that tables are laid out for. On a narrower terminal, the lines wrap.
-const tableWidth = 80
+// minTableWidth is the minimum screen width that tables are laid out for. On a narrower terminal, the lines wrap.
+const minTableWidth = 80
 
-// anyWidth is the width limit when the output is not a terminal. Cells are then never truncated, so that grep
+// unlimitedWidth is the width limit when the output is not a terminal. Cells are then never truncated, so that grep
 // finds every word.
-const anyWidth = math.MaxInt
+const unlimitedWidth = math.MaxInt
 
-// Of returns the screen of a command's standard output.
-func Of(c *command.Call) Screen {
+// ScreenOf returns the screen of a command's standard output.
+func ScreenOf(c *command.Call) Screen {
 	out := c.Stdout.Raw() // Grid.Add escapes control characters in the cells
 	width := command.TerminalWidth(out)
 	if width == 0 {
-		return Screen{W: out, NoHeader: c.NoHeader, Width: anyWidth}
+		return Screen{W: out, NoHeader: c.NoHeader, Width: unlimitedWidth}
 	}
 
 	return Screen{
 		W:        out,
 		NoHeader: c.NoHeader,
 		Verbose:  cmdflags.GlobalsOf(c).Verbose,
-		Width:    max(width, tableWidth),
+		Width:    max(width, minTableWidth),
 		Color:    c.Getenv("NO_COLOR") == "" && c.Getenv("TERM") != "dumb",
 	}
 }
@@ -73,29 +73,29 @@ func (s Screen) paint(text string, sh Shade) string {
 	return colors[sh] + text + "\x1b[0m"
 }
 
-// Grid is a table. Flex lists the columns that may be truncated. If the table is wider than the screen, the
+// Grid is a table. TruncatableColumns lists the columns that may be truncated. If the table is wider than the screen, the
 // widest of these columns is truncated first.
 type Grid struct {
-	Head []string
-	Flex []int
-	// Spare lists the columns that are truncated, down to their header, before any column of Flex.
-	Spare []int
-	// Optional lists the columns that a terminal omits, in this sequence, until the table fits. With -v, it omits none.
-	Optional []int
-	Rows     [][]Cell
-	// Continues moves the columns that do not fit the screen into further tables, which repeat the first column.
-	Continues bool
-	// If this grid continues a table that is already printed, "above" holds that table's column widths, and
+	Header             []string
+	TruncatableColumns []int
+	// TruncateFirst lists the columns that are truncated, down to their header, before any column of TruncatableColumns.
+	TruncateFirst []int
+	// OptionalColumns lists the columns that a terminal omits, in this sequence, until the table fits. With -v, it omits none.
+	OptionalColumns []int
+	Rows            [][]Cell
+	// SplitsWhenWide moves the columns that do not fit the screen into further tables, which repeat the first column.
+	SplitsWhenWide bool
+	// If this grid continues a table that is already printed, previousWidths holds that table's column widths, and
 	// the header is omitted.
-	above []int
+	previousWidths []int
 }
 
-// Follow makes t continue an already printed table, with the same column widths and no header. It does nothing
+// ContinueFrom makes t continue an already printed table, with the same column widths and no header. It does nothing
 // if `previous` is nil or has fewer columns than t.
-func (t *Grid) Follow(previous *Grid) {
-	if previous != nil && len(previous.Head) >= len(t.Head) {
-		t.Head = previous.Head
-		t.above = previous.widths(anyWidth)
+func (t *Grid) ContinueFrom(previous *Grid) {
+	if previous != nil && len(previous.Header) >= len(t.Header) {
+		t.Header = previous.Header
+		t.previousWidths = previous.columnWidths(unlimitedWidth)
 	}
 }
 
@@ -116,14 +116,14 @@ func PlainCells(texts ...string) []Cell {
 	return out
 }
 
-const gap = 2
+const columnGap = 2
 
-func (t *Grid) widths(limit int) []int {
-	widths := make([]int, len(t.Head))
-	total := gap * (len(t.Head) - 1)
-	copy(widths, t.above)
+func (t *Grid) columnWidths(limit int) []int {
+	widths := make([]int, len(t.Header))
+	total := columnGap * (len(t.Header) - 1)
+	copy(widths, t.previousWidths)
 
-	for i, h := range t.Head {
+	for i, h := range t.Header {
 		widths[i] = max(widths[i], len(h))
 		for _, r := range t.Rows {
 			if i < len(r) {
@@ -133,16 +133,16 @@ func (t *Grid) widths(limit int) []int {
 		total += widths[i]
 	}
 
-	for _, i := range t.Spare {
-		cut := min(max(total-limit, 0), widths[i]-len(t.Head[i]))
+	for _, i := range t.TruncateFirst {
+		cut := min(max(total-limit, 0), widths[i]-len(t.Header[i]))
 		widths[i] -= cut
 		total -= cut
 	}
 
 	for total > limit {
 		widest := -1
-		for _, i := range t.Flex {
-			if widths[i] > len(t.Head[i]) && (widest < 0 || widths[i] > widths[widest]) {
+		for _, i := range t.TruncatableColumns {
+			if widths[i] > len(t.Header[i]) && (widest < 0 || widths[i] > widths[widest]) {
 				widest = i
 			}
 		}
@@ -167,16 +167,16 @@ func (t *Grid) layoutWidth(s Screen) int {
 
 // width returns the width of the table after it is truncated towards the limit.
 func (t *Grid) width(limit int) int {
-	total := gap * (len(t.Head) - 1)
-	for _, width := range t.widths(limit) {
+	total := columnGap * (len(t.Header) - 1)
+	for _, width := range t.columnWidths(limit) {
 		total += width
 	}
 	return total
 }
 
-// part returns a table with the first column and the columns from "from" up to "to".
-func (t *Grid) part(from, to int) *Grid {
-	part := &Grid{Head: slices.Concat(t.Head[:1], t.Head[from:to]), Flex: []int{0, to - from}}
+// columnRange returns a table with the first column and the columns from "from" up to "to".
+func (t *Grid) columnRange(from, to int) *Grid {
+	part := &Grid{Header: slices.Concat(t.Header[:1], t.Header[from:to]), TruncatableColumns: []int{0, to - from}}
 	for _, row := range t.Rows {
 		part.Rows = append(part.Rows, slices.Concat(row[:1], row[from:to]))
 	}
@@ -185,31 +185,31 @@ func (t *Grid) part(from, to int) *Grid {
 
 // writeParts prints as many tables as the screen's width needs. It reports false if one table is enough.
 func (t *Grid) writeParts(s Screen) (split bool, err error) {
-	widths := t.widths(anyWidth)
+	widths := t.columnWidths(unlimitedWidth)
 	from, used := 1, widths[0]
 	for i := 1; i < len(widths) && err == nil; i++ {
-		if used+gap+widths[i] > s.Width && i > from {
+		if used+columnGap+widths[i] > s.Width && i > from {
 			split = true
-			err = t.part(from, i).Write(s)
+			err = t.columnRange(from, i).Write(s)
 			io.WriteString(s.W, "\n")
 			from, used = i, widths[0]
 		}
-		used += gap + widths[i]
+		used += columnGap + widths[i]
 	}
 	if !split || err != nil {
 		return split, err
 	}
 
-	return true, t.part(from, len(widths)).Write(s)
+	return true, t.columnRange(from, len(widths)).Write(s)
 }
 
-// Omits reports whether Write leaves out a column.
-func (t *Grid) Omits(s Screen) bool {
-	return len(t.Optional) > 0 && !s.Verbose && t.width(anyWidth) > s.Width
+// OmitsColumns reports whether Write leaves out a column.
+func (t *Grid) OmitsColumns(s Screen) bool {
+	return len(t.OptionalColumns) > 0 && !s.Verbose && t.width(unlimitedWidth) > s.Width
 }
 
-// without returns the table without one column.
-func (t *Grid) without(column int) *Grid {
+// withoutColumn returns the table without one column.
+func (t *Grid) withoutColumn(column int) *Grid {
 	renumber := func(columns []int) (left []int) {
 		for _, i := range columns {
 			if i < column {
@@ -221,7 +221,7 @@ func (t *Grid) without(column int) *Grid {
 		return left
 	}
 
-	rest := &Grid{Head: slices.Concat(t.Head[:column], t.Head[column+1:]), Flex: renumber(t.Flex), Spare: renumber(t.Spare), Optional: renumber(t.Optional)}
+	rest := &Grid{Header: slices.Concat(t.Header[:column], t.Header[column+1:]), TruncatableColumns: renumber(t.TruncatableColumns), TruncateFirst: renumber(t.TruncateFirst), OptionalColumns: renumber(t.OptionalColumns)}
 	for _, row := range t.Rows {
 		rest.Rows = append(rest.Rows, slices.Concat(row[:column], row[column+1:]))
 	}
@@ -231,17 +231,17 @@ func (t *Grid) without(column int) *Grid {
 
 // Write prints the table with aligned columns.
 func (t *Grid) Write(s Screen) error {
-	if t.Omits(s) {
-		return t.without(t.Optional[0]).Write(s)
+	if t.OmitsColumns(s) {
+		return t.withoutColumn(t.OptionalColumns[0]).Write(s)
 	}
 
-	if t.Continues && s.Width != anyWidth {
+	if t.SplitsWhenWide && s.Width != unlimitedWidth {
 		if split, err := t.writeParts(s); split || err != nil {
 			return err
 		}
 	}
 
-	widths := t.widths(t.layoutWidth(s))
+	widths := t.columnWidths(t.layoutWidth(s))
 	var b strings.Builder
 	writeRow := func(cells []Cell) {
 		at := 0 // the cursor position; padding is deferred to avoid trailing spaces
@@ -250,20 +250,20 @@ func (t *Grid) Write(s Screen) error {
 			text := printable.Truncate(c.Text, widths[i])
 			if text != "" {
 				if i > 0 {
-					want = max(want, at+gap)
+					want = max(want, at+columnGap)
 				}
 				b.WriteString(strings.Repeat(" ", want-at))
 				b.WriteString(s.paint(text, c.Shade))
 				at = want + utf8.RuneCountInString(text)
 			}
-			want += min(widths[i], command.MaxColumn) + gap
+			want += min(widths[i], command.MaxColumn) + columnGap
 		}
 
 		b.WriteByte('\n')
 	}
 
-	if t.above == nil && !s.NoHeader {
-		writeRow(PlainCells(t.Head...))
+	if t.previousWidths == nil && !s.NoHeader {
+		writeRow(PlainCells(t.Header...))
 	}
 
 	for _, r := range t.Rows {

@@ -9,37 +9,37 @@ import (
 	"fleet.example/fleet/core/text/phrase"
 )
 
-// A long table is aligned and printed in batches. A batch ends after tableRows rows, or when its rows need
+// A long table is aligned and printed in batches. A batch ends after maxBatchRows rows, or when its rows need
 // TableMemory bytes.
 const (
-	tableRows   = 5000
-	TableMemory = 64 << 20
+	maxBatchRows = 5000
+	TableMemory  = 64 << 20
 )
 
 // LongList prints a list of any length in constant memory: as a table, as JSON Lines, or as the same JSON
 // document that Call.PrintJSON would print. After an error, the document is left unterminated, so that no program
 // mistakes a partial list for a complete one.
 type LongList[T any] struct {
-	// Head is the enclosing document for --json. Its last field must be an empty array, into which the rows
-	// are inserted. Set Head before calling Add or End.
-	Head any
+	// Envelope is the enclosing document for --json. Its last field must be an empty array, into which the rows
+	// are inserted. Set Envelope before calling Add or Finish.
+	Envelope any
 
-	call      *command.Call
-	json      bool
-	count     int
-	text      bytes.Buffer  // JSON that was not printed yet
-	enc       *json.Encoder // writes to the "text" buffer
-	table     func([]T) *Grid
-	unprinted []T   // rows of the table that were not printed yet
-	memory    int   // approximate size of these rows, in bytes
-	printed   *Grid // the last batch of rows printed; supplies the column widths
-	isSplit   bool  // the table is printed in several batches
+	call           *command.Call
+	json           bool
+	count          int
+	pendingJSON    bytes.Buffer  // JSON that was not printed yet
+	enc            *json.Encoder // writes to pendingJSON
+	makeGrid       func([]T) *Grid
+	unprinted      []T   // rows of the table that were not printed yet
+	unprintedBytes int   // approximate size of these rows, in bytes
+	lastGrid       *Grid // the last batch of rows printed; supplies the column widths
+	isSplit        bool  // the table is printed in several batches
 }
 
-// NewLongList returns a list that prints in the format that the call asks for. table() lays out one batch of rows.
+// NewLongList returns a list that prints in the format that the call asks for. makeGrid() lays out one batch of rows.
 func NewLongList[T any](c *command.Call, table func([]T) *Grid) *LongList[T] {
-	l := &LongList[T]{call: c, table: table, json: c.JSON}
-	l.enc = json.NewEncoder(&l.text)
+	l := &LongList[T]{call: c, makeGrid: table, json: c.JSON}
+	l.enc = json.NewEncoder(&l.pendingJSON)
 	l.enc.SetEscapeHTML(false)
 	if l.json {
 		l.enc.SetIndent("    ", "  ")
@@ -57,9 +57,9 @@ func (l *LongList[T]) Add(row *T, memory int) (err error) {
 		err = l.addElement(row)
 	default:
 		l.unprinted = append(l.unprinted, *row)
-		l.memory += memory
+		l.unprintedBytes += memory
 	}
-	if err == nil && (len(l.unprinted) == tableRows || l.memory >= TableMemory || l.text.Len() >= 60<<10) {
+	if err == nil && (len(l.unprinted) == maxBatchRows || l.unprintedBytes >= TableMemory || l.pendingJSON.Len() >= 60<<10) {
 		l.isSplit = true
 		err = l.flush()
 	}
@@ -75,15 +75,15 @@ type machineRow struct {
 
 // encode appends a row and a line break to the text.
 func (l *LongList[T]) encode(row any) error {
-	start := l.text.Len()
+	start := l.pendingJSON.Len()
 	if err := l.encodeUnscoped(row); err != nil {
 		return err
 	}
 
-	scoped := l.call.Stdout.ScopedJSON(l.text.Bytes()[start:])
-	if len(scoped) != l.text.Len()-start {
-		l.text.Truncate(start)
-		l.text.Write(scoped)
+	scoped := l.call.Stdout.ScopedJSON(l.pendingJSON.Bytes()[start:])
+	if len(scoped) != l.pendingJSON.Len()-start {
+		l.pendingJSON.Truncate(start)
+		l.pendingJSON.Write(scoped)
 	}
 	return nil
 }
@@ -97,48 +97,48 @@ func (l *LongList[T]) encodeUnscoped(row any) error {
 	if l.json {
 		return l.enc.Encode(machineRow{m, ref})
 	}
-	l.text.Write(phrase.AppendMachineRef(m.AppendJSON(l.text.AvailableBuffer()), ref))
-	return l.text.WriteByte('\n')
+	l.pendingJSON.Write(phrase.AppendMachineRef(m.AppendJSON(l.pendingJSON.AvailableBuffer()), ref))
+	return l.pendingJSON.WriteByte('\n')
 }
 
 func (l *LongList[T]) addElement(row *T) error {
 	if l.count > 1 {
-		l.text.WriteByte(',')
+		l.pendingJSON.WriteByte(',')
 	} else {
-		if err := command.WriteJSON(&l.text, l.Head, true); err != nil {
+		if err := command.WriteJSON(&l.pendingJSON, l.Envelope, true); err != nil {
 			return err
 		}
-		l.text.Truncate(l.text.Len() - len("]\n}\n"))
+		l.pendingJSON.Truncate(l.pendingJSON.Len() - len("]\n}\n"))
 	}
 
-	l.text.WriteString("\n    ")
+	l.pendingJSON.WriteString("\n    ")
 	err := l.encode(row)
-	l.text.Truncate(l.text.Len() - len("\n"))
+	l.pendingJSON.Truncate(l.pendingJSON.Len() - len("\n"))
 	return err
 }
 
 func (l *LongList[T]) flush() error {
 	if len(l.unprinted) == 0 {
-		_, err := l.text.WriteTo(l.call.Stdout.ProgramOutputWriter())
+		_, err := l.pendingJSON.WriteTo(l.call.Stdout.ProgramOutputWriter())
 		return err
 	}
 
-	g := l.table(l.unprinted)
+	g := l.makeGrid(l.unprinted)
 	if l.isSplit { // all batches need the same columns
-		g.Optional = nil
+		g.OptionalColumns = nil
 	}
 
-	g.Follow(l.printed)
+	g.ContinueFrom(l.lastGrid)
 	clear(l.unprinted)
-	l.printed = g
+	l.lastGrid = g
 	l.unprinted = l.unprinted[:0]
-	l.memory = 0
-	return g.Write(Of(l.call))
+	l.unprintedBytes = 0
+	return g.Write(ScreenOf(l.call))
 }
 
-// End finishes the output. err is the error from reading the list, if any. If the table has no rows, the
+// Finish finishes the output. err is the error from reading the list, if any. If the table has no rows, the
 // message in "empty" is printed instead.
-func (l *LongList[T]) End(err error, empty string) error {
+func (l *LongList[T]) Finish(err error, empty string) error {
 	switch {
 	case err != nil:
 		if l.call.JSONLines {
@@ -146,9 +146,9 @@ func (l *LongList[T]) End(err error, empty string) error {
 		}
 		return err
 	case l.json && l.count == 0:
-		return l.call.PrintJSON(l.Head)
+		return l.call.PrintJSON(l.Envelope)
 	case l.json:
-		l.text.WriteString("\n  ]\n}\n")
+		l.pendingJSON.WriteString("\n  ]\n}\n")
 	case !l.call.JSONLines && l.count == 0:
 		l.call.Notef("%s", empty)
 	}

@@ -23,7 +23,7 @@ func TestHugeRowsAreNeitherHeldNorAlignedTo(t *testing.T) {
 	var out strings.Builder
 	run := func(_ context.Context, c *command.Call) error {
 		l := termtable.NewLongList(c, func(rows [][]string) *termtable.Grid {
-			g := &termtable.Grid{Head: []string{"A", "B"}}
+			g := &termtable.Grid{Header: []string{"A", "B"}}
 			for _, r := range rows {
 				g.Add(termtable.PlainCells(r...)...)
 			}
@@ -38,7 +38,7 @@ func TestHugeRowsAreNeitherHeldNorAlignedTo(t *testing.T) {
 			l.Add(&rows[1+i], 1)
 		}
 
-		l.End(nil, "")
+		l.Finish(nil, "")
 		return c.Stdout.Columns(rows)
 	}
 
@@ -70,7 +70,7 @@ func FuzzCleanAndFit(f *testing.F) {
 }
 
 func TestTableThatIsTooWideContinuesBelow(t *testing.T) {
-	g := &termtable.Grid{Head: []string{"NAME", "FIRST", "SECOND", "LABELS"}, Continues: true}
+	g := &termtable.Grid{Header: []string{"NAME", "FIRST", "SECOND", "LABELS"}, SplitsWhenWide: true}
 	g.Add(termtable.PlainCells("web", "one", "two", strings.Repeat("x", 40))...)
 	var out strings.Builder
 	g.Write(termtable.Screen{W: &out, Width: 20})
@@ -85,10 +85,10 @@ func TestTableKeepsNames(t *testing.T) {
 		width int
 		want  string
 	}{
-		"if a spare column can give way": {termtable.Grid{Flex: []int{0}, Spare: []int{2}}, 28, "web-1000  0123456789  a lon…"},
-		"if the rows wrap anyway":        {termtable.Grid{Flex: []int{0, 2}}, 20, "web-1000  0123456789  a long note"},
+		"if a spare column can give way": {termtable.Grid{TruncatableColumns: []int{0}, TruncateFirst: []int{2}}, 28, "web-1000  0123456789  a lon…"},
+		"if the rows wrap anyway":        {termtable.Grid{TruncatableColumns: []int{0, 2}}, 20, "web-1000  0123456789  a long note"},
 	} {
-		c.grid.Head = []string{"NAME", "KEY", "NOTE"}
+		c.grid.Header = []string{"NAME", "KEY", "NOTE"}
 		c.grid.Add(termtable.PlainCells("web-1000", "0123456789", "a long note")...)
 		var out strings.Builder
 		c.grid.Write(termtable.Screen{W: &out, Width: c.width})
@@ -99,7 +99,7 @@ func TestTableKeepsNames(t *testing.T) {
 }
 
 func TestNarrowTerminalOmitsOptionalColumnsInSequence(t *testing.T) {
-	g := &termtable.Grid{Head: []string{"NAME", "KEY", "ROLE", "MAY"}, Optional: []int{1, 2}}
+	g := &termtable.Grid{Header: []string{"NAME", "KEY", "ROLE", "MAY"}, OptionalColumns: []int{1, 2}}
 	g.Add(termtable.PlainCells("dana", "SHA256:abcdef", "owner", "all")...)
 	for want, s := range map[string]termtable.Screen{
 		"NAME KEY ROLE MAY": {Width: 10, Verbose: true},

@@ -51,19 +51,19 @@ func CanRedraw(c *command.Call) bool {
 // Redraw replaces the content of the screen with a table.
 func Redraw(c *command.Call, g *Grid) error {
 	var b bytes.Buffer
-	s := Of(c)
+	s := ScreenOf(c)
 	s.W = &b
 	b.WriteString("\x1b[H\x1b[2J")
-	if err := writeTop(s, *g, command.TerminalHeight(c.Stdout)); err != nil {
+	if err := writeFittingRows(s, *g, command.TerminalHeight(c.Stdout)); err != nil {
 		return err
 	}
 	_, err := c.Stdout.Raw().Write(b.Bytes())
 	return err
 }
 
-// writeTop writes as many rows as fit on a screen with this height, because the header and the first rows would scroll
+// writeFittingRows writes as many rows as fit on a screen with this height, because the header and the first rows would scroll
 // away. A height of 0 means no limit.
-func writeTop(s Screen, g Grid, height int) error {
+func writeFittingRows(s Screen, g Grid, height int) error {
 	const otherLines = 3 // the header, the count of the other rows, and the line of the cursor
 	shown := height - otherLines
 	if shown < 1 || len(g.Rows) <= shown+1 {

@@ -6,7 +6,7 @@ import (
 )
 
 func TestRedrawnTableFitsOnScreen(t *testing.T) {
-	g := Grid{Head: []string{"N"}}
+	g := Grid{Header: []string{"N"}}
 	for _, row := range []string{"a", "b", "c", "d"} {
 		g.Add(PlainCells(row)...)
 	}
@@ -14,7 +14,7 @@ func TestRedrawnTableFitsOnScreen(t *testing.T) {
 	const whole = "N\na\nb\nc\nd\n"
 	for height, want := range map[int]string{0: whole, 6: whole, 5: "N\na\nb\nand 2 more\n"} {
 		var out strings.Builder
-		err := writeTop(Screen{W: &out, Width: anyWidth}, g, height)
+		err := writeFittingRows(Screen{W: &out, Width: unlimitedWidth}, g, height)
 		if err != nil || out.String() != want {
 			t.Errorf("%d lines: %q, %v", height, out.String(), err)
 		}

@@ -16,8 +16,8 @@ import (
 
 // Options holds the values of the proxy flags.
 type Options struct {
-	url, file, direct          string
-	urlSet, fileSet, directSet bool
+	url, file, noProxy          string
+	urlSet, fileSet, noProxySet bool
 }
 
 // Flags returns the proxy flags. Read interprets them.
@@ -26,21 +26,21 @@ func (o *Options) Flags() command.Flags {
 		command.String(&o.url, "proxy", "",
 			"`URL` of the machine's proxy, or 'off' for no proxy, or 'login' to take HTTPS_PROXY from the account's login environment").SetAnywhere(&o.urlSet),
 		command.String(&o.file, "proxy-file", "", "`FILE` with a proxy URL that contains a password, or - for standard input").SetAnywhere(&o.fileSet),
-		command.String(&o.direct, "no-proxy", "",
-			"`HOSTS` that the machine reaches directly; overrides NO_PROXY from the account's login environment").SetAnywhere(&o.directSet),
+		command.String(&o.noProxy, "no-proxy", "",
+			"`HOSTS` that the machine reaches directly; overrides NO_PROXY from the account's login environment").SetAnywhere(&o.noProxySet),
 	}.InHelpSection("the proxy")
 }
 
 // ReadsInput reports whether Read takes the URL from standard input.
 func (o *Options) ReadsInput() bool { return o.file == "-" }
 
-// Force returns the --force flag, which stores a proxy setting without testing it.
-func Force(into *bool) command.Flag {
+// ForceFlag returns the --force flag, which stores a proxy setting without testing it.
+func ForceFlag(into *bool) command.Flag {
 	return command.Bool(into, "force", "store the setting even if the plane does not respond")
 }
 
-// Next returns the --next flag.
-func Next(into *bool) command.Flag {
+// NextFlag returns the --next flag.
+func NextFlag(into *bool) command.Flag {
 	return command.Bool(into, "next", "store the setting untested, and switch to it when the current one stops working")
 }
 
@@ -58,18 +58,18 @@ func (o *Options) Read(c *command.Call, required bool) (choice proxy.Choice, err
 		return choice, fault.Usagef("--proxy must not contain a user or a password, because other accounts can see command-line arguments").
 			WithHint("write the URL into a file, and use --proxy-file FILE")
 	case o.urlSet:
-	case required || o.directSet:
+	case required || o.noProxySet:
 		return choice, fault.Usagef("--proxy or --proxy-file is missing")
 	default:
 		return choice, nil
 	}
 
 	choice.Value = secret.FromString(strings.TrimSpace(text))
-	if o.directSet {
-		choice.NoProxy = new(o.direct)
+	if o.noProxySet {
+		choice.NoProxy = new(o.noProxy)
 	}
 
-	if _, err := proxy.Parse(choice.Value); err != nil { // proxy.Off and proxy.Login are accepted too, because they parse as host names
+	if _, err := proxy.Parse(choice.Value); err != nil { // proxy.Off and proxy.FromLogin are accepted too, because they parse as host names
 		return choice, fault.Usagef("%s", err)
 	}
 

@@ -37,7 +37,7 @@ func abandoned(t *testing.T, targets []batch.Target, end func(*Watch) error) (do
 	c := &command.Call{Stdout: command.NewText(&out), Stderr: command.NewText(io.Discard), Getenv: func(string) string { return "" }}
 	c.JSON = true
 
-	if end(&Watch{Batch: "b", Report: NewReport(factory.CallOf(c), MachinesOf(targets), true, false)}) == nil {
+	if end(&Watch{BatchName: "b", Report: NewReport(factory.CallOf(c), MachinesOf(targets), true, false)}) == nil {
 		t.Error("got no error")
 	}
 	if err := json.Unmarshal(out.Bytes(), &doc); err != nil || len(doc.Results) != len(targets) {

@@ -11,10 +11,10 @@ import (
 
 // noteBatchAhead names the paced batch that an order waits behind, because the machine itself looks idle. It asks the plane
 // once per watch.
-func (s *watching) noteBatchAhead(ctx context.Context, m *watched) {
+func (s *watchRun) noteBatchAhead(ctx context.Context, m *watchedOrder) {
 	own := m.Order
 	isBehind := waitsForAny(own, wire.OrderWaitsTurn, wire.OrderWaitsPaused)
-	if s.json || s.Report.IsQuiet() || !isBehind || !s.firstTime("batch ahead") {
+	if s.json || s.Report.IsQuiet() || !isBehind || !s.isFirstNote("batch ahead") {
 		return
 	}
 

@@ -12,14 +12,14 @@ import (
 
 // Machines is the part of the plane's client that knows when a machine last checked in.
 type Machines interface {
-	MachineAndPolling(ctx context.Context, id string) (wire.Machine, time.Duration, error)
+	MachineAndPollInterval(ctx context.Context, id string) (wire.Machine, time.Duration, error)
 }
 
 // checkInLookupTimeout limits a request that only explains a wait, because it delays the watch.
 const checkInLookupTimeout = 2 * time.Second
 
-// NextCheckIn says when a machine will learn of a new order. The machine must have checked in before.
-func NextCheckIn(row wire.Machine, pollInterval time.Duration) string {
+// DescribeNextCheckIn says when a machine will learn of a new order. The machine must have checked in before.
+func DescribeNextCheckIn(row wire.Machine, pollInterval time.Duration) string {
 	seconds := max(row.IntervalS-*row.LastCheckAgeS, 1)
 	if pollInterval > 0 && pollInterval.Seconds() < seconds {
 		return fmt.Sprintf("next poll within %.0f s", pollInterval.Seconds())
@@ -28,13 +28,13 @@ func NextCheckIn(row wire.Machine, pollInterval time.Duration) string {
 }
 
 // noteCheckIn tells a user at a terminal, once per watch, that an order waits only for its machine's next check-in.
-func (s *watching) noteCheckIn(ctx context.Context, m *watched) {
+func (s *watchRun) noteCheckIn(ctx context.Context, m *watchedOrder) {
 	isShown := s.Machines != nil && !s.json && !s.Report.IsQuiet()
-	if !isShown || s.said["check-in"] || !s.awaitsCheckIn(m) {
+	if !isShown || s.printedNotes["check-in"] || !s.awaitsCheckIn(m) {
 		return
 	}
 
-	s.said["check-in"] = true
+	s.printedNotes["check-in"] = true
 	if !command.IsTerminal(s.Report.NoteCall().Stderr) {
 		return
 	}
@@ -42,23 +42,23 @@ func (s *watching) noteCheckIn(ctx context.Context, m *watched) {
 	ctx, cancel := context.WithTimeout(ctx, checkInLookupTimeout)
 	defer cancel()
 
-	row, pollInterval, err := s.Machines.MachineAndPolling(ctx, m.ID)
+	row, pollInterval, err := s.Machines.MachineAndPollInterval(ctx, m.ID)
 	if err != nil || row.LastCheckAgeS == nil { // a token may be unable to read machines
 		return
 	}
 
 	name := s.Report.Label(m.Machine)
 	if len(s.targets) == 1 {
-		s.notef("fleet: waiting for %s to fetch the order (%s)", name, NextCheckIn(row, pollInterval))
+		s.notef("fleet: waiting for %s to fetch the order (%s)", name, DescribeNextCheckIn(row, pollInterval))
 	} else {
-		s.notef("fleet: machines without SSH fetch the order when they check in (%s: %s)", name, NextCheckIn(row, pollInterval))
+		s.notef("fleet: machines without SSH fetch the order when they check in (%s: %s)", name, DescribeNextCheckIn(row, pollInterval))
 	}
 }
 
 // awaitsCheckIn reports whether an order could start now, but fleet cannot wake its agent.
-func (s *watching) awaitsCheckIn(m *watched) bool {
+func (s *watchRun) awaitsCheckIn(m *watchedOrder) bool {
 	o := m.Order
-	canWake := s.Waker != nil && !m.deaf && s.Waker.Reaches(m.Machine)
+	canWake := s.Waker != nil && !m.ignoresWake && s.Waker.Reaches(m.Machine)
 	isHeld := slices.ContainsFunc(o.WaitsFor, func(reason string) bool { return reason != wire.OrderWaitsCheckIn })
 	return o.State == wire.OrderWaiting && o.Download == nil && !m.started && !m.ended && !isHeld && !canWake
 }

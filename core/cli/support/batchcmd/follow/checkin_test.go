@@ -18,7 +18,7 @@ import (
 // checkedIn is a plane whose machines checked in 18 seconds ago.
 type checkedIn struct{}
 
-func (checkedIn) MachineAndPolling(context.Context, string) (wire.Machine, time.Duration, error) {
+func (checkedIn) MachineAndPollInterval(context.Context, string) (wire.Machine, time.Duration, error) {
 	var row wire.Machine
 	row.IntervalS = 30
 	row.LastCheckAgeS = new(18.0)
@@ -46,7 +46,7 @@ func TestWatchShowsNextCheckInOnce(t *testing.T) {
 				c.Stderr = command.NewText(terminal{&screen})
 			}
 
-			w := Watch{Plane: f, Machines: checkedIn{}, Batch: "b", Report: NewReport(factory.CallOf(c), MachinesOf(targets), false, false)}
+			w := Watch{Plane: f, Machines: checkedIn{}, BatchName: "b", Report: NewReport(factory.CallOf(c), MachinesOf(targets), false, false)}
 			if err := w.Run(t.Context(), targets); err != nil {
 				t.Error(err)
 			}
@@ -65,7 +65,7 @@ func TestNoteNamesEarlierOfPollAndCheckIn(t *testing.T) {
 		2 * time.Second: "next poll within 2 s",
 		5 * time.Second: "next check-in in 4 s",
 	} {
-		if got := NextCheckIn(row, interval); got != want {
+		if got := DescribeNextCheckIn(row, interval); got != want {
 			t.Errorf("polling every %v: got %q, want %q", interval, got, want)
 		}
 	}

@@ -37,18 +37,18 @@ type Depot struct {
 	AudienceKey func(machine string) (localstate.AudienceKey, error)
 	// Signer returns the key that must have signed the output of an order, or "". The function can be nil.
 	Signer func(machine, batch, order string) (machinekey.Public, error)
-	// OneTime returns the one-time keys of a machine's admission, to which orders were addressed before it joined. The
+	// OneTimeKeys returns the one-time keys of a machine's admission, to which orders were addressed before it joined. The
 	// function can be nil.
-	OneTime func(machine string) (join.Keys, error)
-	// OpenAdmitted stores the keys that an admitted machine has left at the plane. The function can be nil.
-	OpenAdmitted func(ctx context.Context, machine string) error
-	// Skip has the IDs of the machines that are known to upload nothing.
-	Skip map[string]bool
-	// Expected is true if the orders of all machines not in Skip are known to use this depot. fleet then waits for
+	OneTimeKeys func(machine string) (join.Keys, error)
+	// StoreAdmittedKeys stores the keys that an admitted machine has left at the plane. The function can be nil.
+	StoreAdmittedKeys func(ctx context.Context, machine string) error
+	// SkippedMachines has the IDs of the machines that are known to upload nothing.
+	SkippedMachines map[string]bool
+	// ExpectsUploads is true if the orders of all machines not in SkippedMachines are known to use this depot. fleet then waits for
 	// their output for as long as they run.
-	Expected bool
+	ExpectsUploads bool
 
-	noted sync.Once // the user was told that the depot fails
+	failureNoted sync.Once // the user was told that the depot fails
 }
 
 // NewDepot returns the reader for a depot, or nil if d is nil.
@@ -57,7 +57,7 @@ func NewDepot(d *localstate.Depot, f *batch.Finder) *Depot {
 		return nil
 	}
 	return &Depot{Storage: d, Key: d.Key, KeyAdvice: d.KeyAdvice, Plane: f.Results, AudienceKey: f.Plane.Machines().AudienceKey, Signer: f.Store.OrderSigner,
-		OneTime: f.Plane.Admissions().OneTimeKeys, OpenAdmitted: f.OpenAdmitted, Skip: map[string]bool{}}
+		OneTimeKeys: f.Plane.Admissions().OneTimeKeys, StoreAdmittedKeys: f.OpenAdmitted, SkippedMachines: map[string]bool{}}
 }
 
 const (
@@ -78,27 +78,27 @@ const (
 // ErrNotUploaded means that the depot lacks all or the rest of a stream.
 var ErrNotUploaded = errors.New("the machine has not uploaded it yet, or it expired or was lost in a restore")
 
-// address returns a machine's encryption key and audience, or the zero value if the depot cannot have output from it. d
+// audienceKeyOf returns a machine's encryption key and audience, or the zero value if the depot cannot have output from it. d
 // may be nil.
-func (d *Depot) address(machine string) order.AudienceKey {
-	if d == nil || d.Skip[machine] {
+func (d *Depot) audienceKeyOf(machine string) order.AudienceKey {
+	if d == nil || d.SkippedMachines[machine] {
 		return order.AudienceKey{}
 	}
 	known, _ := d.AudienceKey(machine)
 	audienceKey, _ := order.ParseAudienceKey(known.Value)
-	return cmp.Or(audienceKey, d.oneTime(machine))
+	return cmp.Or(audienceKey, d.oneTimeKeyOf(machine))
 }
 
-func (d *Depot) oneTime(machine string) order.AudienceKey {
-	if d.OneTime == nil {
+func (d *Depot) oneTimeKeyOf(machine string) order.AudienceKey {
+	if d.OneTimeKeys == nil {
 		return order.AudienceKey{}
 	}
-	keys, _ := d.OneTime(machine) // without them, the output is missing
+	keys, _ := d.OneTimeKeys(machine) // without them, the output is missing
 	return keys.AudienceKey
 }
 
 // Reaches reports whether the depot may have output of the machine. d may be nil.
-func (d *Depot) Reaches(m lookup.Machine) bool { return d.address(m.ID).Audience != "" }
+func (d *Depot) Reaches(m lookup.Machine) bool { return d.audienceKeyOf(m.ID).Audience != "" }
 
 // Slots returns where a machine may have uploaded for an order: the slot for its own key, and then the slot for its
 // admission's one-time key, if it has one.
@@ -106,12 +106,12 @@ func (d *Depot) Reaches(m lookup.Machine) bool { return d.address(m.ID).Audience
 // A slot's name depends on the plane only through the expiry time. If the plane lies about that, the slot is simply empty.
 func (d *Depot) Slots(ctx context.Context, machine, id string, expiresAt time.Time) []depot.Slot {
 	// A job that is the first to use an admitted machine learns its key, but cannot record it for the team.
-	if known, _ := d.AudienceKey(machine); known.Value == "" && d.OpenAdmitted != nil {
-		_ = d.OpenAdmitted(ctx, machine) // the one-time key's slot may still have the output
+	if known, _ := d.AudienceKey(machine); known.Value == "" && d.StoreAdmittedKeys != nil {
+		_ = d.StoreAdmittedKeys(ctx, machine) // the one-time key's slot may still have the output
 	}
 
-	slots := []depot.Slot{depot.SlotOf(d.address(machine).Audience, machine, id, expiresAt)}
-	if oneTime := d.oneTime(machine); oneTime.Audience != "" {
+	slots := []depot.Slot{depot.SlotOf(d.audienceKeyOf(machine).Audience, machine, id, expiresAt)}
+	if oneTime := d.oneTimeKeyOf(machine); oneTime.Audience != "" {
 		slots = append(slots, depot.SlotOf(oneTime.Audience, machine, id, expiresAt))
 	}
 	return slots
@@ -120,16 +120,16 @@ func (d *Depot) Slots(ctx context.Context, machine, id string, expiresAt time.Ti
 // download is the state of one stream that is being read.
 type download struct {
 	*Depot
-	record   wire.OrderRecord
-	asked    time.Time // when the plane was last asked for the record
-	next     depot.Object
-	early    *depot.Slot // the slot if the order used the admission's one-time key; nil once the slot is known
-	origin   depot.Origin
-	arriving bool        // the depot has said that the machine uploads
-	failing  func(error) // if set, it is told of failed attempts once they last
+	record          wire.OrderRecord
+	recordFetchedAt time.Time // when the plane was last asked for the record
+	nextObject      depot.Object
+	oneTimeSlot     *depot.Slot // the slot if the order used the admission's one-time key; nil once the slot is known
+	origin          depot.Origin
+	isUploading     bool        // the depot has said that the machine uploads
+	onFailure       func(error) // if set, it is told of failed attempts once they last
 }
 
-func (d *Depot) begin(ctx context.Context, machine, id, stream string) (*download, error) {
+func (d *Depot) startDownload(ctx context.Context, machine, id, stream string) (*download, error) {
 	record, err := d.Plane.Order(ctx, machine, id)
 	if err != nil {
 		return nil, err
@@ -144,9 +144,9 @@ func (d *Depot) begin(ctx context.Context, machine, id, stream string) (*downloa
 		}
 	}
 
-	begun := &download{Depot: d, record: record, origin: origin, asked: time.Now(), next: depot.Object{Slot: slots[0], Stream: stream}}
+	begun := &download{Depot: d, record: record, origin: origin, recordFetchedAt: time.Now(), nextObject: depot.Object{Slot: slots[0], Stream: stream}}
 	if len(slots) > 1 {
-		begun.early = &slots[1]
+		begun.oneTimeSlot = &slots[1]
 	}
 
 	return begun, nil
@@ -155,17 +155,17 @@ func (d *Depot) begin(ctx context.Context, machine, id, stream string) (*downloa
 // get downloads the next object. An order may have been addressed to the machine's own key or to its admission's
 // one-time key, which have different slots, so get tries both until one has an object.
 func (d *download) get(ctx context.Context) ([]byte, error) {
-	data, err := d.Storage.Get(ctx, d.next)
-	if d.early != nil && errors.Is(err, depot.ErrMissing) {
-		other := d.next
-		other.Slot = *d.early
+	data, err := d.Storage.Get(ctx, d.nextObject)
+	if d.oneTimeSlot != nil && errors.Is(err, depot.ErrMissing) {
+		other := d.nextObject
+		other.Slot = *d.oneTimeSlot
 		data, err = d.Storage.Get(ctx, other)
 		if err == nil {
-			d.next = other
+			d.nextObject = other
 		}
 	}
 	if err == nil {
-		d.early = nil
+		d.oneTimeSlot = nil
 	}
 
 	return data, err
@@ -173,19 +173,19 @@ func (d *download) get(ctx context.Context) ([]byte, error) {
 
 // print writes the output from an offset on, until the command ends.
 func (d *Depot) print(ctx context.Context, one *fanout.MachineCall, id string, at int64) error {
-	stream, err := d.begin(ctx, one.ID, id, depot.Output)
+	stream, err := d.startDownload(ctx, one.ID, id, depot.Output)
 	if err != nil {
 		return err
 	}
 
-	stream.failing = func(err error) {
-		d.noted.Do(func() { one.Notef("fleet: %s; trying again", err) })
+	stream.onFailure = func(err error) {
+		d.failureNoted.Do(func() { one.Notef("fleet: %s; trying again", err) })
 	}
 
 	out := newOutputWriter(one, at)
 	for {
 		body, last, err := stream.read(ctx)
-		if errors.Is(err, ErrNotUploaded) && stream.next.Number > 0 {
+		if errors.Is(err, ErrNotUploaded) && stream.nextObject.Number > 0 {
 			if whole, replaced := stream.readWhole(ctx); replaced {
 				return out.write(whole)
 			}
@@ -211,18 +211,18 @@ func (d *Depot) print(ctx context.Context, one *fanout.MachineCall, id string, a
 
 // confirmsStdout reports whether the last part is followed by a depot.Trailer with this size.
 func (d *download) confirmsStdout(ctx context.Context, size int64) bool {
-	data, err := d.Storage.Get(ctx, d.next)
+	data, err := d.Storage.Get(ctx, d.nextObject)
 	if err != nil {
 		return false
 	}
-	body, _, err := d.next.OpenFrom(d.origin, d.Key, data)
+	body, _, err := d.nextObject.OpenFrom(d.origin, d.Key, data)
 	return err == nil && bytes.Equal(body, depot.Trailer(size))
 }
 
 // readWhole returns the complete output if the machine has merged its parts into one object. That can happen midway
 // through reading, for example while this workstation was asleep.
 func (d *download) readWhole(ctx context.Context) (whole depot.Part, replaced bool) {
-	first := depot.Object{Slot: d.next.Slot, Stream: depot.Output}
+	first := depot.Object{Slot: d.nextObject.Slot, Stream: depot.Output}
 	data, err := d.Storage.Get(ctx, first)
 	if err != nil {
 		return whole, false
@@ -235,10 +235,10 @@ func (d *download) readWhole(ctx context.Context) (whole depot.Part, replaced bo
 	return whole, err == nil
 }
 
-// Fetched returns the archive of the files that an order fetches. The reader waits for the order and for its upload.
+// OpenFetchedFiles returns the archive of the files that an order fetches. The reader waits for the order and for its upload.
 // The caller must close it.
-func (d *Depot) Fetched(ctx context.Context, machine, id string) (io.ReadCloser, error) {
-	stream, err := d.begin(ctx, machine, id, depot.Fetched)
+func (d *Depot) OpenFetchedFiles(ctx context.Context, machine, id string) (io.ReadCloser, error) {
+	stream, err := d.startDownload(ctx, machine, id, depot.Fetched)
 	if err != nil {
 		return nil, err
 	}
@@ -248,9 +248,9 @@ func (d *Depot) Fetched(ctx context.Context, machine, id string) (io.ReadCloser,
 // objectTimeout returns how long fleet waits for the next object once it is due.
 func (d *download) objectTimeout() time.Duration {
 	switch {
-	case d.next.Stream == depot.Fetched && d.next.Number > 0:
+	case d.nextObject.Stream == depot.Fetched && d.nextObject.Number > 0:
 		return fetchedPieceTimeout
-	case !d.arriving && d.record.EndedAt != nil && time.Since(d.record.EndedAt.Time) > uploadGracePeriod:
+	case !d.isUploading && d.record.EndedAt != nil && time.Since(d.record.EndedAt.Time) > uploadGracePeriod:
 		return 0
 	}
 	return uploadTimeout
@@ -265,12 +265,12 @@ func (d *download) read(ctx context.Context) (body []byte, last bool, err error)
 	// A machine uploads its first output object when the order starts, so if that is missing, the order probably has no
 	// depot. An order with phases is the exception: it may have broken the network before that upload, and its undo
 	// will repair it.
-	awaitsOrder := d.Expected || d.next.Number > 0 || d.next.Stream != depot.Output
+	awaitsOrder := d.ExpectsUploads || d.nextObject.Number > 0 || d.nextObject.Stream != depot.Output
 	for {
 		data, err := d.get(ctx)
 		if err == nil {
-			body, last, err = d.next.OpenFrom(d.origin, d.Key, data)
-			d.next.Number++
+			body, last, err = d.nextObject.OpenFrom(d.origin, d.Key, data)
+			d.nextObject.Number++
 			if errors.Is(err, depot.ErrNotReader) && d.KeyAdvice != "" {
 				err = fmt.Errorf("%w: %s", err, d.KeyAdvice)
 			}
@@ -281,13 +281,13 @@ func (d *download) read(ctx context.Context) (body []byte, last bool, err error)
 		awaitsOrder = awaitsOrder || !missing // the outage may have delayed the machine too
 		if errors.Is(err, depot.ErrArriving) {
 			due = time.Now()
-			d.arriving = true
-		} else if d.orderRuns(ctx) && (awaitsOrder || d.record.Phase != "") {
+			d.isUploading = true
+		} else if d.isOrderRunning(ctx) && (awaitsOrder || d.record.Phase != "") {
 			due = time.Now()
 		}
 
-		if !missing && d.failing != nil && ctx.Err() == nil && time.Since(began) >= noteFailureAfter {
-			d.failing(err)
+		if !missing && d.onFailure != nil && ctx.Err() == nil && time.Since(began) >= noteFailureAfter {
+			d.onFailure(err)
 		}
 
 		switch {
@@ -298,7 +298,7 @@ func (d *download) read(ctx context.Context) (body []byte, last bool, err error)
 		case !errors.Is(err, depot.ErrPin) && time.Since(due) < d.objectTimeout():
 		case !missing:
 			return nil, false, err
-		case d.next.Number == 0:
+		case d.nextObject.Number == 0:
 			return nil, false, fmt.Errorf("not found in the depot: %w", ErrNotUploaded)
 		default:
 			return nil, false, fmt.Errorf("the rest is not in the depot: %w", ErrNotUploaded)
@@ -310,13 +310,13 @@ func (d *download) read(ctx context.Context) (body []byte, last bool, err error)
 	}
 }
 
-// orderRuns reports whether the order is still at work, as far as the plane has said.
-func (d *download) orderRuns(ctx context.Context) bool {
-	if !wire.OrderEnded(d.record.State) && time.Since(d.asked) >= recordPollInterval {
+// isOrderRunning reports whether the order is still at work, as far as the plane has said.
+func (d *download) isOrderRunning(ctx context.Context) bool {
+	if !wire.OrderEnded(d.record.State) && time.Since(d.recordFetchedAt) >= recordPollInterval {
 		if record, err := d.Plane.Order(ctx, d.record.Machine, d.record.ID); err == nil {
 			d.record = record
 		}
-		d.asked = time.Now()
+		d.recordFetchedAt = time.Now()
 	}
 	return !wire.OrderEnded(d.record.State) && !d.record.Silent
 }

@@ -42,35 +42,35 @@ const (
 // Links fetches output over SSH from linked machines, and can tell their agents to pick up orders immediately. After a
 // connection fails, Reaches returns false for that machine. The caller must close it.
 type Links struct {
-	// OnlyWay means that output cannot come from a depot. It must be set before the first use.
-	OnlyWay bool
+	// IsOnlySource means that output cannot come from a depot. It must be set before the first use.
+	IsOnlySource bool
 	// NoUpload holds the IDs of the machines that do not upload their output to the depot. It must be set before the
 	// first use.
 	NoUpload map[string]bool
 	// Depot, if set before the first use, ends the wait for a Match exec program once it has the order's result.
 	Depot *Depot
 
-	via        reach.Reach
-	connecting chan struct{} // limits the connections that are being opened
-	abandoned  atomic.Bool   // the depot was faster than a Match exec program
+	via            reach.Reach
+	connectSlots   chan struct{} // limits the connections that are being opened
+	depotWasFaster atomic.Bool   // the depot was faster than a Match exec program
 
-	mu        sync.Mutex
-	unreached map[string]bool // the last attempt has failed
-	reached   map[string]bool // any attempt has succeeded
-	// first is the first agent that was reached. It stays open so that a private mux, which serves only this command,
+	mu                sync.Mutex
+	lastAttemptFailed map[string]bool // the last attempt has failed
+	everReached       map[string]bool // any attempt has succeeded
+	// firstAgent is the first agent that was reached. It stays open so that a private mux, which serves only this command,
 	// keeps its connections between requests.
-	first *reach.Agent
+	firstAgent *reach.Agent
 }
 
 // NewLinks returns a Links that connects with via.
 func NewLinks(via reach.Reach) *Links {
-	return &Links{via: via, connecting: make(chan struct{}, fanout.DefaultParallel), unreached: map[string]bool{}, reached: map[string]bool{}}
+	return &Links{via: via, connectSlots: make(chan struct{}, fanout.DefaultParallel), lastAttemptFailed: map[string]bool{}, everReached: map[string]bool{}}
 }
 
 // Close releases the connections. No other method may be running.
 func (l *Links) Close() {
-	if l.first != nil {
-		l.first.Close()
+	if l.firstAgent != nil {
+		l.firstAgent.Close()
 	}
 }
 
@@ -78,20 +78,20 @@ func (l *Links) Close() {
 func (l *Links) Reaches(m lookup.Machine) bool {
 	l.mu.Lock()
 	defer l.mu.Unlock()
-	return m.Link != nil && !l.unreached[m.ID]
+	return m.Link != nil && !l.lastAttemptFailed[m.ID]
 }
 
 func (l *Links) hasReached(machine string) bool {
 	l.mu.Lock()
 	defer l.mu.Unlock()
-	return l.reached[machine]
+	return l.everReached[machine]
 }
 
 // connect returns the machine's agent, and the function that releases it.
 func (l *Links) connect(ctx context.Context, one *fanout.MachineCall) (agent *reach.Agent, release func(), err error) {
 	select {
-	case l.connecting <- struct{}{}:
-		defer func() { <-l.connecting }()
+	case l.connectSlots <- struct{}{}:
+		defer func() { <-l.connectSlots }()
 	case <-ctx.Done():
 		return nil, nil, ctx.Err()
 	}
@@ -106,25 +106,25 @@ func (l *Links) connect(ctx context.Context, one *fanout.MachineCall) (agent *re
 	l.mu.Lock()
 	defer l.mu.Unlock()
 
-	l.unreached[one.ID] = err != nil
-	l.reached[one.ID] = l.reached[one.ID] || err == nil
+	l.lastAttemptFailed[one.ID] = err != nil
+	l.everReached[one.ID] = l.everReached[one.ID] || err == nil
 	switch {
 	case err != nil:
 		return nil, nil, err
-	case l.first == nil:
-		l.first = agent
+	case l.firstAgent == nil:
+		l.firstAgent = agent
 		return agent, func() {}, nil
 	}
 
 	return agent, agent.Close, nil
 }
 
-// refusalCountsFor is how long fleet uses the depot instead of SSH after a machine rejected its login. A successful
+// loginRefusalWindow is how long fleet uses the depot instead of SSH after a machine rejected its login. A successful
 // login by another command ends this early.
-const refusalCountsFor = 24 * time.Hour
+const loginRefusalWindow = 24 * time.Hour
 
 // needsSSH reports whether no depot has the machine's output.
-func (l *Links) needsSSH(one *fanout.MachineCall) bool { return l.OnlyWay || l.NoUpload[one.ID] }
+func (l *Links) needsSSH(one *fanout.MachineCall) bool { return l.IsOnlySource || l.NoUpload[one.ID] }
 
 // checkWorthTrying returns an error if SSH would probably refuse the login, and the order does not need SSH.
 func (l *Links) checkWorthTrying(one *fanout.MachineCall) error {
@@ -137,10 +137,10 @@ func (l *Links) checkWorthTrying(one *fanout.MachineCall) error {
 	case err != nil: // opening the link reports it
 	case p.Login().HasLimitedKey():
 		return fault.New(fault.Unreachable, wire.CodeAuthFailed, "a limited key cannot log in over SSH")
-	case one.Link.UsesSudo() && p.Links().RefusedWithin(*one.Link, refusalCountsFor):
+	case one.Link.UsesSudo() && p.Links().RefusedWithin(*one.Link, loginRefusalWindow):
 		return fault.New(fault.Unreachable, wire.CodeSudoPassword, "sudo failed during your last SSH login").
 			WithSteps(remedy.Fix("to log in", "sessions", one.Label()))
-	case p.Links().RefusedWithin(*one.Link, refusalCountsFor):
+	case p.Links().RefusedWithin(*one.Link, loginRefusalWindow):
 		return fault.New(fault.Unreachable, wire.CodeAuthFailed, "your last SSH login was refused").
 			WithSteps(remedy.Fix("to try again", "sessions", one.Label()))
 	}
@@ -149,16 +149,16 @@ func (l *Links) checkWorthTrying(one *fanout.MachineCall) error {
 }
 
 // awaitReady waits until the agent is connected. It closes the agent if that fails.
-func awaitReady(ctx context.Context, agent *reach.Agent, isOnlyWay bool) error {
+func awaitReady(ctx context.Context, agent *reach.Agent, isOnlySource bool) error {
 	limit := connectTimeout
-	if isOnlyWay {
+	if isOnlySource {
 		limit = sshOnlyConnectTimeout
 	}
 
 	timeoutCtx, cancel := context.WithTimeout(ctx, limit)
 	defer cancel()
 
-	err := agent.Ready(timeoutCtx)
+	err := agent.PrefetchToken(timeoutCtx)
 	if err == nil {
 		return nil
 	}
@@ -174,7 +174,7 @@ func awaitReady(ctx context.Context, agent *reach.Agent, isOnlyWay bool) error {
 // PickUp tells the machine's agent to ask the plane for orders now, and reports whether the order has started. An older
 // agent refuses the request.
 func (l *Links) PickUp(ctx context.Context, one *fanout.MachineCall, order string) (started bool, err error) {
-	agent, release, err := l.connect(l.optional(ctx, one, order), one)
+	agent, release, err := l.connect(l.markOptional(ctx, one, order), one)
 	if err != nil {
 		return false, err
 	}
@@ -199,7 +199,7 @@ func (l *Links) Cancel(ctx context.Context, one *fanout.MachineCall, order strin
 
 // Unblocked implements Waker.
 func (l *Links) Unblocked(ctx context.Context, one *fanout.MachineCall, order string) bool {
-	agent, release, err := l.connect(l.optional(ctx, one, order), one)
+	agent, release, err := l.connect(l.markOptional(ctx, one, order), one)
 	if err != nil {
 		return false
 	}
@@ -213,8 +213,8 @@ func (l *Links) Unblocked(ctx context.Context, one *fanout.MachineCall, order st
 // ErrNoSession means that the machine has no session for an order.
 var ErrNoSession = errors.New("the machine has no output for the order")
 
-// Session returns the session of an order.
-func Session(ctx context.Context, agent *reach.Agent, order string) (wire.Session, error) {
+// FindSession returns the session of an order.
+func FindSession(ctx context.Context, agent *reach.Agent, order string) (wire.Session, error) {
 	ctx, cancel := context.WithTimeout(ctx, agentRequestTimeout)
 	defer cancel()
 	list, err := agent.Sessions(ctx)
@@ -236,7 +236,7 @@ func (l *Links) print(ctx context.Context, one *fanout.MachineCall, order string
 	}
 	defer release()
 
-	session, err := Session(ctx, agent, order)
+	session, err := FindSession(ctx, agent, order)
 	if err != nil {
 		return from, err
 	}
@@ -245,10 +245,10 @@ func (l *Links) print(ctx context.Context, one *fanout.MachineCall, order string
 		Machine:          command.Quote(one.Label()),
 		Stdout:           countedStdout{one},
 		Stderr:           one.Err,
-		Terminal:         command.IsTerminal(one.Stdout),
-		StderrTerminal:   command.IsTerminal(one.Stderr),
+		IsTerminal:       command.IsTerminal(one.Stdout),
+		IsStderrTerminal: command.IsTerminal(one.Stderr),
 		ReconnectTimeout: reconnectTimeout,
-		Lost: func(from, to int64) {
+		OnOutputLost: func(from, to int64) {
 			one.Notef("fleet: %d bytes of output are missing, because the machine deleted them", to-from)
 			one.LostBytes += to - from
 		},

@@ -16,31 +16,31 @@ import (
 const codeOutputStays = "no_route"
 
 // giveUpOutput records why fleet does not have all output of a target. err is the failure of the last attempt.
-func (s *watching) giveUpOutput(m *watched, err error) {
-	again := outputStep(phrase.OrderName(m.Order)).Sentence()
+func (s *watchRun) giveUpOutput(m *watchedOrder, err error) {
+	again := outputHint(phrase.OrderName(m.Order)).Sentence()
 	switch {
 	case err == nil || !s.Source.Reaches(m.Machine):
-		m.missing = &wire.MissingOutput{Code: codeOutputStays, Message: "the machine is not reachable over SSH", Hint: again}
+		m.missingOutput = &wire.MissingOutput{Code: codeOutputStays, Message: "the machine is not reachable over SSH", Hint: again}
 		if s.SuggestDepot {
-			m.missing.Hint += "\n" + DepotStep.Sentence()
+			m.missingOutput.Hint += "\n" + DepotHint.Sentence()
 		}
-		s.noteOutputStays(m.Target)
+		s.noteUnreachableOutput(m.Target)
 	case errors.Is(err, ErrNotUploaded):
-		m.missing = &wire.MissingOutput{Code: "not_uploaded", Message: err.Error(), Hint: again}
+		m.missingOutput = &wire.MissingOutput{Code: "not_uploaded", Message: err.Error(), Hint: again}
 	default:
 		f := fault.Of(localstate.DepotFault(err))
-		m.missing = &wire.MissingOutput{Code: f.Code, Message: err.Error(), Hint: again}
+		m.missingOutput = &wire.MissingOutput{Code: f.Code, Message: err.Error(), Hint: again}
 	}
 }
 
-func (s *watching) noteOutputStays(m batch.Target) {
+func (s *watchRun) noteUnreachableOutput(m batch.Target) {
 	advice := ""
 	if s.SuggestDepot {
-		advice = "; " + DepotStep.Sentence()
+		advice = "; " + DepotHint.Sentence()
 	}
 	switch {
-	case s.Report.OmitsSuccesses(), !s.firstTime("output stays"):
-	case s.single:
+	case s.Report.OmitsSuccesses(), !s.isFirstNote("output stays"):
+	case s.singleMachine:
 		s.notef("fleet: the output remains on %s, which is not reachable over SSH%s", m.Label(), advice)
 	default:
 		s.notef("fleet: the output remains on machines that are not reachable over SSH, such as %s%s", s.Report.Label(m.Machine), advice)
@@ -48,31 +48,31 @@ func (s *watching) noteOutputStays(m batch.Target) {
 }
 
 // noteMissingOutput names the machines whose output fleet has failed to get, once for each kind of cause.
-func (s *watching) noteMissingOutput() {
+func (s *watchRun) noteMissingOutput() {
 	var firsts []*wire.MissingOutput
 	names := map[string][]string{}
 	for _, m := range s.targets {
 		isUnwanted := s.Report.OmitsSuccesses() && !m.Order.Failed()
-		if m.missing == nil || m.missing.Code == codeOutputStays || isUnwanted {
+		if m.missingOutput == nil || m.missingOutput.Code == codeOutputStays || isUnwanted {
 			continue
 		}
-		if names[m.missing.Code] == nil {
-			firsts = append(firsts, m.missing)
+		if names[m.missingOutput.Code] == nil {
+			firsts = append(firsts, m.missingOutput)
 		}
-		names[m.missing.Code] = append(names[m.missing.Code], s.Report.Label(m.Machine))
+		names[m.missingOutput.Code] = append(names[m.missingOutput.Code], s.Report.Label(m.Machine))
 	}
 
 	for _, missing := range firsts {
 		failure := fault.New(fault.Failure, missing.Code, "cannot get all of the output: %s", missing.Message)
 		failure.Hint = missing.Hint
 		if len(names[missing.Code]) > 1 {
-			failure = failure.WithSteps(outputStep(s.Batch))
+			failure = failure.WithSteps(outputHint(s.BatchName))
 		}
 		NoteFailure(s.Report.NoteCall().Call, "fleet: "+phrase.JoinNames(names[missing.Code]), failure)
 	}
 }
 
-func outputStep(name string) remedy.Step { return remedy.Inspect("to get it", "order", "output", name) }
+func outputHint(name string) remedy.Step { return remedy.Inspect("to get it", "order", "output", name) }
 
 // CodeGaps is the code for output of which the machine deleted or skipped a part.
 const CodeGaps = "output_missing"

@@ -16,8 +16,8 @@ import (
 // resultPollInterval is how often fleet polls for an order's result while a Match exec program runs.
 const resultPollInterval = time.Second
 
-// optional marks a connection as optional if the depot may get the order's output.
-func (l *Links) optional(ctx context.Context, one *fanout.MachineCall, order string) context.Context {
+// markOptional marks a connection as optional if the depot may get the order's output.
+func (l *Links) markOptional(ctx context.Context, one *fanout.MachineCall, order string) context.Context {
 	if !l.Depot.Reaches(one.Machine) {
 		return ctx
 	}
@@ -28,9 +28,9 @@ func (l *Links) optional(ctx context.Context, one *fanout.MachineCall, order str
 // output in the depot has a gap.
 func (l *Links) awaitResult(ctx context.Context, machine, order string) bool {
 	for backoff.Sleep(ctx, resultPollInterval) {
-		switch whole, err := l.Depot.hasWhole(ctx, machine, order); {
+		switch whole, err := l.Depot.hasWholeOutput(ctx, machine, order); {
 		case whole:
-			l.abandoned.Store(true)
+			l.depotWasFaster.Store(true)
 			return true
 		case err == nil:
 			return false
@@ -39,23 +39,23 @@ func (l *Links) awaitResult(ctx context.Context, machine, order string) bool {
 	return false
 }
 
-// canSkip reports whether the depot has the result, after it was faster than another machine's Match exec program.
+// canSkipSSH reports whether the depot has the result, after it was faster than another machine's Match exec program.
 // Otherwise a batch would start and stop the program for each machine.
-func (l *Links) canSkip(ctx context.Context, one *fanout.MachineCall, order string) bool {
-	if !l.abandoned.Load() {
+func (l *Links) canSkipSSH(ctx context.Context, one *fanout.MachineCall, order string) bool {
+	if !l.depotWasFaster.Load() {
 		return false
 	}
 
 	ctx, cancel := context.WithTimeout(ctx, resultPollInterval)
 	defer cancel()
-	whole, _ := l.Depot.hasWhole(ctx, one.ID, order)
+	whole, _ := l.Depot.hasWholeOutput(ctx, one.ID, order)
 	return whole
 }
 
-// hasWhole reports whether the depot has all output of an order, without gaps. It returns an error if that is not known
+// hasWholeOutput reports whether the depot has all output of an order, without gaps. It returns an error if that is not known
 // yet.
-func (d *Depot) hasWhole(ctx context.Context, machine, id string) (bool, error) {
-	stream, err := d.begin(ctx, machine, id, depot.Output)
+func (d *Depot) hasWholeOutput(ctx context.Context, machine, id string) (bool, error) {
+	stream, err := d.startDownload(ctx, machine, id, depot.Output)
 	switch {
 	case err != nil:
 		return false, err

@@ -47,8 +47,8 @@ func TestMatchExecIsAbandonedOnlyForWholeResult(t *testing.T) {
 				if links.awaitResult(ctx, "m", "o") {
 					got = time.Since(s.began)
 				}
-				if got != tt.want || links.abandoned.Load() != (tt.want != never) {
-					t.Errorf("got %v (abandoned = %v), want %v", got, links.abandoned.Load(), tt.want)
+				if got != tt.want || links.depotWasFaster.Load() != (tt.want != never) {
+					t.Errorf("got %v (abandoned = %v), want %v", got, links.depotWasFaster.Load(), tt.want)
 				}
 			})
 		})
@@ -77,8 +77,8 @@ func TestOutputTriesSSHAtMostOnce(t *testing.T) {
 					}
 					return nil, errors.New("refused")
 				}})
-				links.OnlyWay = true // skips the lookup of earlier refusals
-				links.abandoned.Store(tt.abandoned)
+				links.IsOnlySource = true // skips the lookup of earlier refusals
+				links.depotWasFaster.Store(tt.abandoned)
 
 				s := newShelf(t)
 				s.record.StartedAt = new(wire.Time)

@@ -13,9 +13,9 @@ import (
 	"fleet.example/fleet/core/workstation/localstate"
 )
 
-// Exit returns the exit code of a finished order. It returns an error if the command did not run or the
+// ExitCode returns the exit code of a finished order. It returns an error if the command did not run or the
 // exit code is unknown.
-func Exit(o wire.OrderRecord) (int, error) {
+func ExitCode(o wire.OrderRecord) (int, error) {
 	if o.State == wire.OrderDone && o.Exit != nil {
 		return *o.Exit, nil
 	}
@@ -32,7 +32,7 @@ func Exit(o wire.OrderRecord) (int, error) {
 		f = fault.New(fault.Failure, code, "the order %s is %s, and its exit code is unknown", phrase.OrderName(o), phrase.OrderState(o))
 	}
 
-	return 0, f.WithSteps(refusalSteps(o)...)
+	return 0, f.WithSteps(refusalHints(o)...)
 }
 
 // unsignedError returns the error for a result that the plane reports but the machine did not sign.
@@ -48,8 +48,8 @@ func unsignedError(o wire.OrderRecord) error {
 		)
 }
 
-// refusalSteps returns the steps for an order that the machine refused, or nil if no step helps.
-func refusalSteps(o wire.OrderRecord) []remedy.Step {
+// refusalHints returns the steps for an order that the machine refused, or nil if no step helps.
+func refusalHints(o wire.OrderRecord) []remedy.Step {
 	name := phrase.MachineName(o.MachineName, o.Machine)
 	switch o.Code {
 	case wire.OrderSignerUnknown:
@@ -124,9 +124,9 @@ func isOpen(o wire.OrderRecord) bool {
 	return !wire.OrderEnded(o.State) || (o.Succeeded() && o.Awaits != "")
 }
 
-// Stalled reports whether an unfinished order is unlikely to proceed soon: its machine is absent, blocked or silent,
+// IsStalled reports whether an unfinished order is unlikely to proceed soon: its machine is absent, blocked or silent,
 // its start time has not come, or silent machines have paused its batch.
-func Stalled(o wire.OrderRecord) bool {
+func IsStalled(o wire.OrderRecord) bool {
 	if o.State != wire.OrderWaiting {
 		return o.Silent
 	}
@@ -135,14 +135,14 @@ func Stalled(o wire.OrderRecord) bool {
 	})
 }
 
-// machineHolds reports whether an order is stalled only because the plane believes that its machine is offline, stopped
+// isHeldByMachine reports whether an order is stalled only because the plane believes that its machine is offline, stopped
 // or blocked. That information may be out of date.
-func machineHolds(o wire.OrderRecord) bool {
+func isHeldByMachine(o wire.OrderRecord) bool {
 	other := func(reason string) bool {
 		away := reason == wire.Absent || reason == wire.Never || reason == wire.LifecycleStopped
 		return !away && !wire.HoldsOrders(reason) && !endsByItself(reason)
 	}
-	return o.State == wire.OrderWaiting && Stalled(o) && !slices.ContainsFunc(o.WaitsFor, other)
+	return o.State == wire.OrderWaiting && IsStalled(o) && !slices.ContainsFunc(o.WaitsFor, other)
 }
 
 // endsByItself reports whether a reason for waiting ends by itself, as other work proceeds.

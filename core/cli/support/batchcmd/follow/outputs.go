@@ -13,8 +13,8 @@ import (
 	"fleet.example/fleet/core/workstation/lookup"
 )
 
-// DepotStep tells a user without a depot how to get one.
-var DepotStep = remedy.Inspect("to get output without SSH", "help", "depot")
+// DepotHint tells a user without a depot how to get one.
+var DepotHint = remedy.Inspect("to get output without SSH", "help", "depot")
 
 // Outputs is the Source that uses SSH where it works, and the depot otherwise. If a connection is lost, the depot
 // continues at the byte where it ended.
@@ -32,11 +32,11 @@ func (o Outputs) Print(ctx context.Context, one *fanout.MachineCall, order strin
 	if !o.Depot.Reaches(one.Machine) {
 		return o.printAcrossBoots(ctx, one, order)
 	}
-	if !o.Links.Reaches(one.Machine) || o.Links.canSkip(ctx, one, order) {
+	if !o.Links.Reaches(one.Machine) || o.Links.canSkipSSH(ctx, one, order) {
 		return o.Depot.print(ctx, one, order, 0)
 	}
 
-	at, err := o.Links.print(o.Links.optional(ctx, one, order), one, order, 0)
+	at, err := o.Links.print(o.Links.markOptional(ctx, one, order), one, order, 0)
 	if err == nil || ctx.Err() != nil {
 		return err
 	}
@@ -60,29 +60,29 @@ func (c countedStdout) Write(p []byte) (int, error) {
 // outputWriter writes each byte of an order's output once, and says where some are missing.
 type outputWriter struct {
 	one     *fanout.MachineCall
-	at      int64 // the offset of the next byte to write
+	offset  int64 // the offset of the next byte to write
 	queries agentclient.QueryFilter
 }
 
 func newOutputWriter(one *fanout.MachineCall, at int64) *outputWriter {
-	return &outputWriter{one: one, at: at}
+	return &outputWriter{one: one, offset: at}
 }
 
 func (w *outputWriter) write(part depot.Part) error {
-	if part.Offset > w.at {
-		w.one.Notef("fleet: %d bytes of output are missing, because the machine did not upload them", part.Offset-w.at)
-		w.one.LostBytes += part.Offset - w.at
-		w.at = part.Offset
+	if part.Offset > w.offset {
+		w.one.Notef("fleet: %d bytes of output are missing, because the machine did not upload them", part.Offset-w.offset)
+		w.one.LostBytes += part.Offset - w.offset
+		w.offset = part.Offset
 	}
 
 	end := part.Offset
 	for _, piece := range part.Pieces {
 		end += int64(len(piece.Data))
-		if end <= w.at {
+		if end <= w.offset {
 			continue
 		}
 
-		data := piece.Data[int64(len(piece.Data))-(end-w.at):]
+		data := piece.Data[int64(len(piece.Data))-(end-w.offset):]
 		var to io.Writer = countedStdout{w.one}
 		terminal := command.IsTerminal(w.one.Stdout)
 		if piece.Stderr {
@@ -96,7 +96,7 @@ func (w *outputWriter) write(part depot.Part) error {
 		if _, err := to.Write(data); err != nil {
 			return err
 		}
-		w.at = end
+		w.offset = end
 	}
 
 	return nil

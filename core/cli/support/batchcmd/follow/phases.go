@@ -17,8 +17,8 @@ const (
 	// reconnectInterval is the delay between attempts to reconnect to a machine that an order made unreachable, for
 	// example by rebooting it.
 	reconnectInterval = 2 * time.Second
-	// triesAfterEnd is how many attempts follow the end of such an order. The agent can be back before the SSH server.
-	triesAfterEnd = 3
+	// reconnectsAfterEnd is how many attempts follow the end of such an order. The agent can be back before the SSH server.
+	reconnectsAfterEnd = 3
 )
 
 // printAcrossBoots is like Links.print. If SSH loses a machine whose order has phases, it keeps trying until the order has
@@ -26,7 +26,7 @@ const (
 func (o Outputs) printAcrossBoots(ctx context.Context, one *fanout.MachineCall, order string) error {
 	at, err := o.Links.print(ctx, one, order, 0)
 	hasPhases := false
-	for left := triesAfterEnd; err != nil && !errors.Is(err, ErrNoSession) && left > 0 && o.Links.hasReached(one.ID); {
+	for left := reconnectsAfterEnd; err != nil && !errors.Is(err, ErrNoSession) && left > 0 && o.Links.hasReached(one.ID); {
 		record, unknown := o.Plane.Order(ctx, one.ID, order)
 		hasPhases = hasPhases || record.Phase != ""
 		if !hasPhases || record.Silent {
@@ -50,12 +50,12 @@ func (o Outputs) printAcrossBoots(ctx context.Context, one *fanout.MachineCall, 
 // notePhase prints a message when an order enters a phase after its script, once per phase. It stays silent if fleet is
 // printing the order's output, where the machine announces its phases itself. The plane learns of a phase later, so
 // this message would appear out of order.
-func (s *watching) notePhase(m *watched) {
+func (s *watchRun) notePhase(m *watchedOrder) {
 	phase := m.Order.Phase
 	if s.printsOutputOf(m) || s.json || s.Report.Grouped() || wire.PhaseRank(phase) <= wire.PhaseRank(wire.PhaseScript) {
 		return
 	}
-	if s.firstTime("phase " + m.ID + " " + phase) {
+	if s.isFirstNote("phase " + m.ID + " " + phase) {
 		s.notef("fleet: %s: phase %s", s.Report.Label(m.Machine), phase)
 	}
 }
@@ -67,22 +67,24 @@ func NotePhases(c *command.Call, o wire.OrderRecord) {
 		c.Notef("%s: %s", phrase.OrderName(o), describeWarning(o.Warning))
 	}
 	if description := phrase.OrderFailure(o); description != "" && !c.WantsJSON() {
-		failure := fault.New(fault.Failure, o.Code, "%s", description).WithSteps(causeStep(phrase.OrderName(o)))
+		failure := fault.New(fault.Failure, o.Code, "%s", description).WithSteps(causeHint(phrase.OrderName(o)))
 		NoteFailure(c, phrase.OrderName(o), failure)
 	}
 }
 
-// causeStep returns the hint that shows the output of a failed order or batch.
-func causeStep(name string) remedy.Step { return remedy.Inspect("to see why", "order", "output", name) }
+// causeHint returns the hint that shows the output of a failed order or batch.
+func causeHint(name string) remedy.Step { return remedy.Inspect("to see why", "order", "output", name) }
 
 // printsOutputOf reports whether the user gets the whole output of a target.
-func (s *watching) printsOutputOf(m *watched) bool { return s.Source != nil && m.missing == nil }
+func (s *watchRun) printsOutputOf(m *watchedOrder) bool {
+	return s.Source != nil && m.missingOutput == nil
+}
 
 // exitCause explains the exit code of a target. It has no hint if the output has already shown the cause.
-func (s *watching) exitCause(m *watched) fanout.ExitCause {
+func (s *watchRun) exitCause(m *watchedOrder) fanout.ExitCause {
 	cause := fanout.ExitCause{Message: phrase.OrderFailure(m.Order)}
 	if !s.printsOutputOf(m) {
-		cause.Hint = causeStep(s.Batch).Sentence()
+		cause.Hint = causeHint(s.BatchName).Sentence()
 	}
 	return cause
 }

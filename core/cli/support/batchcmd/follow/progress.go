@@ -6,39 +6,39 @@ import (
 	"fleet.example/fleet/core/text/phrase"
 )
 
-// followedSingly is the number of machines up to which a watch shows the progress of each download.
-const followedSingly = 5
+// maxProgressMachines is the number of machines up to which a watch shows the progress of each download.
+const maxProgressMachines = 5
 
-// noted is what the user was last told about a download.
-type noted struct {
-	tenths int // of the size, plus 1
-	stuck  string
+// downloadNote is what the user was last told about a download.
+type downloadNote struct {
+	progressTenths int // of the size, plus 1
+	stuckReason    string
 }
 
 // noteDownload prints a download's progress at every 10%, and why it is stuck, if it is. In a batch larger than
-// followedSingly, it names only one machine per reason.
-func (s *watching) noteDownload(m *watched) {
+// maxProgressMachines, it names only one machine per reason.
+func (s *watchRun) noteDownload(m *watchedOrder) {
 	d := m.Order.Download
 	if d == nil || s.json {
 		return
 	}
 
-	now := noted{d.Percent()/10 + 1, d.Stuck}
-	if now == m.download {
+	now := downloadNote{d.Percent()/10 + 1, d.Stuck}
+	if now == m.lastDownloadNote {
 		return
 	}
 
-	m.download = now
+	m.lastDownloadNote = now
 	name := s.Report.Label(m.Machine)
 	description := phrase.DescribeDownload(*d)
 	if cause := describeStuck(d.Stuck); cause != "" {
 		description += " (" + cause + ")"
 	}
 
-	if len(s.targets) <= followedSingly {
+	if len(s.targets) <= maxProgressMachines {
 		s.notef("fleet: %s: %s", name, description)
-	} else if s.firstTime("download " + describeStuck(d.Stuck)) {
-		s.notef("fleet: %s: %s; for the other machines, see fleet order ls --batch %s", name, description, command.Quote(s.Batch))
+	} else if s.isFirstNote("download " + describeStuck(d.Stuck)) {
+		s.notef("fleet: %s: %s; for the other machines, see fleet order ls --batch %s", name, description, command.Quote(s.BatchName))
 	}
 }
 

@@ -16,15 +16,15 @@ import (
 const barWidth = 12
 
 // showStatus updates the status line. "counts" is as for statusLine.
-func (s *watching) showStatus(counts map[string]int) {
-	elapsed := time.Since(s.began)
+func (s *watchRun) showStatus(counts map[string]int) {
+	elapsed := time.Since(s.startedAt)
 	if s.Report.Prefixed() || len(s.targets) != 1 {
 		s.Report.SetCount(statusLine(s.Report.Counts(), counts, elapsed))
 		return
 	}
 
 	only := s.targets[0]
-	doing := activity(only.Order)
+	doing := describeActivity(only.Order)
 	if only.started && only.Order.State == wire.OrderWaiting && only.Order.Download == nil { // the plane hears of the start later
 		doing = "running"
 	}
@@ -58,7 +58,7 @@ var phaseActivities = map[string]string{
 	wire.PhaseUndoReboot: "undoing", wire.PhaseUndoVerify: "undoing", wire.PhaseDownload: "downloading",
 }
 
-func activity(o wire.OrderRecord) string {
+func describeActivity(o wire.OrderRecord) string {
 	switch {
 	case o.Download != nil:
 		return "downloading"

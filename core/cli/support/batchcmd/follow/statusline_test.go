@@ -18,7 +18,7 @@ func TestStatusLineShowsProgressTimeAndPhases(t *testing.T) {
 	open := []wire.OrderRecord{{State: wire.OrderWaiting}, {Phase: wire.PhaseVerify}, {Phase: wire.PhaseVerify}, {Phase: wire.PhaseScript}}
 	counts := map[string]int{}
 	for _, o := range open {
-		counts[activity(o)]++
+		counts[describeActivity(o)]++
 	}
 	got := statusLine(wire.Summary{OK: 3, Failed: 1}, counts, 75500*time.Millisecond)
 	if want := "[######      ] 4/8  1m15s  1 failed, 1 running, 2 verifying, 1 waiting"; got != want {
@@ -62,7 +62,7 @@ func watchOne(t *testing.T, isPiped bool) (shown string) {
 			c.Stdout = command.NewText(io.Discard)
 		}
 
-		w := Watch{Plane: f, Batch: "b", Report: NewReport(factory.CallOf(c), MachinesOf(targets), false, false)}
+		w := Watch{Plane: f, BatchName: "b", Report: NewReport(factory.CallOf(c), MachinesOf(targets), false, false)}
 		if err := w.Run(t.Context(), targets); err != nil {
 			t.Error(err)
 		}
