@@ -104,7 +104,7 @@ func ReachAfresh(ctx context.Context, data string, to wire.OrderReach, clockLag 
 func reachDepot(ctx context.Context, at depot.Location, route depot.Route) error {
 	client := depot.NewClient(at.URL, at.Pin, route)
 	defer client.Close()
-	if _, _, err := client.Ask(ctx, http.MethodHead, "/"); errors.Is(err, depot.ErrUnreachable) {
+	if _, _, err := client.DoPresigned(ctx, http.MethodHead, "/"); errors.Is(err, depot.ErrUnreachable) {
 		return err
 	}
 	return nil

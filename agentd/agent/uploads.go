@@ -14,7 +14,7 @@ import (
 // depotRoute returns the machine's current way to a depot.
 func (a *Agent) depotRoute() depot.Route {
 	route := routeToDepot(a.credentials, a.proxy.Load().Setting, a.clockLag)
-	route.Ports = &a.depotPorts
+	route.PortHistory = &a.depotPorts
 	return route
 }
 

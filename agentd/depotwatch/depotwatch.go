@@ -87,7 +87,7 @@ func (w *Watcher) record(at depot.Location, err error, probed *outage) {
 	w.mu.Lock()
 	warned := w.warning != nil
 	switch {
-	case err == nil, depot.Progressed(err), errors.As(err, new(*depot.Refusal)):
+	case err == nil, depot.MadeProgress(err), errors.As(err, new(*depot.Refusal)):
 		w.outage = nil
 		w.warning = nil
 	case probed != nil && probed != w.outage: // a transfer succeeded during the probe
@@ -188,7 +188,7 @@ func warningFor(at depot.Location, err error) *wire.Blocker {
 	problem := "the machine checks in, but cannot reach the depot"
 	remedy := "check that the depot is running, and allow port " + port + " in the machine's firewall or proxy"
 	switch {
-	case errors.Is(err, depot.ErrPin):
+	case errors.Is(err, depot.ErrPinMismatch):
 		remedy = "a different server responds in its place; exempt the depot from TLS inspection in the machine's network"
 	case depot.ProxyForbids(err):
 		problem = "the machine's proxy refuses to connect to the depot"

@@ -23,7 +23,7 @@ func TestProxyThatForbidsDepotIsAWarning(t *testing.T) {
 		defer server.Close()
 		writer := depot.NewWriter(&wire.DepotGrant{URL: depotURL}, depot.Route{Proxy: proxy.Setting{URL: secret.FromString(server.URL)}})
 		defer writer.Close()
-		return writer.Put(t.Context(), depot.Object{Slot: depot.RandomSlot(), Stream: depot.Output}, []byte("x"))
+		return writer.Put(t.Context(), depot.Object{Slot: depot.RandomSlot(), Stream: depot.StreamOutput}, []byte("x"))
 	}
 
 	var changed bool

@@ -57,7 +57,7 @@ func offerOf(t *testing.T, text string) (*depot.Client, *depot.Offer) {
 	client := depot.NewClient(d.server.URL, depot.PinOf(d.server.Certificate()), depot.Route{})
 	t.Cleanup(client.Close)
 
-	offer, err := client.ReceiveOffer(t.Context(), files, t.TempDir(), func(wire.OrderDownload) {})
+	offer, err := client.DownloadOffer(t.Context(), files, t.TempDir(), func(wire.OrderDownload) {})
 	if err != nil {
 		t.Fatal(err)
 	}

@@ -72,7 +72,7 @@ func (h *host) downloadFiles(ctx context.Context, dir string) error {
 		return err
 	}
 	defer rmtree.Remove(objects)
-	defer depot.CollectEarly()()
+	defer depot.LowerGCTarget()()
 
 	route := depot.Route{Proxy: proxy.Setting{URL: secret.FromString(p.Proxy), NoProxy: p.NoProxy}, ProxyRoots: p.ProxyRoots}
 	if p.Keys != nil {

@@ -66,21 +66,21 @@ func (t *Checkpoint) isFull() bool { return t.UsedBytes >= depot.OutputLimit-dep
 // whether there is an object to send. The first object is sent even if it is empty, to show that more will come.
 func (t *Checkpoint) fixNextSpan(oldest, end int64, ended bool) bool {
 	next := t.Next
-	counted := t.Depot.Puts != nil // the order has only depot.OutputPuts objects
-	if t.isFull() || (counted && next.Number >= depot.OutputPuts-1) {
+	counted := t.Depot.Puts != nil // the order has only depot.MaxOutputPuts objects
+	if t.isFull() || (counted && next.Number >= depot.MaxOutputPuts-1) {
 		if !ended {
 			return false
 		}
-		oldest = max(oldest, end-depot.MaxPart) // the end of the output says the most about a failure
+		oldest = max(oldest, end-depot.MaxPartBytes) // the end of the output says the most about a failure
 	}
 
 	next.From = max(next.From, oldest)
-	next.To = max(next.From, min(end, next.From+depot.MaxPart))
+	next.To = max(next.From, min(end, next.From+depot.MaxPartBytes))
 	next.Last = ended && next.To >= end
 	if next.To == next.From && !next.Last && next.Number > 0 {
 		return false
 	}
-	if counted && next.Number >= depot.OutputPuts-depot.FullPuts && !ended && next.To-next.From < depot.MaxPart {
+	if counted && next.Number >= depot.MaxOutputPuts-depot.ReservedOutputPuts && !ended && next.To-next.From < depot.MaxPartBytes {
 		return false
 	}
 

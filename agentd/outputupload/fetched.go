@@ -26,7 +26,7 @@ func (j *job) sendFetched(ctx context.Context) (more bool, err error) {
 		return false, err
 	}
 
-	if _, err := j.put(ctx, t.object(depot.Fetched, t.NextFetched), piece, last); err != nil || last {
+	if _, err := j.put(ctx, t.object(depot.StreamFetched, t.NextFetched), piece, last); err != nil || last {
 		return false, err
 	}
 
@@ -47,18 +47,18 @@ func readPiece(path string, number int) (piece []byte, last bool, err error) {
 		return nil, false, err
 	}
 
-	offset := int64(number) * depot.FilesPiece
+	offset := int64(number) * depot.FilesPieceBytes
 	rest := max(info.Size()-offset, 0)
-	piece = make([]byte, min(rest, depot.FilesPiece))
+	piece = make([]byte, min(rest, depot.FilesPieceBytes))
 	_, err = io.ReadFull(io.NewSectionReader(file, offset, rest), piece)
-	return piece, rest <= depot.FilesPiece, err
+	return piece, rest <= depot.FilesPieceBytes, err
 }
 
 // archiveWithoutFiles tells the reader not to wait.
 func archiveWithoutFiles() ([]byte, error) {
 	var archive bytes.Buffer
 	packer := filearchive.NewPacker(&archive)
-	packer.Failed = func(error) {}
-	err := errors.Join(packer.Fail(errors.New("the order finished before its files were packed; see its output")), packer.Close())
+	packer.OnFailure = func(error) {}
+	err := errors.Join(packer.RecordFailure(errors.New("the order finished before its files were packed; see its output")), packer.Close())
 	return archive.Bytes(), err
 }

@@ -27,7 +27,7 @@ const (
 // maxRetryDelay is the longest delay after a failure.
 const maxRetryDelay = 5 * time.Minute
 
-// maxSilences is how often a Storage is used again after depot.ErrSilent.
+// maxSilences is how often a Storage is used again after depot.ErrIdleTimeout.
 const maxSilences = 2
 
 var (
@@ -88,7 +88,7 @@ func (j *job) upload(ctx context.Context) error {
 
 		before := j.checkpoint.Next.Number + j.checkpoint.NextFetched
 		err := j.sendAvailable(ctx)
-		if j.checkpoint.Next.Number+j.checkpoint.NextFetched > before || depot.Progressed(err) {
+		if j.checkpoint.Next.Number+j.checkpoint.NextFetched > before || depot.MadeProgress(err) {
 			retries.Reset()
 		}
 
@@ -106,7 +106,7 @@ func (j *job) upload(ctx context.Context) error {
 			j.Log.Warn("cannot upload the output of an order; trying again", "order", j.checkpoint.Order, "error", err)
 		}
 		// After a silence, keep the writer, which is more patient on its next attempt.
-		if !errors.Is(err, depot.ErrSilent) || silences == maxSilences {
+		if !errors.Is(err, depot.ErrIdleTimeout) || silences == maxSilences {
 			j.disconnect()
 			silences = 0
 		} else {
@@ -214,7 +214,7 @@ func (j *job) sendOutput(ctx context.Context) (more bool, err error) {
 		j.sendTrailer(ctx)
 	}
 
-	size, err := j.put(ctx, t.object(depot.Output, next.Number), part.Body(), next.Last)
+	size, err := j.put(ctx, t.object(depot.StreamOutput, next.Number), part.Encode(), next.Last)
 	if err != nil {
 		return false, err
 	}
@@ -225,9 +225,9 @@ func (j *job) sendOutput(ctx context.Context) (more bool, err error) {
 		return len(t.Depot.Fetch) > 0, nil
 	}
 
-	t.UsedBytes += depot.Cost(size)
+	t.UsedBytes += depot.QuotaCost(size)
 	t.Next = span{Number: next.Number + 1, From: next.To}
-	return j.outputComplete || next.To-next.From == depot.MaxPart, nil
+	return j.outputComplete || next.To-next.From == depot.MaxPartBytes, nil
 }
 
 func (j *job) saveCheckpoint() {
@@ -268,7 +268,7 @@ func (j *job) put(ctx context.Context, o depot.Object, body []byte, last bool) (
 	}
 
 	j.connect()
-	if kept || len(data) <= depot.SmallObject {
+	if kept || len(data) <= depot.SmallObjectBytes {
 		err = j.storage.Put(ctx, o, data)
 	} else {
 		err = j.sendAndStore(ctx, o, data)

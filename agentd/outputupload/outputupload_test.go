@@ -53,7 +53,7 @@ func newMachine(t *testing.T, usedBytes int64) *machine {
 	m.spool, err = outputspool.Create(filepath.Join(m.dir, shim.SpoolDir), 64<<20, true)
 	must(t, err)
 
-	d := &wire.OrderDepot{Readers: []string{m.key.Reader()}, DepotGrant: wire.DepotGrant{Until: wire.HashedTime{Time: time.Now().Add(time.Hour)}}}
+	d := &wire.OrderDepot{Readers: []string{m.key.PublicKey()}, DepotGrant: wire.DepotGrant{Until: wire.HashedTime{Time: time.Now().Add(time.Hour)}}}
 	checkpoint := Checkpoint{Order: "o", Depot: *d, UsedBytes: usedBytes}
 	must(t, os.WriteFile(filepath.Join(m.dir, shim.UploadFile), checkpoint.encode(), 0o600))
 
@@ -247,20 +247,20 @@ func TestOutputBeyondLimitKeepsItsEnd(t *testing.T) {
 		m := newMachine(t, depot.OutputLimit-depot.OutputReserve-1)
 		m.after(time.Minute, func() { m.print("start") })
 		m.after(time.Minute, func() {
-			for range 2 * depot.MaxPart / outputspool.MaxRecord {
+			for range 2 * depot.MaxPartBytes / outputspool.MaxRecord {
 				m.print(strings.Repeat("x", outputspool.MaxRecord))
 			}
 		})
 		m.want("start", true)
 		m.after(0, func() { m.finished = true })
-		m.want("start…"+strings.Repeat("x", depot.MaxPart)+"$", false)
+		m.want("start…"+strings.Repeat("x", depot.MaxPartBytes)+"$", false)
 	})
 }
 
 func TestRepeatedUploadHasSameBytesAfterRestart(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		m := newMachine(t, 0)
-		text := strings.Repeat("x", depot.SmallObject)
+		text := strings.Repeat("x", depot.SmallObjectBytes)
 		m.after(time.Minute, func() {
 			m.print(text)
 			m.finished = true

@@ -27,7 +27,7 @@ func TestOutputEndsWithinPresignedObjects(t *testing.T) {
 			}
 		}
 
-		if last := checkpoint.Next; last.Number >= depot.OutputPuts || last.To != end || (sent == end) != c.whole {
+		if last := checkpoint.Next; last.Number >= depot.MaxOutputPuts || last.To != end || (sent == end) != c.whole {
 			t.Errorf("%s: sent %d of %d bytes, and ended with %+v", name, sent, end, last)
 		}
 	}

@@ -19,10 +19,10 @@ func (j *job) sealedPath() string { return filepath.Join(j.dir, shim.SealedFile)
 // seal returns the bytes of an object. Each sealing gives other bytes, and an upload can continue only with the same
 // ones, so it prefers those of an earlier attempt. Their HMAC shows that they are whole, and belong to this object.
 func (j *job) seal(o depot.Object, body []byte, last bool) (data []byte, kept bool, err error) {
-	if data, err := durable.ReadPrivate(j.sealedPath(), depot.MaxObject); err == nil && o.Authentic(data) {
+	if data, err := durable.ReadPrivate(j.sealedPath(), depot.MaxObject); err == nil && o.HasValidMAC(data) {
 		return data, true, nil
 	}
-	data, err = o.SealAs(j.signer(), j.checkpoint.Depot.Readers, body, last)
+	data, err = o.SealSigned(j.signer(), j.checkpoint.Depot.Readers, body, last)
 	return data, false, err
 }
 

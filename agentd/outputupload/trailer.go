@@ -7,7 +7,7 @@ import (
 	"fleet.example/fleet/core/depot"
 )
 
-// sendTrailer sends depot.Trailer for an output that is long enough to have gaps. It precedes the last part, so that a reader
+// sendTrailer sends depot.EncodeTrailer for an output that is long enough to have gaps. It precedes the last part, so that a reader
 // never waits for it. After a failure, the reader assumes that standard output is incomplete.
 func (j *job) sendTrailer(ctx context.Context) {
 	t := &j.checkpoint
@@ -16,14 +16,14 @@ func (j *job) sendTrailer(ctx context.Context) {
 		return
 	}
 
-	trailer := t.object(depot.Output, t.Next.Number+1)
+	trailer := t.object(depot.StreamOutput, t.Next.Number+1)
 	mayHaveGaps := exit.Lost > 0 || t.isFull()
-	hasSlot := t.Depot.Puts == nil || trailer.Number < depot.OutputPuts
+	hasSlot := t.Depot.Puts == nil || trailer.Number < depot.MaxOutputPuts
 	if !mayHaveGaps || !hasSlot {
 		return
 	}
 
-	data, err := trailer.SealAs(j.signer(), t.Depot.Readers, depot.Trailer(*exit.StdoutBytes), true)
+	data, err := trailer.SealSigned(j.signer(), t.Depot.Readers, depot.EncodeTrailer(*exit.StdoutBytes), true)
 	if err == nil {
 		j.connect()
 		err = j.storage.Put(ctx, trailer, data)

@@ -18,7 +18,7 @@ func TestTrailerFollowsOutputThatMayHaveGaps(t *testing.T) {
 		usedBytes  int64
 		want       []byte
 	}{
-		{"full depot", `{"stdout_bytes": 5}`, depot.OutputLimit - depot.OutputReserve, depot.Trailer(5)},
+		{"full depot", `{"stdout_bytes": 5}`, depot.OutputLimit - depot.OutputReserve, depot.EncodeTrailer(5)},
 		{"short output", `{"stdout_bytes": 5}`, 0, nil},
 		{"older session host", `{}`, depot.OutputLimit - depot.OutputReserve, nil},
 	} {

@@ -16,7 +16,7 @@ func (j *job) replaceParts(ctx context.Context, stored *outputspool.Reader) {
 	t := &j.checkpoint
 	size := t.Next.To
 	builtIn := t.Depot.Token != ""
-	savesHalf := depot.Cost(size) <= (t.UsedBytes+depot.Cost(0))/2
+	savesHalf := depot.QuotaCost(size) <= (t.UsedBytes+depot.QuotaCost(0))/2
 	hasAll := stored.State().Oldest == 0 && stored.State().End == size
 
 	worthwhile := t.Next.Number != 0 && size <= maxWholeBytes && savesHalf
@@ -34,8 +34,8 @@ func (j *job) sendWhole(ctx context.Context, stored *outputspool.Reader, size in
 	if err != nil {
 		return err
 	}
-	first := j.checkpoint.object(depot.Output, 0)
-	data, err := first.SealAs(j.signer(), j.checkpoint.Depot.Readers, whole.Body(), true)
+	first := j.checkpoint.object(depot.StreamOutput, 0)
+	data, err := first.SealSigned(j.signer(), j.checkpoint.Depot.Readers, whole.Encode(), true)
 	if err != nil {
 		return err
 	}

@@ -35,9 +35,9 @@ type machine interface {
 	reasonToExit() *exitReason
 }
 
-// waitingStream is a depot.Waiting.
+// waitingStream is a depot.PendingRelay.
 type waitingStream interface {
-	Join(ctx context.Context) (net.Conn, error)
+	AwaitPeer(ctx context.Context) (net.Conn, error)
 }
 
 // exitReason says why a relay ends.
@@ -138,7 +138,7 @@ func (m *relay) acceptStreams(ctx context.Context, end context.CancelCauseFunc) 
 		var stream net.Conn
 		if err == nil {
 			arrived = true
-			stream, err = w.Join(ctx)
+			stream, err = w.AwaitPeer(ctx)
 		}
 		if err != nil {
 			if err.Error() != logged && ctx.Err() == nil {
@@ -169,7 +169,7 @@ func (m *relay) acceptStreams(ctx context.Context, end context.CancelCauseFunc) 
 // depotUnreachable returns the exit reason of a relay whose depot the machine has never reached.
 func depotUnreachable(err error) *exitReason {
 	switch {
-	case errors.Is(err, depot.ErrPin):
+	case errors.Is(err, depot.ErrPinMismatch):
 		return &exitReason{wire.ExitRelayPin, err.Error()}
 	case errors.As(err, new(*depot.Refusal)):
 		return &exitReason{wire.ExitRelayRefused, err.Error()}

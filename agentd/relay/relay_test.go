@@ -28,7 +28,7 @@ type fakeMachine struct {
 func (f *fakeMachine) connectToDepot(context.Context) (waitingStream, error) { return f, f.unreached }
 func (f *fakeMachine) reasonToExit() *exitReason                             { return nil }
 
-func (f *fakeMachine) Join(ctx context.Context) (net.Conn, error) {
+func (f *fakeMachine) AwaitPeer(ctx context.Context) (net.Conn, error) {
 	select {
 	case stream := <-f.streams:
 		return stream, nil

@@ -10,16 +10,16 @@ import (
 	"fleet.example/fleet/core/secret"
 )
 
-// OfferAgain returns what an order in a new reservation must say about the files that SendFiles has uploaded, or ErrMissing. It
+// ReofferFiles returns what an order in a new reservation must say about the files that SendFiles has uploaded, or ErrMissing. It
 // uploads at most an index, because the URLs of a bucket end with their reservation.
-func OfferAgain(ctx context.Context, storage Storage, reservation Reservation, route Route, files wire.OrderFiles) (*wire.OrderFiles, error) {
+func ReofferFiles(ctx context.Context, storage Storage, reservation Reservation, route Route, files wire.OrderFiles) (*wire.OrderFiles, error) {
 	key, err := ParseKey(secret.FromString(files.Key))
 	if err != nil {
 		return nil, err
 	}
 
 	slot := filesSlot(&files)
-	first := Object{slot, Index, 0}
+	first := Object{slot, StreamIndex, 0}
 	data, err := storage.Get(ctx, first)
 	if err != nil {
 		return nil, err
@@ -39,7 +39,7 @@ func OfferAgain(ctx context.Context, storage Storage, reservation Reservation, r
 
 	var index []byte
 	for number, line := range slices.Collect(strings.Lines(string(lines))) {
-		objectURL, err := reservation.ObjectURL(Object{slot, Files, number})
+		objectURL, err := reservation.ObjectURL(Object{slot, StreamFiles, number})
 		if err != nil {
 			return nil, err
 		}
@@ -47,28 +47,28 @@ func OfferAgain(ctx context.Context, storage Storage, reservation Reservation, r
 		index = fmt.Appendf(index, "%s %s\n", mac, objectURL)
 	}
 
-	return withIndex(ctx, reservation, route, files, key, index)
+	return uploadNewIndex(ctx, reservation, route, files, key, index)
 }
 
-// withIndex uploads a further index of an archive, and returns the description with it.
-func withIndex(ctx context.Context, reservation Reservation, route Route, files wire.OrderFiles, key *Key, index []byte) (*wire.OrderFiles, error) {
-	data, err := Object{filesSlot(&files), Index, 0}.Seal([]string{key.Reader()}, index, true)
+// uploadNewIndex uploads a further index of an archive, and returns the description with it.
+func uploadNewIndex(ctx context.Context, reservation Reservation, route Route, files wire.OrderFiles, key *Key, index []byte) (*wire.OrderFiles, error) {
+	data, err := Object{filesSlot(&files), StreamIndex, 0}.Seal([]string{key.PublicKey()}, index, true)
 	if err != nil {
 		return nil, err
 	}
 
 	files.IndexSHA256 = sha256Hex(data)
-	object := Object{RandomSlot(), Index, 0} // an object never changes, so each index needs a slot of its own
+	object := Object{RandomSlot(), StreamIndex, 0} // an object never changes, so each index needs a slot of its own
 	if files.Index, err = reservation.ObjectURL(object); err != nil {
 		return nil, err
 	}
 
-	grant, err := reservation.Grant(object.Slot, Index)
+	grant, err := reservation.Grant(object.Slot, StreamIndex)
 	if err != nil {
 		return nil, err
 	}
 
-	writer := writerIn(reservation, &grant, route)
+	writer := newSharedWriter(reservation, &grant, route)
 	defer writer.Close()
-	return &files, persist(ctx, userStallTimeout, func() error { return writer.Put(ctx, object, data) })
+	return &files, retryUntilStalled(ctx, userStallTimeout, func() error { return writer.Put(ctx, object, data) })
 }

@@ -36,9 +36,9 @@ func sealTwice(t *testing.T, stream, text string) (files wire.OrderFiles, signed
 
 	files = wire.OrderFiles{Secret: "secret", Key: key.Secret().Reveal()}
 	object := Object{filesSlot(&files), stream, 0}
-	signed, signedErr := object.Seal([]string{key.Reader()}, []byte(text), true)
+	signed, signedErr := object.Seal([]string{key.PublicKey()}, []byte(text), true)
 
-	other, otherErr := object.Seal([]string{key.Reader()}, []byte(text), true)
+	other, otherErr := object.Seal([]string{key.PublicKey()}, []byte(text), true)
 	if err := errors.Join(signedErr, otherErr); err != nil {
 		t.Fatal(err)
 	}
@@ -47,21 +47,21 @@ func sealTwice(t *testing.T, stream, text string) (files wire.OrderFiles, signed
 }
 
 func TestOnlySignedIndexIsOfferedAgain(t *testing.T) { // R52
-	files, signed, other := sealTwice(t, Index, "mac /expired\n")
+	files, signed, other := sealTwice(t, StreamIndex, "mac /expired\n")
 	files.IndexSHA256 = sha256Hex(signed)
 	server := httptest.NewTLSServer(http.HandlerFunc(func(http.ResponseWriter, *http.Request) {}))
 	defer server.Close()
 	for want, stored := range map[error][]byte{nil: signed, ErrWrongFiles: other} {
-		if _, err := OfferAgain(t.Context(), fixedStorage{data: stored}, openReservation{server: server}, Route{}, files); !errors.Is(err, want) {
+		if _, err := ReofferFiles(t.Context(), fixedStorage{data: stored}, openReservation{server: server}, Route{}, files); !errors.Is(err, want) {
 			t.Errorf("got %v, want %v", err, want)
 		}
 	}
 }
 
 func TestKeptPieceMustHaveSignedMAC(t *testing.T) { // R53
-	files, signed, other := sealTwice(t, Files, "text")
+	files, signed, other := sealTwice(t, StreamFiles, "text")
 	files.SHA256 = sha256Hex([]byte("text"))
-	kept := &KeptFiles{OrderFiles: files, MACs: []string{macHex(signed)}}
+	kept := &ShelfArchive{OrderFiles: files, MACs: []string{macHex(signed)}}
 	for want, stored := range map[error][]byte{nil: signed, ErrWrongFiles: other} {
 		if _, err := io.ReadAll(kept.Open(t.Context(), fixedShelf{data: stored})); !errors.Is(err, want) {
 			t.Errorf("got %v, want %v", err, want)

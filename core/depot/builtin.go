@@ -25,11 +25,11 @@ const tokenPattern = `^[0-9A-Za-z,:+/]+\.[0-9a-f]{64}$`
 
 // Get implements Storage.
 func (b BuiltIn) Get(ctx context.Context, o Object) ([]byte, error) {
-	return b.Follow(ctx, PathObjects+o.Name())
+	return b.Download(ctx, PathObjects+o.Name())
 }
 
 // Reserve implements Storage.
-func (b BuiltIn) Reserve(ctx context.Context, need Need) (Reservation, error) {
+func (b BuiltIn) Reserve(ctx context.Context, need ReserveOptions) (Reservation, error) {
 	signed, err := b.requestReservation(ctx, PathRooms, need)
 	if err != nil {
 		return nil, err
@@ -37,16 +37,16 @@ func (b BuiltIn) Reserve(ctx context.Context, need Need) (Reservation, error) {
 	return &builtInReservation{b.Client, signed, need.Until.UTC()}, nil
 }
 
-func (b BuiltIn) requestReservation(ctx context.Context, path string, need Need) (SignedReservation, error) {
-	if need.Touch {
+func (b BuiltIn) requestReservation(ctx context.Context, path string, need ReserveOptions) (SignedReservation, error) {
+	if need.NeedsTouch {
 		probeCtx, cancel := context.WithTimeout(ctx, ReserveTimeout)
 		defer cancel()
-		if _, err := b.Get(probeCtx, Object{Slot: RandomSlot(), Stream: Output}); err != nil && !errors.Is(err, ErrMissing) {
+		if _, err := b.Get(probeCtx, Object{Slot: RandomSlot(), Stream: StreamOutput}); err != nil && !errors.Is(err, ErrMissing) {
 			return SignedReservation{}, err
 		}
 	}
 
-	text, err := json.Marshal(ReservationRequest{Pin: b.pin, SignedAt: time.Now().UTC(), Until: need.Until.UTC(), LimitBytes: need.LimitBytes, Urgent: need.Urgent})
+	text, err := json.Marshal(ReservationRequest{Pin: b.pin, SignedAt: time.Now().UTC(), Until: need.Until.UTC(), LimitBytes: need.SlotLimitBytes, Urgent: need.Urgent})
 	if err != nil {
 		return SignedReservation{}, err
 	}
@@ -64,7 +64,7 @@ func (b BuiltIn) requestReservation(ctx context.Context, path string, need Need)
 	ctx, cancel := context.WithTimeout(ctx, ReserveTimeout)
 	defer cancel()
 
-	signed, err := b.do(ctx, request{method: http.MethodPost, path: path, body: [][]byte{body}, limit: maxText})
+	signed, err := b.do(ctx, request{method: http.MethodPost, path: path, bodyParts: [][]byte{body}, maxResponseBytes: maxTextBytes})
 	if err != nil {
 		return SignedReservation{}, err
 	}
@@ -76,18 +76,18 @@ func (b BuiltIn) requestReservation(ctx context.Context, path string, need Need)
 	return SignedReservation{secret.FromString(string(signed))}, nil
 }
 
-// SendTeam gives the depot a team's list. sign() signs a message in wire.NamespaceDepotTeam.
-func (b BuiltIn) SendTeam(ctx context.Context, list []byte, sign func(message []byte) ([]byte, error)) error {
-	_, err := b.signedForTeam(ctx, request{method: http.MethodPut, path: PathTeam, limit: maxText}, list, sign)
+// SendMemberList gives the depot a team's list. sign() signs a message in wire.NamespaceDepotTeam.
+func (b BuiltIn) SendMemberList(ctx context.Context, list []byte, sign func(message []byte) ([]byte, error)) error {
+	_, err := b.doTeamRequest(ctx, request{method: http.MethodPut, path: PathTeam, maxResponseBytes: maxTextBytes}, list, sign)
 	return err
 }
 
 // TeamChain returns the text of the teamlist.Update that the depot holds of a team. Nothing has verified it.
 func (b BuiltIn) TeamChain(ctx context.Context, team string, sign func(message []byte) ([]byte, error)) ([]byte, error) {
-	return b.signedForTeam(ctx, request{method: http.MethodPost, path: PathTeam + "/" + team + "/chain", limit: 16 << 20}, nil, sign)
+	return b.doTeamRequest(ctx, request{method: http.MethodPost, path: PathTeam + "/" + team + "/chain", maxResponseBytes: 16 << 20}, nil, sign)
 }
 
-func (b BuiltIn) signedForTeam(ctx context.Context, r request, list []byte, sign func(message []byte) ([]byte, error)) ([]byte, error) {
+func (b BuiltIn) doTeamRequest(ctx context.Context, r request, list []byte, sign func(message []byte) ([]byte, error)) ([]byte, error) {
 	text, err := json.Marshal(TeamRequest{Pin: b.pin, List: string(list)})
 	if err != nil {
 		return nil, err
@@ -106,7 +106,7 @@ func (b BuiltIn) signedForTeam(ctx context.Context, r request, list []byte, sign
 	ctx, cancel := context.WithTimeout(ctx, sendTeamTimeout)
 	defer cancel()
 
-	r.body = [][]byte{body}
+	r.bodyParts = [][]byte{body}
 	return b.do(ctx, r)
 }
 
@@ -114,7 +114,7 @@ func (b BuiltIn) signedForTeam(ctx context.Context, r request, list []byte, sign
 func (b BuiltIn) FormerKeys(ctx context.Context, team string) ([]string, error) {
 	ctx, cancel := context.WithTimeout(ctx, ReserveTimeout)
 	defer cancel()
-	text, err := b.do(ctx, request{method: http.MethodGet, path: PathTeam + "/" + team, limit: 1 << 20})
+	text, err := b.do(ctx, request{method: http.MethodGet, path: PathTeam + "/" + team, maxResponseBytes: 1 << 20})
 	return strings.Fields(string(text)), err
 }
 
@@ -133,7 +133,7 @@ type TeamState struct {
 func (b BuiltIn) TeamState(ctx context.Context, team string) (state TeamState, err error) {
 	ctx, cancel := context.WithTimeout(ctx, ReserveTimeout)
 	defer cancel()
-	text, err := b.do(ctx, request{method: http.MethodGet, path: PathTeam + "/" + team + "/list", limit: 1 << 20})
+	text, err := b.do(ctx, request{method: http.MethodGet, path: PathTeam + "/" + team + "/list", maxResponseBytes: 1 << 20})
 	if err != nil {
 		return state, err
 	}
@@ -144,15 +144,15 @@ func (b BuiltIn) TeamState(ctx context.Context, team string) (state TeamState, e
 const sendTeamTimeout = 2 * time.Minute // a step of the lists has about 2 MiB
 
 type builtInReservation struct {
-	client *Client
-	signed SignedReservation
-	until  time.Time
+	client    *Client
+	signed    SignedReservation
+	expiresAt time.Time
 }
 
-func (r *builtInReservation) Until() time.Time { return r.until }
+func (r *builtInReservation) Until() time.Time { return r.expiresAt }
 
 func (r *builtInReservation) Grant(slot Slot, _ ...string) (wire.DepotGrant, error) {
-	return wire.DepotGrant{URL: r.client.url, Pin: r.client.pin, Token: r.signed.Token(slot).Reveal(), Until: wire.HashedTime{Time: r.until}}, nil
+	return wire.DepotGrant{URL: r.client.url, Pin: r.client.pin, Token: r.signed.Token(slot).Reveal(), Until: wire.HashedTime{Time: r.expiresAt}}, nil
 }
 
 func (r *builtInReservation) ObjectURL(o Object) (string, error) { return PathObjects + o.Name(), nil }

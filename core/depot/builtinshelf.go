@@ -13,13 +13,13 @@ import (
 	"fleet.example/fleet/core/text/quickjson"
 )
 
-// The HTTP paths of the built-in depot's shelves. A request that writes has the bearer token for ShelfSlot.
+// The HTTP paths of the built-in depot's shelves. A request that writes has the bearer token for ShelfTokenScope.
 const (
 	// PathShelves, followed by a ShelfID, lists the names that begin with the parameter "prefix" and follow the parameter
 	// "after" (GET, answered with ShelfPage). Followed by ID/NAME, it returns the object (GET) or removes it (DELETE).
 	PathShelves = "/v1/shelves/"
 	// PathShelfUploads, followed by ID/NAME, works like PathUploads. HeaderUpload has the object's SHA-256, and the
-	// parameter "until" has its end in Unix time, if it has one. SealedUnder sets the parameter "list".
+	// parameter "until" has its end in Unix time, if it has one. WithListDigest sets the parameter "list".
 	PathShelfUploads = "/v1/shelf-uploads/"
 )
 
@@ -29,11 +29,11 @@ type ShelfPage struct {
 	More  bool        `json:"more,omitempty"`
 }
 
-// ShelfSlot returns what stands for the name of a slot in the token that writes to a shelf. No machine gets that token.
-func ShelfSlot(id string) string { return "shelf " + id }
+// ShelfTokenScope returns what stands for the name of a slot in the token that writes to a shelf. No machine gets that token.
+func ShelfTokenScope(id string) string { return "shelf " + id }
 
-// ErrNoShelf means that the built-in depot does not know PathShelves.
-var ErrNoShelf = errors.New("depotd is too old to store releases and batch records; update the fleet-plane package on its host")
+// ErrShelfUnsupported means that the built-in depot does not know PathShelves.
+var ErrShelfUnsupported = errors.New("depotd is too old to store releases and batch records; update the fleet-plane package on its host")
 
 // Shelf implements Storage.
 func (b BuiltIn) Shelf(team string) Shelf {
@@ -41,29 +41,29 @@ func (b BuiltIn) Shelf(team string) Shelf {
 }
 
 type builtInShelf struct {
-	client *Client
-	id     string
-	pass   *Pass
-	list   string // see SealedUnder
+	client     *Client
+	id         string
+	pass       *Pass
+	listDigest string // see WithListDigest
 }
 
-// SealedUnder returns the shelf for objects that are sealed under the list with this digest. A depot that keeps the team's
+// WithListDigest returns the shelf for objects that are sealed under the list with this digest. A depot that keeps the team's
 // directory refuses them if it has another list.
-func SealedUnder(shelf Shelf, list string) Shelf {
+func WithListDigest(shelf Shelf, list string) Shelf {
 	builtIn, is := shelf.(builtInShelf)
 	if !is {
 		return shelf
 	}
-	builtIn.list = list
+	builtIn.listDigest = list
 	return builtIn
 }
 
 func (s builtInShelf) List(ctx context.Context, prefix string) (items []ShelfItem, err error) {
 	query := url.Values{"prefix": {prefix}}
 	for {
-		text, err := s.pass.do(ctx, s.client, request{method: http.MethodGet, path: PathShelves + s.id + "?" + query.Encode(), limit: MaxObject})
-		if missing(err) {
-			return nil, ErrNoShelf
+		text, err := s.pass.do(ctx, s.client, request{method: http.MethodGet, path: PathShelves + s.id + "?" + query.Encode(), maxResponseBytes: MaxObject})
+		if isNotFound(err) {
+			return nil, ErrShelfUnsupported
 		}
 		if err != nil {
 			return nil, err
@@ -71,10 +71,10 @@ func (s builtInShelf) List(ctx context.Context, prefix string) (items []ShelfIte
 
 		var page ShelfPage
 		if quickjson.Decode(bytes.TrimSpace(text), &page) != nil || (page.More && len(page.Items) == 0) {
-			return nil, ErrListing
+			return nil, ErrBadListing
 		}
 
-		if items, err = AppendPage(items, page.Items, prefix); err != nil || !page.More {
+		if items, err = AppendListingPage(items, page.Items, prefix); err != nil || !page.More {
 			return items, err
 		}
 		query.Set("after", items[len(items)-1].Name)
@@ -87,8 +87,8 @@ func (s builtInShelf) Get(ctx context.Context, name string) ([]byte, error) {
 	}
 
 	var data []byte
-	err := s.pass.present(ctx, s.client, func(header http.Header) (err error) {
-		data, err = s.client.followWith(ctx, PathShelves+s.id+"/"+name, header)
+	err := s.pass.withAuthHeader(ctx, s.client, func(header http.Header) (err error) {
+		data, err = s.client.downloadWithHeader(ctx, PathShelves+s.id+"/"+name, header)
 		return err
 	})
 	if errors.Is(err, ErrMissing) { // a depot without shelves answers with the same status
@@ -103,31 +103,31 @@ func (s builtInShelf) Get(ctx context.Context, name string) ([]byte, error) {
 func (s builtInShelf) ObjectURL(reservation Reservation, name string) (string, error) {
 	builtIn, is := reservation.(*builtInReservation)
 	if !is {
-		return "", ErrOtherDepot
+		return "", ErrForeignReservation
 	}
 	path := s.id + "/" + name
-	query := url.Values{"token": {builtIn.signed.token(ObjectSlot(path)).Reveal()}}
+	query := url.Values{"token": {builtIn.signed.tokenForScope(ObjectTokenScope(path)).Reveal()}}
 	return PathShelves + path + "?" + query.Encode(), CheckShelfName(name)
 }
 
-func (s builtInShelf) token(reservation Reservation) (string, error) {
+func (s builtInShelf) writeToken(reservation Reservation) (string, error) {
 	builtIn, is := reservation.(*builtInReservation)
 	if !is {
-		return "", ErrOtherDepot
+		return "", ErrForeignReservation
 	}
-	return builtIn.signed.token(ShelfSlot(s.id)).Reveal(), nil
+	return builtIn.signed.tokenForScope(ShelfTokenScope(s.id)).Reveal(), nil
 }
 
-// smallDocument is the size, in bytes, up to which Put first tries without asking what the depot has. That saves a round trip.
-const smallDocument = 128 << 10
+// maxDirectPutBytes is the size, in bytes, up to which Put first tries without asking what the depot has. That saves a round trip.
+const maxDirectPutBytes = 128 << 10
 
 func (s builtInShelf) Put(ctx context.Context, reservation Reservation, name string, data []byte, until time.Time) error {
-	token, err := s.token(reservation)
+	token, err := s.writeToken(reservation)
 	if err = errors.Join(err, CheckShelfObject(name, data)); err != nil {
 		return err
 	}
 
-	query := url.Values{"list": {s.list}}
+	query := url.Values{"list": {s.listDigest}}
 	if !until.IsZero() {
 		query.Set("until", strconv.FormatInt(until.Unix(), 10))
 	}
@@ -135,27 +135,27 @@ func (s builtInShelf) Put(ctx context.Context, reservation Reservation, name str
 	path := PathShelfUploads + s.id + "/" + name + "?" + query.Encode()
 	w := &Writer{client: s.client, grant: &wire.DepotGrant{Token: token}}
 	digest := sha256Hex(data)
-	if len(data) <= smallDocument && w.putFromStart(ctx, path, digest, data, silentFor) == nil {
+	if len(data) <= maxDirectPutBytes && w.putFromStart(ctx, path, digest, data, defaultIdleTimeout) == nil {
 		return nil
 	}
 
-	err = persist(ctx, userStallTimeout, func() error { return w.putRest(ctx, path, digest, data) })
-	if errors.Is(err, errCannotContinue) {
-		return ErrNoShelf
+	err = retryUntilStalled(ctx, userStallTimeout, func() error { return w.putResumable(ctx, path, digest, data) })
+	if errors.Is(err, errCannotResume) {
+		return ErrShelfUnsupported
 	}
 
 	return err
 }
 
 func (s builtInShelf) Delete(ctx context.Context, reservation Reservation, name string) error {
-	token, err := s.token(reservation)
+	token, err := s.writeToken(reservation)
 	if err = errors.Join(err, CheckShelfName(name)); err != nil {
 		return err
 	}
 	header := http.Header{"Authorization": {"Bearer " + token}}
-	_, err = s.client.do(ctx, request{method: http.MethodDelete, path: PathShelves + s.id + "/" + name, header: header, limit: maxText})
-	if missing(err) {
-		return ErrNoShelf
+	_, err = s.client.do(ctx, request{method: http.MethodDelete, path: PathShelves + s.id + "/" + name, header: header, maxResponseBytes: maxTextBytes})
+	if isNotFound(err) {
+		return ErrShelfUnsupported
 	}
 	return err
 }

@@ -61,30 +61,30 @@ func ParseURL(s string) (string, error) {
 
 const (
 	connectTimeout = 10 * time.Second
-	maxText        = 512 // of a refusal or a signed reservation, in bytes
+	maxTextBytes   = 512 // of a refusal or a signed reservation, in bytes
 )
 
 // Errors that a Client returns.
 var (
 	ErrMissing     = errors.New("not found in the depot")
 	ErrUnreachable = errors.New("cannot reach the depot")
-	ErrPin         = errors.New("its certificate does not match the pin")
-	ErrSilent      = errors.New("timed out waiting for a response")
+	ErrPinMismatch = errors.New("its certificate does not match the pin")
+	ErrIdleTimeout = errors.New("timed out waiting for a response")
 )
 
 // Kinds of ErrUnreachable.
 type (
 	proxyError struct {
 		error
-		forbids, rejectsCredentials bool
+		isForbidden, rejectsCredentials bool
 	}
-	untrustedError struct{ error } // the system's roots do not verify the certificate
+	untrustedCertError struct{ error } // the system's roots do not verify the certificate
 )
 
 // ProxyForbids reports whether the rules of the proxy have kept a request from the depot, on every port.
 func ProxyForbids(err error) bool {
 	failure, _ := errors.AsType[proxyError](err)
-	return failure.forbids
+	return failure.isForbidden
 }
 
 // ProxyRejectsCredentials reports whether a request failed because the proxy wants a different user or password.
@@ -112,8 +112,8 @@ type Route struct {
 	// ClockLag returns how far the local clock is known to be behind. A certificate without a pin is verified for that much
 	// later, so that a machine in 1970 reaches a bucket. It can be nil.
 	ClockLag func() time.Duration
-	// Ports lets successive clients share what they learn about the network. It can be nil.
-	Ports *PortHistory
+	// PortHistory lets successive clients share what they learn about the network. It can be nil.
+	PortHistory *PortHistory
 	// SaveTraffic skips port 443, unless the last successful connection used it. If another server listens there, each
 	// attempt wastes a TLS hello.
 	SaveTraffic bool
@@ -121,11 +121,11 @@ type Route struct {
 
 // Client sends requests to a depot. It is safe for concurrent use. Its errors contain no token and no URL.
 type Client struct {
-	url, pin  string
-	transport *http.Transport
-	ports     *portDialer // nil if there is only one port to try
-	skipsPort bool        // see Route.SaveTraffic
-	borrowed  bool
+	url, pin        string
+	transport       *http.Transport
+	portDialer      *portDialer // nil if there is only one port to try
+	skipsPlanePort  bool        // see Route.SaveTraffic
+	sharesTransport bool
 }
 
 // NewClient returns a client, which the caller must close. Without a pin, the system's roots verify the depot.
@@ -136,7 +136,7 @@ func NewClient(url, pin string, route Route) *Client {
 func newClient(url, pin string, route Route, dial dialFunc) *Client {
 	checkPin := func(state tls.ConnectionState) error {
 		if PinOf(state.PeerCertificates[0]) != pin {
-			return ErrPin
+			return ErrPinMismatch
 		}
 		return nil
 	}
@@ -151,9 +151,9 @@ func newClient(url, pin string, route Route, dial dialFunc) *Client {
 	}
 
 	transport := &http.Transport{
-		DialContext:            dialWatched(dial),
+		DialContext:            dialWithActivity(dial),
 		TLSClientConfig:        config,
-		TLSHandshakeTimeout:    silentFor,
+		TLSHandshakeTimeout:    defaultIdleTimeout,
 		IdleConnTimeout:        90 * time.Second,
 		MaxIdleConnsPerHost:    64,
 		MaxResponseHeaderBytes: 16 << 10,
@@ -166,70 +166,70 @@ func newClient(url, pin string, route Route, dial dialFunc) *Client {
 		route.Proxy = proxy.Setting{}
 	}
 
-	history := cmp.Or(route.Ports, new(PortHistory))
+	history := cmp.Or(route.PortHistory, new(PortHistory))
 	hasSecondPort := Location{URL: url, Pin: pin}.HasSecondPort()
 	if !hasSecondPort || (route.SaveTraffic && !history.usedPlanePort.Load()) {
-		return &Client{url: url, pin: pin, transport: route.Proxy.Apply(transport, route.ProxyRoots), skipsPort: hasSecondPort}
+		return &Client{url: url, pin: pin, transport: route.Proxy.Apply(transport, route.ProxyRoots), skipsPlanePort: hasSecondPort}
 	}
 
-	ports := &portDialer{open: route.Proxy.Tunnel(transport.DialContext, route.ProxyRoots), config: config, history: history}
+	ports := &portDialer{dialTCP: route.Proxy.Tunnel(transport.DialContext, route.ProxyRoots), config: config, history: history}
 	transport.DialTLSContext = ports.dial
-	return &Client{url: url, pin: pin, transport: transport, ports: ports}
+	return &Client{url: url, pin: pin, transport: transport, portDialer: ports}
 }
 
 func (r Route) throughCurrentProxy(dial dialFunc) dialFunc {
 	return func(ctx context.Context, network, address string) (net.Conn, error) {
-		ctx, cancel := context.WithTimeout(ctx, connectTimeout+silentFor)
+		ctx, cancel := context.WithTimeout(ctx, connectTimeout+defaultIdleTimeout)
 		defer cancel()
 		return r.CurrentProxy().Tunnel(dial, r.ProxyRoots)(ctx, network, address)
 	}
 }
 
-// Borrow returns a client that uses the same connections, and leaves them open when it is closed.
-func (c *Client) Borrow() *Client {
-	return &Client{url: c.url, pin: c.pin, transport: c.transport, ports: c.ports, skipsPort: c.skipsPort, borrowed: true}
+// SharedCopy returns a client that uses the same connections, and leaves them open when it is closed.
+func (c *Client) SharedCopy() *Client {
+	return &Client{url: c.url, pin: c.pin, transport: c.transport, portDialer: c.portDialer, skipsPlanePort: c.skipsPlanePort, sharesTransport: true}
 }
 
 // Close closes the idle connections, unless they are borrowed.
 func (c *Client) Close() {
-	if !c.borrowed {
+	if !c.sharesTransport {
 		c.transport.CloseIdleConnections()
 	}
 }
 
 type request struct {
-	method, path string
-	header       http.Header
-	body         [][]byte      // in parts, so that an object is not copied
-	limit        int64         // an answer is cut off after this many bytes
-	silence      time.Duration // replaces silentFor, unless it is 0
-	eager        bool          // send the body without waiting for the status 100
+	method, path        string
+	header              http.Header
+	bodyParts           [][]byte      // in parts, so that an object is not copied
+	maxResponseBytes    int64         // an answer is cut off after this many bytes
+	idleTimeout         time.Duration // replaces defaultIdleTimeout, unless it is 0
+	skipsExpectContinue bool          // send the body without waiting for the status 100
 }
 
-func (r request) size() (n int64) {
-	for _, part := range r.body {
+func (r request) bodySize() (n int64) {
+	for _, part := range r.bodyParts {
 		n += int64(len(part))
 	}
 	return n
 }
 
-func (c *Client) prepare(ctx context.Context, r request) (*http.Request, error) {
+func (c *Client) newHTTPRequest(ctx context.Context, r request) (*http.Request, error) {
 	prepared, err := http.NewRequestWithContext(ctx, r.method, c.url+r.path, nil)
 	if err != nil || !strings.HasPrefix(r.path, "/") || prepared.URL.Scheme != "https" {
 		return nil, errors.New("invalid depot URL")
 	}
 
 	maps.Copy(prepared.Header, r.header)
-	prepared.ContentLength = r.size()
+	prepared.ContentLength = r.bodySize()
 	if prepared.ContentLength > 0 {
 		prepared.GetBody = func() (io.ReadCloser, error) {
-			parts := net.Buffers(slices.Clone(r.body))
+			parts := net.Buffers(slices.Clone(r.bodyParts))
 			return io.NopCloser(&parts), nil
 		}
 		prepared.Body, _ = prepared.GetBody()
 	}
 
-	if prepared.ContentLength > 64<<10 && !r.eager {
+	if prepared.ContentLength > 64<<10 && !r.skipsExpectContinue {
 		prepared.Header.Set("Expect", "100-continue") // a refused upload then costs the machine no data
 	}
 
@@ -238,8 +238,8 @@ func (c *Client) prepare(ctx context.Context, r request) (*http.Request, error) 
 
 // do sends one request, and returns the body of the answer.
 func (c *Client) do(ctx context.Context, r request) (body []byte, err error) {
-	err = c.exchange(ctx, r, func(response *http.Response) (err error) {
-		body, err = io.ReadAll(io.LimitReader(response.Body, r.limit))
+	err = c.doStreaming(ctx, r, func(response *http.Response) (err error) {
+		body, err = io.ReadAll(io.LimitReader(response.Body, r.maxResponseBytes))
 		return err
 	})
 	if err != nil {
@@ -248,72 +248,72 @@ func (c *Client) do(ctx context.Context, r request) (body []byte, err error) {
 	return body, nil
 }
 
-// exchange sends one request, and follows no redirect. receive() reads a successful answer.
-func (c *Client) exchange(ctx context.Context, r request, receive func(*http.Response) error) error {
-	ctx, release := untilSilent(ctx, cmp.Or(r.silence, silentFor))
+// doStreaming sends one request, and follows no redirect. receive() reads a successful answer.
+func (c *Client) doStreaming(ctx context.Context, r request, receive func(*http.Response) error) error {
+	ctx, release := withIdleTimeout(ctx, cmp.Or(r.idleTimeout, defaultIdleTimeout))
 	defer release()
 
-	prepared, err := c.prepare(ctx, r)
+	prepared, err := c.newHTTPRequest(ctx, r)
 	if err != nil {
 		return err
 	}
 
 	response, err := c.transport.RoundTrip(prepared)
 	if err != nil {
-		return c.unreachable(ctx, err)
+		return c.unreachableError(ctx, err)
 	}
 	defer response.Body.Close()
 
 	if response.StatusCode/100 != 2 {
-		text, _ := io.ReadAll(io.LimitReader(response.Body, maxText))
-		return &Refusal{response.StatusCode, reasonIn(string(text))}
+		text, _ := io.ReadAll(io.LimitReader(response.Body, maxTextBytes))
+		return &Refusal{response.StatusCode, refusalReason(string(text))}
 	}
 
 	if err := receive(response); err != nil {
-		return c.unreachable(ctx, err)
+		return c.unreachableError(ctx, err)
 	}
 
 	return nil
 }
 
-func (c *Client) unreachable(ctx context.Context, err error) error {
-	both, bothFailed := errors.AsType[*portsError](err)
+func (c *Client) unreachableError(ctx context.Context, err error) error {
+	both, bothFailed := errors.AsType[*bothPortsError](err)
 	switch {
 	case bothFailed:
-		own := describeFailure(both.own)
+		own := classifyNetworkError(both.ownPortErr)
 		if refusal, is := own.(proxyError); is {
 			own = proxyError{
 				error: refusal.error,
-				forbids: refusal.forbids &&
-					proxy.IsForbidden(both.plane), // if port 443 is allowed, the depot may only be restarting
-				rejectsCredentials: refusal.rejectsCredentials || proxy.RejectsCredentials(both.plane), // Squid checks the port before the password
+				isForbidden: refusal.isForbidden &&
+					proxy.IsForbidden(both.planePortErr), // if port 443 is allowed, the depot may only be restarting
+				rejectsCredentials: refusal.rejectsCredentials || proxy.RejectsCredentials(both.planePortErr), // Squid checks the port before the password
 			}
 		}
-		err = fmt.Errorf("%w; port %s also failed: %v", own, planePort, describeFailure(both.plane))
+		err = fmt.Errorf("%w; port %s also failed: %v", own, planePort, classifyNetworkError(both.planePortErr))
 	case ctx.Err() == nil || proxy.AsProxyError(err) != nil:
-		err = describeFailure(err)
-		if refusal, is := err.(proxyError); is && c.skipsPort {
+		err = classifyNetworkError(err)
+		if refusal, is := err.(proxyError); is && c.skipsPlanePort {
 			err = proxyError{error: refusal.error} // port 443 may be allowed
 		}
-	case c.ports != nil && c.ports.tryingBoth.Load() > 0:
-		err = fmt.Errorf("%w; port %s was also tried", ErrSilent, planePort)
+	case c.portDialer != nil && c.portDialer.dualDials.Load() > 0:
+		err = fmt.Errorf("%w; port %s was also tried", ErrIdleTimeout, planePort)
 	default:
-		err = ErrSilent
+		err = ErrIdleTimeout
 	}
 
 	return fmt.Errorf("%w %s: %w", ErrUnreachable, c.url, err)
 }
 
-// describeFailure returns a printable error of the right kind for a network error.
-func describeFailure(err error) error {
+// classifyNetworkError returns a printable error of the right kind for a network error.
+func classifyNetworkError(err error) error {
 	switch failure := proxy.AsProxyError(err); {
 	case failure != nil:
 		return proxyError{failure, proxy.IsForbidden(err), proxy.RejectsCredentials(err)}
 	case errors.Is(err, context.Canceled):
-		return ErrSilent
+		return ErrIdleTimeout
 	case errors.As(err, new(*tls.CertificateVerificationError)):
-		return untrustedError{errors.New(printable.Line(err.Error()))}
-	case errors.Is(err, ErrPin):
+		return untrustedCertError{errors.New(printable.Line(err.Error()))}
+	case errors.Is(err, ErrPinMismatch):
 		return err
 	}
 	return errors.New(printable.Line(err.Error()))

@@ -14,23 +14,23 @@ const (
 )
 
 const (
-	// minCompressed is the size from which a body is worth compressing, in bytes.
-	minCompressed = 4 << 10
+	// minCompressBytes is the size from which a body is worth compressing, in bytes.
+	minCompressBytes = 4 << 10
 	// A large body is judged by this many samples of sampleSize bytes.
-	samples    = 8
-	sampleSize = 8 << 10
+	sampleCount = 8
+	sampleSize  = 8 << 10
 )
 
-// AcceptCompression names the first reader twice, which lets the writer compress. Programs up to 93ec24a9 cannot read
+// MarkAcceptsCompression names the first reader twice, which lets the writer compress. Programs up to 93ec24a9 cannot read
 // compressed objects. Never use it for a secret beside data that another key has chosen, because the size would tell about the secret.
 //
 // A field of the order cannot say this, because released agents refuse unknown fields, and an agent can be rolled back
 // while the order waits or uploads. Such an agent merely seals twice for that reader.
-func AcceptCompression(readers []string) []string {
+func MarkAcceptsCompression(readers []string) []string {
 	return slices.Concat(readers[:1], readers)
 }
 
-// acceptsCompression reverses AcceptCompression.
+// acceptsCompression reverses MarkAcceptsCompression.
 func acceptsCompression(readers []string) (distinct []string, accepts bool) {
 	if len(readers) > 1 && readers[0] == readers[1] {
 		return readers[1:], true
@@ -40,14 +40,14 @@ func acceptsCompression(readers []string) (distinct []string, accepts bool) {
 
 // compress returns the compressed body, or nil if that would save less than a tenth.
 func compress(body []byte, stream string) []byte {
-	if len(body) < minCompressed {
+	if len(body) < minCompressBytes {
 		return nil
 	}
 	w, _ := flate.NewWriter(nil, flate.BestSpeed) // fails only for an invalid level
-	if len(body) > 2*samples*sampleSize && deflate(w, sampleOf(body)) == nil {
+	if len(body) > 2*sampleCount*sampleSize && deflate(w, sampleOf(body)) == nil {
 		return nil // compressing all of it would cost the time and the memory for nothing
 	}
-	if stream == Files { // a person's computer compresses once, and many machines download
+	if stream == StreamFiles { // a person's computer compresses once, and many machines download
 		w, _ = flate.NewWriter(nil, flate.DefaultCompression)
 	}
 	return deflate(w, body)
@@ -55,9 +55,9 @@ func compress(body []byte, stream string) []byte {
 
 // sampleOf returns parts from all over a large body.
 func sampleOf(body []byte) []byte {
-	sample := make([]byte, 0, samples*sampleSize)
-	for i := range samples {
-		sample = append(sample, body[i*(len(body)/samples):][:sampleSize]...)
+	sample := make([]byte, 0, sampleCount*sampleSize)
+	for i := range sampleCount {
+		sample = append(sample, body[i*(len(body)/sampleCount):][:sampleSize]...)
 	}
 	return sample
 }

@@ -12,7 +12,7 @@ func TestOnlyOrdersThatAskAreCompressed(t *testing.T) {
 		t.Fatal(err)
 	}
 
-	plain := []string{key.Reader()}
+	plain := []string{key.PublicKey()}
 	text := bytes.Repeat([]byte("a line of a log\n"), 20_000)
 	noise := make([]byte, len(text))
 	rand.Read(noise)
@@ -22,11 +22,11 @@ func TestOnlyOrdersThatAskAreCompressed(t *testing.T) {
 		body    []byte
 		smaller bool
 	}{
-		"text":            {AcceptCompression(plain), text, true},
-		"noise":           {AcceptCompression(plain), noise, false},
+		"text":            {MarkAcceptsCompression(plain), text, true},
+		"noise":           {MarkAcceptsCompression(plain), noise, false},
 		"released client": {plain, text, false},
 	} {
-		o := Object{Slot: RandomSlot(), Stream: Output}
+		o := Object{Slot: RandomSlot(), Stream: StreamOutput}
 		data, err := o.Seal(c.readers, c.body, true)
 		if err != nil || len(data) < len(c.body) != c.smaller {
 			t.Errorf("%s: %d bytes became %d, %v", name, len(c.body), len(data), err)
@@ -38,8 +38,8 @@ func TestOnlyOrdersThatAskAreCompressed(t *testing.T) {
 }
 
 func FuzzDecompress(f *testing.F) {
-	f.Add(compress(make([]byte, minCompressed), Output))
-	f.Add(compress(make([]byte, MaxObject+1), Output))
+	f.Add(compress(make([]byte, minCompressBytes), StreamOutput))
+	f.Add(compress(make([]byte, MaxObject+1), StreamOutput))
 	f.Fuzz(func(t *testing.T, compressed []byte) {
 		if body, _ := decompress(compressed); len(body) > MaxObject {
 			t.Errorf("got %d bytes", len(body))

@@ -6,29 +6,29 @@ import (
 	"runtime/debug"
 )
 
-// Concatenate returns a reader for the bodies of a stream. next() returns them in sequence. It runs one body ahead of
+// Concatenate returns a reader for the bodies of a stream. nextPiece() returns them in sequence. It runs one body ahead of
 // the reader, so that the network works while the disk does. The caller must close the reader.
 func Concatenate(ctx context.Context, next func(context.Context) (body []byte, last bool, err error)) io.ReadCloser {
 	ctx, cancel := context.WithCancel(ctx)
-	c := &concatenation{ctx: ctx, cancel: cancel, pieces: make(chan piece)}
+	c := &concatReader{ctx: ctx, cancel: cancel, bodies: make(chan bodyResult)}
 	go c.readAhead(next) // Close waits for this goroutine
 	return c
 }
 
-type concatenation struct {
+type concatReader struct {
 	ctx     context.Context
 	cancel  context.CancelFunc
-	pieces  chan piece // closed when readAhead has ended
-	current piece
+	bodies  chan bodyResult // closed when readAhead has ended
+	current bodyResult
 }
 
-type piece struct {
+type bodyResult struct {
 	body []byte
 	err  error // returned after the body
 }
 
-func (c *concatenation) readAhead(next func(context.Context) ([]byte, bool, error)) {
-	defer close(c.pieces)
+func (c *concatReader) readAhead(next func(context.Context) ([]byte, bool, error)) {
+	defer close(c.bodies)
 	for {
 		body, last, err := next(c.ctx)
 		if last && err == nil {
@@ -36,7 +36,7 @@ func (c *concatenation) readAhead(next func(context.Context) ([]byte, bool, erro
 		}
 
 		select {
-		case c.pieces <- piece{body, err}:
+		case c.bodies <- bodyResult{body, err}:
 		case <-c.ctx.Done():
 			return
 		}
@@ -46,14 +46,14 @@ func (c *concatenation) readAhead(next func(context.Context) ([]byte, bool, erro
 	}
 }
 
-func (c *concatenation) Read(p []byte) (int, error) {
+func (c *concatReader) Read(p []byte) (int, error) {
 	for len(c.current.body) == 0 {
 		if c.current.err != nil {
 			return 0, c.current.err
 		}
-		c.current = piece{} // frees the previous body during the wait
+		c.current = bodyResult{} // frees the previous body during the wait
 		var open bool
-		c.current, open = <-c.pieces
+		c.current, open = <-c.bodies
 		if !open {
 			c.current.err = c.ctx.Err()
 		}
@@ -64,17 +64,17 @@ func (c *concatenation) Read(p []byte) (int, error) {
 	return n, nil
 }
 
-func (c *concatenation) Close() error {
+func (c *concatReader) Close() error {
 	c.cancel()
-	for range c.pieces {
+	for range c.bodies {
 	}
 	return nil
 }
 
-// CollectEarly makes the garbage collector run more often until restore() is called. A transfer holds a few objects
+// LowerGCTarget makes the garbage collector run more often until restore() is called. A transfer holds a few objects
 // and turns them into garbage quickly, so the default would double the memory of the process. The objects contain no
 // pointers, which makes a collection cheap.
-func CollectEarly() (restore func()) {
+func LowerGCTarget() (restore func()) {
 	before := debug.SetGCPercent(25)
 	return func() { debug.SetGCPercent(before) }
 }

@@ -20,8 +20,8 @@ const StatusNoTeam = http.StatusGone
 
 // The limits of a directory, in bytes of JSON.
 const (
-	MaxDeposit   = 40 << 20 // it has room for the largest file
-	MaxDirectory = 256 << 20
+	MaxDepositBytes   = 40 << 20 // it has room for the largest file
+	MaxDirectoryBytes = 256 << 20
 	// PageBytes is the size at which a page takes no further pack.
 	PageBytes = 4 << 20
 )
@@ -46,7 +46,7 @@ type Envelope struct {
 }
 
 // InvitationName returns what stands for the public age key of an invitation in a depot.
-func InvitationName(reader string) string { return derive(reader, "invitation") }
+func InvitationName(reader string) string { return hmacHex(reader, "invitation") }
 
 // Deposit adds to a directory. The depot takes all of it or answers with a conflict.
 type Deposit struct {
@@ -75,17 +75,17 @@ type DirectoryPage struct {
 	Served   []string `json:"served,omitempty"`
 }
 
-// ErrNoDirectories means that the built-in depot does not know PathDirectories.
-var ErrNoDirectories = errors.New("depotd is too old to store a team directory; update the fleet-plane package on its host")
+// ErrDirectoriesUnsupported means that the built-in depot does not know PathDirectories.
+var ErrDirectoriesUnsupported = errors.New("depotd is too old to store a team directory; update the fleet-plane package on its host")
 
 // ReadDirectory returns the next page of the directory of b.Pass. "invitation" is an InvitationName, or "".
 func (b BuiltIn) ReadDirectory(ctx context.Context, after, invitation string) (page DirectoryPage, err error) {
 	query := url.Values{"after": {after}, "invitation": {invitation}}
-	r := request{method: http.MethodGet, path: PathDirectories + b.Pass.Team + "?" + query.Encode(), limit: MaxDeposit + 2*PageBytes, silence: ReserveTimeout}
+	r := request{method: http.MethodGet, path: PathDirectories + b.Pass.Team + "?" + query.Encode(), maxResponseBytes: MaxDepositBytes + 2*PageBytes, idleTimeout: ReserveTimeout}
 	text, err := b.Pass.do(ctx, b.Client, r)
 	switch {
-	case missing(err):
-		return page, ErrNoDirectories
+	case isNotFound(err):
+		return page, ErrDirectoriesUnsupported
 	case err == nil && json.Unmarshal(text, &page) != nil:
 		return page, errors.New("the depot returned an invalid team directory page")
 	}
@@ -98,13 +98,13 @@ func (b BuiltIn) AddToDirectory(ctx context.Context, deposit Deposit) error {
 	if err != nil {
 		return err
 	}
-	_, err = b.Pass.do(ctx, b.Client, request{method: http.MethodPost, path: PathDirectories + b.Pass.Team, body: [][]byte{body}, limit: maxText})
+	_, err = b.Pass.do(ctx, b.Client, request{method: http.MethodPost, path: PathDirectories + b.Pass.Team, bodyParts: [][]byte{body}, maxResponseBytes: maxTextBytes})
 	return err
 }
 
-// UseUpInvitation makes the depot drop the envelopes of an invitation, and take no further ones. It can be repeated.
-func (b BuiltIn) UseUpInvitation(ctx context.Context, name string) error {
-	_, err := b.Pass.do(ctx, b.Client, request{method: http.MethodDelete, path: PathDirectories + b.Pass.Team + "/invitations/" + name, limit: maxText})
+// ConsumeInvitation makes the depot drop the envelopes of an invitation, and take no further ones. It can be repeated.
+func (b BuiltIn) ConsumeInvitation(ctx context.Context, name string) error {
+	_, err := b.Pass.do(ctx, b.Client, request{method: http.MethodDelete, path: PathDirectories + b.Pass.Team + "/invitations/" + name, maxResponseBytes: maxTextBytes})
 	return err
 }
 
@@ -112,18 +112,18 @@ func (b BuiltIn) UseUpInvitation(ctx context.Context, name string) error {
 // with a PassRequest that names no team).
 const PathOwnTeams = "/v1/own-teams"
 
-// ErrNoOwnTeams means that the built-in depot does not know PathOwnTeams.
-var ErrNoOwnTeams = errors.New("depotd is too old to look up your team; update the fleet-plane package on its host")
+// ErrOwnTeamsUnsupported means that the built-in depot does not know PathOwnTeams.
+var ErrOwnTeamsUnsupported = errors.New("depotd is too old to look up your team; update the fleet-plane package on its host")
 
-// OwnTeams asks PathOwnTeams. "sign" is as in Pass. The caller must validate the IDs.
-func (b BuiltIn) OwnTeams(ctx context.Context, sign func(message []byte) ([]byte, error)) ([]string, error) {
+// AdministeredTeams asks PathOwnTeams. "sign" is as in Pass. The caller must validate the IDs.
+func (b BuiltIn) AdministeredTeams(ctx context.Context, sign func(message []byte) ([]byte, error)) ([]string, error) {
 	body, err := b.signPassRequest("", sign)
 	if err != nil {
 		return nil, err
 	}
-	text, err := b.do(ctx, request{method: http.MethodPost, path: PathOwnTeams, body: [][]byte{body}, limit: maxText, silence: ReserveTimeout})
-	if missing(err) {
-		return nil, ErrNoOwnTeams
+	text, err := b.do(ctx, request{method: http.MethodPost, path: PathOwnTeams, bodyParts: [][]byte{body}, maxResponseBytes: maxTextBytes, idleTimeout: ReserveTimeout})
+	if isNotFound(err) {
+		return nil, ErrOwnTeamsUnsupported
 	}
 	return strings.Fields(string(text)), err
 }

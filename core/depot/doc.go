@@ -12,10 +12,10 @@
 // This one mechanism lets a reader follow a stream, lets a writer continue it, and bounds the memory of both. It asks
 // of the storage only that it can put and get whole objects below a prefix, with a limit on the size of each. That is
 // also what a POST policy of S3 can express. The format does not depend on what a stream contains, or on its direction.
-// The stream Output has bodies of the type Part, and Fetched has the pieces of an archive.
+// The stream StreamOutput has bodies of the type Part, and StreamFetched has the pieces of an archive.
 //
 // The files of a batch are uploaded once, to a slot with a random secret, and are encrypted for a key of their own. The
-// orders contain both. A machine gets them through URLs, which the stream Index lists. For a release, the index can
+// orders contain both. A machine gets them through URLs, which the stream StreamIndex lists. For a release, the index can
 // also name a patch (see Offer).
 //
 // What a team keeps for longer than an order lies on its Shelf, under names that the team chooses.

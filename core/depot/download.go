@@ -12,34 +12,34 @@ import (
 	"strings"
 )
 
-// TextArriving is the text with which the built-in depot refuses an object whose upload makes progress.
-const TextArriving = "the object is still being uploaded"
+// TextUploadInProgress is the text with which the built-in depot refuses an object whose upload makes progress.
+const TextUploadInProgress = "the object is still being uploaded"
 
-// ErrArriving is the kind of ErrMissing for an object whose upload makes progress.
-var ErrArriving = fmt.Errorf("%w yet", ErrMissing)
+// ErrUploadInProgress is the kind of ErrMissing for an object whose upload makes progress.
+var ErrUploadInProgress = fmt.Errorf("%w yet", ErrMissing)
 
-// arrival is the beginning of an object that is being downloaded.
-type arrival struct {
-	header http.Header // of each request; can be nil
-	data   bytes.Buffer
-	most   int // the greatest length that data has had
+// partialDownload is the beginning of an object that is being downloaded.
+type partialDownload struct {
+	requestHeader http.Header // of each request; can be nil
+	data          bytes.Buffer
+	peakLength    int // the greatest length that data has had
 	// file has a copy of data, and grown is called when data has become longer. Both can be nil.
-	file  *os.File
-	grown func()
+	file       *os.File
+	onProgress func()
 }
 
-// Follow returns the bytes behind a URL (see Reservation.ObjectURL), which are not verified yet, or ErrMissing. Once bytes
+// Download returns the bytes behind a URL (see Reservation.ObjectURL), which are not verified yet, or ErrMissing. Once bytes
 // have arrived, it continues after a lost connection.
-func (c *Client) Follow(ctx context.Context, objectURL string) ([]byte, error) {
-	return c.followWith(ctx, objectURL, nil)
+func (c *Client) Download(ctx context.Context, objectURL string) ([]byte, error) {
+	return c.downloadWithHeader(ctx, objectURL, nil)
 }
 
-func (c *Client) followWith(ctx context.Context, objectURL string, header http.Header) ([]byte, error) {
-	a := arrival{header: header}
-	attempt := func() error { return c.resume(ctx, objectURL, &a) }
+func (c *Client) downloadWithHeader(ctx context.Context, objectURL string, header http.Header) ([]byte, error) {
+	a := partialDownload{requestHeader: header}
+	attempt := func() error { return c.resumeDownload(ctx, objectURL, &a) }
 	err := attempt()
-	if Progressed(err) {
-		err = persist(ctx, userStallTimeout, attempt)
+	if MadeProgress(err) {
+		err = retryUntilStalled(ctx, userStallTimeout, attempt)
 	}
 	if err != nil {
 		return nil, err
@@ -47,18 +47,18 @@ func (c *Client) followWith(ctx context.Context, objectURL string, header http.H
 	return a.data.Bytes(), nil
 }
 
-// resume makes one attempt to get the rest of an object.
-func (c *Client) resume(ctx context.Context, objectURL string, a *arrival) error {
+// resumeDownload makes one attempt to get the rest of an object.
+func (c *Client) resumeDownload(ctx context.Context, objectURL string, a *partialDownload) error {
 	r := request{method: http.MethodGet, path: objectURL, header: http.Header{}}
-	maps.Copy(r.header, a.header)
+	maps.Copy(r.header, a.requestHeader)
 	if a.data.Len() > 0 {
 		r.header.Set("Range", fmt.Sprintf("bytes=%d-", a.data.Len()))
 	}
 
-	before := a.most
+	before := a.peakLength
 	var local error
-	err := c.exchange(ctx, r, func(response *http.Response) (lost error) {
-		lost, local = a.receive(response)
+	err := c.doStreaming(ctx, r, func(response *http.Response) (lost error) {
+		lost, local = a.readResponse(response)
 		return lost
 	})
 
@@ -68,19 +68,19 @@ func (c *Client) resume(ctx context.Context, objectURL string, a *arrival) error
 		return local
 	case refused && refusal.Status == http.StatusRequestedRangeNotSatisfiable && a.data.Len() > 0:
 		return nil // nothing follows
-	case missing(err) && refusal.Text == TextArriving:
-		return ErrArriving
-	case missing(err):
+	case isNotFound(err) && refusal.Text == TextUploadInProgress:
+		return ErrUploadInProgress
+	case isNotFound(err):
 		return ErrMissing
-	case err != nil && a.most > before:
-		return progressed{err}
+	case err != nil && a.peakLength > before:
+		return progressError{err}
 	}
 
 	return err
 }
 
-// receive adds the body of an answer. "lost" is an error of the connection, and "local" is one of the disk.
-func (a *arrival) receive(response *http.Response) (lost, local error) {
+// readResponse adds the body of an answer. connErr is an error of the connection, and diskErr is one of the disk.
+func (a *partialDownload) readResponse(response *http.Response) (connErr, diskErr error) {
 	continues := strings.HasPrefix(response.Header.Get("Content-Range"), fmt.Sprintf("bytes %d-", a.data.Len()))
 	if !continues { // the server ignores ranges
 		if err := a.reset(); err != nil {
@@ -94,17 +94,17 @@ func (a *arrival) receive(response *http.Response) (lost, local error) {
 
 	buffer := make([]byte, 16<<10)
 	for {
-		n, lost := body.Read(buffer)
-		if err := a.add(buffer[:n]); err != nil || lost == io.EOF {
+		n, connErr := body.Read(buffer)
+		if err := a.appendBytes(buffer[:n]); err != nil || connErr == io.EOF {
 			return nil, err
 		}
-		if lost != nil {
-			return lost, nil
+		if connErr != nil {
+			return connErr, nil
 		}
 	}
 }
 
-func (a *arrival) add(p []byte) error {
+func (a *partialDownload) appendBytes(p []byte) error {
 	if a.file != nil {
 		if _, err := a.file.WriteAt(p, int64(a.data.Len())); err != nil {
 			return err
@@ -112,17 +112,17 @@ func (a *arrival) add(p []byte) error {
 	}
 
 	a.data.Write(p)
-	if a.data.Len() > a.most {
-		a.most = a.data.Len()
-		if a.grown != nil {
-			a.grown()
+	if a.data.Len() > a.peakLength {
+		a.peakLength = a.data.Len()
+		if a.onProgress != nil {
+			a.onProgress()
 		}
 	}
 
 	return nil
 }
 
-func (a *arrival) reset() error {
+func (a *partialDownload) reset() error {
 	a.data.Reset()
 	if a.file == nil {
 		return nil

@@ -9,7 +9,7 @@ import (
 )
 
 // PathFetched is like PathRooms (POST), but works when the depot is full. Followed by a slash and a slot's name, it
-// deletes that slot's stream Fetched (DELETE, with the token for RemovalOf the slot), and returns the freed bytes.
+// deletes that slot's stream StreamFetched (DELETE, with the token for DeleteTokenScope the slot), and returns the freed bytes.
 const PathFetched = "/v1/fetched"
 
 // StatusFreed is the response to reading or writing fetched files that a user has freed. Machines do not retry after it.
@@ -28,10 +28,10 @@ type FetchedRemover struct {
 }
 
 // NewFetchedRemover asks for the right to delete fetched files until need.Until. It needs one signature.
-func (b BuiltIn) NewFetchedRemover(ctx context.Context, need Need) (FetchedRemover, error) {
-	need.LimitBytes = 1 // too little for any object
+func (b BuiltIn) NewFetchedRemover(ctx context.Context, need ReserveOptions) (FetchedRemover, error) {
+	need.SlotLimitBytes = 1 // too little for any object
 	reservation, err := b.requestReservation(ctx, PathFetched, need)
-	if missing(err) {
+	if isNotFound(err) {
 		err = ErrCannotFreeFetched
 	}
 	return FetchedRemover{b.Client, reservation}, err
@@ -42,8 +42,8 @@ func (r FetchedRemover) Remove(ctx context.Context, slot Slot) (freedBytes int64
 	ctx, cancel := context.WithTimeout(ctx, removeTimeout)
 	defer cancel()
 
-	header := http.Header{"Authorization": {"Bearer " + r.reservation.token(RemovalOf(slot.name)).Reveal()}}
-	text, err := r.client.do(ctx, request{method: http.MethodDelete, path: PathFetched + "/" + slot.name, header: header, limit: maxText})
+	header := http.Header{"Authorization": {"Bearer " + r.reservation.tokenForScope(DeleteTokenScope(slot.name)).Reveal()}}
+	text, err := r.client.do(ctx, request{method: http.MethodDelete, path: PathFetched + "/" + slot.name, header: header, maxResponseBytes: maxTextBytes})
 	if err != nil {
 		return 0, err
 	}

@@ -17,7 +17,7 @@ func FuzzParsePart(f *testing.F) {
 	part := Part{Offset: 300}
 	part.Add(false, []byte("out"))
 	part.Add(true, []byte("err"))
-	f.Add(part.Body())
+	f.Add(part.Encode())
 	f.Add([]byte{0, 0xff, 0xff, 0xff, 0xff, 0x0f})
 
 	f.Fuzz(func(t *testing.T, body []byte) {
@@ -25,7 +25,7 @@ func FuzzParsePart(f *testing.F) {
 		if err != nil {
 			return
 		}
-		if again, err := ParsePart(part.Body()); err != nil || !reflect.DeepEqual(again, part) {
+		if again, err := ParsePart(part.Encode()); err != nil || !reflect.DeepEqual(again, part) {
 			t.Errorf("%v became %v, %v", part, again, err)
 		}
 	})

@@ -20,12 +20,12 @@ import (
 	"fleet.example/fleet/core/secret"
 )
 
-// piecesAtOnce is how many objects of an archive travel at the same time, to save round trips.
-const piecesAtOnce = 4
+// maxParallelPieces is how many objects of an archive travel at the same time, to save round trips.
+const maxParallelPieces = 4
 
-// KeptFiles describes an archive on a Shelf. Its objects are those of SendFiles. Only the index is missing, because the
+// ShelfArchive describes an archive on a Shelf. Its objects are those of SendFiles. Only the index is missing, because the
 // URLs in it end with a reservation. A description opens the archive, so it is a secret.
-type KeptFiles struct {
+type ShelfArchive struct {
 	wire.OrderFiles
 	Prefix string   `json:"prefix"` // the name of each object on the shelf is this prefix and its number
 	MACs   []string `json:"macs"`
@@ -34,29 +34,29 @@ type KeptFiles struct {
 }
 
 // Format implements fmt.Formatter, so that the key cannot be printed by mistake.
-func (KeptFiles) Format(f fmt.State, _ rune) { fmt.Fprint(f, "[files]") }
+func (ShelfArchive) Format(f fmt.State, _ rune) { fmt.Fprint(f, "[files]") }
 
-func (k *KeptFiles) name(number int) string { return fmt.Sprint(k.Prefix, number) }
+func (k *ShelfArchive) objectName(number int) string { return fmt.Sprint(k.Prefix, number) }
 
-// KeepFiles uploads an archive to a shelf. After an error, the result names the objects that may have arrived.
-func KeepFiles(ctx context.Context, shelf Shelf, reservation Reservation, prefix string, archive io.Reader) (*KeptFiles, error) {
+// UploadArchive uploads an archive to a shelf. After an error, the result names the objects that may have arrived.
+func UploadArchive(ctx context.Context, shelf Shelf, reservation Reservation, prefix string, archive io.Reader) (*ShelfArchive, error) {
 	key, err := NewKey()
 	if err != nil {
-		return new(KeptFiles), err
+		return new(ShelfArchive), err
 	}
 
-	k := &KeptFiles{OrderFiles: wire.OrderFiles{Secret: rand.Text(), Key: key.Secret().Reveal()}, Prefix: prefix}
+	k := &ShelfArchive{OrderFiles: wire.OrderFiles{Secret: rand.Text(), Key: key.Secret().Reveal()}, Prefix: prefix}
 	slot := filesSlot(&k.OrderFiles)
 	var uploads errgroup.Group // a failure cancels no other upload, which could then arrive after the caller's cleanup
-	uploads.SetLimit(piecesAtOnce)
+	uploads.SetLimit(maxParallelPieces)
 	var failed atomic.Bool
 
-	err = inPieces(archive, &k.OrderFiles, func(number int, piece []byte, last bool) error {
+	err = forEachPiece(archive, &k.OrderFiles, func(number int, piece []byte, last bool) error {
 		if failed.Load() {
 			return uploads.Wait()
 		}
 
-		data, err := Object{slot, Files, number}.Seal(AcceptCompression([]string{key.Reader()}), piece, last) // every program that knows releases can read it
+		data, err := Object{slot, StreamFiles, number}.Seal(MarkAcceptsCompression([]string{key.PublicKey()}), piece, last) // every program that knows releases can read it
 		if err != nil {
 			return err
 		}
@@ -64,7 +64,7 @@ func KeepFiles(ctx context.Context, shelf Shelf, reservation Reservation, prefix
 		k.StoredBytes += int64(len(data))
 		k.MACs = append(k.MACs, macHex(data))
 		uploads.Go(func() error {
-			err := shelf.Put(ctx, reservation, k.name(number), data, time.Time{})
+			err := shelf.Put(ctx, reservation, k.objectName(number), data, time.Time{})
 			if err != nil {
 				failed.Store(true)
 			}
@@ -77,34 +77,34 @@ func KeepFiles(ctx context.Context, shelf Shelf, reservation Reservation, prefix
 	return k, cmp.Or(err, uploads.Wait())
 }
 
-// Offer uploads an index with URLs to the archive and its patches, and returns what an order must say about it.
-func (k *KeptFiles) Offer(ctx context.Context, shelf Shelf, reservation Reservation, route Route, patches []*KeptPatch) (*wire.OrderFiles, error) {
+// UploadIndex uploads an index with URLs to the archive and its patches, and returns what an order must say about it.
+func (k *ShelfArchive) UploadIndex(ctx context.Context, shelf Shelf, reservation Reservation, route Route, patches []*ShelfPatch) (*wire.OrderFiles, error) {
 	key, err := ParseKey(secret.FromString(k.Key))
 	if err != nil {
 		return nil, err
 	}
 
-	offer, err := k.withURLs(shelf, reservation)
+	offer, err := k.newOffer(shelf, reservation)
 	if err != nil {
 		return nil, err
 	}
 
 	last := offer
 	for _, patch := range patches {
-		if last.Patch, err = patch.withURLs(shelf, reservation); err != nil {
+		if last.Patch, err = patch.newOffer(shelf, reservation); err != nil {
 			return nil, err
 		}
 		last = last.Patch
 		last.Base = patch.Base
 	}
 
-	return withIndex(ctx, reservation, route, k.OrderFiles, key, offer.index())
+	return uploadNewIndex(ctx, reservation, route, k.OrderFiles, key, offer.encodeIndex())
 }
 
-func (k *KeptFiles) withURLs(shelf Shelf, reservation Reservation) (*Offer, error) {
+func (k *ShelfArchive) newOffer(shelf Shelf, reservation Reservation) (*Offer, error) {
 	var lines strings.Builder
 	for number, mac := range k.MACs {
-		objectURL, err := shelf.ObjectURL(reservation, k.name(number))
+		objectURL, err := shelf.ObjectURL(reservation, k.objectName(number))
 		if err != nil {
 			return nil, err
 		}
@@ -114,14 +114,14 @@ func (k *KeptFiles) withURLs(shelf Shelf, reservation Reservation) (*Offer, erro
 }
 
 // Open returns the archive. The reader verifies each object, and at the end the digest that machines trust for a patch.
-func (k *KeptFiles) Open(ctx context.Context, shelf Shelf) io.Reader {
-	return &pieceReader{files: k, whole: sha256.New(), fetch: func(number int) ([]byte, error) {
+func (k *ShelfArchive) Open(ctx context.Context, shelf Shelf) io.Reader {
+	return &pieceReader{archive: k, archiveHash: sha256.New(), fetch: func(number int) ([]byte, error) {
 		key, err := ParseKey(secret.FromString(k.Key))
 		if err != nil {
 			return nil, err
 		}
 
-		data, err := shelf.Get(ctx, k.name(number))
+		data, err := shelf.Get(ctx, k.objectName(number))
 		if err != nil {
 			return nil, err
 		}
@@ -129,37 +129,37 @@ func (k *KeptFiles) Open(ctx context.Context, shelf Shelf) io.Reader {
 			return nil, ErrWrongFiles
 		}
 
-		piece, _, err := Object{filesSlot(&k.OrderFiles), Files, number}.Open(key, data)
+		piece, _, err := Object{filesSlot(&k.OrderFiles), StreamFiles, number}.Open(key, data)
 		return piece, err
 	}}
 }
 
 type pieceReader struct {
-	files *KeptFiles
-	fetch func(number int) ([]byte, error)
-	next  int
-	rest  bytes.Buffer
-	whole hash.Hash
+	archive     *ShelfArchive
+	fetch       func(number int) ([]byte, error)
+	nextPiece   int
+	unread      bytes.Buffer
+	archiveHash hash.Hash
 }
 
 func (r *pieceReader) Read(p []byte) (int, error) {
-	for r.rest.Len() == 0 && r.next < len(r.files.MACs) {
-		if err := r.fetchSome(); err != nil {
+	for r.unread.Len() == 0 && r.nextPiece < len(r.archive.MACs) {
+		if err := r.fetchNextPieces(); err != nil {
 			return 0, err
 		}
 	}
-	if r.next == len(r.files.MACs) && hex.EncodeToString(r.whole.Sum(nil)) != r.files.SHA256 {
+	if r.nextPiece == len(r.archive.MACs) && hex.EncodeToString(r.archiveHash.Sum(nil)) != r.archive.SHA256 {
 		return 0, ErrWrongFiles
 	}
-	return r.rest.Read(p)
+	return r.unread.Read(p)
 }
 
-func (r *pieceReader) fetchSome() error {
-	pieces := make([][]byte, min(piecesAtOnce, len(r.files.MACs)-r.next))
+func (r *pieceReader) fetchNextPieces() error {
+	pieces := make([][]byte, min(maxParallelPieces, len(r.archive.MACs)-r.nextPiece))
 	var downloads errgroup.Group
 	for i := range pieces {
 		downloads.Go(func() (err error) {
-			pieces[i], err = r.fetch(r.next + i)
+			pieces[i], err = r.fetch(r.nextPiece + i)
 			return err
 		})
 	}
@@ -169,10 +169,10 @@ func (r *pieceReader) fetchSome() error {
 	}
 
 	for _, piece := range pieces {
-		r.rest.Write(piece)
-		r.whole.Write(piece)
+		r.unread.Write(piece)
+		r.archiveHash.Write(piece)
 	}
 
-	r.next += len(pieces)
+	r.nextPiece += len(pieces)
 	return nil
 }

@@ -22,12 +22,12 @@ import (
 const (
 	// MaxObject is the maximum size of an object, in bytes.
 	MaxObject = 8 << 20
-	// minCost is what an object costs at least, in bytes. It limits the number of objects in a slot.
-	minCost = 4 << 10
+	// minQuotaCost is what an object costs at least, in bytes. It limits the number of objects in a slot.
+	minQuotaCost = 4 << 10
 )
 
-// Cost returns how many bytes of its slot's limit an object of this size uses.
-func Cost(size int64) int64 { return max(size, minCost) }
+// QuotaCost returns how many bytes of its slot's limit an object of this size uses.
+func QuotaCost(size int64) int64 { return max(size, minQuotaCost) }
 
 // Slot holds the objects of one order of one machine.
 type Slot struct {
@@ -39,16 +39,16 @@ type Slot struct {
 func SlotOf(audience, machine, order string, expiresAt time.Time) Slot {
 	expires := strconv.FormatInt(expiresAt.Unix(), 10)
 	return Slot{
-		name: derive(audience, "depot name", machine, order, expires),
-		key:  secret.FromString(derive(audience, "depot key", machine, order, expires)),
+		name: hmacHex(audience, "depot name", machine, order, expires),
+		key:  secret.FromString(hmacHex(audience, "depot key", machine, order, expires)),
 	}
 }
 
 // RandomSlot returns a slot that belongs to no order.
 func RandomSlot() Slot { return SlotOf(rand.Text(), "", "", time.Time{}) }
 
-// derive returns the HMAC of the words in hexadecimal. No word contains a zero byte.
-func derive(key string, words ...string) string {
+// hmacHex returns the HMAC of the words in hexadecimal. No word contains a zero byte.
+func hmacHex(key string, words ...string) string {
 	h := hmac.New(sha256.New, []byte(key))
 	io.WriteString(h, strings.Join(words, "\x00"))
 	return hex.EncodeToString(h.Sum(nil))
@@ -71,13 +71,13 @@ func (o Object) mac(sealed []byte) []byte {
 	return h.Sum(nil)
 }
 
-// Seal returns the object's bytes. The readers are public age keys (see AcceptCompression). "last" ends the stream.
+// Seal returns the object's bytes. The readers are public age keys (see MarkAcceptsCompression). "last" ends the stream.
 func (o Object) Seal(readers []string, body []byte, last bool) ([]byte, error) {
-	return o.SealAs(Signer{}, readers, body, last)
+	return o.SealSigned(Signer{}, readers, body, last)
 }
 
-// SealAs is like Seal, and adds a machine's signature.
-func (o Object) SealAs(by Signer, readers []string, body []byte, last bool) ([]byte, error) {
+// SealSigned is like Seal, and adds a machine's signature.
+func (o Object) SealSigned(by Signer, readers []string, body []byte, last bool) ([]byte, error) {
 	readers, mayCompress := acceptsCompression(readers)
 	recipients, err := recipientsOf(readers)
 	if err != nil {
@@ -97,7 +97,7 @@ func (o Object) SealAs(by Signer, readers []string, body []byte, last bool) ([]b
 	}
 
 	if by.Key != nil {
-		signature, err := by.Key.Sign(machinekey.Object, by.Machine, o.statement(flag, body))
+		signature, err := by.Key.Sign(machinekey.Object, by.Machine, o.signedMessage(flag, body))
 		if err != nil {
 			return nil, err
 		}
@@ -105,7 +105,7 @@ func (o Object) SealAs(by Signer, readers []string, body []byte, last bool) ([]b
 	}
 
 	var out bytes.Buffer
-	out.Grow(len(body) + minCost)
+	out.Grow(len(body) + minQuotaCost)
 	w, err := age.Encrypt(&out, recipients...)
 	if err == nil {
 		_, err = io.Copy(w, io.MultiReader(bytes.NewReader(flag), bytes.NewReader(body)))
@@ -141,24 +141,24 @@ var (
 	errDamaged   = errors.New("the machine wrote an object that fleet cannot read")
 )
 
-// Authentic reports whether the bytes were sealed for this object.
-func (o Object) Authentic(data []byte) bool {
+// HasValidMAC reports whether the bytes were sealed for this object.
+func (o Object) HasValidMAC(data []byte) bool {
 	end := len(data) - sha256.Size
 	return end >= 0 && len(data) <= MaxObject && hmac.Equal(data[end:], o.mac(data[:end]))
 }
 
 // Open verifies and decrypts the object's bytes.
 func (o Object) Open(key *Key, data []byte) (body []byte, last bool, err error) {
-	return o.OpenFrom(Origin{}, key, data)
+	return o.OpenSigned(ExpectedSigner{}, key, data)
 }
 
-// OpenFrom is like Open, and also verifies a machine's signature.
-func (o Object) OpenFrom(from Origin, key *Key, data []byte) (body []byte, last bool, err error) {
-	if !o.Authentic(data) {
+// OpenSigned is like Open, and also verifies a machine's signature.
+func (o Object) OpenSigned(from ExpectedSigner, key *Key, data []byte) (body []byte, last bool, err error) {
+	if !o.HasValidMAC(data) {
 		return nil, false, ErrForged
 	}
 
-	reader := &signatureReader{Identity: key}
+	reader := &signatureCapture{Identity: key}
 	r, err := age.Decrypt(bytes.NewReader(data[:len(data)-sha256.Size]), reader)
 	if errors.As(err, new(*age.NoIdentityMatchError)) {
 		return nil, false, ErrNotReader
@@ -177,7 +177,7 @@ func (o Object) OpenFrom(from Origin, key *Key, data []byte) (body []byte, last 
 	}
 
 	body = plain[1:]
-	if from.Key != "" && from.Key.Verify(machinekey.Object, from.Machine, o.statement(plain[:1], body), reader.signature) != nil {
+	if from.Key != "" && from.Key.Verify(machinekey.Object, from.Machine, o.signedMessage(plain[:1], body), reader.signature) != nil {
 		return nil, false, ErrUnsigned
 	}
 	if plain[0]&flagCompressed != 0 {
@@ -189,8 +189,8 @@ func (o Object) OpenFrom(from Origin, key *Key, data []byte) (body []byte, last 
 
 // Key is the private age key of a person's computer. An ssh-agent cannot decrypt, so the SSH key cannot serve.
 type Key struct {
-	identity *age.X25519Identity
-	others   []*Key // see With
+	identity  *age.X25519Identity
+	fallbacks []*Key // see WithFallbacks
 }
 
 // NewKey generates a key.
@@ -215,17 +215,17 @@ func ParseKey(s secret.Text) (*Key, error) {
 // Secret returns the private key, for storage in a private file.
 func (k *Key) Secret() secret.Text { return secret.FromString(k.identity.String()) }
 
-// Reader returns the public key, for wire.OrderDepot.Readers.
-func (k *Key) Reader() string { return k.identity.Recipient().String() }
+// PublicKey returns the public key, for wire.OrderDepot.Readers.
+func (k *Key) PublicKey() string { return k.identity.Recipient().String() }
 
-// With returns a key that also opens what is sealed for the others.
-func (k *Key) With(others []*Key) *Key { return &Key{identity: k.identity, others: others} }
+// WithFallbacks returns a key that also opens what is sealed for the others.
+func (k *Key) WithFallbacks(others []*Key) *Key { return &Key{identity: k.identity, fallbacks: others} }
 
 // Unwrap implements age.Identity.
 func (k *Key) Unwrap(stanzas []*age.Stanza) (fileKey []byte, err error) {
 	fileKey, err = k.identity.Unwrap(stanzas)
-	for i := len(k.others) - 1; i >= 0 && errors.Is(err, age.ErrIncorrectIdentity); i-- {
-		fileKey, err = k.others[i].Unwrap(stanzas)
+	for i := len(k.fallbacks) - 1; i >= 0 && errors.Is(err, age.ErrIncorrectIdentity); i-- {
+		fileKey, err = k.fallbacks[i].Unwrap(stanzas)
 	}
 	return fileKey, err
 }

@@ -18,8 +18,8 @@ func TestObjectIsBoundToMachineOrderAndPosition(t *testing.T) { // R39
 	}
 
 	at := time.Unix(100, 0)
-	own := Object{SlotOf("audience", "m_1", "a", at), Output, 0}
-	data, err := own.Seal([]string{key.Reader()}, []byte("text"), true)
+	own := Object{SlotOf("audience", "m_1", "a", at), StreamOutput, 0}
+	data, err := own.Seal([]string{key.PublicKey()}, []byte("text"), true)
 	if err != nil {
 		t.Fatal(err)
 	}
@@ -30,12 +30,12 @@ func TestObjectIsBoundToMachineOrderAndPosition(t *testing.T) { // R39
 	}
 
 	for name, o := range map[string]Object{
-		"audience": {SlotOf("other", "m_1", "a", at), Output, 0},
-		"machine":  {SlotOf("audience", "m_2", "a", at), Output, 0},
-		"order":    {SlotOf("audience", "m_1", "b", at), Output, 0},
-		"expiry":   {SlotOf("audience", "m_1", "a", at.Add(time.Second)), Output, 0},
-		"stream":   {own.Slot, Files, 0},
-		"position": {own.Slot, Output, 1},
+		"audience": {SlotOf("other", "m_1", "a", at), StreamOutput, 0},
+		"machine":  {SlotOf("audience", "m_2", "a", at), StreamOutput, 0},
+		"order":    {SlotOf("audience", "m_1", "b", at), StreamOutput, 0},
+		"expiry":   {SlotOf("audience", "m_1", "a", at.Add(time.Second)), StreamOutput, 0},
+		"stream":   {own.Slot, StreamFiles, 0},
+		"position": {own.Slot, StreamOutput, 1},
 	} {
 		if _, _, err := o.Open(key, data); !errors.Is(err, ErrForged) {
 			t.Errorf("other %s: got %v, want %v", name, err, ErrForged)
@@ -45,8 +45,8 @@ func TestObjectIsBoundToMachineOrderAndPosition(t *testing.T) { // R39
 
 func TestKeptFilesMustMatchSignedHash(t *testing.T) { // R53
 	for content, want := range map[string]error{"signed": nil, "other": ErrWrongFiles} {
-		files := &KeptFiles{OrderFiles: wire.OrderFiles{SHA256: sha256Hex([]byte("signed"))}, MACs: []string{"mac"}}
-		r := &pieceReader{files: files, whole: sha256.New(), fetch: func(int) ([]byte, error) { return []byte(content), nil }}
+		files := &ShelfArchive{OrderFiles: wire.OrderFiles{SHA256: sha256Hex([]byte("signed"))}, MACs: []string{"mac"}}
+		r := &pieceReader{archive: files, archiveHash: sha256.New(), fetch: func(int) ([]byte, error) { return []byte(content), nil }}
 		if _, err := io.ReadAll(r); !errors.Is(err, want) {
 			t.Errorf("%s content: got %v, want %v", content, err, want)
 		}
@@ -61,28 +61,28 @@ func TestReceivedFilesMustBeThoseOfOrder(t *testing.T) { // R39
 
 	files := wire.OrderFiles{Secret: "secret", Key: key.Secret().Reveal(), Index: "/index", SizeBytes: 5}
 	seal := func(stream string) []byte {
-		data, err := Object{filesSlot(&files), stream, 0}.Seal([]string{key.Reader()}, []byte("text\n"), true)
+		data, err := Object{filesSlot(&files), stream, 0}.Seal([]string{key.PublicKey()}, []byte("text\n"), true)
 		if err != nil {
 			t.Fatal(err)
 		}
 		return data
 	}
 
-	index, piece := seal(Index), seal(Files)
+	index, piece := seal(StreamIndex), seal(StreamFiles)
 	files.IndexSHA256 = sha256Hex(index)
 
 	// Every machine of a batch has the secret, so it can make authentic objects.
 	for want, stored := range map[error]map[string][]byte{
 		nil:           {"/index": index, "/piece": piece},
-		ErrWrongFiles: {"/index": seal(Index), "/piece": seal(Files)},
+		ErrWrongFiles: {"/index": seal(StreamIndex), "/piece": seal(StreamFiles)},
 	} {
 		c := clientOf(t, func(w http.ResponseWriter, r *http.Request) { w.Write(stored[r.URL.Path]) })
 		ignore := func(wire.OrderDownload) {}
-		if _, err := c.ReceiveOffer(t.Context(), &files, t.TempDir(), ignore); !errors.Is(err, want) {
+		if _, err := c.DownloadOffer(t.Context(), &files, t.TempDir(), ignore); !errors.Is(err, want) {
 			t.Errorf("index: got %v, want %v", err, want)
 		}
 
-		received, err := c.Receive(t.Context(), &Offer{Files: files, Lines: macHex(piece) + " /piece\n"}, t.TempDir(), ignore)
+		received, err := c.DownloadArchive(t.Context(), &Offer{Files: files, Lines: macHex(piece) + " /piece\n"}, t.TempDir(), ignore)
 		if err == nil {
 			io.Copy(io.Discard, received)
 			received.Close()

@@ -11,7 +11,7 @@ import (
 var offerWithPatch = Offer{Lines: "mac /files.0?token=t\n", Patch: &Offer{Lines: "mac /patch-0\n", Base: "digest"}}
 
 func TestReleasedAgentsRequestSameURLWithPatch(t *testing.T) {
-	_, objectURL, _ := strings.Cut(strings.TrimSuffix(string(offerWithPatch.index()), "\n"), " ")
+	_, objectURL, _ := strings.Cut(strings.TrimSuffix(string(offerWithPatch.encodeIndex()), "\n"), " ")
 	request, err := http.NewRequest(http.MethodGet, "https://depot.example"+objectURL, nil)
 	if err != nil || request.URL.RequestURI() != "/files.0?token=t" {
 		t.Errorf("got %v, %v", request, err)
@@ -19,11 +19,11 @@ func TestReleasedAgentsRequestSameURLWithPatch(t *testing.T) {
 }
 
 func FuzzParseIndex(f *testing.F) {
-	f.Add(offerWithPatch.index())
+	f.Add(offerWithPatch.encodeIndex())
 	f.Add([]byte("mac /files.0#patch=damaged\n"))
 	f.Fuzz(func(t *testing.T, index []byte) {
 		offer := parseIndex(wire.OrderFiles{}, index)
-		if again := parseIndex(wire.OrderFiles{}, offer.index()); offer.Patch != nil && *again.Patch != *offer.Patch {
+		if again := parseIndex(wire.OrderFiles{}, offer.encodeIndex()); offer.Patch != nil && *again.Patch != *offer.Patch {
 			t.Error("the patch has changed")
 		}
 	})

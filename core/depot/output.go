@@ -6,11 +6,11 @@ import (
 )
 
 const (
-	// Output is the stream that has an order's standard output and standard error.
-	Output = "output"
-	// MaxPart is how many bytes of output a Part has at most. Such a part fits into an object even if each byte is a
+	// StreamOutput is the stream that has an order's standard output and standard error.
+	StreamOutput = "output"
+	// MaxPartBytes is how many bytes of output a Part has at most. Such a part fits into an object even if each byte is a
 	// piece of its own.
-	MaxPart = 1 << 20
+	MaxPartBytes = 1 << 20
 	// OutputLimit is the limit of a slot that holds only output, in bytes. A machine keeps the last OutputReserve bytes
 	// of it free for the end of the output.
 	OutputLimit   = 64<<20 + OutputReserve
@@ -39,9 +39,9 @@ func (p *Part) Add(stderr bool, data []byte) {
 	last.Data = append(last.Data, data...)
 }
 
-// Body encodes the part. The offset is a varint. Each piece begins with a varint that is twice its length, plus 1 for
+// Encode encodes the part. The offset is a varint. Each piece begins with a varint that is twice its length, plus 1 for
 // standard error.
-func (p *Part) Body() []byte {
+func (p *Part) Encode() []byte {
 	body := binary.AppendUvarint(nil, uint64(p.Offset))
 	for _, piece := range p.Pieces {
 		head := uint64(len(piece.Data)) << 1
@@ -54,15 +54,15 @@ func (p *Part) Body() []byte {
 	return body
 }
 
-// ParsePart decodes the result of Part.Body. The pieces point into the body.
+// ParsePart decodes the result of Part.Encode. The pieces point into the body.
 func ParsePart(body []byte) (Part, error) {
 	offset, n := binary.Uvarint(body)
-	if n <= 0 || offset > math.MaxInt64-MaxPart {
+	if n <= 0 || offset > math.MaxInt64-MaxPartBytes {
 		return Part{}, errDamaged
 	}
 
 	part := Part{Offset: int64(offset)}
-	remaining := uint64(MaxPart)
+	remaining := uint64(MaxPartBytes)
 	for rest := body[n:]; len(rest) > 0; {
 		head, n := binary.Uvarint(rest)
 		size := head >> 1
@@ -78,6 +78,6 @@ func ParsePart(body []byte) (Part, error) {
 	return part, nil
 }
 
-// Trailer returns the body of the optional object after an output's last part. It states the size of the standard output, so
+// EncodeTrailer returns the body of the optional object after an output's last part. It states the size of the standard output, so
 // that a reader can tell whether the gaps are only in standard error. Older readers stop at the last part.
-func Trailer(stdoutBytes int64) []byte { return binary.AppendUvarint(nil, uint64(stdoutBytes)) }
+func EncodeTrailer(stdoutBytes int64) []byte { return binary.AppendUvarint(nil, uint64(stdoutBytes)) }

@@ -27,40 +27,42 @@ type PassRequest struct {
 type Pass struct {
 	Team  string      // the team's ID
 	Token secret.Text // from an earlier command, or empty
-	// Sign signs in wire.NamespacePass, and Keep stores a new token. Each is called at most once.
-	Sign func(message []byte) ([]byte, error)
-	Keep func(secret.Text) error
+	// Sign signs in wire.NamespacePass, and SaveToken stores a new token. Each is called at most once.
+	Sign      func(message []byte) ([]byte, error)
+	SaveToken func(secret.Text) error
 	// RenewsFirst gets a new pass without waiting for the depot to ask for one, which saves a round trip.
 	RenewsFirst bool
 
-	mu      sync.Mutex
-	renewed bool
-	failure error // of the renewal
+	mu       sync.Mutex
+	renewed  bool
+	renewErr error // of the renewal
 }
 
-// PassSlot returns what stands for the name of a slot in a team's pass.
-func PassSlot(team string) string { return "pass " + team }
+// PassTokenScope returns what stands for the name of a slot in a team's pass.
+func PassTokenScope(team string) string { return "pass " + team }
 
-// ObjectSlot returns the same for the URL of one object. The path is a ShelfID, a slash and the name.
-func ObjectSlot(path string) string { return "link " + path }
+// ObjectTokenScope returns the same for the URL of one object. The path is a ShelfID, a slash and the name.
+func ObjectTokenScope(path string) string { return "link " + path }
 
 // PassFor is called by the depot. It returns the token of a pass.
-func (r SignedReservation) PassFor(team string) secret.Text { return r.token(PassSlot(team)) }
+func (r SignedReservation) PassFor(team string) secret.Text {
+	return r.tokenForScope(PassTokenScope(team))
+}
 
-func (p *Pass) header() http.Header {
+func (p *Pass) authHeader() http.Header {
 	p.mu.Lock()
 	defer p.mu.Unlock()
 	return http.Header{"Authorization": {"Bearer " + p.Token.Reveal()}}
 }
 
-// present runs a request with the pass's header, and again with a new pass if the depot wants one. p can be nil.
-func (p *Pass) present(ctx context.Context, c *Client, send func(http.Header) error) error {
+// withAuthHeader runs a request with the pass's header, and again with a new pass if the depot wants one. p can be nil.
+func (p *Pass) withAuthHeader(ctx context.Context, c *Client, send func(http.Header) error) error {
 	if p == nil {
 		return send(nil)
 	}
 
 	if !p.RenewsFirst {
-		if err := send(p.header()); !HasStatus(err, http.StatusUnauthorized) {
+		if err := send(p.authHeader()); !HasStatus(err, http.StatusUnauthorized) {
 			return err
 		}
 	}
@@ -69,7 +71,7 @@ func (p *Pass) present(ctx context.Context, c *Client, send func(http.Header) er
 		return err
 	}
 
-	return send(p.header())
+	return send(p.authHeader())
 }
 
 func (p *Pass) renewOnce(ctx context.Context, c *Client) error {
@@ -77,9 +79,9 @@ func (p *Pass) renewOnce(ctx context.Context, c *Client) error {
 	defer p.mu.Unlock()
 	if !p.renewed {
 		p.renewed = true
-		p.failure = p.renew(ctx, c)
+		p.renewErr = p.renew(ctx, c)
 	}
-	return p.failure
+	return p.renewErr
 }
 
 func (c *Client) signPassRequest(team string, sign func(message []byte) ([]byte, error)) ([]byte, error) {
@@ -100,7 +102,7 @@ func (p *Pass) renew(ctx context.Context, c *Client) error {
 		return err
 	}
 
-	token, err := c.do(ctx, request{method: http.MethodPost, path: PathDirectories + p.Team + "/pass", body: [][]byte{body}, limit: maxText})
+	token, err := c.do(ctx, request{method: http.MethodPost, path: PathDirectories + p.Team + "/pass", bodyParts: [][]byte{body}, maxResponseBytes: maxTextBytes})
 	if err != nil {
 		return err
 	}
@@ -110,12 +112,12 @@ func (p *Pass) renew(ctx context.Context, c *Client) error {
 	}
 
 	p.Token = secret.FromString(string(token))
-	return p.Keep(p.Token)
+	return p.SaveToken(p.Token)
 }
 
 // do is Client.do with the pass. p can be nil.
 func (p *Pass) do(ctx context.Context, c *Client, r request) (body []byte, err error) {
-	err = p.present(ctx, c, func(header http.Header) (err error) {
+	err = p.withAuthHeader(ctx, c, func(header http.Header) (err error) {
 		r.header = header
 		body, err = c.do(ctx, r)
 		return err

@@ -14,38 +14,38 @@ const (
 	machineStallTimeout = 15 * time.Minute
 )
 
-// progressed is the error of an attempt that has brought a transfer further than all attempts before it.
-type progressed struct{ error }
+// progressError is the error of an attempt that has brought a transfer further than all attempts before it.
+type progressError struct{ error }
 
-func (p progressed) Unwrap() error { return p.error }
+func (p progressError) Unwrap() error { return p.error }
 
-// Progressed reports whether a failed attempt has made progress that the next one keeps.
-func Progressed(err error) bool { return errors.As(err, new(progressed)) }
+// MadeProgress reports whether a failed attempt has made progress that the next one keeps.
+func MadeProgress(err error) bool { return errors.As(err, new(progressError)) }
 
-// passing reports whether a later attempt can succeed although nobody changes anything.
-func passing(err error) bool {
+// isTransient reports whether a later attempt can succeed although nobody changes anything.
+func isTransient(err error) bool {
 	refusal, refused := errors.AsType[*Refusal](err)
 	if !refused {
 		return errors.Is(err, ErrUnreachable)
 	}
-	return refusal.Passing()
+	return refusal.IsTransient()
 }
 
-// persist repeats an attempt until it succeeds, the depot gives a final answer, or no attempt has made progress for as
+// retryUntilStalled repeats an attempt until it succeeds, the depot gives a final answer, or no attempt has made progress for as
 // long as stallTimeout. After progress, the next attempt follows at once.
-func persist(ctx context.Context, stallTimeout time.Duration, attempt func() error) error {
+func retryUntilStalled(ctx context.Context, stallTimeout time.Duration, attempt func() error) error {
 	delays := backoff.Delays{First: 250 * time.Millisecond, Limit: 30 * time.Second}
 	var deadline time.Time
 	for {
 		err := attempt()
-		if deadline.IsZero() || Progressed(err) {
+		if deadline.IsZero() || MadeProgress(err) {
 			deadline = time.Now().Add(stallTimeout)
 		}
 
 		switch {
-		case !passing(err) || ctx.Err() != nil || time.Now().After(deadline):
+		case !isTransient(err) || ctx.Err() != nil || time.Now().After(deadline):
 			return err
-		case Progressed(err):
+		case MadeProgress(err):
 			delays.Reset()
 		case delays.Wait(ctx) != nil:
 			return ctx.Err()

@@ -21,14 +21,14 @@ import (
 
 const (
 	planePort = "443"
-	// headStart is the least time that one port gets to accept a connection before the other is tried too.
-	headStart = 300 * time.Millisecond
-	// stalledAfter is the least time that one port's TLS handshake gets before the other's begins. Some firewalls accept every
+	// portHeadStart is the least time that one port gets to accept a connection before the other is tried too.
+	portHeadStart = 300 * time.Millisecond
+	// handshakeHeadStart is the least time that one port's TLS handshake gets before the other's begins. Some firewalls accept every
 	// connection and then drop its data.
-	stalledAfter = 3 * time.Second
-	// afterRefusal is how long port 443 gets to accept a connection once the depot's own port has refused one. The depot is
+	handshakeHeadStart = 3 * time.Second
+	// timeoutAfterRefusal is how long port 443 gets to accept a connection once the depot's own port has refused one. The depot is
 	// probably down, and a host that drops port 443 must not delay that error for long.
-	afterRefusal = 2 * time.Second
+	timeoutAfterRefusal = 2 * time.Second
 )
 
 // CertificateName is the common name in depotd's certificate.
@@ -39,13 +39,13 @@ var errNotDepotd = errors.New("the server there is not depotd")
 // PortHistory remembers the last successful connection to a depot, so that the next one neither waits for a blocked port nor
 // mistakes a slow link for one. The zero value is ready, and is safe for concurrent use.
 type PortHistory struct {
-	usedPlanePort atomic.Bool
-	took          atomic.Int64 // a time.Duration, including the TLS handshake
+	usedPlanePort   atomic.Bool
+	lastConnectTime atomic.Int64 // a time.Duration, including the TLS handshake
 }
 
 // stepTimeout returns how long to wait for a step that takes at most "usual" on a fast link.
 func (h *PortHistory) stepTimeout(usual time.Duration) time.Duration {
-	return min(max(usual, 2*time.Duration(h.took.Load())), connectTimeout)
+	return min(max(usual, 2*time.Duration(h.lastConnectTime.Load())), connectTimeout)
 }
 
 // HasSecondPort reports whether clients also try port 443. On loopback they do not, because no firewall is in the way.
@@ -57,31 +57,31 @@ func (l Location) HasSecondPort() bool {
 	return u.Hostname() != "localhost" && !net.ParseIP(u.Hostname()).IsLoopback()
 }
 
-// portsError means that both ports failed. Only the depot's own port determines the kind of failure, because any server
+// bothPortsError means that both ports failed. Only the depot's own port determines the kind of failure, because any server
 // may be listening on port 443.
-type portsError struct{ own, plane error }
+type bothPortsError struct{ ownPortErr, planePortErr error }
 
-func (e *portsError) Error() string { return e.own.Error() }
+func (e *bothPortsError) Error() string { return e.ownPortErr.Error() }
 
 // portDialer opens TLS connections on whichever port works.
 type portDialer struct {
-	open       dialFunc
-	config     *tls.Config
-	history    *PortHistory
-	tryingBoth atomic.Int32 // the number of unfinished dials that have tried both ports
+	dialTCP   dialFunc
+	config    *tls.Config
+	history   *PortHistory
+	dualDials atomic.Int32 // the number of unfinished dials that have tried both ports
 }
 
 // portAttempt is the attempt to connect to one port.
 type portAttempt struct {
 	address  string
 	viaPlane bool
-	opened   atomic.Pointer[time.Time] // when the port accepted the connection
+	openedAt atomic.Pointer[time.Time] // when the port accepted the connection
 	failed   chan struct{}
 
 	// The result, which is valid once the attempt has ended.
-	conn net.Conn
-	took time.Duration
-	err  error
+	conn    net.Conn
+	elapsed time.Duration
+	err     error
 }
 
 // dial is an http.Transport.DialTLSContext.
@@ -95,7 +95,7 @@ func (d *portDialer) dial(ctx context.Context, _, address string) (net.Conn, err
 	plane := &portAttempt{address: net.JoinHostPort(host, planePort), viaPlane: true, failed: make(chan struct{})}
 	winner := d.race(ctx, own, plane)
 	if winner == nil {
-		return nil, &portsError{own.err, plane.err}
+		return nil, &bothPortsError{own.err, plane.err}
 	}
 
 	for _, a := range []*portAttempt{own, plane} {
@@ -105,7 +105,7 @@ func (d *portDialer) dial(ctx context.Context, _, address string) (net.Conn, err
 	}
 
 	d.history.usedPlanePort.Store(winner == plane)
-	d.history.took.Store(int64(winner.took))
+	d.history.lastConnectTime.Store(int64(winner.elapsed))
 	return winner.conn, nil
 }
 
@@ -113,7 +113,7 @@ func (d *portDialer) dial(ctx context.Context, _, address string) (net.Conn, err
 func (d *portDialer) race(ctx context.Context, own, plane *portAttempt) *portAttempt {
 	var running sync.WaitGroup
 	defer running.Wait()
-	ctx, cancel := context.WithTimeout(ctx, connectTimeout+silentFor)
+	ctx, cancel := context.WithTimeout(ctx, connectTimeout+defaultIdleTimeout)
 	defer cancel()
 	ended := make(chan *portAttempt, 2)
 	start := func(a, rival *portAttempt) {
@@ -130,17 +130,17 @@ func (d *portDialer) race(ctx context.Context, own, plane *portAttempt) *portAtt
 	}
 
 	start(first, second)
-	result := awaitAttempt(ended, d.history.stepTimeout(headStart))
-	if result == nil && first.opened.Load() != nil {
-		result = awaitAttempt(ended, d.history.stepTimeout(stalledAfter))
+	result := awaitAttempt(ended, d.history.stepTimeout(portHeadStart))
+	if result == nil && first.openedAt.Load() != nil {
+		result = awaitAttempt(ended, d.history.stepTimeout(handshakeHeadStart))
 	}
 	if result != nil && result.err == nil {
 		return result
 	}
 
 	start(second, first)
-	d.tryingBoth.Add(1)
-	defer d.tryingBoth.Add(-1)
+	d.dualDials.Add(1)
+	defer d.dualDials.Add(-1)
 
 	if result == nil {
 		result = <-ended
@@ -149,10 +149,10 @@ func (d *portDialer) race(ctx context.Context, own, plane *portAttempt) *portAtt
 		return result
 	}
 	if result == own && errors.Is(own.err, syscall.ECONNREFUSED) {
-		timeout := d.history.stepTimeout(afterRefusal)
+		timeout := d.history.stepTimeout(timeoutAfterRefusal)
 		giveUp := time.AfterFunc(timeout, func() {
-			if plane.opened.Load() == nil {
-				d.history.took.Store(int64(timeout)) // a firewall on a slow link refuses too, so wait longer next time
+			if plane.openedAt.Load() == nil {
+				d.history.lastConnectTime.Store(int64(timeout)) // a firewall on a slow link refuses too, so wait longer next time
 				cancel()
 			}
 		})
@@ -179,18 +179,18 @@ func awaitAttempt(ended <-chan *portAttempt, limit time.Duration) *portAttempt {
 // one fails or stalls.
 func (d *portDialer) connect(ctx context.Context, a, rival *portAttempt) error {
 	began := time.Now()
-	raw, err := d.open(ctx, "tcp", a.address)
+	raw, err := d.dialTCP(ctx, "tcp", a.address)
 	if err != nil {
 		return err
 	}
 
 	opening := time.Since(began)
-	rivalOpened := rival.opened.Load()
-	a.opened.Store(new(time.Now()))
+	rivalOpened := rival.openedAt.Load()
+	a.openedAt.Store(new(time.Now()))
 	if rivalOpened != nil {
 		select {
 		case <-rival.failed:
-		case <-time.After(d.history.stepTimeout(stalledAfter) - time.Since(*rivalOpened)):
+		case <-time.After(d.history.stepTimeout(handshakeHeadStart) - time.Since(*rivalOpened)):
 		case <-ctx.Done():
 			raw.Close()
 			return ctx.Err()
@@ -203,7 +203,7 @@ func (d *portDialer) connect(ctx context.Context, a, rival *portAttempt) error {
 		return err
 	}
 
-	a.took = opening + time.Since(began)
+	a.elapsed = opening + time.Since(began)
 	return nil
 }
 

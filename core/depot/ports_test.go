@@ -111,7 +111,7 @@ func (h *twoPorts) ask(t *testing.T, route Route, dial dialFunc) (time.Duration,
 	client := newClient("https://[2001:db8::1]:8444", h.pin, route, dial)
 	defer client.Close()
 	began := time.Now()
-	_, _, err := client.Ask(t.Context(), http.MethodPost, "/")
+	_, _, err := client.DoPresigned(t.Context(), http.MethodPost, "/")
 	return time.Since(began), err
 }
 
@@ -124,8 +124,8 @@ func TestClientFindsAndRemembersWorkingPort(t *testing.T) {
 		{"works", "works", 0, 0, 1},
 		{"refuses", "works", 0, 0, 2},
 		{"refuses", "far", 2 * time.Second, 2 * time.Second, 2},
-		{"drops", "works", headStart, 0, 2},
-		{"stalls", "works", headStart + stalledAfter, 0, 2},
+		{"drops", "works", portHeadStart, 0, 2},
+		{"stalls", "works", portHeadStart + handshakeHeadStart, 0, 2},
 		{"slow handshake", "works", time.Second, time.Second, 1},
 		{"far", "far", 2 * time.Second, 2 * time.Second, 2},
 		{"far", "refuses", 2 * time.Second, 2 * time.Second, 2},
@@ -133,7 +133,7 @@ func TestClientFindsAndRemembersWorkingPort(t *testing.T) {
 		t.Run(c.own+", "+c.plane, func(t *testing.T) {
 			synctest.Test(t, func(t *testing.T) {
 				h := newTwoPorts(t, c.own, c.plane, CertificateName)
-				route := Route{Ports: new(PortHistory)}
+				route := Route{PortHistory: new(PortHistory)}
 				check := func(wantTook time.Duration, wantDials int32) {
 					t.Helper()
 					took, err := h.ask(t, route, h.dial)
@@ -159,7 +159,7 @@ func TestSavingTrafficSkipsPlanePortUntilItHasWorked(t *testing.T) { // R45
 		h := newTwoPorts(t, "refuses", "works", CertificateName)
 		history := new(PortHistory)
 		for i, step := range []struct{ saveTraffic, works bool }{{true, false}, {false, true}, {true, true}} {
-			_, err := h.ask(t, Route{Ports: history, SaveTraffic: step.saveTraffic}, h.dial)
+			_, err := h.ask(t, Route{PortHistory: history, SaveTraffic: step.saveTraffic}, h.dial)
 			if sentHello := h.handshakes.Swap(0) > 0; (err == nil) != step.works || sentHello != step.works {
 				t.Errorf("step %d %+v: got %v, and sent a hello: %t", i, step, err, sentHello)
 			}
@@ -173,9 +173,9 @@ func TestFailureNamesBothPorts(t *testing.T) {
 		took                   time.Duration
 	}{
 		"depot is down":                   {"refuses", "refuses", CertificateName, 0},
-		"depot is down on a host alone":   {"refuses", "drops", CertificateName, afterRefusal},
-		"firewall":                        {"drops", "drops", CertificateName, headStart + connectTimeout},
-		"firewall that accepts":           {"stalls", "stalls", CertificateName, silentFor},
+		"depot is down on a host alone":   {"refuses", "drops", CertificateName, timeoutAfterRefusal},
+		"firewall":                        {"drops", "drops", CertificateName, portHeadStart + connectTimeout},
+		"firewall that accepts":           {"stalls", "stalls", CertificateName, defaultIdleTimeout},
 		"website with a bucket's own key": {"refuses", "works", "s3.example", 0},
 	} {
 		t.Run(name, func(t *testing.T) {
@@ -198,7 +198,7 @@ func TestOnlyOwnPortReportsWrongPin(t *testing.T) {
 		synctest.Test(t, func(t *testing.T) {
 			h := newTwoPorts(t, own, "works", CertificateName)
 			h.pin = "sha256:other"
-			if _, err := h.ask(t, Route{}, h.dial); err == nil || errors.Is(err, ErrPin) != want {
+			if _, err := h.ask(t, Route{}, h.dial); err == nil || errors.Is(err, ErrPinMismatch) != want {
 				t.Errorf("own port %s: got %v, want ErrPin to be %t", own, err, want)
 			}
 		})

@@ -20,20 +20,20 @@ const (
 	// minRateSample is how many bytes must have arrived before the throughput counts. A traffic shaper lets a short burst through.
 	minRateSample = 512 << 10
 	// prefetchTimeout is twice the time that all concurrent downloads take at minPrefetchRate.
-	prefetchTimeout = 2 * maxPrefetched * FilesPiece / minPrefetchRate * time.Second
+	prefetchTimeout = 2 * maxPrefetched * FilesPieceBytes / minPrefetchRate * time.Second
 )
 
-// prefetcher keeps a fast link busy by writing the files of later objects, as an earlier receiver could have. It cannot change
-// which bytes arrive: receiver.get verifies each file, and resumes or repeats it as usual. Only the receiver's goroutine calls it.
+// prefetcher keeps a fast link busy by writing the files of later objects, as an earlier download could have. It cannot change
+// which bytes arrive: archiveDownloader.downloadObject verifies each file, and resumes or repeats it as usual. Only the downloader's goroutine calls it.
 type prefetcher struct {
-	client *Client
-	began  time.Time
-	// downloaded counts the bytes since then, including those that the receiver downloads itself.
-	downloaded atomic.Int64
+	client    *Client
+	startedAt time.Time
+	// downloadedBytes counts the bytes since then, including those that the archiveDownloader downloads itself.
+	downloadedBytes atomic.Int64
 
-	running  map[string]prefetch // by path
-	all      sync.WaitGroup
-	disabled bool
+	runningByPath map[string]prefetch // by path
+	wg            sync.WaitGroup
+	disabled      bool
 }
 
 // prefetch is the download of one object.
@@ -43,21 +43,21 @@ type prefetch struct {
 }
 
 func newPrefetcher(c *Client) *prefetcher {
-	return &prefetcher{client: c, began: time.Now(), running: map[string]prefetch{}}
+	return &prefetcher{client: c, startedAt: time.Now(), runningByPath: map[string]prefetch{}}
 }
 
 // isUseful reports whether more connections would speed up the download without crowding out check-ins.
 func (p *prefetcher) isUseful() bool {
-	n := p.downloaded.Load()
-	isFast := n >= minRateSample && float64(n) >= minPrefetchRate*time.Since(p.began).Seconds()
+	n := p.downloadedBytes.Load()
+	isFast := n >= minRateSample && float64(n) >= minPrefetchRate*time.Since(p.startedAt).Seconds()
 	return isFast && !p.disabled && !p.client.mayShareLimitWithPlane()
 }
 
 // mayShareLimitWithPlane reports whether the client reaches depotd on port 443, where the plane or nginx accepts a limited
 // number of connections for both services.
 func (c *Client) mayShareLimitWithPlane() bool {
-	if c.ports != nil {
-		return c.ports.history.usedPlanePort.Load()
+	if c.portDialer != nil {
+		return c.portDialer.history.usedPlanePort.Load()
 	}
 	u, err := url.Parse(c.url)
 	return c.pin != "" && (err != nil || u.Port() == "" || u.Port() == planePort)
@@ -72,31 +72,31 @@ func (p *prefetcher) start(ctx context.Context, objectURL, path string) {
 
 	ctx, cancel := context.WithCancel(ctx)
 	done := make(chan struct{})
-	p.running[path] = prefetch{done, cancel}
+	p.runningByPath[path] = prefetch{done, cancel}
 
 	save := func(response *http.Response) error {
 		n, err := io.Copy(file, io.LimitReader(response.Body, MaxObject))
-		p.downloaded.Add(n)
+		p.downloadedBytes.Add(n)
 		return err
 	}
-	p.all.Go(func() {
+	p.wg.Go(func() {
 		defer close(done)
 		defer cancel()
 		defer file.Close()
-		p.client.exchange(ctx, request{method: http.MethodGet, path: objectURL}, save) // the receiver retries, and reports errors
+		p.client.doStreaming(ctx, request{method: http.MethodGet, path: objectURL}, save) // the downloader retries, and reports errors
 	})
 }
 
 // await returns when nothing writes to an object's file any more. If the link has become slow, it stops prefetching for good.
 func (p *prefetcher) await(path string) {
-	one, isRunning := p.running[path]
+	one, isRunning := p.runningByPath[path]
 	if !isRunning {
 		return
 	}
 
 	select {
 	case <-one.done:
-		delete(p.running, path)
+		delete(p.runningByPath, path)
 	case <-time.After(prefetchTimeout):
 		p.stop()
 	}
@@ -105,9 +105,9 @@ func (p *prefetcher) await(path string) {
 // stop cancels all downloads, and waits for them. Their bytes stay in the files.
 func (p *prefetcher) stop() {
 	p.disabled = true
-	for _, one := range p.running {
+	for _, one := range p.runningByPath {
 		one.cancel()
 	}
-	p.all.Wait()
-	clear(p.running)
+	p.wg.Wait()
+	clear(p.runningByPath)
 }

@@ -36,7 +36,7 @@ func newTestArchive(t *testing.T, objects, size int) *testArchive {
 	rand.Read(a.content)
 	a.offer.Files = wire.OrderFiles{Secret: "secret", Key: key.Secret().Reveal(), SizeBytes: int64(len(a.content))}
 	for n := range objects {
-		data, err := Object{filesSlot(&a.offer.Files), Files, n}.Seal([]string{key.Reader()}, a.content[n*size:][:size], n == objects-1)
+		data, err := Object{filesSlot(&a.offer.Files), StreamFiles, n}.Seal([]string{key.PublicKey()}, a.content[n*size:][:size], n == objects-1)
 		if err != nil {
 			t.Fatal(err)
 		}
@@ -106,7 +106,7 @@ func (d *distantDepot) client(t *testing.T) *Client {
 }
 
 func (d *distantDepot) receive(ctx context.Context, c *Client, dir string) error {
-	received, err := c.Receive(ctx, &d.archive.offer, dir, func(wire.OrderDownload) {})
+	received, err := c.DownloadArchive(ctx, &d.archive.offer, dir, func(wire.OrderDownload) {})
 	if err != nil {
 		return err
 	}
@@ -135,7 +135,7 @@ func TestOnlyFastLinkToOwnPortGetsMoreConnections(t *testing.T) {
 		{"200 Mbit/s", large, 200, nil, maxPrefetched},
 		{"20 Mbit/s", large, 20, nil, 1},
 		{"well-compressed objects at 20 Mbit/s", small, 20, nil, 1},
-		{"through the plane's port", large, 200, func(c *Client) { c.ports = viaPlane }, 1},
+		{"through the plane's port", large, 200, func(c *Client) { c.portDialer = viaPlane }, 1},
 		{"depotd on port 443", large, 200, func(c *Client) { c.url = "https://depot" }, 1},
 		{"a bucket on port 443", large, 200, func(c *Client) { c.url, c.pin = "https://bucket", "" }, maxPrefetched},
 	} {

@@ -7,28 +7,28 @@ import (
 	"net/http"
 )
 
-// Ask sends a presigned request without a body to a bucket. It returns the header and the first MaxObject bytes of the
+// DoPresigned sends a presigned request without a body to a bucket. It returns the header and the first MaxObject bytes of the
 // answer, or ErrMissing.
-func (c *Client) Ask(ctx context.Context, method, objectURL string) (header http.Header, body []byte, err error) {
-	err = c.exchange(ctx, request{method: method, path: objectURL}, func(response *http.Response) (err error) {
+func (c *Client) DoPresigned(ctx context.Context, method, objectURL string) (header http.Header, body []byte, err error) {
+	err = c.doStreaming(ctx, request{method: method, path: objectURL}, func(response *http.Response) (err error) {
 		header = response.Header
 		body, err = io.ReadAll(io.LimitReader(response.Body, MaxObject))
 		return err
 	})
-	if missing(err) {
+	if isNotFound(err) {
 		err = ErrMissing
 	}
 	return header, body, err
 }
 
-// Store sends an object to a presigned URL of a bucket, and returns the header of the answer. It repeats an attempt that
+// PutPresigned sends an object to a presigned URL of a bucket, and returns the header of the answer. It repeats an attempt that
 // fails, with the timeout that the files of a batch get.
-func (c *Client) Store(ctx context.Context, objectURL string, header http.Header, data []byte) (answer http.Header, err error) {
-	w := &Writer{client: c, silence: uploadSilentFor}
-	r := request{method: http.MethodPut, path: objectURL, header: header, body: [][]byte{data}}
+func (c *Client) PutPresigned(ctx context.Context, objectURL string, header http.Header, data []byte) (answer http.Header, err error) {
+	w := &Writer{client: c, idleTimeout: uploadIdleTimeout}
+	r := request{method: http.MethodPut, path: objectURL, header: header, bodyParts: [][]byte{data}}
 	var final error
-	err = persist(ctx, userStallTimeout, func() (err error) {
-		answer, err = w.sendWhole(ctx, r)
+	err = retryUntilStalled(ctx, userStallTimeout, func() (err error) {
+		answer, err = w.sendNonResumable(ctx, r)
 		if refusal, refused := err.(*Refusal); refused && refusal.Status == http.StatusNotImplemented {
 			final, err = err, nil
 		}

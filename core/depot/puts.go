@@ -9,22 +9,22 @@ import (
 
 // A bucket without POST policies needs a presigned PUT for each object, so a stream has a fixed number of objects.
 const (
-	// OutputPuts is the number of objects of Output. The last FullPuts of them are kept for whole parts and for the end.
-	OutputPuts = 64
-	FullPuts   = 24
+	// MaxOutputPuts is the number of objects of StreamOutput. The last ReservedOutputPuts of them are kept for whole parts and for the end.
+	MaxOutputPuts      = 64
+	ReservedOutputPuts = 24
 	// SignatureParameter is the only parameter in which the URLs of a wire.DepotPuts differ.
 	SignatureParameter = "X-Amz-Signature"
 )
 
-// PutsOf returns the number of presigned PUTs that a stream gets.
-func PutsOf(stream string) int {
+// PresignedPutCount returns the number of presigned PUTs that a stream gets.
+func PresignedPutCount(stream string) int {
 	switch stream {
-	case Output:
-		return OutputPuts
-	case Index:
+	case StreamOutput:
+		return MaxOutputPuts
+	case StreamIndex:
 		return 1
 	}
-	return FilesLimit/FilesPiece + 1
+	return FilesLimit/FilesPieceBytes + 1
 }
 
 // putPresigned sends an object to its presigned URL.
@@ -36,6 +36,6 @@ func (w *Writer) putPresigned(ctx context.Context, o Object, data []byte) error 
 		return &Refusal{http.StatusRequestEntityTooLarge, "the order has used up its reserved storage"}
 	}
 	objectURL := puts.Path + o.Name() + "?" + puts.Query + "&" + SignatureParameter + "=" + hex.EncodeToString(signatures[end-sha256.Size:end])
-	_, err := w.sendWhole(ctx, request{method: http.MethodPut, path: objectURL, body: [][]byte{data}})
+	_, err := w.sendNonResumable(ctx, request{method: http.MethodPut, path: objectURL, bodyParts: [][]byte{data}})
 	return err
 }

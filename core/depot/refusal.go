@@ -9,37 +9,37 @@ import (
 	"fleet.example/fleet/core/text/printable"
 )
 
-// reasonIn returns the printable reason in the body of a refusal. Of an S3 error, it returns only the code and the
+// refusalReason returns the printable reason in the body of a refusal. Of an S3 error, it returns only the code and the
 // message, because the rest can repeat the signed request.
-func reasonIn(body string) string {
-	code := element(body, "<Code>")
+func refusalReason(body string) string {
+	code := xmlElementText(body, "<Code>")
 	if code == "" {
 		return printable.Line(strings.TrimSpace(body))
 	}
-	message := element(body, "<Message>")
+	message := xmlElementText(body, "<Message>")
 	for _, entity := range [][2]string{{"&quot;", `"`}, {"&#34;", `"`}, {"&apos;", "'"}, {"&#39;", "'"}, {"&lt;", "<"}, {"&gt;", ">"}, {"&amp;", "&"}} {
 		message = strings.ReplaceAll(message, entity[0], entity[1])
 	}
 	return printable.Line(strings.TrimSuffix(code+": "+message, ": "))
 }
 
-// element returns the text that follows a tag. An XML parser would be too large for agentd.
-func element(body, tag string) string {
+// xmlElementText returns the text that follows a tag. An XML parser would be too large for agentd.
+func xmlElementText(body, tag string) string {
 	_, rest, _ := strings.Cut(body, tag)
 	text, _, _ := strings.Cut(rest, "<")
 	return strings.TrimSpace(text)
 }
 
-// passingCodes are the errors of S3 after which minio-go repeats a request, and two conflicts for which S3 asks the same.
+// transientS3Codes are the errors of S3 after which minio-go repeats a request, and two conflicts for which S3 asks the same.
 // ExpiredToken is not among them, because a repeated request has the same signature.
-var passingCodes = []string{"RequestError", "RequestTimeout", "Throttling", "ThrottlingException", "RequestLimitExceeded", "RequestThrottled",
+var transientS3Codes = []string{"RequestError", "RequestTimeout", "Throttling", "ThrottlingException", "RequestLimitExceeded", "RequestThrottled",
 	"InternalError", "SlowDown", "SlowDownWrite", "SlowDownRead", "ConditionalRequestConflict", "OperationAborted"}
 
 // statusClientClosed is nginx's status for a request that was cut off.
 const statusClientClosed = 499
 
-// Passing reports whether the same request can succeed later, although nobody changes anything.
-func (r *Refusal) Passing() bool {
+// IsTransient reports whether the same request can succeed later, although nobody changes anything.
+func (r *Refusal) IsTransient() bool {
 	code, _, _ := strings.Cut(r.Text, ":")
 	switch r.Status {
 	case http.StatusRequestTimeout, http.StatusTooManyRequests, statusClientClosed:
@@ -47,11 +47,11 @@ func (r *Refusal) Passing() bool {
 	case http.StatusInsufficientStorage:
 		return false
 	}
-	return r.Status >= 500 || slices.Contains(passingCodes, code)
+	return r.Status >= 500 || slices.Contains(transientS3Codes, code)
 }
 
-// missing reports whether an error says that an object does not exist. S3 has the same status for a missing bucket.
-func missing(err error) bool {
+// isNotFound reports whether an error says that an object does not exist. S3 has the same status for a missing bucket.
+func isNotFound(err error) bool {
 	refusal, refused := errors.AsType[*Refusal](err)
 	return refused && refusal.Status == http.StatusNotFound && !strings.HasPrefix(refusal.Text, "NoSuchBucket")
 }

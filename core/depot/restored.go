@@ -24,7 +24,7 @@ type RestoreState struct {
 
 // ClaimRestore makes a public key a signer of a restored depot, until EndRestore.
 func (b BuiltIn) ClaimRestore(ctx context.Context, invitation secret.Text, key string) (state RestoreState, err error) {
-	text, err := b.withInvitation(ctx, invitation, request{method: http.MethodPost, path: PathRestore, body: [][]byte{[]byte(key)}})
+	text, err := b.doWithInvitation(ctx, invitation, request{method: http.MethodPost, path: PathRestore, bodyParts: [][]byte{[]byte(key)}})
 	if err == nil {
 		err = json.Unmarshal(text, &state)
 	}
@@ -33,6 +33,6 @@ func (b BuiltIn) ClaimRestore(ctx context.Context, invitation secret.Text, key s
 
 // EndRestore tells a restored depot that it is up to date.
 func (b BuiltIn) EndRestore(ctx context.Context, invitation secret.Text) error {
-	_, err := b.withInvitation(ctx, invitation, request{method: http.MethodDelete, path: PathRestore})
+	_, err := b.doWithInvitation(ctx, invitation, request{method: http.MethodDelete, path: PathRestore})
 	return err
 }

@@ -32,7 +32,7 @@ type ReservationRequest struct {
 	SignedAt   time.Time `json:"signed_at"`
 	Until      time.Time `json:"until"`
 	LimitBytes int64     `json:"limit_bytes"`      // of each slot
-	Urgent     bool      `json:"urgent,omitempty"` // see Need
+	Urgent     bool      `json:"urgent,omitempty"` // see ReserveOptions
 }
 
 // TeamRequest is the text that a person signs, in wire.NamespaceDepotTeam, to let a team's members reserve space.
@@ -50,9 +50,9 @@ type SignedRequest struct {
 // Terms are what a reservation allows. They are the readable part of each of its tokens, so the depot stores nothing about a
 // reservation.
 type Terms struct {
-	Until      time.Time
-	LimitBytes int64
-	Signer     string // the fingerprint of the person's key
+	ExpiresAt      time.Time
+	SlotLimitBytes int64
+	Signer         string // the fingerprint of the person's key
 }
 
 // SignedReservation is the right to write to slots on some terms. It stays on the person's computer.
@@ -63,35 +63,35 @@ type SignedReservation struct{ text secret.Text }
 
 // NewSignedReservation is called by the depot. Each call returns a different reservation.
 func NewSignedReservation(depotSecret secret.Text, t Terms) SignedReservation {
-	terms := fmt.Sprintf("%d,%d,%s,%s", t.Until.Unix(), t.LimitBytes, t.Signer, rand.Text())
+	terms := fmt.Sprintf("%d,%d,%s,%s", t.ExpiresAt.Unix(), t.SlotLimitBytes, t.Signer, rand.Text())
 	return signReservation(depotSecret, terms)
 }
 
 func signReservation(depotSecret secret.Text, terms string) SignedReservation {
-	return SignedReservation{secret.FromString(terms + "." + derive(depotSecret.Reveal(), "room", terms))}
+	return SignedReservation{secret.FromString(terms + "." + hmacHex(depotSecret.Reveal(), "room", terms))}
 }
 
 // Secret returns the reservation's text.
 func (r SignedReservation) Secret() secret.Text { return r.text }
 
 // Token returns the right to write to one slot.
-func (r SignedReservation) Token(slot Slot) secret.Text { return r.token(slot.name) }
+func (r SignedReservation) Token(slot Slot) secret.Text { return r.tokenForScope(slot.name) }
 
-func (r SignedReservation) token(slot string) secret.Text {
+func (r SignedReservation) tokenForScope(slot string) secret.Text {
 	terms, key, _ := strings.Cut(r.text.Reveal(), ".")
-	return secret.FromString(terms + "." + derive(key, "slot", slot))
+	return secret.FromString(terms + "." + hmacHex(key, "slot", slot))
 }
 
 // CheckToken is called by the depot. It returns the terms of a token if the token is for the slot with this name. The
 // terms may have expired.
 func CheckToken(depotSecret, token secret.Text, slot string) (t Terms, valid bool) {
 	terms, _, _ := strings.Cut(token.Reveal(), ".")
-	want := signReservation(depotSecret, terms).token(slot)
+	want := signReservation(depotSecret, terms).tokenForScope(slot)
 	if !hmac.Equal([]byte(want.Reveal()), []byte(token.Reveal())) {
 		return Terms{}, false
 	}
 	var until int64
-	_, err := fmt.Sscan(strings.ReplaceAll(terms, ",", " "), &until, &t.LimitBytes, &t.Signer)
-	t.Until = time.Unix(until, 0)
+	_, err := fmt.Sscan(strings.ReplaceAll(terms, ",", " "), &until, &t.SlotLimitBytes, &t.Signer)
+	t.ExpiresAt = time.Unix(until, 0)
 	return t, err == nil
 }

@@ -55,11 +55,11 @@ const (
 	MaxShelfItems = 1 << 20
 )
 
-// ErrOtherDepot means that a shelf was given a reservation from another kind of depot.
-var ErrOtherDepot = errors.New("the storage reservation belongs to another depot")
+// ErrForeignReservation means that a shelf was given a reservation from another kind of depot.
+var ErrForeignReservation = errors.New("the storage reservation belongs to another depot")
 
 // ShelfID returns what stands for a team's identity in a depot: 64 hexadecimal digits.
-func ShelfID(team string) string { return derive(team, "shelf") }
+func ShelfID(team string) string { return hmacHex(team, "shelf") }
 
 // CheckShelfName returns an error unless the name is 1 to 6 elements of [a-z0-9._-], joined by slashes, none of which
 // begins with a dot.
@@ -83,21 +83,21 @@ func CheckShelfObject(name string, data []byte) error {
 	return CheckShelfName(name)
 }
 
-// AppendPage adds what a depot has listed to the earlier pages of a listing. It refuses a page that does not continue
+// AppendListingPage adds what a depot has listed to the earlier pages of a listing. It refuses a page that does not continue
 // them.
-func AppendPage(items, page []ShelfItem, prefix string) ([]ShelfItem, error) {
+func AppendListingPage(items, page []ShelfItem, prefix string) ([]ShelfItem, error) {
 	for _, item := range page {
 		inOrder := len(items) == 0 || items[len(items)-1].Name < item.Name
 		if !inOrder || !strings.HasPrefix(item.Name, prefix) || CheckShelfName(item.Name) != nil || len(items) == MaxShelfItems {
-			return nil, ErrListing
+			return nil, ErrBadListing
 		}
 		items = append(items, item)
 	}
 	return items, nil
 }
 
-// ErrListing means that a depot's answer is not the listing that was asked for.
-var ErrListing = errors.New("the depot returned an invalid object listing")
+// ErrBadListing means that a depot's answer is not the listing that was asked for.
+var ErrBadListing = errors.New("the depot returned an invalid object listing")
 
 // Seal encrypts data for the readers, which are public age keys. It does not say who has sealed them.
 func Seal(readers []string, data []byte) ([]byte, error) {

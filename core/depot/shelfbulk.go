@@ -23,8 +23,8 @@ const PathShelfObjects = "/v1/shelf-objects/"
 const (
 	// MaxBulkNames is the number of names in one request for PathShelfObjects.
 	MaxBulkNames = 20_000
-	// readsAtOnce limits the requests to a depot that returns one object at a time.
-	readsAtOnce = 16
+	// maxParallelReads limits the requests to a depot that returns one object at a time.
+	maxParallelReads = 16
 )
 
 // ReadMany calls visit() once for each named object that exists, in any sequence but never concurrently. A name that ends with
@@ -33,10 +33,10 @@ func ReadMany(ctx context.Context, shelf Shelf, names []string, visit func(Shelf
 	r := &bulkRead{visit: visit, visited: map[string]bool{}}
 	builtIn, isBuiltIn := shelf.(builtInShelf)
 	if !isBuiltIn {
-		return r.oneByOne(ctx, shelf, names)
+		return r.readIndividually(ctx, shelf, names)
 	}
 	for part := range slices.Chunk(names, MaxBulkNames) {
-		if err := r.together(ctx, builtIn, part); err != nil {
+		if err := r.readInBulk(ctx, builtIn, part); err != nil {
 			return err
 		}
 	}
@@ -59,36 +59,36 @@ func (r *bulkRead) deliver(item ShelfItem, data []byte) {
 	}
 }
 
-// together asks for the rest again after a lost connection, for as long as each attempt brings a further object.
-func (r *bulkRead) together(ctx context.Context, s builtInShelf, names []string) error {
+// readInBulk asks for the rest again after a lost connection, for as long as each attempt brings a further object.
+func (r *bulkRead) readInBulk(ctx context.Context, s builtInShelf, names []string) error {
 	for {
 		before := len(r.visited)
 		answered := false
-		err := s.pass.present(ctx, s.client, func(header http.Header) error {
-			return s.client.exchange(ctx, s.bulkRequest(http.MethodPost, header, names), func(response *http.Response) error {
+		err := s.pass.withAuthHeader(ctx, s.client, func(header http.Header) error {
+			return s.client.doStreaming(ctx, s.bulkRequest(http.MethodPost, header, names), func(response *http.Response) error {
 				answered = true
 				return readObjects(response.Body, names, r.deliver)
 			})
 		})
 
 		isCutOff := answered && err != nil && ctx.Err() == nil
-		if !isCutOff && !missing(err) {
+		if !isCutOff && !isNotFound(err) {
 			return err
 		}
 
 		names = slices.DeleteFunc(slices.Clone(names), func(name string) bool { return r.visited[name] })
 		if len(r.visited) > MaxShelfItems {
-			return ErrListing
+			return ErrBadListing
 		}
 		if len(r.visited) == before { // Get works with an older depot, and can continue in the middle of an object
-			return r.oneByOne(ctx, s, names)
+			return r.readIndividually(ctx, s, names)
 		}
 	}
 }
 
 func (s builtInShelf) bulkRequest(method string, header http.Header, names []string) request {
 	body := []byte(strings.Join(names, "\n"))
-	return request{method: method, path: PathShelfObjects + s.id, header: header, body: [][]byte{body}, limit: maxText}
+	return request{method: method, path: PathShelfObjects + s.id, header: header, bodyParts: [][]byte{body}, maxResponseBytes: maxTextBytes}
 }
 
 // readObjects parses the answer to a read of these names.
@@ -110,10 +110,10 @@ func readObjects(answer io.Reader, names []string, visit func(ShelfItem, []byte)
 
 		var item ShelfItem
 		if json.Unmarshal(line, &item) != nil || CheckShelfName(item.Name) != nil || item.Size < 0 || item.Size > MaxObject {
-			return ErrListing
+			return ErrBadListing
 		}
 		if !asked[item.Name] && !asked[ShelfDir(item.Name)] {
-			return ErrListing
+			return ErrBadListing
 		}
 
 		data := make([]byte, item.Size)
@@ -123,7 +123,7 @@ func readObjects(answer io.Reader, names []string, visit func(ShelfItem, []byte)
 		visit(item, data)
 	}
 
-	return ErrListing
+	return ErrBadListing
 }
 
 // ShelfDir returns a name up to and including its last slash.
@@ -132,9 +132,9 @@ func ShelfDir(name string) string {
 	return dir
 }
 
-func (r *bulkRead) oneByOne(ctx context.Context, shelf Shelf, names []string) error {
+func (r *bulkRead) readIndividually(ctx context.Context, shelf Shelf, names []string) error {
 	group, ctx := errgroup.WithContext(ctx)
-	group.SetLimit(readsAtOnce)
+	group.SetLimit(maxParallelReads)
 	for _, name := range names {
 		group.Go(func() error { return r.readNamed(ctx, shelf, name) })
 	}
@@ -166,7 +166,7 @@ func (r *bulkRead) readNamed(ctx context.Context, shelf Shelf, name string) (err
 // objects that the key may not delete, and then responds with status 403.
 func DeleteMany(ctx context.Context, shelf Shelf, reservation Reservation, names []string) error {
 	if builtIn, is := shelf.(builtInShelf); is {
-		if err := builtIn.deleteTogether(ctx, reservation, names); !missing(err) {
+		if err := builtIn.deleteInBulk(ctx, reservation, names); !isNotFound(err) {
 			return err
 		}
 	}
@@ -178,8 +178,8 @@ func DeleteMany(ctx context.Context, shelf Shelf, reservation Reservation, names
 	return nil
 }
 
-func (s builtInShelf) deleteTogether(ctx context.Context, reservation Reservation, names []string) error {
-	token, err := s.token(reservation)
+func (s builtInShelf) deleteInBulk(ctx context.Context, reservation Reservation, names []string) error {
+	token, err := s.writeToken(reservation)
 	if err != nil {
 		return err
 	}

@@ -23,15 +23,15 @@ type Signer struct {
 	Key     *machinekey.Key
 }
 
-// Origin says whose signature an object needs. With an empty Key, it needs none.
-type Origin struct {
+// ExpectedSigner says whose signature an object needs. With an empty Key, it needs none.
+type ExpectedSigner struct {
 	Machine string
 	Key     machinekey.Public
 }
 
-// statement is what a machine signs. The header is not encrypted, so the digest is keyed: otherwise the depot could test
+// signedMessage is what a machine signs. The header is not encrypted, so the digest is keyed: otherwise the depot could test
 // guesses of the body against the signature.
-func (o Object) statement(flags, body []byte) []byte {
+func (o Object) signedMessage(flags, body []byte) []byte {
 	digest := sha256.Sum256(body)
 	return o.mac(slices.Concat([]byte(signatureType), flags, digest[:]))
 }
@@ -44,14 +44,14 @@ func (s *signatureStanza) Wrap([]byte) ([]*age.Stanza, error) {
 	return []*age.Stanza{{Type: signatureType, Body: s.signature}}, nil
 }
 
-// signatureReader is a reader's identity that also keeps the signature.
-type signatureReader struct {
+// signatureCapture is a reader's identity that also keeps the signature.
+type signatureCapture struct {
 	age.Identity
 	signature []byte
 }
 
 // Unwrap implements age.Identity.
-func (r *signatureReader) Unwrap(stanzas []*age.Stanza) ([]byte, error) {
+func (r *signatureCapture) Unwrap(stanzas []*age.Stanza) ([]byte, error) {
 	for _, stanza := range stanzas {
 		if stanza.Type == signatureType {
 			r.signature = stanza.Body

@@ -74,13 +74,13 @@ func TestSlowDownloadHasNoDeadline(t *testing.T) {
 		client := clientOf(t, func(w http.ResponseWriter, _ *http.Request) {
 			requests.Add(1)
 			for range 500 {
-				time.Sleep(silentFor - time.Second)
+				time.Sleep(defaultIdleTimeout - time.Second)
 				io.WriteString(w, "x")
 				w.(http.Flusher).Flush()
 			}
 		})
 
-		if data, err := client.Follow(t.Context(), "/"); len(data) != 500 || err != nil || requests.Load() != 1 {
+		if data, err := client.Download(t.Context(), "/"); len(data) != 500 || err != nil || requests.Load() != 1 {
 			t.Errorf("got %d bytes and %v with %d requests", len(data), err, requests.Load())
 		}
 	})
@@ -111,8 +111,8 @@ func TestDownloadContinuesAfterSilence(t *testing.T) {
 				})
 
 				began := time.Now()
-				data, err := client.Follow(t.Context(), "/")
-				if string(data) != c.want || errors.Is(err, ErrSilent) != (c.want == "") || time.Since(began) > 2*userStallTimeout {
+				data, err := client.Download(t.Context(), "/")
+				if string(data) != c.want || errors.Is(err, ErrIdleTimeout) != (c.want == "") || time.Since(began) > 2*userStallTimeout {
 					t.Errorf("got %q and %v after %v", data, err, time.Since(began))
 				}
 			})
@@ -144,7 +144,7 @@ func TestWriterLearnsToWaitForWholeUpload(t *testing.T) {
 			}
 		})
 
-		err := persist(t.Context(), userStallTimeout, func() error { return w.Put(t.Context(), Object{}, data) })
+		err := retryUntilStalled(t.Context(), userStallTimeout, func() error { return w.Put(t.Context(), Object{}, data) })
 		if err != nil || puts.Load() != 2 {
 			t.Errorf("got %v after %d uploads", err, puts.Load())
 		}
@@ -175,7 +175,7 @@ func TestUploadContinuesAfterHang(t *testing.T) {
 		})
 
 		began := time.Now()
-		if err := w.Put(t.Context(), Object{}, make([]byte, size)); err != nil || time.Since(began) != 3*uploadSilentFor {
+		if err := w.Put(t.Context(), Object{}, make([]byte, size)); err != nil || time.Since(began) != 3*uploadIdleTimeout {
 			t.Errorf("got %v after %v", err, time.Since(began))
 		}
 	})

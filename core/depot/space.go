@@ -36,13 +36,13 @@ type Share struct {
 	Key  string `json:"key"`            // its fingerprint
 	Name string `json:"name,omitempty"` // of its holder; the depot leaves it empty
 	Space
-	// DiskLimitBytes is set if the disk leaves less than LimitBytes for files. It is separate so that IsCrowded ignores it: on a small
+	// DiskLimitBytes is set if the disk leaves less than LimitBytes for files. It is separate so that IsNearlyFull ignores it: on a small
 	// disk, a publisher keeps its spare versions until an upload is refused.
 	DiskLimitBytes int64 `json:"disk_limit_bytes,omitempty"`
 }
 
-// Effective returns the share with the limit that applies to files. Output may exceed it.
-func (s Share) Effective() Space {
+// FilesSpace returns the share with the limit that applies to files. Output may exceed it.
+func (s Share) FilesSpace() Space {
 	if s.DiskLimitBytes > 0 {
 		s.LimitBytes = s.DiskLimitBytes
 	}
@@ -58,20 +58,20 @@ type Space struct {
 	FilesLimitBytes int64 `json:"files_limit_bytes"`
 }
 
-// crowdedPercent is below the percentage that needs attention, so that commands free space before a person must.
-const crowdedPercent = 70
+// nearlyFullPercent is below the percentage that needs attention, so that commands free space before a person must.
+const nearlyFullPercent = 70
 
-// Percent returns how much of the limit is used.
-func (s Space) Percent() int { return int(100 * float64(s.UsedBytes) / float64(s.LimitBytes)) }
+// UsedPercent returns how much of the limit is used.
+func (s Space) UsedPercent() int { return int(100 * float64(s.UsedBytes) / float64(s.LimitBytes)) }
 
-// IsCrowded reports whether commands should free all that nothing needs.
-func (s Space) IsCrowded() bool { return s.Percent() >= crowdedPercent }
+// IsNearlyFull reports whether commands should free all that nothing needs.
+func (s Space) IsNearlyFull() bool { return s.UsedPercent() >= nearlyFullPercent }
 
 func (s Space) isInvalid() bool { return s.LimitBytes <= 0 || s.UsedBytes < 0 }
 
 // Usage asks the depot how full it is. "team" is the ID of the team whose shares it adds, or empty.
 func (b BuiltIn) Usage(ctx context.Context, team string) (u Usage, err error) {
-	text, err := b.manage(ctx, request{method: http.MethodGet, path: PathUsage + "?team=" + url.QueryEscape(team), limit: 1 << 20})
+	text, err := b.doSpaceRequest(ctx, request{method: http.MethodGet, path: PathUsage + "?team=" + url.QueryEscape(team), maxResponseBytes: 1 << 20})
 	if err == nil && (json.Unmarshal(text, &u) != nil || u.isInvalid() || slices.ContainsFunc(u.Shares, Share.isInvalid)) {
 		err = errors.New("the depot's response does not include its usage")
 	}
@@ -85,8 +85,8 @@ type DeleteToken struct {
 	Token secret.Text
 }
 
-// RemovalOf returns what stands for the name of a slot in its DeleteToken.
-func RemovalOf(slot string) string { return "remove " + slot }
+// DeleteTokenScope returns what stands for the name of a slot in its DeleteToken.
+func DeleteTokenScope(slot string) string { return "remove " + slot }
 
 // DeleteTokenFor returns the delete token for a slot. Only the built-in depot gives one.
 func DeleteTokenFor(reservation Reservation, slot Slot) (r DeleteToken, given bool) {
@@ -94,21 +94,21 @@ func DeleteTokenFor(reservation Reservation, slot Slot) (r DeleteToken, given bo
 	if !given {
 		return r, false
 	}
-	return DeleteToken{slot.name, builtIn.signed.token(RemovalOf(slot.name))}, true
+	return DeleteToken{slot.name, builtIn.signed.tokenForScope(DeleteTokenScope(slot.name))}, true
 }
 
-// Free removes a slot. It is safe to repeat.
-func (b BuiltIn) Free(ctx context.Context, r DeleteToken) error {
+// DeleteSlot removes a slot. It is safe to repeat.
+func (b BuiltIn) DeleteSlot(ctx context.Context, r DeleteToken) error {
 	header := http.Header{"Authorization": {"Bearer " + r.Token.Reveal()}}
-	_, err := b.manage(ctx, request{method: http.MethodDelete, path: PathSlots + r.Slot, header: header, limit: maxText})
+	_, err := b.doSpaceRequest(ctx, request{method: http.MethodDelete, path: PathSlots + r.Slot, header: header, maxResponseBytes: maxTextBytes})
 	return err
 }
 
-func (b BuiltIn) manage(ctx context.Context, r request) ([]byte, error) {
+func (b BuiltIn) doSpaceRequest(ctx context.Context, r request) ([]byte, error) {
 	ctx, cancel := context.WithTimeout(ctx, ReserveTimeout)
 	defer cancel()
 	text, err := b.do(ctx, r)
-	if missing(err) {
+	if isNotFound(err) {
 		return nil, ErrTooOld
 	}
 	return text, err

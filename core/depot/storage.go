@@ -12,29 +12,29 @@ type Storage interface {
 	// Get returns an object's bytes, which are not verified yet, or ErrMissing.
 	Get(ctx context.Context, o Object) ([]byte, error)
 	// Reserve reserves space for one batch.
-	Reserve(ctx context.Context, r Need) (Reservation, error)
+	Reserve(ctx context.Context, r ReserveOptions) (Reservation, error)
 	// Shelf returns the shelf of the team with this identity. It does not use the network.
 	Shelf(team string) Shelf
 	// Close closes the idle connections.
 	Close()
 }
 
-// Need describes the reservation that a batch needs.
-type Need struct {
-	Until      time.Time
-	LimitBytes int64 // of each slot
-	Files      bool  // orders will depend on the reservation, so it must last for all of Reservation.Until
+// ReserveOptions describes the reservation that a batch needs.
+type ReserveOptions struct {
+	Until          time.Time
+	SlotLimitBytes int64 // of each slot
+	CarriesFiles   bool  // orders will depend on the reservation, so it must last for all of Reservation.Until
 	// Sign signs a message with the person's SSH key, in wire.NamespaceRoom. It is called at most once.
 	Sign func(message []byte) ([]byte, error)
-	// Touch says that a signature needs the person, who must not be asked for a depot that is down.
-	Touch bool
+	// NeedsTouch says that a signature needs the person, who must not be asked for a depot that is down.
+	NeedsTouch bool
 	// Urgent asks a full built-in depot for its reserve, which has room for a few small objects. It needs a full key.
 	Urgent bool
 }
 
 // Reservation is reserved space in a depot. Its methods do not use the network.
 type Reservation interface {
-	// Until returns when the grants and URLs end. That can be earlier than Need.Until.
+	// Until returns when the grants and URLs end. That can be earlier than ReserveOptions.Until.
 	Until() time.Time
 	// Grant returns the right to write to a slot. The right may be limited to the named streams.
 	Grant(slot Slot, streams ...string) (wire.DepotGrant, error)

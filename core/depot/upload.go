@@ -21,41 +21,41 @@ const (
 	HeaderUpload = "Fleet-Upload"
 	HeaderOffset = "Fleet-Offset"
 	TextStored   = "stored"
-	// HeaderSideBySide, in the answer to GET, says that each object of the stream Files is an upload of its own, which ends no other.
+	// HeaderSideBySide, in the answer to GET, says that each object of StreamFiles is an upload of its own, which ends no other.
 	HeaderSideBySide = "Fleet-Side-By-Side"
 )
 
 const (
-	// SmallObject is the size up to which an upload begins again instead of continuing, in bytes.
-	SmallObject = 16 << 10
-	// uploadSilentFor replaces silentFor in an upload, where progress shows only for a whole record of TLS.
-	uploadSilentFor = time.Minute
-	// longestSilence limits Writer.silence.
-	longestSilence = 100 * time.Minute
+	// SmallObjectBytes is the size up to which an upload begins again instead of continuing, in bytes.
+	SmallObjectBytes = 16 << 10
+	// uploadIdleTimeout replaces defaultIdleTimeout in an upload, where progress shows only for a whole record of TLS.
+	uploadIdleTimeout = time.Minute
+	// maxIdleTimeout limits Writer.idleTimeout.
+	maxIdleTimeout = 100 * time.Minute
 )
 
-var errCannotContinue = errors.New("the depot cannot resume uploads")
+var errCannotResume = errors.New("the depot cannot resume uploads")
 
-// putRest sends what the built-in depot lacks of an object, and goes on for as long as each attempt makes progress.
+// putResumable sends what the built-in depot lacks of an object, and goes on for as long as each attempt makes progress.
 // "mac" is the value of HeaderUpload.
-func (w *Writer) putRest(ctx context.Context, path, mac string, data []byte) (err error) {
+func (w *Writer) putResumable(ctx context.Context, path, mac string, data []byte) (err error) {
 	advanced := false
 	defer func() {
 		if err != nil && advanced {
-			err = progressed{err}
+			err = progressError{err}
 		}
 	}()
 
 	header := http.Header{"Authorization": {"Bearer " + w.grant.Token}, HeaderUpload: {mac}}
-	r := request{method: http.MethodPut, path: path, header: header, limit: maxText, silence: uploadSilentFor}
+	r := request{method: http.MethodPut, path: path, header: header, maxResponseBytes: maxTextBytes, idleTimeout: uploadIdleTimeout}
 	var failure error
 	for sentFrom := -1; ; {
-		offset, stored, err := w.askOffset(ctx, r, len(data))
-		if w.confirmed.mac == mac && offset > w.confirmed.offset {
+		offset, stored, err := w.queryUploadOffset(ctx, r, len(data))
+		if w.confirmedProgress.objectMAC == mac && offset > w.confirmedProgress.storedBytes {
 			advanced = true
 		}
 		if err == nil {
-			w.confirmed = position{mac, offset}
+			w.confirmedProgress = uploadProgress{mac, offset}
 		}
 
 		switch {
@@ -67,62 +67,62 @@ func (w *Writer) putRest(ctx context.Context, path, mac string, data []byte) (er
 
 		sentFrom = offset
 		header.Set(HeaderOffset, strconv.Itoa(offset))
-		r.body = [][]byte{data[offset:]}
-		if _, failure = w.client.do(ctx, r); !passing(failure) || ctx.Err() != nil {
+		r.bodyParts = [][]byte{data[offset:]}
+		if _, failure = w.client.do(ctx, r); !isTransient(failure) || ctx.Err() != nil {
 			return failure
 		}
 	}
 }
 
-// putFromStart is one attempt of putRest that assumes that the depot has nothing of the object.
+// putFromStart is one attempt of putResumable that assumes that the depot has nothing of the object.
 func (w *Writer) putFromStart(ctx context.Context, path, mac string, data []byte, silence time.Duration) error {
 	header := http.Header{"Authorization": {"Bearer " + w.grant.Token}, HeaderUpload: {mac}, HeaderOffset: {"0"}}
-	_, err := w.client.do(ctx, request{method: http.MethodPut, path: path, header: header, body: [][]byte{data}, limit: maxText,
-		silence: silence, eager: true})
+	_, err := w.client.do(ctx, request{method: http.MethodPut, path: path, header: header, bodyParts: [][]byte{data}, maxResponseBytes: maxTextBytes,
+		idleTimeout: silence, skipsExpectContinue: true})
 	return err
 }
 
 // putNew is Put with retries, for an object of a new slot. It takes one round trip unless something fails.
 func (w *Writer) putNew(ctx context.Context, o Object, data []byte) error {
-	isResumable := w.grant.Token != "" && len(data) > SmallObject
-	if isResumable && !w.mustAsk {
-		if w.putFromStart(ctx, PathUploads+o.Name(), macHex(data), data, uploadSilentFor) == nil {
+	isResumable := w.grant.Token != "" && len(data) > SmallObjectBytes
+	if isResumable && !w.mustQueryOffset {
+		if w.putFromStart(ctx, PathUploads+o.Name(), macHex(data), data, uploadIdleTimeout) == nil {
 			return nil
 		}
-		w.mustAsk = true
+		w.mustQueryOffset = true
 	}
-	return persist(ctx, userStallTimeout, func() error { return w.Put(ctx, o, data) })
+	return retryUntilStalled(ctx, userStallTimeout, func() error { return w.Put(ctx, o, data) })
 }
 
-// acceptsSideBySide reports whether the depot can receive several objects of an archive at the same time.
-func (w *Writer) acceptsSideBySide(ctx context.Context, o Object, data []byte) (accepts bool) {
+// acceptsParallelUploads reports whether the depot can receive several objects of an archive at the same time.
+func (w *Writer) acceptsParallelUploads(ctx context.Context, o Object, data []byte) (accepts bool) {
 	if w.grant.Token == "" {
 		return false
 	}
 
 	header := http.Header{"Authorization": {"Bearer " + w.grant.Token}, HeaderUpload: {macHex(data)}}
 	r := request{method: http.MethodGet, path: PathUploads + o.Name(), header: header}
-	err := w.client.exchange(ctx, r, func(response *http.Response) error {
+	err := w.client.doStreaming(ctx, r, func(response *http.Response) error {
 		accepts = response.Header.Get(HeaderSideBySide) != ""
-		_, err := io.Copy(io.Discard, io.LimitReader(response.Body, maxText))
+		_, err := io.Copy(io.Discard, io.LimitReader(response.Body, maxTextBytes))
 		return err
 	})
 
-	w.mustAsk = err != nil // Put retries, and reports the error
+	w.mustQueryOffset = err != nil // Put retries, and reports the error
 	return accepts
 }
 
-// position is how much of an object the depot has.
-type position struct {
-	mac    string
-	offset int
+// uploadProgress is how much of an object the depot has.
+type uploadProgress struct {
+	objectMAC   string
+	storedBytes int
 }
 
-// askOffset returns where an upload continues.
-func (w *Writer) askOffset(ctx context.Context, upload request, size int) (offset int, stored bool, err error) {
-	text, err := w.client.do(ctx, request{method: http.MethodGet, path: upload.path, header: upload.header, limit: maxText})
+// queryUploadOffset returns where an upload continues.
+func (w *Writer) queryUploadOffset(ctx context.Context, upload request, size int) (offset int, stored bool, err error) {
+	text, err := w.client.do(ctx, request{method: http.MethodGet, path: upload.path, header: upload.header, maxResponseBytes: maxTextBytes})
 	if refusal, refused := errors.AsType[*Refusal](err); refused && refusal.Status == http.StatusNotFound {
-		return 0, false, errCannotContinue
+		return 0, false, errCannotResume
 	}
 	if err != nil || string(text) == TextStored {
 		return 0, err == nil, err
@@ -136,17 +136,17 @@ func (w *Writer) askOffset(ctx context.Context, upload request, size int) (offse
 	return offset, false, nil
 }
 
-// sendWhole sends an object to a depot that says nothing until it has all of it. A proxy can take the whole object at
+// sendNonResumable sends an object to a depot that says nothing until it has all of it. A proxy can take the whole object at
 // once and pass it on slowly, which looks like a hang. Each silence therefore multiplies this writer's timeout by ten.
-func (w *Writer) sendWhole(ctx context.Context, r request) (answer http.Header, err error) {
-	r.silence = w.silence
-	err = w.client.exchange(ctx, r, func(response *http.Response) error {
+func (w *Writer) sendNonResumable(ctx context.Context, r request) (answer http.Header, err error) {
+	r.idleTimeout = w.idleTimeout
+	err = w.client.doStreaming(ctx, r, func(response *http.Response) error {
 		answer = response.Header
-		_, err := io.Copy(io.Discard, io.LimitReader(response.Body, maxText))
+		_, err := io.Copy(io.Discard, io.LimitReader(response.Body, maxTextBytes))
 		return err
 	})
-	if errors.Is(err, ErrSilent) && r.size() > SmallObject {
-		w.silence = min(10*w.silence, longestSilence)
+	if errors.Is(err, ErrIdleTimeout) && r.bodySize() > SmallObjectBytes {
+		w.idleTimeout = min(10*w.idleTimeout, maxIdleTimeout)
 	}
 	return answer, err
 }

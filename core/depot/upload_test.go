@@ -33,10 +33,10 @@ func TestCrowdedOutPieceGetsAnotherAttempt(t *testing.T) {
 	for otherSucceeds, want := range map[bool]int{true: 2, false: 1} {
 		var s fileSender
 		attempts := 0
-		s.upload(func() error {
+		s.runUpload(func() error {
 			attempts++
 			if otherSucceeds && attempts == 1 {
-				s.upload(func() error { return nil })
+				s.runUpload(func() error { return nil })
 			}
 			return ErrUnreachable
 		})
@@ -56,10 +56,10 @@ func TestUnreadableArchiveCancelsUploads(t *testing.T) {
 	}))
 	defer server.Close()
 
-	ctx, cancel := context.WithTimeout(t.Context(), silentFor)
+	ctx, cancel := context.WithTimeout(t.Context(), defaultIdleTimeout)
 	defer cancel()
 
-	archive := io.MultiReader(bytes.NewReader(make([]byte, FilesPiece)), iotest.ErrReader(io.ErrClosedPipe))
+	archive := io.MultiReader(bytes.NewReader(make([]byte, FilesPieceBytes)), iotest.ErrReader(io.ErrClosedPipe))
 	_, err := SendFiles(ctx, openReservation{server: server}, Route{}, archive, false)
 	if !errors.Is(err, io.ErrClosedPipe) || ctx.Err() != nil {
 		t.Errorf("got %v (context: %v), want the read error before the deadline", err, ctx.Err())
@@ -67,7 +67,7 @@ func TestUnreadableArchiveCancelsUploads(t *testing.T) {
 }
 
 func TestArchiveTakesOneRoundTripPerPiece(t *testing.T) {
-	for name, atOnce := range map[string]int{"current depot": piecesAtOnce, "released depot": 1} {
+	for name, atOnce := range map[string]int{"current depot": maxParallelPieces, "released depot": 1} {
 		var mu sync.Mutex
 		questions, active, most := 0, 0, 0
 		full := make(chan struct{})
@@ -103,7 +103,7 @@ func TestArchiveTakesOneRoundTripPerPiece(t *testing.T) {
 			}
 		}))
 
-		_, err := SendFiles(t.Context(), openReservation{server: server}, Route{}, bytes.NewReader(make([]byte, 5*FilesPiece)), false)
+		_, err := SendFiles(t.Context(), openReservation{server: server}, Route{}, bytes.NewReader(make([]byte, 5*FilesPieceBytes)), false)
 		server.Close()
 		if err != nil || questions != 1 || most != atOnce {
 			t.Errorf("%s: %d extra round trips, %d uploads at once, error %v; want 1 and %d", name, questions, most, err, atOnce)

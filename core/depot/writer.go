@@ -16,20 +16,20 @@ type Writer struct {
 	client *Client
 	grant  *wire.DepotGrant
 
-	silence   time.Duration // see sendWhole
-	confirmed position      // the last answer of the depot
-	mustAsk   bool          // a request has failed, so putNew no longer sends objects unasked
+	idleTimeout       time.Duration  // see sendNonResumable
+	confirmedProgress uploadProgress // the last answer of the depot
+	mustQueryOffset   bool           // a request has failed, so putNew no longer sends objects unasked
 }
 
 // NewWriter returns the writer for a grant.
 func NewWriter(grant *wire.DepotGrant, route Route) *Writer {
-	return &Writer{client: NewClient(grant.URL, grant.Pin, route), grant: grant, silence: uploadSilentFor}
+	return &Writer{client: NewClient(grant.URL, grant.Pin, route), grant: grant, idleTimeout: uploadIdleTimeout}
 }
 
-// writerIn is NewWriter for a person's own grant. It uses the open connections of a built-in depot's reservation.
-func writerIn(reservation Reservation, grant *wire.DepotGrant, route Route) *Writer {
+// newSharedWriter is NewWriter for a person's own grant. It uses the open connections of a built-in depot's reservation.
+func newSharedWriter(reservation Reservation, grant *wire.DepotGrant, route Route) *Writer {
 	if builtIn, is := reservation.(*builtInReservation); is {
-		return &Writer{client: builtIn.client.Borrow(), grant: grant, silence: uploadSilentFor}
+		return &Writer{client: builtIn.client.SharedCopy(), grant: grant, idleTimeout: uploadIdleTimeout}
 	}
 	return NewWriter(grant, route)
 }
@@ -40,18 +40,18 @@ func (w *Writer) Put(ctx context.Context, o Object, data []byte) error {
 		return w.putPresigned(ctx, o, data)
 	}
 	if w.grant.Form != nil {
-		return w.post(ctx, o, data)
+		return w.postForm(ctx, o, data)
 	}
 
-	if w.grant.Token != "" && len(data) > SmallObject {
-		err := w.putRest(ctx, PathUploads+o.Name(), macHex(data), data)
-		if !errors.Is(err, errCannotContinue) {
+	if w.grant.Token != "" && len(data) > SmallObjectBytes {
+		err := w.putResumable(ctx, PathUploads+o.Name(), macHex(data), data)
+		if !errors.Is(err, errCannotResume) {
 			return err
 		}
 	}
 
 	header := http.Header{"Authorization": {"Bearer " + w.grant.Token}}
-	_, err := w.sendWhole(ctx, request{method: http.MethodPut, path: PathObjects + o.Name(), header: header, body: [][]byte{data}})
+	_, err := w.sendNonResumable(ctx, request{method: http.MethodPut, path: PathObjects + o.Name(), header: header, bodyParts: [][]byte{data}})
 	return err
 }
 
@@ -59,12 +59,12 @@ func (w *Writer) Put(ctx context.Context, o Object, data []byte) error {
 // stream. The depot accepts that once. Released depots answer 404.
 func (w *Writer) ReplaceOutput(ctx context.Context, slot Slot, data []byte) error {
 	header := http.Header{"Authorization": {"Bearer " + w.grant.Token}}
-	_, err := w.sendWhole(ctx, request{method: http.MethodPut, path: PathOutputs + slot.name, header: header, body: [][]byte{data}})
+	_, err := w.sendNonResumable(ctx, request{method: http.MethodPut, path: PathOutputs + slot.name, header: header, bodyParts: [][]byte{data}})
 	return err
 }
 
-// post sends an object as a form. S3 ignores the fields after the file.
-func (w *Writer) post(ctx context.Context, o Object, data []byte) error {
+// postForm sends an object as a form. S3 ignores the fields after the file.
+func (w *Writer) postForm(ctx context.Context, o Object, data []byte) error {
 	form := w.grant.Form
 	var text bytes.Buffer // a write to it cannot fail
 	parts := multipart.NewWriter(&text)
@@ -78,7 +78,7 @@ func (w *Writer) post(ctx context.Context, o Object, data []byte) error {
 	parts.Close()
 	body := [][]byte{text.Bytes()[:head], data, text.Bytes()[head:]}
 	header := http.Header{"Content-Type": {parts.FormDataContentType()}}
-	_, err := w.sendWhole(ctx, request{method: http.MethodPost, path: form.Path, header: header, body: body})
+	_, err := w.sendNonResumable(ctx, request{method: http.MethodPost, path: form.Path, header: header, bodyParts: body})
 	return err
 }
 

@@ -191,24 +191,24 @@ func (b *bench) openPlaces(ctx context.Context, pid int, pin string) error {
 	defer client.Close()
 
 	sign := func(message []byte) ([]byte, error) { return artifact.Sign(message, key, wire.NamespaceRoom) }
-	reservation, err := depot.BuiltIn{Client: client}.ReserveRelays(ctx, depot.Need{Until: time.Now().Add(time.Hour), Sign: sign})
+	reservation, err := depot.BuiltIn{Client: client}.ReserveRelays(ctx, depot.ReserveOptions{Until: time.Now().Add(time.Hour), Sign: sign})
 	if err != nil {
 		return err
 	}
 
 	before := residentBytes(pid)
-	var open []*depot.Waiting
+	var open []*depot.PendingRelay
 	for range count {
 		person, machine := reservation.NewPlace()
-		first, err1 := depot.Arrive(ctx, person, depot.Person, depot.Route{})
-		second, err2 := depot.Arrive(ctx, machine, depot.Machine, depot.Route{})
+		first, err1 := depot.DialRelay(ctx, person, depot.PartyPerson, depot.Route{})
+		second, err2 := depot.DialRelay(ctx, machine, depot.PartyMachine, depot.Route{})
 		if err := errors.Join(err1, err2); err != nil {
 			return err
 		}
 
-		from, err1 := first.Join(ctx)
-		to, err2 := second.Join(ctx)
-		spare, err3 := depot.Arrive(ctx, machine, depot.Machine, depot.Route{})
+		from, err1 := first.AwaitPeer(ctx)
+		to, err2 := second.AwaitPeer(ctx)
+		spare, err3 := depot.DialRelay(ctx, machine, depot.PartyMachine, depot.Route{})
 		if err := errors.Join(err1, err2, err3); err != nil {
 			return err
 		}

@@ -126,7 +126,9 @@ func orderOf(w orderspec.Work) wire.Order {
 var documents = []func(teamdir.Writer){
 	func(w teamdir.Writer) { check(w.Add(string(job), teamdir.KindKey, emergency.key().Key)) },
 	func(w teamdir.Writer) { check(w.Add(string(job), teamdir.KindKey, stranger.key().Key)) },
-	func(w teamdir.Writer) { check(w.Add(string(job), teamdir.KindComputer, must(depot.NewKey()).Reader())) },
+	func(w teamdir.Writer) {
+		check(w.Add(string(job), teamdir.KindComputer, must(depot.NewKey()).PublicKey()))
+	},
 	func(w teamdir.Writer) {
 		must(w.Change(teamdir.Settings{Plane: "https://other.example", Pin: "system"}, nil))
 	},

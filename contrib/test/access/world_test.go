@@ -64,7 +64,7 @@ type computer struct {
 func newComputer(t *testing.T) computer {
 	c := computer{dir: t.TempDir(), own: must(depot.NewKey())}
 	first := teamlist.Member{Name: string(admin), Admin: true, Keys: []string{admin.key().Key}}
-	c.pin = must(teamdir.Create(c.dir, first, c.own.Reader(), teamlist.CarrierGit, admin))
+	c.pin = must(teamdir.Create(c.dir, first, c.own.PublicKey(), teamlist.CarrierGit, admin))
 	return c
 }
 
@@ -74,7 +74,7 @@ func (c computer) read() *teamdir.Accepted {
 
 func (c computer) writer() teamdir.Writer {
 	accepted := c.read()
-	return teamdir.Writer{Accepted: accepted, Key: admin, Computer: c.own.Reader(), TeamKeys: accepted.OpenTeamKeys(c.own, nil)}
+	return teamdir.Writer{Accepted: accepted, Key: admin, Computer: c.own.PublicKey(), TeamKeys: accepted.OpenTeamKeys(c.own, nil)}
 }
 
 // forge lets the administrator make a change in a copy of the directory. It puts the new files into the real directory with

@@ -139,7 +139,7 @@ func openBucket(t *testing.T, location depot.Location) *s3.Bucket {
 
 func checkShelf(t *testing.T, location depot.Location) {
 	bucket := openBucket(t, location)
-	reservation, err := bucket.Reserve(t.Context(), depot.Need{Until: time.Now().Add(time.Hour)})
+	reservation, err := bucket.Reserve(t.Context(), depot.ReserveOptions{Until: time.Now().Add(time.Hour)})
 	if err != nil {
 		t.Fatal(err)
 	}
@@ -161,7 +161,7 @@ func checkPolicy(t *testing.T, location depot.Location) {
 		"other slot":     {time.Hour, depot.RandomSlot(), 1, true},
 		"expired":        {-time.Hour, own, 1, true},
 	} {
-		reservation, err := bucket.Reserve(t.Context(), depot.Need{Until: time.Now().Add(c.lifetime)})
+		reservation, err := bucket.Reserve(t.Context(), depot.ReserveOptions{Until: time.Now().Add(c.lifetime)})
 		if err != nil {
 			t.Fatal(err)
 		}
@@ -172,7 +172,7 @@ func checkPolicy(t *testing.T, location depot.Location) {
 		}
 
 		writer := depot.NewWriter(&grant, depot.Route{})
-		err = writer.Put(t.Context(), depot.Object{Slot: c.slot, Stream: depot.Output}, make([]byte, c.size))
+		err = writer.Put(t.Context(), depot.Object{Slot: c.slot, Stream: depot.StreamOutput}, make([]byte, c.size))
 		writer.Close()
 		if refused := errors.As(err, new(*depot.Refusal)); refused != c.refused || !refused && err != nil {
 			t.Errorf("%s: got %v", name, err)

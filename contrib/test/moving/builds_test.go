@@ -225,7 +225,7 @@ func TestFinishedOutputTakesOneBlock(t *testing.T) {
 	followed := w.must("fleet", "run", "box", "--id", "steps", "--", "sh", "-c", untilThirdPart, w.root+"/depot")
 
 	w.poll("the replacement of the parts", func() error {
-		if size := used() - before; size != depot.Cost(0) {
+		if size := used() - before; size != depot.QuotaCost(0) {
 			return errorf("the output counts as %d bytes", size)
 		}
 		return nil

@@ -29,7 +29,7 @@ import (
 // withDepot runs this version's depot during a call of use().
 func withDepot(t *testing.T, dir string, use func(depot.BuiltIn) error) {
 	t.Helper()
-	s, err := server.Open(server.Config{Data: dir + "/data", Signers: dir + "/signers", LimitBytes: 1 << 30, Log: slog.New(slog.DiscardHandler), Now: time.Now})
+	s, err := server.Open(server.Config{DataDir: dir + "/data", SignersFile: dir + "/signers", LimitBytes: 1 << 30, Log: slog.New(slog.DiscardHandler), Now: time.Now})
 	if err != nil {
 		t.Fatal(err)
 	}
@@ -76,7 +76,7 @@ func testReleasedDepotKeepsShelfAndInvitation(t *testing.T, release Release) {
 		if err := d.AcceptInvitation(t.Context(), invited, signerfile.Of(key.PublicKey()).Key); err != nil {
 			return err
 		}
-		reservation, err := d.Reserve(t.Context(), depot.Need{Until: time.Now().Add(time.Hour), LimitBytes: 1, Sign: sign})
+		reservation, err := d.Reserve(t.Context(), depot.ReserveOptions{Until: time.Now().Add(time.Hour), SlotLimitBytes: 1, Sign: sign})
 		if err != nil {
 			return err
 		}

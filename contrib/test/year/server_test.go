@@ -56,7 +56,7 @@ func (w *world) startServer() {
 	w.write(s.planeDir, "clock.json", fmt.Sprintf(`{"trusted": %q}`, time.Now().Format(time.RFC3339)))
 	settings, err := datadir.Open(s.planeDir)
 	w.check(err)
-	depot, err := depotd.Open(depotd.Config{Data: s.depotDir, Signers: filepath.Join(w.dir, "signers"), LimitBytes: 1 << 30,
+	depot, err := depotd.Open(depotd.Config{DataDir: s.depotDir, SignersFile: filepath.Join(w.dir, "signers"), LimitBytes: 1 << 30,
 		Log: slog.New(slog.DiscardHandler), Now: time.Now})
 	w.check(err)
 

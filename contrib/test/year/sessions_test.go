@@ -153,12 +153,12 @@ func (b *boot) download(s *session) (string, error) {
 	client := depot.NewClient(at.URL, at.Pin, depot.Route{})
 	defer client.Close()
 
-	offer, err := client.ReceiveOffer(b.ctx, at.Files, s.dir, func(wire.OrderDownload) {})
+	offer, err := client.DownloadOffer(b.ctx, at.Files, s.dir, func(wire.OrderDownload) {})
 	if err != nil {
 		return "", err
 	}
 
-	archive, err := client.Receive(b.ctx, offer, s.dir, func(wire.OrderDownload) {})
+	archive, err := client.DownloadArchive(b.ctx, offer, s.dir, func(wire.OrderDownload) {})
 	if err != nil {
 		return "", err
 	}

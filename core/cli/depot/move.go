@@ -80,7 +80,7 @@ func (m *depotMove) copy(ctx context.Context) error {
 		From: from.Shelf(string(v.Chain.Identity)),
 		To:   to.Shelf(string(v.Chain.Identity)),
 		Reserve: func() (depot.Reservation, error) {
-			need := depot.Need{Until: time.Now().Add(copyReservationLifetime), LimitBytes: depot.MaxObject}
+			need := depot.ReserveOptions{Until: time.Now().Add(copyReservationLifetime), SlotLimitBytes: depot.MaxObject}
 			return batch.Reserve(ctx, batchcmd.Printer(m.call.Call), to, m.key, need)
 		},
 		FreeBytes:    func() int64 { return freeBytes(ctx, to) },

@@ -21,7 +21,7 @@ type depotDoc struct {
 	depot.Location
 	Reader string `json:"reader"` // this workstation's public age key
 	// Uploads is set only by fleet depot use, for a bucket.
-	Uploads s3.Uploads `json:"uploads,omitempty"`
+	Uploads s3.UploadMethod `json:"uploads,omitempty"`
 	// Usage and Files are set only by fleet depot show, for a built-in depot that answers.
 	Usage *depot.Usage `json:"usage,omitempty"`
 	Files []keptFiles  `json:"files,omitempty"`
@@ -107,7 +107,7 @@ func printDepot(c *factory.Call, doc depotDoc) error {
 	}
 
 	doc.Schema = schemaDepot
-	doc.Reader = key.Reader()
+	doc.Reader = key.PublicKey()
 	if c.WantsJSON() {
 		return c.PrintJSON(doc)
 	}
@@ -118,7 +118,7 @@ func printDepot(c *factory.Call, doc depotDoc) error {
 	}
 
 	_, err = c.Stdout.Printf("depot   %s\npin     %s\nreader  %s\n", where, cmp.Or(doc.Pin, "none"), doc.Reader)
-	if doc.Uploads.ByPut() {
+	if doc.Uploads.UsesPut() {
 		c.Stdout.Printf("upload  by presigned PUT, so nothing limits the size of a machine's objects\n")
 	}
 
@@ -128,7 +128,7 @@ func printDepot(c *factory.Call, doc depotDoc) error {
 			c.Stdout.Printf("disk    running out of inodes\n")
 		}
 		for _, share := range u.Shares {
-			c.Stdout.Printf("share   %s: %s\n", share.Name, describeSpace(share.Effective()))
+			c.Stdout.Printf("share   %s: %s\n", share.Name, describeSpace(share.FilesSpace()))
 		}
 	}
 
@@ -142,5 +142,5 @@ func printDepot(c *factory.Call, doc depotDoc) error {
 
 func describeSpace(s depot.Space) string {
 	return fmt.Sprintf("%s of %s (%d%%); %s left for files",
-		printable.Size(s.UsedBytes), printable.Size(s.LimitBytes), s.Percent(), printable.Size(max(s.FilesLimitBytes-s.UsedBytes, 0)))
+		printable.Size(s.UsedBytes), printable.Size(s.LimitBytes), s.UsedPercent(), printable.Size(max(s.FilesLimitBytes-s.UsedBytes, 0)))
 }

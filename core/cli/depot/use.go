@@ -192,7 +192,7 @@ func testDepot(ctx context.Context, c *factory.Call, d *localstate.Depot, key ba
 	}
 
 	// Ask for two hours, so that the reservation is still in the future if this clock is an hour behind the depot's.
-	reservation, err := batch.Reserve(ctx, batchcmd.Printer(c.Call), d, key, depot.Need{Until: time.Now().Add(2 * time.Hour), LimitBytes: depot.MaxObject})
+	reservation, err := batch.Reserve(ctx, batchcmd.Printer(c.Call), d, key, depot.ReserveOptions{Until: time.Now().Add(2 * time.Hour), SlotLimitBytes: depot.MaxObject})
 	if err != nil {
 		return err
 	}
@@ -200,8 +200,8 @@ func testDepot(ctx context.Context, c *factory.Call, d *localstate.Depot, key ba
 	ctx, cancel := context.WithTimeout(ctx, time.Minute)
 	defer cancel()
 
-	object := depot.Object{Slot: depot.RandomSlot(), Stream: depot.Output}
-	data, err := object.Seal([]string{d.Key.Reader()}, nil, true)
+	object := depot.Object{Slot: depot.RandomSlot(), Stream: depot.StreamOutput}
+	data, err := object.Seal([]string{d.Key.PublicKey()}, nil, true)
 	if err != nil {
 		return err
 	}
@@ -214,10 +214,10 @@ func testDepot(ctx context.Context, c *factory.Call, d *localstate.Depot, key ba
 	writer := depot.NewWriter(&grant, d.Route)
 	defer writer.Close()
 
-	if err := s3.Retry(ctx, func() error { return writer.Put(ctx, object, data) }); err != nil {
+	if err := s3.RetryWhileBusy(ctx, func() error { return writer.Put(ctx, object, data) }); err != nil {
 		return err
 	}
-	if writer.Put(ctx, depot.Object{Slot: depot.RandomSlot(), Stream: depot.Output}, data) == nil {
+	if writer.Put(ctx, depot.Object{Slot: depot.RandomSlot(), Stream: depot.StreamOutput}, data) == nil {
 		return errors.New("the depot does not restrict a machine to its own objects")
 	}
 	if data, err = d.Get(ctx, object); err != nil {

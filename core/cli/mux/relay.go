@@ -15,11 +15,11 @@ import (
 // joinAtDepot opens the user's end of a relayed connection, and waits for the machine to connect to the depot.
 func joinAtDepot(ctx context.Context, m *wire.RelayPass) (net.Conn, error) {
 	route := depot.Route{Proxy: proxy.Setting{URL: secret.FromString(m.Proxy), NoProxy: m.NoProxy}}
-	waiting, err := depot.Arrive(ctx, m.Place, depot.Person, route)
+	waiting, err := depot.DialRelay(ctx, m.Place, depot.PartyPerson, route)
 	if err != nil {
 		return nil, err
 	}
-	stream, err := waiting.Join(ctx)
+	stream, err := waiting.AwaitPeer(ctx)
 	if err == nil || errors.Is(err, context.Canceled) {
 		return stream, err
 	}

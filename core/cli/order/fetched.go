@@ -135,7 +135,7 @@ func storeOrders(ctx context.Context, c *factory.Call, finder *batch.Finder, sou
 	if err := os.MkdirAll(dir, 0o700); err != nil {
 		return err
 	}
-	defer depot.CollectEarly()()
+	defer depot.LowerGCTarget()()
 
 	ids := map[string]string{}
 	namesakes := map[string]int{}
@@ -200,7 +200,7 @@ func storeArchive(ctx context.Context, source *follow.Depot, one *fanout.Machine
 		return "", err
 	}
 
-	failed := strings.Join(contents.Failed, "; ")
+	failed := strings.Join(contents.Failures, "; ")
 	if failed != "" && contents.Files == 0 {
 		return "", fmt.Errorf("the machine could not pack any files: %s", failed)
 	}
@@ -213,8 +213,8 @@ func storeArchive(ctx context.Context, source *follow.Depot, one *fanout.Machine
 		return "", fault.New(fault.Refused, wire.CodeConflict, "did not overwrite existing files with different content: %s", phrase.JoinNames(differing)).
 			WithSteps(remedy.Fix("the other files were saved; remove the existing files, or run fleet order output with another directory"))
 	}
-	if len(contents.Skipped) > 0 {
-		one.Notef("fleet: links and special files were skipped: %s", strings.Join(contents.Skipped, ", "))
+	if len(contents.SkippedPaths) > 0 {
+		one.Notef("fleet: links and special files were skipped: %s", strings.Join(contents.SkippedPaths, ", "))
 	}
 
 	description = fmt.Sprintf("%s in %s", phrase.Count(contents.Files, "file", "files"), dir)

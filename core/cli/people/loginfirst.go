@@ -64,7 +64,7 @@ func (opts *Login) withSetupHint(err error, invited *invitation.Servers) error {
 	switch {
 	case f.Code == wire.CodeUnauthorized:
 		return f.WithHint("the invitation has expired, was used with another key, or was replaced\n%s", renew)
-	case errors.Is(err, depot.ErrPin), errors.As(err, new(*depot.Refusal)):
+	case errors.Is(err, depot.ErrPinMismatch), errors.As(err, new(*depot.Refusal)):
 		return f.WithHint("%s", renew)
 	case f.Exit == fault.Unreachable:
 		return f.WithHint("check that the name resolves to the server and that its firewall allows the port; then run this command again")

@@ -62,7 +62,7 @@ func isDepotDown(ctx context.Context, f *factory.Factory) bool {
 		probe, cancel := context.WithTimeout(ctx, depot.ReserveTimeout)
 		defer cancel()
 
-		_, err := d.Get(probe, depot.Object{Slot: depot.RandomSlot(), Stream: depot.Output})
+		_, err := d.Get(probe, depot.Object{Slot: depot.RandomSlot(), Stream: depot.StreamOutput})
 		return errors.Is(err, depot.ErrUnreachable) && ctx.Err() == nil
 	}
 	failedOnce := errors.Is(f.ExchangeError(), depot.ErrUnreachable) || probeFails()

@@ -35,7 +35,7 @@ func longChain(t *testing.T) (states []*teamlist.InForce) {
 		t.Fatal(err)
 	}
 
-	list := teamlist.List{Team: strings.Repeat("A", 26), Number: 1, Key: teamKey.Reader()}
+	list := teamlist.List{Team: strings.Repeat("A", 26), Number: 1, Key: teamKey.PublicKey()}
 	list.Members = []teamlist.Member{{Name: "dana", Admin: true, Keys: []string{signerfile.Of(signer.PublicKey()).Key}}}
 	for i := range 2000 {
 		list.Kept = append(list.Kept, fmt.Sprintf("SHA256:%042dA", i))

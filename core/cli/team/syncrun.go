@@ -211,7 +211,7 @@ func (s *syncRun) sendToDepot(ctx context.Context) error {
 	}
 
 	for _, text := range s.Texts(teamlist.Digest(state.List)) {
-		if err := client.SendTeam(ctx, text, sign); err != nil {
+		if err := client.SendMemberList(ctx, text, sign); err != nil {
 			return err
 		}
 	}

@@ -25,7 +25,7 @@ func must(t testing.TB, err error) {
 func packed(t *testing.T, path string) []byte {
 	var archive bytes.Buffer
 	packer := NewPacker(&archive)
-	packer.Symlinks = true
+	packer.IncludeSymlinks = true
 	must(t, errors.Join(packer.Add(path), packer.Close()))
 	return archive.Bytes()
 }
@@ -154,12 +154,12 @@ func TestMeasureNamesWhatDoesNotTravel(t *testing.T) {
 		os.Symlink("../a", "app/tmp/inside"), os.Symlink("../outside", "app/up"), os.Symlink("/etc", "app/whole"),
 		os.WriteFile("app/ping", nil, 0o700)))
 
-	want := map[Loss][]string{LosesMode: {"app/su", "app/tmp"}, LosesHardLink: {"app/b"}, LosesTarget: {"app/up", "app/whole"}}
+	want := map[LostProperty][]string{LosesMode: {"app/su", "app/tmp"}, LosesHardLink: {"app/b"}, LosesTarget: {"app/up", "app/whole"}}
 	if unix.Setxattr("app/ping", "security.capability", []byte{3: 2, 19: 0}, 0) == nil { // only root can
 		want[LosesCapabilities] = []string{"app/ping"}
 	}
 
-	if got, err := Measure([]string{"app"}); err != nil || !reflect.DeepEqual(got.Losses, want) {
-		t.Errorf("got %v, %v", got.Losses, err)
+	if got, err := Measure([]string{"app"}); err != nil || !reflect.DeepEqual(got.PathsByLoss, want) {
+		t.Errorf("got %v, %v", got.PathsByLoss, err)
 	}
 }

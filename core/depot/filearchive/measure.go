@@ -11,38 +11,38 @@ import (
 	"golang.org/x/sys/unix"
 )
 
-// Loss is a property of a file that an archive does not keep.
-type Loss string
+// LostProperty is a property of a file that an archive does not keep.
+type LostProperty string
 
-// Each Loss is a phrase for a warning.
+// Each LostProperty is a phrase for a warning.
 const (
-	LosesMode         Loss = "setuid, setgid and sticky bits are dropped"
-	LosesCapabilities Loss = "capabilities are dropped"
-	LosesHardLink     Loss = "hard links are sent as separate copies"
-	LosesTarget       Loss = "links that point outside the directory are sent without their targets"
+	LosesMode         LostProperty = "setuid, setgid and sticky bits are dropped"
+	LosesCapabilities LostProperty = "capabilities are dropped"
+	LosesHardLink     LostProperty = "hard links are sent as separate copies"
+	LosesTarget       LostProperty = "links that point outside the directory are sent without their targets"
 )
 
-// Measurement describes what Packer.Add would pack.
-type Measurement struct {
-	Bytes  int64
-	Losses map[Loss][]string // the paths
+// PackEstimate describes what Packer.Add would pack.
+type PackEstimate struct {
+	Bytes       int64
+	PathsByLoss map[LostProperty][]string // the paths
 
-	entries int
-	linked  map[[2]uint64]bool // the device and inode of each file with several names
+	entryCount    int
+	seenHardLinks map[[2]uint64]bool // the device and inode of each file with several names
 }
 
 // Measure examines these paths, without reading the files. The error wraps ErrTooLarge if they exceed the limits of an archive.
-func Measure(paths []string) (Measurement, error) {
-	s := Measurement{Losses: map[Loss][]string{}, linked: map[[2]uint64]bool{}}
+func Measure(paths []string) (PackEstimate, error) {
+	s := PackEstimate{PathsByLoss: map[LostProperty][]string{}, seenHardLinks: map[[2]uint64]bool{}}
 	for _, path := range paths {
 		if err := s.addTree(path); err != nil {
-			return Measurement{}, fmt.Errorf("%s: %w", path, err)
+			return PackEstimate{}, fmt.Errorf("%s: %w", path, err)
 		}
 	}
 	return s, nil
 }
 
-func (s *Measurement) addTree(top string) error {
+func (s *PackEstimate) addTree(top string) error {
 	root, err := filepath.EvalSymlinks(top)
 	if err != nil {
 		return err
@@ -53,28 +53,28 @@ func (s *Measurement) addTree(top string) error {
 			return err
 		}
 
-		s.entries++
+		s.entryCount++
 		if info.Mode().IsRegular() {
 			s.Bytes += info.Size()
 		}
-		if s.Bytes > MaxBytes || s.entries > MaxEntries {
+		if s.Bytes > MaxBytes || s.entryCount > MaxEntries {
 			return ErrTooLarge
 		}
 
 		below, _ := filepath.Rel(root, path) // Walk has joined them
 		for _, loss := range s.lossesOf(path, below, info) {
-			s.Losses[loss] = append(s.Losses[loss], filepath.Join(filepath.Base(top), below))
+			s.PathsByLoss[loss] = append(s.PathsByLoss[loss], filepath.Join(filepath.Base(top), below))
 		}
 
 		return nil
 	})
 }
 
-func (s *Measurement) lossesOf(path, below string, info fs.FileInfo) (losses []Loss) {
+func (s *PackEstimate) lossesOf(path, below string, info fs.FileInfo) (losses []LostProperty) {
 	if info.Mode()&(fs.ModeSetuid|fs.ModeSetgid|fs.ModeSticky) != 0 {
 		losses = append(losses, LosesMode)
 	}
-	if info.Mode().Type() == fs.ModeSymlink && leavesTree(path, below) {
+	if info.Mode().Type() == fs.ModeSymlink && linkEscapesTree(path, below) {
 		losses = append(losses, LosesTarget)
 	}
 	if !info.Mode().IsRegular() {
@@ -87,16 +87,16 @@ func (s *Measurement) lossesOf(path, below string, info fs.FileInfo) (losses []L
 
 	if st := info.Sys().(*syscall.Stat_t); st.Nlink > 1 {
 		id := [2]uint64{uint64(st.Dev), st.Ino}
-		if s.linked[id] {
+		if s.seenHardLinks[id] {
 			losses = append(losses, LosesHardLink)
 		}
-		s.linked[id] = true
+		s.seenHardLinks[id] = true
 	}
 
 	return losses
 }
 
-func leavesTree(link, below string) bool {
+func linkEscapesTree(link, below string) bool {
 	target, err := os.Readlink(link)
 	return err == nil && (strings.HasPrefix(target, "/") || !filepath.IsLocal(filepath.Join(filepath.Dir(below), target)))
 }

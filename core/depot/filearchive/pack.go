@@ -42,47 +42,49 @@ const (
 
 // Packer writes one archive.
 type Packer struct {
-	// Symlinks makes the archive contain the symbolic links below a directory. Otherwise they are skipped.
-	Symlinks bool
-	// Failed, if set, is told of each file that cannot be packed. The archive records the failure, and packing goes on.
+	// IncludeSymlinks makes the archive contain the symbolic links below a directory. Otherwise they are skipped.
+	IncludeSymlinks bool
+	// OnFailure, if set, is told of each file that cannot be packed. The archive records the failure, and packing goes on.
 	// Without it, Add returns the failure.
-	Failed func(error)
-	// Fits, if set, returns an error if there is no space for a file of this size.
-	Fits func(size int64) error
+	OnFailure func(error)
+	// CheckSpace, if set, returns an error if there is no space for a file of this size.
+	CheckSpace func(size int64) error
 	// Open, if set, opens each file and directory for reading, or refuses it. It must not wait for a pipe.
 	Open func(path string) (*os.File, error)
 
-	out     *tar.Writer
-	names   map[string]bool
-	bytes   int64
-	entries int
+	out        *tar.Writer
+	usedNames  map[string]bool
+	totalBytes int64
+	entryCount int
 }
 
 // NewPacker returns a packer that writes to w.
-func NewPacker(w io.Writer) *Packer { return &Packer{out: tar.NewWriter(w), names: map[string]bool{}} }
+func NewPacker(w io.Writer) *Packer {
+	return &Packer{out: tar.NewWriter(w), usedNames: map[string]bool{}}
+}
 
 // Add packs a file or a directory under its last name. If the path itself is a symbolic link, Add follows it.
 func (p *Packer) Add(path string) error {
 	whole, err := filepath.Abs(path)
 	if err != nil {
-		return p.Fail(err)
+		return p.RecordFailure(err)
 	}
 	return p.AddAs(path, filepath.Base(whole))
 }
 
 // AddAs is like Add, but chooses the name.
 func (p *Packer) AddAs(path, name string) error {
-	if p.names[name] || name == "/" {
-		return p.Fail(fmt.Errorf("%s: each path must have a unique base name", path))
+	if p.usedNames[name] || name == "/" {
+		return p.RecordFailure(fmt.Errorf("%s: each path must have a unique base name", path))
 	}
 
-	p.names[name] = true
+	p.usedNames[name] = true
 	info, err := p.stat(path)
 	if err != nil {
-		return p.Fail(err)
+		return p.RecordFailure(err)
 	}
 	if !info.IsDir() && !info.Mode().IsRegular() {
-		return p.Fail(fmt.Errorf("%s is neither a regular file nor a directory", path))
+		return p.RecordFailure(fmt.Errorf("%s is neither a regular file nor a directory", path))
 	}
 
 	return p.add(path, name, info)
@@ -118,29 +120,29 @@ func (p *Packer) readDir(path string) ([]fs.DirEntry, error) {
 	return entries, err
 }
 
-// Fail records that something is missing from the archive. See Packer.Failed.
-func (p *Packer) Fail(err error) error {
-	if p.Failed == nil {
+// RecordFailure records that something is missing from the archive. See Packer.OnFailure.
+func (p *Packer) RecordFailure(err error) error {
+	if p.OnFailure == nil {
 		return err
 	}
-	p.Failed(err)
-	return p.note(recordFailed, err.Error())
+	p.OnFailure(err)
+	return p.writePAXRecord(recordFailed, err.Error())
 }
 
 // Close ends the archive.
 func (p *Packer) Close() error { return p.out.Close() }
 
-func (p *Packer) note(record, text string) error {
-	p.entries++
+func (p *Packer) writePAXRecord(record, text string) error {
+	p.entryCount++
 	return p.out.WriteHeader(&tar.Header{Typeflag: tar.TypeXGlobalHeader, PAXRecords: map[string]string{record: text}})
 }
 
 func (p *Packer) add(path, name string, info fs.FileInfo) error {
-	if p.entries >= MaxEntries {
+	if p.entryCount >= MaxEntries {
 		return ErrTooLarge
 	}
-	if p.Failed != nil && isTooDeep(name) {
-		return p.Fail(fmt.Errorf("%s: %w", path, errTooDeep))
+	if p.OnFailure != nil && isTooDeep(name) {
+		return p.RecordFailure(fmt.Errorf("%s: %w", path, errTooDeep))
 	}
 
 	header := &tar.Header{Name: name, Mode: int64(info.Mode().Perm())}
@@ -149,22 +151,22 @@ func (p *Packer) add(path, name string, info fs.FileInfo) error {
 		return p.addDirectory(path, header)
 	case info.Mode().IsRegular():
 		return p.addFile(path, header)
-	case info.Mode().Type() == fs.ModeSymlink && p.Symlinks:
+	case info.Mode().Type() == fs.ModeSymlink && p.IncludeSymlinks:
 		target, err := os.Readlink(path)
 		if err != nil {
-			return p.Fail(err)
+			return p.RecordFailure(err)
 		}
 		header.Linkname = target
-		return p.begin(header, tar.TypeSymlink)
-	case p.Failed == nil:
+		return p.writeHeader(header, tar.TypeSymlink)
+	case p.OnFailure == nil:
 		return fmt.Errorf("%s is neither a regular file nor a directory", path)
 	}
 
-	return p.note(recordSkipped, path)
+	return p.writePAXRecord(recordSkipped, path)
 }
 
-func (p *Packer) begin(header *tar.Header, kind byte) error {
-	p.entries++
+func (p *Packer) writeHeader(header *tar.Header, kind byte) error {
+	p.entryCount++
 	header.Typeflag = kind
 	return p.out.WriteHeader(header)
 }
@@ -172,10 +174,10 @@ func (p *Packer) begin(header *tar.Header, kind byte) error {
 func (p *Packer) addDirectory(path string, header *tar.Header) error {
 	entries, err := p.readDir(path)
 	if err != nil {
-		return p.Fail(err)
+		return p.RecordFailure(err)
 	}
 
-	if err := p.begin(header, tar.TypeDir); err != nil {
+	if err := p.writeHeader(header, tar.TypeDir); err != nil {
 		return err
 	}
 
@@ -184,7 +186,7 @@ func (p *Packer) addDirectory(path string, header *tar.Header) error {
 		if err == nil {
 			err = p.add(path+"/"+entry.Name(), header.Name+"/"+entry.Name(), info)
 		} else {
-			err = p.Fail(err)
+			err = p.RecordFailure(err)
 		}
 		if err != nil {
 			return err
@@ -198,55 +200,55 @@ func (p *Packer) addDirectory(path string, header *tar.Header) error {
 func (p *Packer) addFile(path string, header *tar.Header) error {
 	file, err := p.open(path)
 	if err != nil {
-		return p.Fail(err)
+		return p.RecordFailure(err)
 	}
 	defer file.Close()
 
 	info, err := file.Stat()
 	if err != nil {
-		return p.Fail(err)
+		return p.RecordFailure(err)
 	}
 
 	header.Size = info.Size()
 	if header.Size == 0 {
 		if n, _ := file.Read(make([]byte, 1)); n > 0 { // as in /proc
-			return p.Fail(fmt.Errorf("cannot determine the size of %s; copy it to a regular file first", path))
+			return p.RecordFailure(fmt.Errorf("cannot determine the size of %s; copy it to a regular file first", path))
 		}
 	}
 
-	if p.bytes+header.Size > MaxBytes {
-		return p.Fail(fmt.Errorf("%s: %w", path, ErrTooLarge))
+	if p.totalBytes+header.Size > MaxBytes {
+		return p.RecordFailure(fmt.Errorf("%s: %w", path, ErrTooLarge))
 	}
 
-	if p.Fits != nil {
-		if err := p.Fits(header.Size); err != nil {
-			return p.Fail(fmt.Errorf("%s: %w", path, err))
+	if p.CheckSpace != nil {
+		if err := p.CheckSpace(header.Size); err != nil {
+			return p.RecordFailure(fmt.Errorf("%s: %w", path, err))
 		}
 	}
 
-	p.bytes += header.Size
-	if err := p.begin(header, tar.TypeReg); err != nil {
+	p.totalBytes += header.Size
+	if err := p.writeHeader(header, tar.TypeReg); err != nil {
 		return err
 	}
 
-	source := &padded{file: file}
+	source := &zeroPaddedReader{file: file}
 	if _, err := io.CopyN(p.out, source, header.Size); err != nil {
 		return err
 	}
 	if source.err != nil {
-		return p.Fail(fmt.Errorf("cannot read all of %s: %v", path, source.err)) // a wrapped io.EOF could pass for the end of the archive
+		return p.RecordFailure(fmt.Errorf("cannot read all of %s: %v", path, source.err)) // a wrapped io.EOF could pass for the end of the archive
 	}
 
 	return nil
 }
 
-// padded reads a file, and zeros after its end or an error. The archive has already promised the size.
-type padded struct {
+// zeroPaddedReader reads a file, and zeros after its end or an error. The archive has already promised the size.
+type zeroPaddedReader struct {
 	file *os.File
 	err  error
 }
 
-func (r *padded) Read(p []byte) (n int, _ error) {
+func (r *zeroPaddedReader) Read(p []byte) (n int, _ error) {
 	if r.err == nil {
 		n, r.err = r.file.Read(p)
 		return n, nil

@@ -10,10 +10,10 @@ import (
 
 // Contents describes an archive that was unpacked. The texts come from the archive's author, and are not escaped.
 type Contents struct {
-	Files   int
-	Bytes   int64
-	Skipped []string // the first paths that were left out because of their kind
-	Failed  []string // the first reasons why a file is missing or incomplete
+	Files        int
+	Bytes        int64
+	SkippedPaths []string // the first paths that were left out because of their kind
+	Failures     []string // the first reasons why a file is missing or incomplete
 }
 
 // Limits of each list in Contents.
@@ -63,8 +63,8 @@ func unpack(r io.Reader, dir string, trusted bool, maxEntries int) (Contents, er
 		case !trusted && isTooDeep(header.Name):
 			err = errTooDeep
 		case header.Typeflag == tar.TypeXGlobalHeader:
-			contents.Skipped = withNote(contents.Skipped, header.PAXRecords[recordSkipped])
-			contents.Failed = withNote(contents.Failed, header.PAXRecords[recordFailed])
+			contents.SkippedPaths = appendNote(contents.SkippedPaths, header.PAXRecords[recordSkipped])
+			contents.Failures = appendNote(contents.Failures, header.PAXRecords[recordFailed])
 		case header.Typeflag == tar.TypeDir:
 			mode |= 0o700
 			err = root.Mkdir(header.Name, mode)
@@ -91,7 +91,7 @@ func unpack(r io.Reader, dir string, trusted bool, maxEntries int) (Contents, er
 	return contents, ErrTooLarge
 }
 
-func withNote(notes []string, text string) []string {
+func appendNote(notes []string, text string) []string {
 	if text == "" || len(notes) == maxNotes {
 		return notes
 	}

@@ -7,30 +7,32 @@ import (
 	"io"
 )
 
-// A window reaches only `margin` bytes to each side, so Make must follow content that has moved further within its file.
+// A window reaches only windowMargin bytes to each side, so Make must follow content that has moved further within its file.
 // It cuts both versions into chunks at points that depend only on the content, and looks up where each chunk used to be.
 // A wrong guess makes the patch larger, but never incorrect.
 
 const (
 	minChunk = 2 << 10
 	maxChunk = 64 << 10
-	// cutBits makes a chunk end about 4 KiB after minChunk.
-	cutBits = 12
-	// minMoved is how many bytes must have moved together before the window follows them.
-	minMoved = 256 << 10
-	// repeated is the position of a chunk that occurs more than once, and so cannot show where content came from.
-	repeated = -1
+	// boundaryBits makes a chunk end about 4 KiB after minChunk.
+	boundaryBits = 12
+	// minMovedBytes is how many bytes must have moved together before the window follows them.
+	minMovedBytes = 256 << 10
+	// repeatedChunk is the position of a chunk that occurs more than once, and so cannot show where content came from.
+	repeatedChunk = -1
 )
 
-// stretch is a range of a file whose content was about `shift` bytes later in the file's old version.
-type stretch struct{ from, to, shift int64 }
+// shiftedRange is a range of a file whose content was about `shift` bytes later in the file's old version.
+type shiftedRange struct{ from, to, shift int64 }
 
-func (s stretch) reaches(shift int64) bool { return max(shift-s.shift, s.shift-shift) <= margin/2 }
+func (s shiftedRange) coversShift(shift int64) bool {
+	return max(shift-s.shift, s.shift-shift) <= windowMargin/2
+}
 
-// align divides the current version of a file into stretches.
-func align(ctx context.Context, old, current *io.SectionReader) ([]stretch, error) {
-	stretches := []stretch{{to: current.Size()}}
-	if min(old.Size(), current.Size()) < minMoved {
+// findShiftedRanges divides the current version of a file into shifted ranges.
+func findShiftedRanges(ctx context.Context, old, current *io.SectionReader) ([]shiftedRange, error) {
+	stretches := []shiftedRange{{to: current.Size()}}
+	if min(old.Size(), current.Size()) < minMovedBytes {
 		return stretches, nil
 	}
 
@@ -39,7 +41,7 @@ func align(ctx context.Context, old, current *io.SectionReader) ([]stretch, erro
 	err := eachChunk(ctx, old, func(at int64, chunk []byte) {
 		key := maphash.Bytes(seed, chunk)
 		if _, seen := positions[key]; seen {
-			at = repeated
+			at = repeatedChunk
 		}
 		positions[key] = at
 	})
@@ -50,33 +52,33 @@ func align(ctx context.Context, old, current *io.SectionReader) ([]stretch, erro
 	// Without evidence that content has moved, assume that it has not: a relinked program has few equal chunks.
 	var supportedTo int64
 	endUnsupported := func(at int64) {
-		if last := &stretches[len(stretches)-1]; last.shift != 0 && at-supportedTo > minMoved {
+		if last := &stretches[len(stretches)-1]; last.shift != 0 && at-supportedTo > minMovedBytes {
 			last.to = supportedTo
-			stretches = append(stretches, stretch{from: supportedTo, to: current.Size()})
+			stretches = append(stretches, shiftedRange{from: supportedTo, to: current.Size()})
 		}
 	}
 
-	var candidate stretch
+	var candidate shiftedRange
 	moved := 0 // bytes that support the candidate
 	err = eachChunk(ctx, current, func(at int64, chunk []byte) {
 		was, found := positions[maphash.Bytes(seed, chunk)]
-		if !found || was == repeated {
+		if !found || was == repeatedChunk {
 			return
 		}
 
 		endUnsupported(at)
 		last := &stretches[len(stretches)-1]
 		switch shift := was - at; {
-		case last.reaches(shift):
+		case last.coversShift(shift):
 			moved = 0
-		case moved > 0 && candidate.reaches(shift):
+		case moved > 0 && candidate.coversShift(shift):
 			moved += len(chunk)
 		default:
-			candidate = stretch{from: at, to: current.Size(), shift: shift}
+			candidate = shiftedRange{from: at, to: current.Size(), shift: shift}
 			moved = len(chunk)
 		}
 
-		if moved >= minMoved {
+		if moved >= minMovedBytes {
 			last.to = candidate.from
 			stretches = append(stretches, candidate)
 			moved = 0
@@ -110,13 +112,13 @@ func eachChunk(ctx context.Context, file io.Reader, visit func(at int64, chunk [
 	return ctx.Err()
 }
 
-// chunkLength returns the first point at which a rolling hash of the last 64 bytes starts with cutBits zeros.
+// chunkLength returns the first point at which a rolling hash of the last 64 bytes starts with boundaryBits zeros.
 func chunkLength(data []byte) int {
 	const multiplier = 0x9e3779b97f4a7c16 // twice an odd number, so a byte leaves the hash after 64 steps
 	var hash uint64
 	for i := minChunk; i < len(data); i++ {
 		hash = (hash + uint64(data[i]) + 1) * multiplier
-		if hash>>(64-cutBits) == 0 {
+		if hash>>(64-boundaryBits) == 0 {
 			return i + 1
 		}
 	}

@@ -35,14 +35,14 @@ func Make(ctx context.Context, patch io.Writer, base, target *io.SectionReader) 
 		return err
 	}
 
-	byPath := predecessors(baseEntries, entries)
+	byPath := matchBaseEntries(baseEntries, entries)
 	level := zstd.SpeedBestCompression
 	if base.Size() == 0 { // all bytes are new, and the best level would take five times as long
 		level = zstd.SpeedBetterCompression
 	}
 
-	m := &maker{patch: patch, base: base, target: target, budget: target.Size() / 2,
-		before: make([]byte, maxNew), after: make([]byte, maxNew), dictionary: make([]byte, maxDictionary)}
+	m := &patchWriter{patch: patch, base: base, target: target, remainingBytes: target.Size() / 2,
+		baseBuf: make([]byte, maxNewBytes), targetBuf: make([]byte, maxNewBytes), dictionary: make([]byte, maxDictionary)}
 	m.encoder, err = zstd.NewWriter(nil, zstd.WithEncoderConcurrency(1), zstd.WithEncoderLevel(level), zstd.WithWindowSize(zstdWindow))
 	if err != nil {
 		return err
@@ -90,43 +90,43 @@ func entriesOf(archive *io.SectionReader) (entries []entry, _ error) {
 	return nil, filearchive.ErrTooLarge
 }
 
-// part returns what a span has between two positions, which count from its start.
-func (s span) part(from, to int64) span {
+// slice returns what a span has between two positions, which count from its start.
+func (s span) slice(from, to int64) span {
 	from = min(max(from, 0), s.Length)
 	return span{s.Offset + from, min(to, s.Length) - from}
 }
 
-func (s span) in(archive io.ReaderAt) *io.SectionReader {
+func (s span) readerIn(archive io.ReaderAt) *io.SectionReader {
 	return io.NewSectionReader(archive, s.Offset, s.Length)
 }
 
-// maker collects one piece at a time.
-type maker struct {
-	patch        io.Writer
-	base, target io.ReaderAt
-	budget       int64 // how many more bytes the patch may have
-	encoder      *zstd.Encoder
+// patchWriter collects one piece at a time.
+type patchWriter struct {
+	patch          io.Writer
+	base, target   io.ReaderAt
+	remainingBytes int64 // how many more bytes the patch may have
+	encoder        *zstd.Encoder
 
-	steps, windows []span
-	windowBytes    int64
-	added          []byte
+	steps, dictionaryWindows []span
+	windowBytes              int64
+	newBytes                 []byte
 
-	before, after, dictionary []byte // buffers
+	baseBuf, targetBuf, dictionary []byte // buffers
 }
 
 // addEntry describes one entry of the target. "old" is empty if the base does not contain its path.
-func (m *maker) addEntry(ctx context.Context, old, current span) error {
-	stretches, err := align(ctx, old.in(m.base), current.in(m.target))
+func (m *patchWriter) addEntry(ctx context.Context, old, current span) error {
+	stretches, err := findShiftedRanges(ctx, old.readerIn(m.base), current.readerIn(m.target))
 	if err != nil {
 		return err
 	}
 
 	for _, s := range stretches {
-		for at := s.from; at < s.to; at += maxNew {
+		for at := s.from; at < s.to; at += maxNewBytes {
 			if err := ctx.Err(); err != nil {
 				return err
 			}
-			if err := m.add(old, current.part(at, min(at+maxNew, s.to)), at+s.shift); err != nil {
+			if err := m.addRange(old, current.slice(at, min(at+maxNewBytes, s.to)), at+s.shift); err != nil {
 				return err
 			}
 		}
@@ -134,15 +134,15 @@ func (m *maker) addEntry(ctx context.Context, old, current span) error {
 	return nil
 }
 
-// add describes up to maxNew bytes of the target, by comparing them with the old entry from position "at".
-func (m *maker) add(old, part span, at int64) error {
-	opposite := old.part(at, at+part.Length)
-	before, err := readSpan(m.before, m.base, opposite)
+// addRange describes up to maxNewBytes bytes of the target, by comparing them with the old entry from position "at".
+func (m *patchWriter) addRange(old, part span, at int64) error {
+	opposite := old.slice(at, at+part.Length)
+	before, err := readSpan(m.baseBuf, m.base, opposite)
 	if err != nil {
 		return err
 	}
 
-	after, err := readSpan(m.after, m.target, part)
+	after, err := readSpan(m.targetBuf, m.target, part)
 	if err != nil {
 		return err
 	}
@@ -150,7 +150,7 @@ func (m *maker) add(old, part span, at int64) error {
 	var window span
 	changed := 0
 	if !bytes.Equal(before, after) {
-		window = old.part(at-margin, at+int64(len(after))+margin)
+		window = old.slice(at-windowMargin, at+int64(len(after))+windowMargin)
 		changed = len(after)
 	}
 
@@ -161,7 +161,7 @@ func (m *maker) add(old, part span, at int64) error {
 	}
 
 	if window.Length > 0 {
-		m.windows = append(m.windows, window)
+		m.dictionaryWindows = append(m.dictionaryWindows, window)
 		m.windowBytes += window.Length
 	}
 
@@ -170,23 +170,23 @@ func (m *maker) add(old, part span, at int64) error {
 }
 
 func readSpan(buffer []byte, archive io.ReaderAt, s span) ([]byte, error) {
-	_, err := io.ReadFull(s.in(archive), buffer[:s.Length])
+	_, err := io.ReadFull(s.readerIn(archive), buffer[:s.Length])
 	return buffer[:s.Length], err
 }
 
-func (m *maker) hasRoom(newBytes int, window span) bool {
-	bytesFit := len(m.added)+newBytes <= maxNew && m.windowBytes+window.Length <= maxDictionary
-	spansFit := len(m.steps)+maxNew/blockSize <= maxSpans && len(m.windows) < maxSpans
+func (m *patchWriter) hasRoom(newBytes int, window span) bool {
+	bytesFit := len(m.newBytes)+newBytes <= maxNewBytes && m.windowBytes+window.Length <= maxDictionary
+	spansFit := len(m.steps)+maxNewBytes/blockSize <= maxSpans && len(m.dictionaryWindows) < maxSpans
 	return bytesFit && spansFit
 }
 
 // addBlocks takes each unchanged block from the base, where "before" begins at the offset.
-func (m *maker) addBlocks(before, after []byte, offset int64) {
+func (m *patchWriter) addBlocks(before, after []byte, offset int64) {
 	for block := range slices.Chunk(after, blockSize) {
 		step := span{offset, int64(len(block))}
 		if !bytes.HasPrefix(before, block) {
 			step.Offset = fromFrame
-			m.added = append(m.added, block...)
+			m.newBytes = append(m.newBytes, block...)
 		}
 		m.addStep(step)
 		before = before[min(len(block), len(before)):]
@@ -194,7 +194,7 @@ func (m *maker) addBlocks(before, after []byte, offset int64) {
 	}
 }
 
-func (m *maker) addStep(step span) {
+func (m *patchWriter) addStep(step span) {
 	if len(m.steps) > 0 {
 		last := &m.steps[len(m.steps)-1]
 		bothNew := last.Offset == fromFrame && step.Offset == fromFrame
@@ -207,34 +207,34 @@ func (m *maker) addStep(step span) {
 	m.steps = append(m.steps, step)
 }
 
-func (m *maker) writePiece() error {
+func (m *patchWriter) writePiece() error {
 	frame, err := m.compress()
 	if err != nil {
 		return err
 	}
 
 	var piece bytes.Buffer // a write to it cannot fail
-	binary.Write(&piece, binary.BigEndian, header{uint32(len(m.steps)), uint32(len(m.windows)), uint32(len(frame))})
-	binary.Write(&piece, binary.BigEndian, slices.Concat(m.steps, m.windows))
+	binary.Write(&piece, binary.BigEndian, pieceHeader{uint32(len(m.steps)), uint32(len(m.dictionaryWindows)), uint32(len(frame))})
+	binary.Write(&piece, binary.BigEndian, slices.Concat(m.steps, m.dictionaryWindows))
 	piece.Write(frame)
 
-	m.budget -= int64(piece.Len())
-	if m.budget < 0 {
+	m.remainingBytes -= int64(piece.Len())
+	if m.remainingBytes < 0 {
 		return ErrTooDifferent
 	}
 
 	m.steps = nil
-	m.windows = nil
+	m.dictionaryWindows = nil
 	m.windowBytes = 0
-	m.added = m.added[:0]
+	m.newBytes = m.newBytes[:0]
 	_, err = piece.WriteTo(m.patch)
 	return err
 }
 
 // compress returns the frame of the piece.
-func (m *maker) compress() ([]byte, error) {
-	dictionary, err := readWindows(m.dictionary, m.base, m.windows)
-	if err != nil || len(m.added) == 0 {
+func (m *patchWriter) compress() ([]byte, error) {
+	dictionary, err := readWindows(m.dictionary, m.base, m.dictionaryWindows)
+	if err != nil || len(m.newBytes) == 0 {
 		return nil, err
 	}
 
@@ -243,7 +243,7 @@ func (m *maker) compress() ([]byte, error) {
 		return nil, err
 	}
 
-	if _, err := m.encoder.Write(m.added); err != nil {
+	if _, err := m.encoder.Write(m.newBytes); err != nil {
 		return nil, err
 	}
 

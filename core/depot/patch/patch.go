@@ -32,10 +32,10 @@ import (
 
 // Limits of one piece.
 const (
-	maxNew        = 4 << 20 // bytes
-	margin        = 1 << 20 // how far a window reaches beyond its new bytes, on each side
-	maxDictionary = maxNew + 2*margin
-	maxFrame      = maxNew + 64<<10
+	maxNewBytes   = 4 << 20 // bytes
+	windowMargin  = 1 << 20 // how far a window reaches beyond its new bytes, on each side
+	maxDictionary = maxNewBytes + 2*windowMargin
+	maxFrame      = maxNewBytes + 64<<10
 	maxSpans      = 16 << 10 // of the steps, and of the windows
 	// zstdWindow lets the last new byte refer to the first byte of the dictionary.
 	zstdWindow = 16 << 20
@@ -43,7 +43,7 @@ const (
 
 const dictionaryID = 1
 
-type header struct{ Steps, Windows, FrameBytes uint32 }
+type pieceHeader struct{ Steps, Windows, FrameBytes uint32 }
 
 // span is a range of an archive. In a step, the offset can be fromFrame.
 type span struct{ Offset, Length int64 }
@@ -72,7 +72,7 @@ func Main(base string, stdin io.Reader, stdout, stderr io.Writer) int {
 // Apply writes the archive that a patch describes.
 func Apply(result io.Writer, base io.ReaderAt, patch io.Reader) error {
 	a := &applier{base: base, patch: bufio.NewReader(patch), result: result, buffer: make([]byte, 64<<10),
-		dictionary: make([]byte, maxDictionary), frame: make([]byte, maxFrame), added: make([]byte, maxFrame)}
+		dictionary: make([]byte, maxDictionary), frame: make([]byte, maxFrame), newBytes: make([]byte, maxFrame)}
 	var err error
 	a.decoder, err = zstd.NewReader(nil, zstd.WithDecoderConcurrency(1), zstd.WithDecodeAllCapLimit(true), zstd.WithDecoderMaxMemory(zstdWindow))
 	if err != nil {
@@ -97,11 +97,11 @@ type applier struct {
 	result  io.Writer
 	decoder *zstd.Decoder
 
-	dictionary, frame, added, buffer []byte
+	dictionary, frame, newBytes, buffer []byte
 }
 
 func (a *applier) applyPiece() error {
-	var h header
+	var h pieceHeader
 	if err := binary.Read(a.patch, binary.BigEndian, &h); err != nil {
 		return err
 	}
@@ -155,7 +155,7 @@ func (a *applier) readFrame(size uint32, windows []span) ([]byte, error) {
 		return nil, err
 	}
 
-	return a.decoder.DecodeAll(frame, a.added[:0])
+	return a.decoder.DecodeAll(frame, a.newBytes[:0])
 }
 
 func (a *applier) copyFromBase(s span) error {

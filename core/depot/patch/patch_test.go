@@ -102,7 +102,7 @@ func TestPatchFollowsMovedContent(t *testing.T) {
 		{"moved block before relinked code", slices.Concat(old[6*mib:][:400<<10], relinked), len(relinked) / 100},
 		{"deletion", slices.Concat(old[:999], old[5*mib:]), 0},
 		{"swapped halves", slices.Concat(old[3*mib:], old[:3*mib]), 0},
-		{"short excerpt from far away", slices.Concat(old[6*mib:][:minMoved/2], old[:mib]), minMoved / 2},
+		{"short excerpt from far away", slices.Concat(old[6*mib:][:minMovedBytes/2], old[:mib]), minMovedBytes / 2},
 	} {
 		t.Run(c.name, func(t *testing.T) {
 			size := len(roundTrip(t, base, files{"app": c.content}.archive()))
@@ -131,7 +131,7 @@ func TestUnrelatedFilesGetNoPatch(t *testing.T) {
 }
 
 func TestMemoryDoesNotGrowWithArchive(t *testing.T) {
-	data := random(1, maxNew)
+	data := random(1, maxNewBytes)
 	base := files{"app": data}.archive()
 	patch := bytes.Repeat(roundTrip(t, base, files{"app": data[1:]}.archive()), 64)
 	var before, after runtime.MemStats

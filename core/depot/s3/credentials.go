@@ -21,26 +21,26 @@ import (
 	"fleet.example/fleet/core/text/printable"
 )
 
-// keys are the credentials for a bucket.
-type keys struct {
-	id            string
-	secret, token secret.Text
-	expires       time.Time // zero if they do not end, or if fleet does not know when
+// awsKeys are the credentials for a bucket.
+type awsKeys struct {
+	accessKeyID          string
+	secret, sessionToken secret.Text
+	expiresAt            time.Time // zero if they do not end, or if fleet does not know when
 }
 
-func keysOf(id, secretKey, token string, expires time.Time) keys {
-	return keys{id, secret.FromString(secretKey), secret.FromString(token), expires}
+func newAWSKeys(id, secretKey, token string, expires time.Time) awsKeys {
+	return awsKeys{id, secret.FromString(secretKey), secret.FromString(token), expires}
 }
 
-func (k keys) complete() bool { return k.id != "" && k.secret.Reveal() != "" }
+func (k awsKeys) isComplete() bool { return k.accessKeyID != "" && k.secret.Reveal() != "" }
 
 // profile is the selected profile of the AWS tools.
 type profile struct {
-	name     string
-	files    []string          // the configuration, and then the credentials, which take precedence
-	settings map[string]string // nil if no file has the profile
-	source   string            // the file that says how to get the keys, if the library can follow it
-	endpoint string            // the endpoint_url that is only for S3
+	name          string
+	files         []string          // the configuration, and then the credentials, which take precedence
+	settings      map[string]string // nil if no file has the profile
+	keySourceFile string            // the file that says how to get the keys, if the library can follow it
+	endpoint      string            // the endpoint_url that is only for S3
 }
 
 func readProfile(getenv func(string) string) (profile, error) {
@@ -69,21 +69,21 @@ func readProfile(getenv func(string) string) (profile, error) {
 
 		for _, name := range []string{p.name, "profile " + p.name} {
 			if section, err := file.GetSection(name); err == nil {
-				p.add(path, section.KeysHash())
-				p.endpoint = cmp.Or(endpointIn(section), p.endpoint)
+				p.mergeSettings(path, section.KeysHash())
+				p.endpoint = cmp.Or(s3EndpointIn(section), p.endpoint)
 			}
 		}
 
 		if section, err := file.GetSection("services " + p.settings["services"]); err == nil {
-			p.endpoint = cmp.Or(endpointIn(section), p.endpoint)
+			p.endpoint = cmp.Or(s3EndpointIn(section), p.endpoint)
 		}
 	}
 
 	return p, nil
 }
 
-// endpointIn returns the endpoint_url that is indented below "s3 =".
-func endpointIn(section *ini.Section) string {
+// s3EndpointIn returns the endpoint_url that is indented below "s3 =".
+func s3EndpointIn(section *ini.Section) string {
 	for _, line := range section.Key("s3").NestedValues() {
 		if name, value, _ := strings.Cut(line, "="); strings.TrimSpace(name) == "endpoint_url" {
 			return strings.TrimSpace(value)
@@ -92,8 +92,8 @@ func endpointIn(section *ini.Section) string {
 	return ""
 }
 
-// tokenEnd returns the time that a login tool has written beside a session token, or zero. AWS defines no such setting.
-func (p *profile) tokenEnd() time.Time {
+// tokenExpiry returns the time that a login tool has written beside a session token, or zero. AWS defines no such setting.
+func (p *profile) tokenExpiry() time.Time {
 	for _, name := range []string{"aws_credential_expiration", "aws_session_expiration", "aws_expiration", "x_security_token_expires", "expiration"} {
 		for _, layout := range []string{time.RFC3339, "2006-01-02T15:04:05Z0700", "2006-01-02 15:04:05Z07:00", time.DateTime} {
 			if end, err := time.Parse(layout, p.settings[name]); err == nil {
@@ -104,14 +104,14 @@ func (p *profile) tokenEnd() time.Time {
 	return time.Time{}
 }
 
-func (p *profile) add(path string, settings map[string]string) {
+func (p *profile) mergeSettings(path string, settings map[string]string) {
 	if p.settings == nil {
 		p.settings = map[string]string{}
 	}
 	for name, value := range settings {
 		p.settings[name] = value
 		if name == "aws_access_key_id" || name == "credential_process" || name == "sso_role_name" {
-			p.source = path
+			p.keySourceFile = path
 		}
 	}
 }
@@ -132,22 +132,22 @@ func Endpoint(getenv func(string) string) string {
 }
 
 // findKeys returns the credentials. AWS_CREDENTIAL_EXPIRATION counts for each session token that has no end of its own.
-func findKeys(getenv func(string) string) (keys, error) {
-	k, err := firstKeys(getenv)
+func findKeys(getenv func(string) string) (awsKeys, error) {
+	k, err := keysFromFirstSource(getenv)
 	end := getenv("AWS_CREDENTIAL_EXPIRATION")
-	if err != nil || end == "" || k.token.Reveal() == "" || !k.expires.IsZero() {
+	if err != nil || end == "" || k.sessionToken.Reveal() == "" || !k.expiresAt.IsZero() {
 		return k, err
 	}
-	if k.expires.UnmarshalText([]byte(end)) != nil {
+	if k.expiresAt.UnmarshalText([]byte(end)) != nil {
 		return k, fmt.Errorf("AWS_CREDENTIAL_EXPIRATION must be an RFC 3339 time, not %.40q", end)
 	}
 	return k, nil
 }
 
-// firstKeys looks at the environment and at the profile, and then asks the program aws. It asks no metadata service.
-func firstKeys(getenv func(string) string) (keys, error) {
-	k := keysOf(getenv("AWS_ACCESS_KEY_ID"), getenv("AWS_SECRET_ACCESS_KEY"), getenv("AWS_SESSION_TOKEN"), time.Time{})
-	if k.complete() {
+// keysFromFirstSource looks at the environment and at the profile, and then asks the program aws. It asks no metadata service.
+func keysFromFirstSource(getenv func(string) string) (awsKeys, error) {
+	k := newAWSKeys(getenv("AWS_ACCESS_KEY_ID"), getenv("AWS_SECRET_ACCESS_KEY"), getenv("AWS_SESSION_TOKEN"), time.Time{})
+	if k.isComplete() {
 		return k, nil
 	}
 
@@ -160,41 +160,41 @@ func firstKeys(getenv func(string) string) (keys, error) {
 			p.name, strings.Join(p.files, " or "))
 	}
 
-	if p.source != "" && p.settings["role_arn"] == "" { // the library would ignore the role
+	if p.keySourceFile != "" && p.settings["role_arn"] == "" { // the library would ignore the role
 		// The text of an error might quote a secret. aws has its own attempt, and can also renew an SSO login.
-		if k, err := askLibrary(p); err == nil && k.complete() {
-			if k.expires.IsZero() && k.token.Reveal() != "" {
-				k.expires = p.tokenEnd()
+		if k, err := keysFromProfile(p); err == nil && k.isComplete() {
+			if k.expiresAt.IsZero() && k.sessionToken.Reveal() != "" {
+				k.expiresAt = p.tokenExpiry()
 			}
 			return k, nil
 		}
 	}
 
-	if k, err = askAWS(getenv); err != nil {
+	if k, err = keysFromAWSCLI(getenv); err != nil {
 		return k, fmt.Errorf("no credentials for S3 in the profile %s: aws configure export-credentials: %w", p.name, err)
 	}
 
 	return k, nil
 }
 
-// askLibrary lets the library follow a profile. It may run the profile's credential_process, and cannot be cancelled.
-func askLibrary(p profile) (keys, error) {
-	type answer struct {
-		keys keys
+// keysFromProfile lets the library follow a profile. It may run the profile's credential_process, and cannot be cancelled.
+func keysFromProfile(p profile) (awsKeys, error) {
+	type keysResult struct {
+		keys awsKeys
 		err  error
 	}
 
-	answered := make(chan answer, 1)
+	answered := make(chan keysResult, 1)
 	go func() { // if the program hangs, this goroutine ends with the command
-		v, err := credentials.NewFileAWSCredentials(p.source, p.name).GetWithContext(nil)
-		answered <- answer{keysOf(v.AccessKeyID, v.SecretAccessKey, v.SessionToken, v.Expiration), err}
+		v, err := credentials.NewFileAWSCredentials(p.keySourceFile, p.name).GetWithContext(nil)
+		answered <- keysResult{newAWSKeys(v.AccessKeyID, v.SecretAccessKey, v.SessionToken, v.Expiration), err}
 	}()
 
 	select {
 	case a := <-answered:
 		return a.keys, a.err
 	case <-time.After(awsTimeout):
-		return keys{}, context.DeadlineExceeded
+		return awsKeys{}, context.DeadlineExceeded
 	}
 }
 
@@ -211,7 +211,7 @@ func (b *limitedBuffer) Write(p []byte) (int, error) {
 	return len(p), nil
 }
 
-func askAWS(getenv func(string) string) (keys, error) {
+func keysFromAWSCLI(getenv func(string) string) (awsKeys, error) {
 	ctx, cancel := context.WithTimeout(context.Background(), awsTimeout)
 	defer cancel()
 
@@ -224,14 +224,14 @@ func askAWS(getenv func(string) string) (keys, error) {
 	cmd.Stderr = &stderr
 	cmd.WaitDelay = time.Second
 	if err := cmd.Run(); err != nil {
-		return keys{}, fmt.Errorf("%.400s", printable.Line(cmp.Or(string(bytes.TrimSpace(stderr.data)), err.Error())))
+		return awsKeys{}, fmt.Errorf("%.400s", printable.Line(cmp.Or(string(bytes.TrimSpace(stderr.data)), err.Error())))
 	}
 
-	return parseExported(stdout.data)
+	return parseProcessCredentials(stdout.data)
 }
 
-// parseExported parses the format of credential_process.
-func parseExported(text []byte) (keys, error) {
+// parseProcessCredentials parses the format of credential_process.
+func parseProcessCredentials(text []byte) (awsKeys, error) {
 	var doc struct {
 		AccessKeyID     string    `json:"AccessKeyId"`
 		SecretAccessKey string    `json:"SecretAccessKey"`
@@ -239,9 +239,9 @@ func parseExported(text []byte) (keys, error) {
 		Expiration      time.Time `json:"Expiration"`
 	}
 	err := json.Unmarshal(text, &doc)
-	k := keysOf(doc.AccessKeyID, doc.SecretAccessKey, doc.SessionToken, doc.Expiration)
-	if err != nil || !k.complete() {
-		return keys{}, errors.New("its output contains no credentials")
+	k := newAWSKeys(doc.AccessKeyID, doc.SecretAccessKey, doc.SessionToken, doc.Expiration)
+	if err != nil || !k.isComplete() {
+		return awsKeys{}, errors.New("its output contains no credentials")
 	}
 	return k, nil
 }

@@ -72,11 +72,11 @@ func TestProfilesAreFound(t *testing.T) {
 	for name, id := range map[string]string{"": "from-credentials", "static": "from-config", "process": "from-process", "role": "from-aws", "sso": "from-aws"} {
 		t.Setenv("AWS_PROFILE", name)
 		k, err := findKeys(os.Getenv)
-		if err != nil || k.id != id {
-			t.Errorf("%q: want %s, got %s, %v", name, id, k.id, err)
+		if err != nil || k.accessKeyID != id {
+			t.Errorf("%q: want %s, got %s, %v", name, id, k.accessKeyID, err)
 		}
-		if id == "from-aws" && (k.expires.Year() != 2099 || k.token.Reveal() != "true") {
-			t.Errorf("%q: the end is %v, and AWS_EC2_METADATA_DISABLED is %q", name, k.expires, k.token.Reveal())
+		if id == "from-aws" && (k.expiresAt.Year() != 2099 || k.sessionToken.Reveal() != "true") {
+			t.Errorf("%q: the end is %v, and AWS_EC2_METADATA_DISABLED is %q", name, k.expiresAt, k.sessionToken.Reveal())
 		}
 	}
 
@@ -132,18 +132,18 @@ func TestTokenInProfileHasAnEnd(t *testing.T) {
 	} {
 		text := "[default]\naws_access_key_id = a\naws_secret_access_key = s\naws_session_token = t\n" + line
 		must(t, os.WriteFile(os.Getenv("HOME")+"/.aws/credentials", []byte(text), 0o600))
-		if k, err := findKeys(os.Getenv); err != nil || k.expires.Year() != year {
-			t.Errorf("%q: got %v, %v", line, k.expires, err)
+		if k, err := findKeys(os.Getenv); err != nil || k.expiresAt.Year() != year {
+			t.Errorf("%q: got %v, %v", line, k.expiresAt, err)
 		}
 	}
 }
 
-func FuzzParseExported(f *testing.F) {
+func FuzzParseProcessCredentials(f *testing.F) {
 	f.Add([]byte(`{"AccessKeyId": "a", "SecretAccessKey": "s", "Expiration": "2099-01-02T03:04:05Z"}`))
 	f.Add([]byte(`{"AccessKeyId": "a"}`))
 	f.Fuzz(func(t *testing.T, text []byte) {
-		if k, err := parseExported(text); k.complete() != (err == nil) {
-			t.Errorf("complete is %v, with the error %v", k.complete(), err)
+		if k, err := parseProcessCredentials(text); k.isComplete() != (err == nil) {
+			t.Errorf("complete is %v, with the error %v", k.isComplete(), err)
 		}
 	})
 }

@@ -20,16 +20,16 @@ import (
 const dateLayout = "20060102T150405Z"
 
 type reservation struct {
-	bucket *Bucket
-	until  time.Time
+	bucket    *Bucket
+	expiresAt time.Time
 }
 
-func (r *reservation) Until() time.Time { return r.until }
+func (r *reservation) Until() time.Time { return r.expiresAt }
 
 // lifetime returns how long a URL that is signed now must last. The library drops the fraction of a second from the lifetime
 // and from the time of signing.
 func (r *reservation) lifetime() time.Duration {
-	return min(time.Until(r.until)+2*time.Second, maxURLLifetime)
+	return min(time.Until(r.expiresAt)+2*time.Second, maxURLLifetime)
 }
 
 func (r *reservation) ObjectURL(o depot.Object) (string, error) {
@@ -41,39 +41,39 @@ func (r *reservation) ObjectURL(o depot.Object) (string, error) {
 }
 
 func (r *reservation) Grant(slot depot.Slot, streams ...string) (wire.DepotGrant, error) {
-	if r.bucket.Uploads.ByPut() {
-		return r.puts(slot, streams)
+	if r.bucket.UploadMethod.UsesPut() {
+		return r.presignedPutsGrant(slot, streams)
 	}
-	return r.form(slot, time.Now())
+	return r.postFormGrant(slot, time.Now())
 }
 
-// FormOf returns a grant for an agent that does not know presigned PUT, if the bucket accepts one for a while.
-func FormOf(reserved depot.Reservation, slot depot.Slot) (grant wire.DepotGrant, accepted bool) {
+// PostFormGrant returns a grant for an agent that does not know presigned PUT, if the bucket accepts one for a while.
+func PostFormGrant(reserved depot.Reservation, slot depot.Slot) (grant wire.DepotGrant, accepted bool) {
 	r, isBucket := reserved.(*reservation)
-	if !isBucket || r.bucket.Uploads == Puts {
+	if !isBucket || r.bucket.UploadMethod == UploadByPut {
 		return grant, false
 	}
-	grant, err := r.form(slot, time.Now())
+	grant, err := r.postFormGrant(slot, time.Now())
 	return grant, err == nil
 }
 
-func (r *reservation) grant() wire.DepotGrant {
-	return wire.DepotGrant{URL: r.bucket.origin, Pin: r.bucket.location.Pin, Until: wire.HashedTime{Time: r.until}}
+func (r *reservation) baseGrant() wire.DepotGrant {
+	return wire.DepotGrant{URL: r.bucket.originURL, Pin: r.bucket.location.Pin, Until: wire.HashedTime{Time: r.expiresAt}}
 }
 
-// form returns a POST policy for all objects of a slot. The library's own policy cannot have another time of signing
-// than now, which Probe needs.
-func (r *reservation) form(slot depot.Slot, signedAt time.Time) (wire.DepotGrant, error) {
+// postFormGrant returns a POST policy for all objects of a slot. The library's own policy cannot have another time of signing
+// than now, which ProbeUploadMethod needs.
+func (r *reservation) postFormGrant(slot depot.Slot, signedAt time.Time) (wire.DepotGrant, error) {
 	b := r.bucket
 	signedAt = signedAt.UTC()
 	fields := map[string]string{
 		"bucket":           b.location.Bucket,
 		"x-amz-algorithm":  "AWS4-HMAC-SHA256",
-		"x-amz-credential": signer.GetCredential(b.keys.id, b.location.Region, signedAt, signer.ServiceTypeS3),
+		"x-amz-credential": signer.GetCredential(b.keys.accessKeyID, b.location.Region, signedAt, signer.ServiceTypeS3),
 		"x-amz-date":       signedAt.Format(dateLayout),
 	}
 
-	if token := b.keys.token.Reveal(); token != "" {
+	if token := b.keys.sessionToken.Reveal(); token != "" {
 		fields["x-amz-security-token"] = token
 	}
 
@@ -86,24 +86,24 @@ func (r *reservation) form(slot depot.Slot, signedAt time.Time) (wire.DepotGrant
 		conditions = append(conditions, []any{"eq", "$" + name, value})
 	}
 
-	policy, err := json.Marshal(map[string]any{"expiration": r.until.Format("2006-01-02T15:04:05.000Z"), "conditions": conditions})
+	policy, err := json.Marshal(map[string]any{"expiration": r.expiresAt.Format("2006-01-02T15:04:05.000Z"), "conditions": conditions})
 	if err != nil {
 		return wire.DepotGrant{}, err
 	}
 
 	fields["policy"] = base64.StdEncoding.EncodeToString(policy)
 	fields["x-amz-signature"] = signer.PostPresignSignatureV4(fields["policy"], signedAt, b.keys.secret.Reveal(), b.location.Region)
-	grant := r.grant()
+	grant := r.baseGrant()
 	grant.Form = &wire.DepotForm{Path: "/" + b.location.Bucket + "/", Prefix: b.prefix(), Fields: fields}
 	return grant, nil
 }
 
-// puts returns a presigned PUT for each object that the streams can have.
-func (r *reservation) puts(slot depot.Slot, streams []string) (wire.DepotGrant, error) {
+// presignedPutsGrant returns a presigned PUT for each object that the streams can have.
+func (r *reservation) presignedPutsGrant(slot depot.Slot, streams []string) (wire.DepotGrant, error) {
 	b := r.bucket
 	puts := &wire.DepotPuts{Path: "/" + b.location.Bucket + "/" + b.prefix(), Signatures: map[string][]byte{}}
 
-	sample, err := b.presign(depot.Object{Slot: slot, Stream: depot.Output}, r.lifetime())
+	sample, err := b.presign(depot.Object{Slot: slot, Stream: depot.StreamOutput}, r.lifetime())
 	if err != nil {
 		return wire.DepotGrant{}, err
 	}
@@ -116,14 +116,14 @@ func (r *reservation) puts(slot depot.Slot, streams []string) (wire.DepotGrant, 
 	puts.Query = s3utils.QueryEncode(query)
 
 	for _, stream := range streams {
-		for number := range depot.PutsOf(stream) {
+		for number := range depot.PresignedPutCount(stream) {
 			o := depot.Object{Slot: slot, Stream: stream, Number: number}
 			signature := b.signPut(sample.Host, puts.Path+o.Name(), puts.Query, signedAt)
 			puts.Signatures[stream] = append(puts.Signatures[stream], signature...)
 		}
 	}
 
-	grant := r.grant()
+	grant := r.baseGrant()
 	grant.Puts = puts
 	return grant, nil
 }

@@ -22,8 +22,8 @@ func TestPutsMatchLibrarysSignatures(t *testing.T) {
 			defer b.Close()
 
 			reserved := &reservation{b, time.Now().Add(time.Hour)}
-			o := depot.Object{Slot: depot.RandomSlot(), Stream: depot.Output, Number: depot.OutputPuts - 1}
-			grant, err := reserved.puts(o.Slot, []string{o.Stream})
+			o := depot.Object{Slot: depot.RandomSlot(), Stream: depot.StreamOutput, Number: depot.MaxOutputPuts - 1}
+			grant, err := reserved.presignedPutsGrant(o.Slot, []string{o.Stream})
 			if err != nil {
 				t.Fatal(err)
 			}

@@ -10,66 +10,70 @@ import (
 	"fleet.example/fleet/core/protocol/wire"
 )
 
-// Uploads says how a bucket lets machines upload. The values are stored.
-type Uploads string
+// UploadMethod says how a bucket lets machines upload. The values are stored.
+type UploadMethod string
 
-// The results of Probe.
+// The results of ProbeUploadMethod.
 const (
-	Forms      Uploads = "post"            // a POST policy
-	Puts       Uploads = "put"             // presigned PUT, because the bucket refuses POST policies
-	PutsOrForm Uploads = "put_or_new_post" // presigned PUT, because the bucket refuses a POST policy once it is some days old
+	UploadByForm      UploadMethod = "post"            // a POST policy
+	UploadByPut       UploadMethod = "put"             // presigned PUT, because the bucket refuses POST policies
+	UploadByPutOrForm UploadMethod = "put_or_new_post" // presigned PUT, because the bucket refuses a POST policy once it is some days old
 )
 
-// ByPut reports whether grants have presigned PUTs.
-func (u Uploads) ByPut() bool { return u == Puts || u == PutsOrForm }
+// UsesPut reports whether grants have presigned PUTs.
+func (u UploadMethod) UsesPut() bool { return u == UploadByPut || u == UploadByPutOrForm }
 
-// formAge is the age of the form with which Probe stands in for a machine that was off for a weekend.
-const formAge = 60 * time.Hour
+// probeFormAge is the age of the form with which ProbeUploadMethod stands in for a machine that was off for a weekend.
+const probeFormAge = 60 * time.Hour
 
-// Probe finds out how machines can upload, and stores up to two small objects for that. It prefers forms, which limit the
+// ProbeUploadMethod finds out how machines can upload, and stores up to two small objects for that. It prefers forms, which limit the
 // size of an object. A failure that may pass is an error, and decides nothing.
-func (b *Bucket) Probe(ctx context.Context) (Uploads, error) {
-	reserved, err := b.reserve(ctx, depot.Need{Until: time.Now().Add(2 * time.Hour)})
+func (b *Bucket) ProbeUploadMethod(ctx context.Context) (UploadMethod, error) {
+	reserved, err := b.reserve(ctx, depot.ReserveOptions{Until: time.Now().Add(2 * time.Hour)})
 	if err != nil {
 		return "", err
 	}
 
 	form := func(age time.Duration) error {
-		return b.try(ctx, func(slot depot.Slot) (wire.DepotGrant, error) { return reserved.form(slot, time.Now().Add(-age)) })
+		return b.testUpload(ctx, func(slot depot.Slot) (wire.DepotGrant, error) {
+			return reserved.postFormGrant(slot, time.Now().Add(-age))
+		})
 	}
-	if err := form(formAge); !unsupported(err) {
-		return Forms, err
+	if err := form(probeFormAge); !isUploadUnsupported(err) {
+		return UploadByForm, err
 	}
 
 	formErr := form(0)
-	if formErr != nil && !unsupported(formErr) {
+	if formErr != nil && !isUploadUnsupported(formErr) {
 		return "", formErr
 	}
 
-	putErr := b.try(ctx, func(slot depot.Slot) (wire.DepotGrant, error) { return reserved.puts(slot, []string{depot.Output}) })
+	putErr := b.testUpload(ctx, func(slot depot.Slot) (wire.DepotGrant, error) {
+		return reserved.presignedPutsGrant(slot, []string{depot.StreamOutput})
+	})
 	switch {
-	case formErr != nil && unsupported(putErr):
+	case formErr != nil && isUploadUnsupported(putErr):
 		return "", fmt.Errorf("the bucket rejected both upload methods: POST: %v; PUT: %w", formErr, putErr)
 	case formErr != nil:
-		return Puts, putErr
-	case unsupported(putErr):
-		return Forms, nil
+		return UploadByPut, putErr
+	case isUploadUnsupported(putErr):
+		return UploadByForm, nil
 	}
 
-	return PutsOrForm, putErr
+	return UploadByPutOrForm, putErr
 }
 
-// unsupported reports whether the bucket has refused an upload for good, or has not stored it.
-func unsupported(err error) bool {
-	return errors.Is(err, depot.ErrMissing) || (errors.As(err, new(*depot.Refusal)) && !busy(err))
+// isUploadUnsupported reports whether the bucket has refused an upload for good, or has not stored it.
+func isUploadUnsupported(err error) bool {
+	return errors.Is(err, depot.ErrMissing) || (errors.As(err, new(*depot.Refusal)) && !isBusy(err))
 }
 
-// try stores an object with a grant, and reads it back.
-func (b *Bucket) try(ctx context.Context, grantFor func(depot.Slot) (wire.DepotGrant, error)) error {
+// testUpload stores an object with a grant, and reads it back.
+func (b *Bucket) testUpload(ctx context.Context, grantFor func(depot.Slot) (wire.DepotGrant, error)) error {
 	ctx, cancel := context.WithTimeout(ctx, time.Minute)
 	defer cancel()
 
-	o := depot.Object{Slot: depot.RandomSlot(), Stream: depot.Output}
+	o := depot.Object{Slot: depot.RandomSlot(), Stream: depot.StreamOutput}
 	grant, err := grantFor(o.Slot)
 	if err != nil {
 		return err
@@ -78,7 +82,7 @@ func (b *Bucket) try(ctx context.Context, grantFor func(depot.Slot) (wire.DepotG
 	writer := depot.NewWriter(&grant, b.route)
 	defer writer.Close()
 
-	if err := Retry(ctx, func() error { return writer.Put(ctx, o, []byte("test")) }); err != nil {
+	if err := RetryWhileBusy(ctx, func() error { return writer.Put(ctx, o, []byte("test")) }); err != nil {
 		return err
 	}
 

@@ -1,5 +1,5 @@
 // Package s3 makes an S3-compatible bucket a depot. The library only signs: a machine gets a POST policy for its slot or
-// a presigned PUT for each of its objects (see Uploads), and presigned URLs for the files. All requests to the bucket go
+// a presigned PUT for each of its objects (see UploadMethod), and presigned URLs for the files. All requests to the bucket go
 // through depot.Client.
 //
 // S3 differs from the built-in depot in three ways. A signature lasts seven days at most, and no longer than its
@@ -33,16 +33,16 @@ const maxURLLifetime = 7 * 24 * time.Hour
 // Bucket implements depot.Storage.
 type Bucket struct {
 	*depot.Client
-	// Uploads says which grants the bucket gets. The caller sets it to the result of Probe before the first use.
-	Uploads Uploads
+	// UploadMethod says which grants the bucket gets. The caller sets it to the result of ProbeUploadMethod before the first use.
+	UploadMethod UploadMethod
 
-	location depot.Location
-	route    depot.Route
-	keys     keys
-	signer   *minio.Client
-	origin   string // the library chooses the host of a region at AWS
+	location  depot.Location
+	route     depot.Route
+	keys      awsKeys
+	signer    *minio.Client
+	originURL string // the library chooses the host of a region at AWS
 
-	readRules sync.Once
+	rulesOnce sync.Once
 	rules     []lifecycleRule
 	rulesErr  error
 }
@@ -57,7 +57,7 @@ func Open(location depot.Location, route depot.Route, getenv func(string) string
 	b := &Bucket{location: location, route: route, keys: keys}
 	// With a region, the library signs without a request.
 	b.signer, err = minio.New(strings.TrimPrefix(location.URL, "https://"), &minio.Options{
-		Creds:        credentials.NewStaticV4(keys.id, keys.secret.Reveal(), keys.token.Reveal()),
+		Creds:        credentials.NewStaticV4(keys.accessKeyID, keys.secret.Reveal(), keys.sessionToken.Reveal()),
 		Secure:       true,
 		Region:       location.Region,
 		BucketLookup: minio.BucketLookupPath,
@@ -66,13 +66,13 @@ func Open(location depot.Location, route depot.Route, getenv func(string) string
 		return nil, fmt.Errorf("cannot use the endpoint %s: %w", location.URL, err)
 	}
 
-	sample, err := b.presign(depot.Object{Slot: depot.RandomSlot(), Stream: depot.Output}, time.Minute)
+	sample, err := b.presign(depot.Object{Slot: depot.RandomSlot(), Stream: depot.StreamOutput}, time.Minute)
 	if err != nil {
 		return nil, err
 	}
 
-	b.origin = "https://" + sample.Host
-	b.Client = depot.NewClient(b.origin, location.Pin, route)
+	b.originURL = "https://" + sample.Host
+	b.Client = depot.NewClient(b.originURL, location.Pin, route)
 	return b, nil
 }
 
@@ -99,25 +99,25 @@ func (b *Bucket) Get(ctx context.Context, o depot.Object) ([]byte, error) {
 		return nil, err
 	}
 	var data []byte
-	err = Retry(ctx, func() (err error) {
-		data, err = b.Follow(ctx, objectURL.RequestURI())
+	err = RetryWhileBusy(ctx, func() (err error) {
+		data, err = b.Download(ctx, objectURL.RequestURI())
 		return err
 	})
 	return data, err
 }
 
-// busy reports whether the bucket asks for a later attempt.
-func busy(err error) bool {
+// isBusy reports whether the bucket asks for a later attempt.
+func isBusy(err error) bool {
 	refusal, refused := errors.AsType[*depot.Refusal](err)
-	return refused && refusal.Status != http.StatusNotImplemented && (refusal.Status >= 500 || refusal.Passing())
+	return refused && refusal.Status != http.StatusNotImplemented && (refusal.Status >= 500 || refusal.IsTransient())
 }
 
-// Retry makes up to five attempts while the bucket is busy. Its delays fit into depot.ReserveTimeout.
-func Retry(ctx context.Context, attempt func() error) error {
+// RetryWhileBusy makes up to five attempts while the bucket is busy. Its delays fit into depot.ReserveTimeout.
+func RetryWhileBusy(ctx context.Context, attempt func() error) error {
 	delays := backoff.Delays{First: 100 * time.Millisecond, Limit: time.Second}
 	for left := 4; ; left-- {
 		err := attempt()
-		if !busy(err) || left == 0 || delays.Wait(ctx) != nil {
+		if !isBusy(err) || left == 0 || delays.Wait(ctx) != nil {
 			return err
 		}
 	}
@@ -125,7 +125,7 @@ func Retry(ctx context.Context, attempt func() error) error {
 
 // Reserve implements depot.Storage. It needs no SSH signature. It asks the bucket once, so that a submission learns of
 // a bucket that is down or missing, or of credentials that were revoked.
-func (b *Bucket) Reserve(ctx context.Context, need depot.Need) (depot.Reservation, error) {
+func (b *Bucket) Reserve(ctx context.Context, need depot.ReserveOptions) (depot.Reservation, error) {
 	reserved, err := b.reserve(ctx, need)
 	if err != nil {
 		return nil, err
@@ -133,9 +133,9 @@ func (b *Bucket) Reserve(ctx context.Context, need depot.Need) (depot.Reservatio
 	return reserved, nil
 }
 
-func (b *Bucket) reserve(ctx context.Context, need depot.Need) (*reservation, error) {
-	end := b.keys.expires
-	if need.Files && b.keys.token.Reveal() != "" && end.IsZero() {
+func (b *Bucket) reserve(ctx context.Context, need depot.ReserveOptions) (*reservation, error) {
+	end := b.keys.expiresAt
+	if need.CarriesFiles && b.keys.sessionToken.Reveal() != "" && end.IsZero() {
 		return nil, fault.New(fault.Refused, "depot_refused",
 			"an order with files must expire before the S3 session token does, but the token's expiry time is unknown").
 			WithHint("set AWS_CREDENTIAL_EXPIRATION to the token's expiry time, or use a profile that fetches the token itself")
@@ -148,7 +148,7 @@ func (b *Bucket) reserve(ctx context.Context, need depot.Need) (*reservation, er
 	ctx, cancel := context.WithTimeout(ctx, depot.ReserveTimeout)
 	defer cancel()
 
-	_, err := b.Get(ctx, depot.Object{Slot: depot.RandomSlot(), Stream: depot.Output})
+	_, err := b.Get(ctx, depot.Object{Slot: depot.RandomSlot(), Stream: depot.StreamOutput})
 	if refusal, refused := errors.AsType[*depot.Refusal](err); refused && refusal.Status == http.StatusForbidden {
 		return nil, fault.New(fault.Refused, "depot_refused", "%w", err).WithHint("the credentials need s3:ListBucket, s3:GetObject and s3:PutObject")
 	}

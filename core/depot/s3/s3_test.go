@@ -81,10 +81,12 @@ func (s *standIn) ServeHTTP(w http.ResponseWriter, r *http.Request) {
 	}
 }
 
-func newObject() depot.Object { return depot.Object{Slot: depot.RandomSlot(), Stream: depot.Output} }
+func newObject() depot.Object {
+	return depot.Object{Slot: depot.RandomSlot(), Stream: depot.StreamOutput}
+}
 
 func TestMissingBucketIsNoMissingObject(t *testing.T) {
-	_, err := openBehindTLS(t, newStandIn(), "typo").Reserve(t.Context(), depot.Need{Until: time.Now().Add(time.Hour)})
+	_, err := openBehindTLS(t, newStandIn(), "typo").Reserve(t.Context(), depot.ReserveOptions{Until: time.Now().Add(time.Hour)})
 	if err == nil || err.Error() != "the depot refused the request: NoSuchBucket: the server's words (status 404)" {
 		t.Errorf("want the code and the message, got %v", err)
 	}
@@ -115,7 +117,7 @@ func TestPassingRefusalsAreRepeated(t *testing.T) {
 			return openBehindTLS(t, store, "bucket")
 		}
 		_, readErr := open().Get(t.Context(), newObject())
-		_, writeErr := open().Store(t.Context(), "/bucket/object", nil, []byte("x"))
+		_, writeErr := open().PutPresigned(t.Context(), "/bucket/object", nil, []byte("x"))
 		if errors.Is(readErr, depot.ErrMissing) != c.repeated || (writeErr == nil) != c.repeated {
 			t.Errorf("%s: reading gives %v, and writing %v", code, readErr, writeErr)
 		}
@@ -123,7 +125,7 @@ func TestPassingRefusalsAreRepeated(t *testing.T) {
 }
 
 func TestReservationEndsWithSessionToken(t *testing.T) {
-	need := depot.Need{Until: time.Now().Add(maxURLLifetime), Files: true}
+	need := depot.ReserveOptions{Until: time.Now().Add(maxURLLifetime), CarriesFiles: true}
 	if _, err := openBehindTLS(t, newStandIn(), "bucket", "AWS_SESSION_TOKEN", "t").Reserve(t.Context(), need); err == nil {
 		t.Error("files depend on a token whose end is unknown")
 	}
@@ -142,12 +144,12 @@ func TestReservationEndsWithSessionToken(t *testing.T) {
 func TestProbeFindsPresignedPut(t *testing.T) {
 	t.Parallel()
 	store := newStandIn()
-	if uploads, err := openBehindTLS(t, store, "bucket").Probe(t.Context()); uploads != Puts || err != nil {
+	if uploads, err := openBehindTLS(t, store, "bucket").ProbeUploadMethod(t.Context()); uploads != UploadByPut || err != nil {
 		t.Errorf("want PUT, got %q, %v", uploads, err)
 	}
 	store = newStandIn()
 	store.post = http.StatusServiceUnavailable
-	if _, err := openBehindTLS(t, store, "bucket").Probe(t.Context()); err == nil {
+	if _, err := openBehindTLS(t, store, "bucket").ProbeUploadMethod(t.Context()); err == nil {
 		t.Error("a failure that may pass has decided how machines upload")
 	}
 }

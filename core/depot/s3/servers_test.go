@@ -109,12 +109,12 @@ func (s *server) open(bucket string) *Bucket {
 }
 
 // check does what fleet depot use, a submission and a machine do.
-func (s *server) check(want Uploads, others ...Uploads) {
+func (s *server) check(want UploadMethod, others ...UploadMethod) {
 	t := s.t
 	b := s.open("bucket")
-	var found Uploads
+	var found UploadMethod
 	s.await(func() (err error) {
-		found, err = b.Probe(t.Context())
+		found, err = b.ProbeUploadMethod(t.Context())
 		return err
 	})
 
@@ -125,18 +125,18 @@ func (s *server) check(want Uploads, others ...Uploads) {
 		t.Errorf("want a refusal for a missing bucket, got %v", err)
 	}
 
-	reserved, err := b.Reserve(t.Context(), depot.Need{Until: time.Now().Add(time.Hour)})
+	reserved, err := b.Reserve(t.Context(), depot.ReserveOptions{Until: time.Now().Add(time.Hour)})
 	must(t, err)
 	shelftest.Run(t, b, reserved, b.Client)
 
 	for _, uploads := range append(others, want) {
-		b.Uploads = uploads
-		reserved, err := b.reserve(t.Context(), depot.Need{Until: time.Now().Add(2 * maxURLLifetime)})
+		b.UploadMethod = uploads
+		reserved, err := b.reserve(t.Context(), depot.ReserveOptions{Until: time.Now().Add(2 * maxURLLifetime)})
 		must(t, err)
 		s.carriesFiles(b, reserved)
 
-		last := depot.Object{Slot: depot.RandomSlot(), Stream: depot.Output, Number: depot.OutputPuts - 1}
-		grant, err := reserved.Grant(last.Slot, depot.Output)
+		last := depot.Object{Slot: depot.RandomSlot(), Stream: depot.StreamOutput, Number: depot.MaxOutputPuts - 1}
+		grant, err := reserved.Grant(last.Slot, depot.StreamOutput)
 		must(t, err)
 		writer := depot.NewWriter(&grant, depot.Route{})
 		t.Cleanup(writer.Close)
@@ -155,14 +155,14 @@ func (s *server) check(want Uploads, others ...Uploads) {
 // carriesFiles uses enough objects for the receiver to fetch some ahead.
 func (s *server) carriesFiles(b *Bucket, reserved depot.Reservation) {
 	t := s.t
-	archive := make([]byte, 2*depot.FilesPiece+1)
+	archive := make([]byte, 2*depot.FilesPieceBytes+1)
 	files, err := depot.SendFiles(t.Context(), reserved, depot.Route{}, bytes.NewReader(archive), false)
 	must(t, err)
 
 	dir, ignore := t.TempDir(), func(wire.OrderDownload) {}
-	offer, err := b.ReceiveOffer(t.Context(), files, dir, ignore)
+	offer, err := b.DownloadOffer(t.Context(), files, dir, ignore)
 	must(t, err)
-	received, err := b.Receive(t.Context(), offer, dir, ignore)
+	received, err := b.DownloadArchive(t.Context(), offer, dir, ignore)
 	must(t, err)
 	defer received.Close()
 
@@ -175,7 +175,7 @@ func TestMinIOTakesFormsAndPuts(t *testing.T) {
 	s := needServer(t, "MinIO", "minio")
 	s.start("server", "--quiet", "--address", s.address, "data")
 	s.await(func() error { return s.admin().MakeBucket(t.Context(), "bucket", minio.MakeBucketOptions{}) })
-	s.check(Forms, Puts)
+	s.check(UploadByForm, UploadByPut)
 	s.followsLifecycleAdvice()
 }
 
@@ -205,7 +205,7 @@ api_bind_addr = %q
 	s.run("bucket", "create", "bucket")
 	s.run("key", "import", "--yes", accessKey, secretKey)
 	s.run("bucket", "allow", "--read", "--write", "--owner", "--key", accessKey, "bucket")
-	s.check(PutsOrForm, Forms)
+	s.check(UploadByPutOrForm, UploadByForm)
 	s.followsLifecycleAdvice()
 }
 

@@ -24,33 +24,33 @@ import (
 // .ends/END.NAME (with "=" for each slash), which is written first. Markers sort by time, so one listing finds what is due. Each Put with an end
 // removes some of that.
 type shelf struct {
-	bucket *Bucket
-	root   string // what precedes a name in its key
+	bucket    *Bucket
+	keyPrefix string // what precedes a name in its key
 }
 
 const (
-	endsDir     = ".ends/" // no name begins with a dot
-	endLayout   = "20060102T150405Z"
-	headerUntil = "X-Amz-Meta-Until"
-	// sweepAtOnce is how many expired objects one Put removes.
-	sweepAtOnce = 4
+	expiryMarkerDir = ".ends/" // no name begins with a dot
+	expiryLayout    = "20060102T150405Z"
+	headerUntil     = "X-Amz-Meta-Until"
+	// maxSweepPerPut is how many expired objects one Put removes.
+	maxSweepPerPut = 4
 )
 
 // Shelf implements depot.Storage.
 func (b *Bucket) Shelf(team string) depot.Shelf {
-	return shelf{b, b.kept() + depot.ShelfID(team) + "/"}
+	return shelf{b, b.shelvesPrefix() + depot.ShelfID(team) + "/"}
 }
 
-// kept returns the prefix of all shelves.
-func (b *Bucket) kept() string {
+// shelvesPrefix returns the prefix of all shelves.
+func (b *Bucket) shelvesPrefix() string {
 	if b.location.Prefix == "" {
 		return "kept/"
 	}
 	return b.location.Prefix + "-kept/"
 }
 
-// sign returns the URL for a request.
-func (s shelf) sign(method, key string, lifetime time.Duration, query url.Values, header http.Header) (string, error) {
+// presignURL returns the URL for a request.
+func (s shelf) presignURL(method, key string, lifetime time.Duration, query url.Values, header http.Header) (string, error) {
 	b := s.bucket
 	objectURL, err := b.signer.PresignHeader(context.Background(), method, b.location.Bucket, key, lifetime, query, header)
 	if err != nil {
@@ -65,34 +65,34 @@ func (s shelf) sendWithoutBody(ctx context.Context, method, key string, query ur
 	if err != nil {
 		return nil, nil, err
 	}
-	err = Retry(ctx, func() (err error) {
-		header, body, err = s.bucket.Ask(ctx, method, objectURL)
+	err = RetryWhileBusy(ctx, func() (err error) {
+		header, body, err = s.bucket.DoPresigned(ctx, method, objectURL)
 		return err
 	})
-	return header, body, s.explain(err)
+	return header, body, s.explainDenied(err)
 }
 
-// signRequest is like sign, and also signs for the bucket itself, which the library does not presign.
+// signRequest is like presignURL, and also signs for the bucket itself, which the library does not presign.
 func (s shelf) signRequest(method, key string, query url.Values) (string, error) {
 	if key != "" {
-		return s.sign(method, key, time.Hour, query, nil)
+		return s.presignURL(method, key, time.Hour, query, nil)
 	}
 	b := s.bucket
-	request, err := http.NewRequest(method, b.origin+"/"+b.location.Bucket+"/?"+query.Encode(), nil)
+	request, err := http.NewRequest(method, b.originURL+"/"+b.location.Bucket+"/?"+query.Encode(), nil)
 	if err != nil {
 		return "", err
 	}
-	signed := signer.PreSignV4(*request, b.keys.id, b.keys.secret.Reveal(), b.keys.token.Reveal(), b.location.Region, int64(time.Hour.Seconds()))
+	signed := signer.PreSignV4(*request, b.keys.accessKeyID, b.keys.secret.Reveal(), b.keys.sessionToken.Reveal(), b.location.Region, int64(time.Hour.Seconds()))
 	return signed.URL.RequestURI(), nil
 }
 
-// explain names the permissions that a refused request lacks.
-func (s shelf) explain(err error) error {
+// explainDenied names the permissions that a refused request lacks.
+func (s shelf) explainDenied(err error) error {
 	if !hasStatus(err, http.StatusForbidden) {
 		return err
 	}
 	return fault.New(fault.Refused, "depot_refused", "%w", err).
-		WithHint("the credentials need s3:ListBucket, and s3:GetObject, s3:PutObject and s3:DeleteObject for %s/%s*", s.bucket.location.Bucket, s.bucket.kept())
+		WithHint("the credentials need s3:ListBucket, and s3:GetObject, s3:PutObject and s3:DeleteObject for %s/%s*", s.bucket.location.Bucket, s.bucket.shelvesPrefix())
 }
 
 func hasStatus(err error, status int) bool {
@@ -112,33 +112,33 @@ type listing struct {
 	} `xml:"Contents"`
 }
 
-func (s shelf) list(ctx context.Context, query url.Values) (page listing, err error) {
+func (s shelf) listPage(ctx context.Context, query url.Values) (page listing, err error) {
 	query.Set("list-type", "2")
 	_, text, err := s.sendWithoutBody(ctx, http.MethodGet, "", query)
 	if err == nil && xml.Unmarshal(text, &page) != nil {
-		err = depot.ErrListing
+		err = depot.ErrBadListing
 	}
 	return page, err
 }
 
 func (s shelf) List(ctx context.Context, prefix string) ([]depot.ShelfItem, error) {
 	var items []depot.ShelfItem
-	query := url.Values{"prefix": {s.root + prefix}}
+	query := url.Values{"prefix": {s.keyPrefix + prefix}}
 	for range depot.MaxShelfItems / 100 {
-		page, err := s.list(ctx, query)
+		page, err := s.listPage(ctx, query)
 		if err != nil {
 			return nil, err
 		}
 
 		for _, object := range page.Contents {
-			if name := strings.TrimPrefix(object.Key, s.root); depot.CheckShelfName(name) == nil {
+			if name := strings.TrimPrefix(object.Key, s.keyPrefix); depot.CheckShelfName(name) == nil {
 				items = append(items, depot.ShelfItem{Name: name, Size: object.Size, At: object.LastModified})
 			}
 		}
 
 		if !page.IsTruncated { // a store that is built on directories lists "a/b" before "a.b"
 			slices.SortFunc(items, func(a, b depot.ShelfItem) int { return strings.Compare(a.Name, b.Name) })
-			return depot.AppendPage(nil, items, prefix)
+			return depot.AppendListingPage(nil, items, prefix)
 		}
 
 		if page.NextContinuationToken == query.Get("continuation-token") || len(items) > depot.MaxShelfItems {
@@ -147,24 +147,24 @@ func (s shelf) List(ctx context.Context, prefix string) ([]depot.ShelfItem, erro
 		query.Set("continuation-token", page.NextContinuationToken)
 	}
 
-	return nil, depot.ErrListing
+	return nil, depot.ErrBadListing
 }
 
 func (s shelf) Get(ctx context.Context, name string) (data []byte, err error) {
-	objectURL, err := s.sign(http.MethodGet, s.root+name, 24*time.Hour, nil, nil)
+	objectURL, err := s.presignURL(http.MethodGet, s.keyPrefix+name, 24*time.Hour, nil, nil)
 	if err = errors.Join(err, depot.CheckShelfName(name)); err != nil {
 		return nil, err
 	}
 
-	err = Retry(ctx, func() (err error) {
-		data, err = s.bucket.Follow(ctx, objectURL)
+	err = RetryWhileBusy(ctx, func() (err error) {
+		data, err = s.bucket.Download(ctx, objectURL)
 		return err
 	})
 	if err == nil && len(data) == 0 {
 		return data, s.checkIsObject(ctx, name)
 	}
 
-	return data, s.explain(err)
+	return data, s.explainDenied(err)
 }
 
 // checkIsObject returns depot.ErrMissing for a directory, which some stores serve like an empty object.
@@ -179,12 +179,12 @@ func (s shelf) checkIsObject(ctx context.Context, name string) error {
 func (s shelf) ObjectURL(reserved depot.Reservation, name string) (string, error) {
 	r, isBucket := reserved.(*reservation)
 	if !isBucket {
-		return "", depot.ErrOtherDepot
+		return "", depot.ErrForeignReservation
 	}
 	if err := depot.CheckShelfName(name); err != nil {
 		return "", err
 	}
-	return s.sign(http.MethodGet, s.root+name, r.lifetime(), nil, nil)
+	return s.presignURL(http.MethodGet, s.keyPrefix+name, r.lifetime(), nil, nil)
 }
 
 func (s shelf) Put(ctx context.Context, _ depot.Reservation, name string, data []byte, until time.Time) error {
@@ -200,52 +200,52 @@ func (s shelf) Put(ctx context.Context, _ depot.Reservation, name string, data [
 	}
 
 	if !until.IsZero() {
-		s.sweep(ctx)
-	} else if s.bucket.expires(ctx, s.root+name) {
+		s.removeExpired(ctx)
+	} else if s.bucket.hasExpiryRule(ctx, s.keyPrefix+name) {
 		return s.bucket.errRuleCoversShelf()
 	}
 
-	answer, _, err := s.sendWithoutBody(ctx, http.MethodHead, s.root+name, nil) // some stores ignore If-None-Match
+	keysResult, _, err := s.sendWithoutBody(ctx, http.MethodHead, s.keyPrefix+name, nil) // some stores ignore If-None-Match
 	if errors.Is(err, depot.ErrMissing) {
-		answer, err = s.create(ctx, name, data, until)
+		keysResult, err = s.putIfAbsent(ctx, name, data, until)
 	}
-	if err == nil && until.IsZero() && strings.Contains(answer.Get("X-Amz-Expiration"), "expiry-date") {
+	if err == nil && until.IsZero() && strings.Contains(keysResult.Get("X-Amz-Expiration"), "expiry-date") {
 		return s.bucket.errRuleCoversShelf() // this header needs no right to read the rules
 	}
 
 	return err
 }
 
-// create stores an object unless it exists, and returns the header of the answer.
-func (s shelf) create(ctx context.Context, name string, data []byte, until time.Time) (http.Header, error) {
+// putIfAbsent stores an object unless it exists, and returns the header of the answer.
+func (s shelf) putIfAbsent(ctx context.Context, name string, data []byte, until time.Time) (http.Header, error) {
 	header := http.Header{"If-None-Match": {"*"}}
 	if !until.IsZero() {
-		end := until.UTC().Format(endLayout)
+		end := until.UTC().Format(expiryLayout)
 		header.Set(headerUntil, end)
-		if _, err := s.store(ctx, endsDir+end+"."+strings.ReplaceAll(name, "/", "="), nil, nil); err != nil {
+		if _, err := s.store(ctx, expiryMarkerDir+end+"."+strings.ReplaceAll(name, "/", "="), nil, nil); err != nil {
 			return nil, err
 		}
 	}
 
-	answer, err := s.store(ctx, name, header, data)
+	keysResult, err := s.store(ctx, name, header, data)
 	if hasStatus(err, http.StatusNotImplemented) {
 		header.Del("If-None-Match")
-		answer, err = s.store(ctx, name, header, data)
+		keysResult, err = s.store(ctx, name, header, data)
 	}
 	if hasStatus(err, http.StatusPreconditionFailed) {
 		return nil, nil
 	}
 
-	return answer, err
+	return keysResult, err
 }
 
 func (s shelf) store(ctx context.Context, name string, header http.Header, data []byte) (http.Header, error) {
-	objectURL, err := s.sign(http.MethodPut, s.root+name, 24*time.Hour, nil, header)
+	objectURL, err := s.presignURL(http.MethodPut, s.keyPrefix+name, 24*time.Hour, nil, header)
 	if err != nil {
 		return nil, err
 	}
-	answer, err := s.bucket.Store(ctx, objectURL, header, data)
-	return answer, s.explain(err)
+	keysResult, err := s.bucket.PutPresigned(ctx, objectURL, header, data)
+	return keysResult, s.explainDenied(err)
 }
 
 func (s shelf) Delete(ctx context.Context, _ depot.Reservation, name string) error {
@@ -256,20 +256,20 @@ func (s shelf) Delete(ctx context.Context, _ depot.Reservation, name string) err
 }
 
 func (s shelf) remove(ctx context.Context, name string) error {
-	_, _, err := s.sendWithoutBody(ctx, http.MethodDelete, s.root+name, nil)
+	_, _, err := s.sendWithoutBody(ctx, http.MethodDelete, s.keyPrefix+name, nil)
 	if errors.Is(err, depot.ErrMissing) {
 		return nil
 	}
 	return err
 }
 
-// sweep removes some objects that have expired. It stops at the first failure, which leaves the rest to the next caller,
+// removeExpired removes some objects that have expired. It stops at the first failure, which leaves the rest to the next caller,
 // who may have the right to delete.
-func (s shelf) sweep(ctx context.Context) {
-	page, _ := s.list(ctx, url.Values{"prefix": {s.root + endsDir}, "max-keys": {strconv.Itoa(sweepAtOnce)}})
-	now := time.Now().UTC().Format(endLayout)
-	for _, object := range page.Contents[:min(len(page.Contents), sweepAtOnce)] {
-		marker := strings.TrimPrefix(object.Key, s.root+endsDir)
+func (s shelf) removeExpired(ctx context.Context) {
+	page, _ := s.listPage(ctx, url.Values{"prefix": {s.keyPrefix + expiryMarkerDir}, "max-keys": {strconv.Itoa(maxSweepPerPut)}})
+	now := time.Now().UTC().Format(expiryLayout)
+	for _, object := range page.Contents[:min(len(page.Contents), maxSweepPerPut)] {
+		marker := strings.TrimPrefix(object.Key, s.keyPrefix+expiryMarkerDir)
 		end, name, _ := strings.Cut(marker, ".")
 		name = strings.ReplaceAll(name, "=", "/")
 		if depot.CheckShelfName(name) != nil { // such as the empty object with which some tools mark a folder
@@ -279,11 +279,11 @@ func (s shelf) sweep(ctx context.Context) {
 			return
 		}
 
-		header, _, err := s.sendWithoutBody(ctx, http.MethodHead, s.root+name, nil)
+		header, _, err := s.sendWithoutBody(ctx, http.MethodHead, s.keyPrefix+name, nil)
 		if err == nil && header.Get(headerUntil) == end { // otherwise the name was deleted and put again
 			err = s.remove(ctx, name)
 		}
-		if (err != nil && !errors.Is(err, depot.ErrMissing)) || s.remove(ctx, endsDir+marker) != nil {
+		if (err != nil && !errors.Is(err, depot.ErrMissing)) || s.remove(ctx, expiryMarkerDir+marker) != nil {
 			return
 		}
 	}

@@ -82,7 +82,7 @@ func TestListingHasAllPages(t *testing.T) {
 }
 
 func TestFolderMarkerDoesNotKeepExpiredObjects(t *testing.T) {
-	folder := "fleet-kept/" + depot.ShelfID("team") + "/" + endsDir
+	folder := "fleet-kept/" + depot.ShelfID("team") + "/" + expiryMarkerDir
 	shelf := openBehindTLS(t, &listingStore{objects: map[string]http.Header{folder: nil}}, "bucket").Shelf("team")
 	must(t, shelf.Put(t.Context(), nil, "expired", []byte("x"), time.Now().Add(-time.Hour)))
 	must(t, shelf.Put(t.Context(), nil, "later", []byte("x"), time.Now().Add(time.Hour)))
@@ -113,11 +113,11 @@ func FuzzListing(f *testing.F) {
 	f.Add("<ListBucketResult>" + key + "b</Key></Contents></ListBucketResult>")
 	f.Add("<ListBucketResult><IsTruncated>true</IsTruncated><NextContinuationToken>again</NextContinuationToken></ListBucketResult>")
 	f.Add("<html>")
-	var answer atomic.Pointer[string]
-	shelf := openBehindTLS(f, http.HandlerFunc(func(w http.ResponseWriter, _ *http.Request) { io.WriteString(w, *answer.Load()) }), "bucket").Shelf("team")
+	var keysResult atomic.Pointer[string]
+	shelf := openBehindTLS(f, http.HandlerFunc(func(w http.ResponseWriter, _ *http.Request) { io.WriteString(w, *keysResult.Load()) }), "bucket").Shelf("team")
 
 	f.Fuzz(func(t *testing.T, text string) {
-		answer.Store(&text)
+		keysResult.Store(&text)
 		items, _ := shelf.List(t.Context(), "a/")
 		for _, item := range items {
 			if !strings.HasPrefix(item.Name, "a/") || depot.CheckShelfName(item.Name) != nil {

@@ -11,14 +11,14 @@ import (
 
 // Options are the values of the flags.
 type Options struct {
-	Data, Listen, URL, Signers string
-	MaxGiB                     int64
+	DataDir, Listen, URL, SignersFile string
+	MaxGiB                            int64
 }
 
 // Args returns the arguments that give depotd the same options.
 func (o *Options) Args() []string {
-	return []string{"serve", "--data=" + o.Data, "--listen=" + o.Listen, "--url=" + o.URL,
-		"--signers=" + o.Signers, "--max-gib=" + strconv.FormatInt(o.MaxGiB, 10)}
+	return []string{"serve", "--data=" + o.DataDir, "--listen=" + o.Listen, "--url=" + o.URL,
+		"--signers=" + o.SignersFile, "--max-gib=" + strconv.FormatInt(o.MaxGiB, 10)}
 }
 
 // Command returns the command "serve", which calls run().
@@ -38,10 +38,10 @@ team sync does. The members can then make room, and former members cannot. The d
 planed setup adds a line that begins with #invitation. The key that has used this invitation is a
 signer until you remove the line, or until its team removes the key.`,
 		Flags: command.Flags{
-			command.String(&opts.Data, "data", "", "keep the key and the objects in `DIR`"),
+			command.String(&opts.DataDir, "data", "", "keep the key and the objects in `DIR`"),
 			command.String(&opts.Listen, "listen", ":8444", "listen on `ADDR`"),
 			command.String(&opts.URL, "url", "", "users and machines reach the depot at `URL`"),
-			command.String(&opts.Signers, "signers", "", "let the SSH keys in `FILE` reserve storage"),
+			command.String(&opts.SignersFile, "signers", "", "let the SSH keys in `FILE` reserve storage"),
 			command.Int(&opts.MaxGiB, "max-gib", 10, "store at most `N` GiB"),
 		},
 		NoConfig: true,

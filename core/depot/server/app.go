@@ -48,7 +48,7 @@ func runVersion(_ context.Context, c *command.Call) error {
 }
 
 func runServe(ctx context.Context, c *command.Call, opts *serveflag.Options) error {
-	if opts.Data == "" || opts.URL == "" || opts.Signers == "" {
+	if opts.DataDir == "" || opts.URL == "" || opts.SignersFile == "" {
 		return fault.Usagef("the depot requires --data, --url and --signers")
 	}
 	if opts.MaxGiB < 1 || opts.MaxGiB > maxGiB {
@@ -61,7 +61,7 @@ func runServe(ctx context.Context, c *command.Call, opts *serveflag.Options) err
 	}
 
 	log := slog.New(slog.NewTextHandler(c.Stderr.Raw(), nil))
-	server, err := Open(Config{Data: opts.Data, Signers: opts.Signers, LimitBytes: opts.MaxGiB << 30, Log: log, Now: time.Now})
+	server, err := Open(Config{DataDir: opts.DataDir, SignersFile: opts.SignersFile, LimitBytes: opts.MaxGiB << 30, Log: log, Now: time.Now})
 	if err != nil {
 		return err
 	}

@@ -23,12 +23,12 @@ import (
 	"fleet.example/fleet/core/system/tarfiles"
 )
 
-// savedDirs are the directories in a backup. The lists come before the shelves, because a deposit stores its list last. A backup
+// backupDirs are the directories in a backup. The lists come before the shelves, because a deposit stores its list last. A backup
 // of a running depot therefore has the files of each of its lists.
-var savedDirs = []string{teamsDir, invitedDir, shelvesDir}
+var backupDirs = []string{teamsDir, invitedDir, shelvesDir}
 
-// unpackedFile exists while all that the directory has is from a backup, so that another Restore may replace it.
-const unpackedFile = "unpacked"
+// unpackedMarker exists while all that the directory has is from a backup, so that another Restore may replace it.
+const unpackedMarker = "unpacked"
 
 // Backup writes a tar archive with the depot's key, the teams' lists and directories, and the shelves. It leaves out the slots,
 // which have the output and files of orders. The depot can be running.
@@ -36,7 +36,7 @@ func Backup(w io.Writer, dir string) error {
 	archive := tar.NewWriter(w)
 	saved := map[string]bool{}
 	// The shelves are listed twice, because a version that is published meanwhile can remove the files of an earlier one.
-	for _, sub := range append(slices.Clone(savedDirs), shelvesDir) {
+	for _, sub := range append(slices.Clone(backupDirs), shelvesDir) {
 		entries, err := os.ReadDir(filepath.Join(dir, sub))
 		if err != nil && !errors.Is(err, fs.ErrNotExist) {
 			return err
@@ -71,49 +71,49 @@ func Restore(archive io.Reader, dir string, invitation secret.Digest) error {
 	defer lock.Close()
 
 	mark := restoremark.Open(dir)
-	r := &restoration{dir: dir, state: restoremark.State{Digest: invitation.Hex()}}
+	r := &restorer{dir: dir, state: restoremark.State{Digest: invitation.Hex()}}
 	err = r.prepare(mark)
 	if err == nil {
-		err = tarfiles.Walk(archive, r.take)
+		err = tarfiles.Walk(archive, r.restoreFile)
 	}
 
 	switch {
-	case err != nil || !r.complete:
+	case err != nil || !r.sawIdentityFile:
 		return fmt.Errorf("cannot restore the depot: %w", cmp.Or(err, io.ErrUnexpectedEOF))
 	case invitation.IsZero():
-		return openRestored(dir, mark)
+		return clearRestoreMark(dir, mark)
 	}
 
 	return mark.Set(r.state)
 }
 
-// restoration is one run of Restore.
-type restoration struct {
-	dir      string
-	state    restoremark.State
-	keeps    bool // the directory has data that is not from a backup
-	complete bool
+// restorer is one run of Restore.
+type restorer struct {
+	dir               string
+	state             restoremark.State
+	keepsExistingData bool // the directory has data that is not from a backup
+	sawIdentityFile   bool
 }
 
-func (r *restoration) has(name string) bool {
+func (r *restorer) hasFile(name string) bool {
 	_, err := os.Lstat(filepath.Join(r.dir, name))
 	return !errors.Is(err, fs.ErrNotExist)
 }
 
-func (r *restoration) prepare(mark *restoremark.Mark) error {
-	r.keeps = r.has(shelvesDir) && !r.has(unpackedFile)
-	if r.keeps {
+func (r *restorer) prepare(mark *restoremark.Mark) error {
+	r.keepsExistingData = r.hasFile(shelvesDir) && !r.hasFile(unpackedMarker)
+	if r.keepsExistingData {
 		return nil
 	}
 
 	if err := mark.Set(r.state); err != nil {
 		return err
 	}
-	if err := durable.WriteFile(filepath.Join(r.dir, unpackedFile), nil, 0o600); err != nil {
+	if err := durable.WriteFile(filepath.Join(r.dir, unpackedMarker), nil, 0o600); err != nil {
 		return err
 	}
 
-	for _, sub := range savedDirs {
+	for _, sub := range backupDirs {
 		if err := rmtree.Remove(filepath.Join(r.dir, sub)); err != nil {
 			return err
 		}
@@ -122,9 +122,9 @@ func (r *restoration) prepare(mark *restoremark.Mark) error {
 	return nil
 }
 
-func (r *restoration) take(name string, _ int64, content io.Reader) error {
-	r.complete = name == identityFile
-	if !r.complete && !slices.Contains(savedDirs, path.Dir(name)) {
+func (r *restorer) restoreFile(name string, _ int64, content io.Reader) error {
+	r.sawIdentityFile = name == identityFile
+	if !r.sawIdentityFile && !slices.Contains(backupDirs, path.Dir(name)) {
 		return fmt.Errorf("this version of depotd does not recognize the file %q", name)
 	}
 
@@ -133,21 +133,21 @@ func (r *restoration) take(name string, _ int64, content io.Reader) error {
 		if err != nil {
 			return err
 		}
-		r.noteList(text)
+		r.recordSavedList(text)
 		content = bytes.NewReader(text)
 	}
 
 	switch {
-	case name == identityFile && r.has(name):
+	case name == identityFile && r.hasFile(name):
 		return r.checkSameKey(content)
-	case name != identityFile && r.keeps:
+	case name != identityFile && r.keepsExistingData:
 		return nil
 	}
 
 	return tarfiles.Extract(filepath.Join(r.dir, name), content)
 }
 
-func (r *restoration) noteList(text []byte) {
+func (r *restorer) recordSavedList(text []byte) {
 	inForce, _ := teamlist.Load(text) // a damaged chain counts as none
 	if inForce == nil {
 		return
@@ -158,7 +158,7 @@ func (r *restoration) noteList(text []byte) {
 	}
 }
 
-func (r *restoration) checkSameKey(content io.Reader) error {
+func (r *restorer) checkSameKey(content io.Reader) error {
 	own, err := os.ReadFile(filepath.Join(r.dir, identityFile))
 	if err != nil {
 		return err

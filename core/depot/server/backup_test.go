@@ -19,21 +19,21 @@ func TestRestoredDepotServesOnlyMachinesAndTheInvitedKey(t *testing.T) { // R54
 	f := newFixture(t)
 	ctx := t.Context()
 	reservation := f.reservation(1 << 20)
-	output := depot.Object{Slot: depot.RandomSlot(), Stream: depot.Output}
+	output := depot.Object{Slot: depot.RandomSlot(), Stream: depot.StreamOutput}
 	must(t, f.put(reservation, output, "some output"))
 	must(t, f.Shelf("team").Put(ctx, reservation, "version", []byte("v1"), time.Time{}))
 	var saved bytes.Buffer
-	must(t, Backup(&saved, f.config.Data))
+	must(t, Backup(&saved, f.config.DataDir))
 	if bytes.Contains(saved.Bytes(), []byte("some output")) {
 		t.Error("the backup has output")
 	}
 	f.stop()
-	f.config.Data = t.TempDir()
+	f.config.DataDir = t.TempDir()
 	invite := secret.New("fd_")
-	if Restore(bytes.NewReader(saved.Bytes()[:1024]), f.config.Data, invite.Digest()) == nil {
+	if Restore(bytes.NewReader(saved.Bytes()[:1024]), f.config.DataDir, invite.Digest()) == nil {
 		t.Error("half an archive counts as a whole one")
 	}
-	must(t, Restore(&saved, f.config.Data, invite.Digest()))
+	must(t, Restore(&saved, f.config.DataDir, invite.Digest()))
 	f.start()
 
 	admin := newSigner(t)
@@ -56,7 +56,7 @@ func TestRestoredDepotServesOnlyMachinesAndTheInvitedKey(t *testing.T) { // R54
 	refused(http.StatusForbidden, f.EndRestore(ctx, secret.FromString("guess")))
 	refused(depot.StatusRestored, reserve(f.signer))
 	refused(depot.StatusRestored, f.Shelf("team").Delete(ctx, reservation, "version"))
-	refused(depot.StatusRestored, f.SendTeam(ctx, nil, need(f.signer, wire.NamespaceDepotTeam, 0, 0).Sign))
+	refused(depot.StatusRestored, f.SendMemberList(ctx, nil, need(f.signer, wire.NamespaceDepotTeam, 0, 0).Sign))
 
 	must(t, f.EndRestore(ctx, invite))
 	must(t, reserve(f.signer))
@@ -68,16 +68,16 @@ func TestRestoredDepotServesOnlyMachinesAndTheInvitedKey(t *testing.T) { // R54
 func TestRestoreKeepsTheDepotThatIsThere(t *testing.T) {
 	f := newFixture(t)
 	var own, other bytes.Buffer
-	must(t, Backup(&own, f.config.Data))
-	must(t, Backup(&other, newFixture(t).config.Data))
+	must(t, Backup(&own, f.config.DataDir))
+	must(t, Backup(&other, newFixture(t).config.DataDir))
 	must(t, f.Shelf("team").Put(t.Context(), f.reservation(1), "newer", []byte("v2"), time.Time{}))
 	f.stop()
-	if Restore(&other, f.config.Data, secret.Digest{}) == nil {
+	if Restore(&other, f.config.DataDir, secret.Digest{}) == nil {
 		t.Error("restored over another depot")
 	}
 
-	must(t, os.Remove(f.config.Data+"/"+identityFile))
-	must(t, Restore(&own, f.config.Data, secret.Digest{}))
+	must(t, os.Remove(f.config.DataDir+"/"+identityFile))
+	must(t, Restore(&own, f.config.DataDir, secret.Digest{}))
 	f.start()
 	_, err := f.Shelf("team").Get(t.Context(), "newer")
 	must(t, err)

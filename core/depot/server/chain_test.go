@@ -63,7 +63,7 @@ func TestDepotVerifiesChain(t *testing.T) { // R49
 	}
 
 	send := func(by ssh.Signer, list signerfile.TeamList) error {
-		return f.SendTeam(t.Context(), list.Format(), func(text []byte) ([]byte, error) { return artifact.Sign(text, by, wire.NamespaceDepotTeam) })
+		return f.SendMemberList(t.Context(), list.Format(), func(text []byte) ([]byte, error) { return artifact.Sign(text, by, wire.NamespaceDepotTeam) })
 	}
 	thiefReserves := func() bool {
 		_, err := f.Reserve(t.Context(), need(thief, wire.NamespaceRoom, time.Hour, depot.MaxObject))
@@ -117,7 +117,7 @@ func TestDepotTakesLongChainInSteps(t *testing.T) { // R49
 	all := teamlist.Update{First: head.Digest, Head: head.Digest, Lists: []teamlist.File{head.File}}
 	send := func(inForce *teamlist.InForce, u teamlist.Update) {
 		sign := func(text []byte) ([]byte, error) { return artifact.Sign(text, f.signer, wire.NamespaceDepotTeam) }
-		must(t, f.SendTeam(t.Context(), inForce.Flat(u).Format(), sign))
+		must(t, f.SendMemberList(t.Context(), inForce.Flat(u).Format(), sign))
 	}
 
 	start, err := teamlist.Begin(all)

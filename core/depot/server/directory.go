@@ -23,26 +23,26 @@ import (
 //	packs/SHELF/NUMBER-RANDOM            the name is the cursor, so a restored depot does not know a later one
 //	envelopes/SHELF/INVITATION/FOR.KEY   for one SSH key, under one key of the directory
 //	envelopes/SHELF/INVITATION/used      until the invitation would have ended
-func packsOf(shelf string) string     { return "packs/" + shelf + "/" }
-func envelopesOf(shelf string) string { return "envelopes/" + shelf + "/" }
+func packsPrefix(shelf string) string     { return "packs/" + shelf + "/" }
+func envelopesPrefix(shelf string) string { return "envelopes/" + shelf + "/" }
 
 const (
-	usedMark    = "used"
-	maxEnvelope = 1 << 20 // bytes
+	usedInvitationMark = "used"
+	maxEnvelope        = 1 << 20 // bytes
 )
 
 func (t *chainedTeam) envelopePrefix(invitation, fingerprint string) string {
-	return fmt.Sprintf("%s%s/%x.", envelopesOf(t.shelf), invitation, sha256.Sum256([]byte(fingerprint)))
+	return fmt.Sprintf("%s%s/%x.", envelopesPrefix(t.shelfID), invitation, sha256.Sum256([]byte(fingerprint)))
 }
 
-var errOtherList = refusal{http.StatusConflict, "it has a different version of the team's member list; run the command again"}
+var errListMismatch = refusal{http.StatusConflict, "it has a different version of the team's member list; run the command again"}
 
 func (s *Server) readDirectory(w http.ResponseWriter, r *http.Request) error {
-	if _, _, err := s.passHolder(r); err != nil { // an unauthenticated caller does not get the lock
+	if _, _, err := s.authenticatePass(r); err != nil { // an unauthenticated caller does not get the lock
 		return err
 	}
 
-	page, packs, err := s.beginPage(r)
+	page, packs, err := s.newDirectoryPage(r)
 	if err != nil {
 		return err
 	}
@@ -70,29 +70,29 @@ func (s *Server) readDirectory(w http.ResponseWriter, r *http.Request) error {
 	return json.NewEncoder(w).Encode(page)
 }
 
-// beginPage returns a page without its packs, and the packs that the caller lacks. It sees no half of a deposit.
-func (s *Server) beginPage(r *http.Request) (page depot.DirectoryPage, packs []label, err error) {
-	s.changingSigners.Lock()
-	defer s.changingSigners.Unlock()
+// newDirectoryPage returns a page without its packs, and the packs that the caller lacks. It sees no half of a deposit.
+func (s *Server) newDirectoryPage(r *http.Request) (page depot.DirectoryPage, packs []objectMeta, err error) {
+	s.signersMu.Lock()
+	defer s.signersMu.Unlock()
 
-	team, key, err := s.passHolder(r)
+	team, key, err := s.authenticatePass(r)
 	if err != nil {
 		return page, nil, err
 	}
 
 	page = depot.DirectoryPage{List: string(team.Head.Digest), Key: team.Head.DirectoryKey, MayStore: key.Kind() == wire.SignerFull}
-	packs = s.shelves.all(packsOf(team.shelf), s.now())
+	packs = s.shelves.listAll(packsPrefix(team.shelfID), s.now())
 	after := r.URL.Query().Get("after")
-	known := slices.IndexFunc(packs, func(l label) bool { return l.name() == after })
+	known := slices.IndexFunc(packs, func(l objectMeta) bool { return l.name() == after })
 	page.Restarted = known < 0
 	if !page.Restarted {
 		page.Cursor = after
 	}
 
 	own := team.envelopePrefix(r.URL.Query().Get("invitation"), key.Fingerprint)
-	for _, l := range s.shelves.all(envelopesOf(team.shelf), s.now()) {
-		if page.MayStore && (l.name() == usedMark || strings.HasSuffix(l.Path, "."+page.Key)) {
-			invitation, _, _ := strings.Cut(strings.TrimPrefix(l.Path, envelopesOf(team.shelf)), "/")
+	for _, l := range s.shelves.listAll(envelopesPrefix(team.shelfID), s.now()) {
+		if page.MayStore && (l.name() == usedInvitationMark || strings.HasSuffix(l.Path, "."+page.Key)) {
+			invitation, _, _ := strings.Cut(strings.TrimPrefix(l.Path, envelopesPrefix(team.shelfID)), "/")
 			page.Served = append(page.Served, invitation)
 		}
 		if strings.HasPrefix(l.Path, own) {
@@ -105,24 +105,24 @@ func (s *Server) beginPage(r *http.Request) (page depot.DirectoryPage, packs []l
 
 // addToDirectory stores the list last. After a crash before that, the members get the pack, and store its list again.
 func (s *Server) addToDirectory(w http.ResponseWriter, r *http.Request) error {
-	if _, _, err := s.directoryWriter(r); err != nil {
+	if _, _, err := s.authorizeDirectoryWrite(r); err != nil {
 		return err
 	}
 
 	var deposit depot.Deposit
-	if json.NewDecoder(io.LimitReader(incoming{r.Body, newTransfer(w)}, depot.MaxDeposit)).Decode(&deposit) != nil {
+	if json.NewDecoder(io.LimitReader(uploadReader{r.Body, newIdleDeadline(w)}, depot.MaxDepositBytes)).Decode(&deposit) != nil {
 		return errNotValid
 	}
 
-	s.changingSigners.Lock()
-	defer s.changingSigners.Unlock()
+	s.signersMu.Lock()
+	defer s.signersMu.Unlock()
 
-	team, signer, err := s.directoryWriter(r) // the upload can have outlasted the key
+	team, signer, err := s.authorizeDirectoryWrite(r) // the upload can have outlasted the key
 	if err != nil {
 		return err
 	}
 
-	next, err := team.after(deposit)
+	next, err := team.withDeposit(deposit)
 	if err != nil {
 		return err
 	}
@@ -146,22 +146,22 @@ func (s *Server) addToDirectory(w http.ResponseWriter, r *http.Request) error {
 	return s.storeList(next.Flat(next.ForNewParty()), signer)
 }
 
-func (s *Server) directoryWriter(r *http.Request) (team *chainedTeam, fingerprint string, err error) {
-	team, key, err := s.passHolder(r)
+func (s *Server) authorizeDirectoryWrite(r *http.Request) (team *chainedTeam, fingerprint string, err error) {
+	team, key, err := s.authenticatePass(r)
 	if err == nil && key.Kind() != wire.SignerFull {
 		err = refusal{http.StatusForbidden, "a limited key cannot change the team's directory"}
 	}
 	return team, key.Fingerprint, err
 }
 
-// after returns the team after a deposit, or a refusal unless the deposit continues the team's list.
-func (t *chainedTeam) after(deposit depot.Deposit) (*chainedTeam, error) {
+// withDeposit returns the team after a deposit, or a refusal unless the deposit continues the team's list.
+func (t *chainedTeam) withDeposit(deposit depot.Deposit) (*chainedTeam, error) {
 	var pack depot.Pack
 	if deposit.Pack != nil {
 		pack = *deposit.Pack
 	}
 
-	update := teamlist.Update{First: t.Head.Identity(), Head: teamlist.Digest(deposit.List), Lists: filesOf(pack.Lists), Additions: filesOf(pack.Additions)}
+	update := teamlist.Update{First: t.Head.Identity(), Head: teamlist.Digest(deposit.List), Lists: toListFiles(pack.Lists), Additions: toListFiles(pack.Additions)}
 	if deposit.List == "" && len(pack.SealedKeys)+len(pack.Sealed)+len(deposit.Envelopes) == 0 {
 		update.Head = t.Head.Digest
 	}
@@ -172,13 +172,13 @@ func (t *chainedTeam) after(deposit depot.Deposit) (*chainedTeam, error) {
 	case len(pack.Sealed) > 0 && pack.Key != next.Head.DirectoryKey:
 	case slices.ContainsFunc(update.Lists, func(f teamlist.File) bool { return !next.Has(f.Digest()) }):
 	default:
-		return &chainedTeam{next, t.shelf}, nil
+		return &chainedTeam{next, t.shelfID}, nil
 	}
 
-	return nil, errOtherList
+	return nil, errListMismatch
 }
 
-func filesOf(named map[string][]byte) (files []teamlist.File) {
+func toListFiles(named map[string][]byte) (files []teamlist.File) {
 	for _, name := range slices.Sorted(maps.Keys(named)) {
 		files = append(files, named[name])
 	}
@@ -192,70 +192,70 @@ func (s *Server) appendPack(team *chainedTeam, signer string, pack *depot.Pack) 
 	}
 
 	number := 0
-	total := depot.Cost(int64(len(text)))
-	for _, l := range s.shelves.all(packsOf(team.shelf), s.now()) {
+	total := depot.QuotaCost(int64(len(text)))
+	for _, l := range s.shelves.listAll(packsPrefix(team.shelfID), s.now()) {
 		digits, _, _ := strings.Cut(l.name(), "-")
 		number, _ = strconv.Atoi(digits) // the depot has chosen the name
-		total += depot.Cost(l.Size)
+		total += depot.QuotaCost(l.Size)
 	}
 
-	limit := int64(depot.MaxDirectory)
+	limit := int64(depot.MaxDirectoryBytes)
 	if !team.Head.IsAdmin(signer) { // a member cannot use up the space for her own removal
 		limit -= limit / 4
 	}
-	if total > limit || len(text) > depot.MaxDeposit {
+	if total > limit || len(text) > depot.MaxDepositBytes {
 		return refusal{http.StatusRequestEntityTooLarge, fmt.Sprintf("the team's directory is too large (limit %d MiB)", limit>>20)}
 	}
 
-	return s.keep(label{Path: fmt.Sprintf("%s%010d-%s", packsOf(team.shelf), number+1, rand.Text()), Signer: signer}, text)
+	return s.storeDirectoryObject(objectMeta{Path: fmt.Sprintf("%s%010d-%s", packsPrefix(team.shelfID), number+1, rand.Text()), Signer: signer}, text)
 }
 
-// keep stores a part of a directory. It can use the last tenth of the depot, so that files do not hold a removal back.
-func (s *Server) keep(l label, content []byte) error {
+// storeDirectoryObject stores a part of a directory. It can use the last tenth of the depot, so that files do not hold a removal back.
+func (s *Server) storeDirectoryObject(l objectMeta, content []byte) error {
 	l.Size = int64(len(content))
 	l.At = s.now().UTC()
-	return s.answerFor(s.shelves.putWithin(quota{s.store.limit, errMaxGiB}, l, bytes.NewReader(content)))
+	return s.refusalForPut(s.shelves.putWithinQuota(quota{s.store.limitBytes, errMaxGiB}, l, bytes.NewReader(content)))
 }
 
 func (s *Server) replaceEnvelope(team *chainedTeam, signer string, e depot.Envelope) error {
 	if !isDigest(e.Invitation) || len(e.Sealed) > maxEnvelope {
 		return errNotValid
 	}
-	if _, used := s.shelves.first(envelopesOf(team.shelf)+e.Invitation+"/"+usedMark, s.now()); used {
+	if _, used := s.shelves.firstWithPrefix(envelopesPrefix(team.shelfID)+e.Invitation+"/"+usedInvitationMark, s.now()); used {
 		return nil
 	}
 	prefix := team.envelopePrefix(e.Invitation, e.For)
-	if err := s.removeAll(s.shelves.all(prefix, s.now())); err != nil {
+	if err := s.removeAll(s.shelves.listAll(prefix, s.now())); err != nil {
 		return err
 	}
-	return s.keep(label{Path: prefix + team.Head.DirectoryKey, Until: e.Until, Signer: signer}, e.Sealed)
+	return s.storeDirectoryObject(objectMeta{Path: prefix + team.Head.DirectoryKey, Until: e.Until, Signer: signer}, e.Sealed)
 }
 
-func (s *Server) useUpInvitation(_ http.ResponseWriter, r *http.Request) error {
-	team, signer, err := s.directoryWriter(r)
+func (s *Server) consumeInvitation(_ http.ResponseWriter, r *http.Request) error {
+	team, signer, err := s.authorizeDirectoryWrite(r)
 	if err != nil {
 		return err
 	}
 
-	s.changingSigners.Lock()
-	defer s.changingSigners.Unlock()
+	s.signersMu.Lock()
+	defer s.signersMu.Unlock()
 
-	own, found := s.shelves.first(team.envelopePrefix(r.PathValue("name"), signer), s.now())
+	own, found := s.shelves.firstWithPrefix(team.envelopePrefix(r.PathValue("name"), signer), s.now())
 	if !found {
 		return nil
 	}
 
 	prefix := strings.TrimSuffix(own.Path, own.name())
-	if err := s.keep(label{Path: prefix + usedMark, Until: own.Until, Signer: signer}, nil); err != nil {
+	if err := s.storeDirectoryObject(objectMeta{Path: prefix + usedInvitationMark, Until: own.Until, Signer: signer}, nil); err != nil {
 		return err
 	}
 
-	return s.removeAll(slices.DeleteFunc(s.shelves.all(prefix, s.now()), func(l label) bool { return l.name() == usedMark }))
+	return s.removeAll(slices.DeleteFunc(s.shelves.listAll(prefix, s.now()), func(l objectMeta) bool { return l.name() == usedInvitationMark }))
 }
 
-func (s *Server) removeAll(labels []label) error {
+func (s *Server) removeAll(labels []objectMeta) error {
 	for _, l := range labels {
-		if err := s.shelves.remove(l.Path, func(label) bool { return true }); err != nil {
+		if err := s.shelves.remove(l.Path, func(objectMeta) bool { return true }); err != nil {
 			return err
 		}
 	}

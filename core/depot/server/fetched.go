@@ -16,8 +16,8 @@ import (
 // A user can free a slot's fetched files, but not its output. The objects go first, because a full disk has no room for
 // anything else. The record is then computed from the objects that remain, so repeating the request repairs it after a crash.
 
-// freedFile is an empty file in a slot whose fetched files were freed. It stops a machine that is still uploading them.
-const freedFile = "freed"
+// freedMarker is an empty file in a slot whose fetched files were freed. It stops a machine that is still uploading them.
+const freedMarker = "freed"
 
 var errFreed = refusal{depot.StatusFreed, "the fetched files were deleted with fleet order free"}
 
@@ -26,7 +26,7 @@ func (s *Server) deleteFetched(w http.ResponseWriter, r *http.Request) error {
 	if !isDigest(slot) {
 		return errNotValid
 	}
-	terms, by, err := s.authorizeRemoval(r, depot.RemovalOf(slot))
+	terms, by, err := s.authorizeRemoval(r, depot.DeleteTokenScope(slot))
 	if err != nil {
 		return err
 	}
@@ -43,10 +43,10 @@ func (s *Server) deleteFetched(w http.ResponseWriter, r *http.Request) error {
 }
 
 // freeFetched deletes a slot's fetched files, and returns their cost.
-func (s *store) freeFetched(slot string, by remover) (freed int64, err error) {
-	defer s.lock(slot)()
+func (s *store) freeFetched(slot string, by removerKey) (freed int64, err error) {
+	defer s.lockSlot(slot)()
 
-	dir := filepath.Join(s.slots, slot)
+	dir := filepath.Join(s.slotsDir, slot)
 	entries, err := os.ReadDir(dir)
 	if errors.Is(err, fs.ErrNotExist) {
 		return 0, nil
@@ -57,7 +57,7 @@ func (s *store) freeFetched(slot string, by remover) (freed int64, err error) {
 	if err := s.checkRemover(slot, by); err != nil {
 		return 0, err
 	}
-	record, err := s.record(slot)
+	record, err := s.readRecord(slot)
 	if err != nil {
 		return 0, err
 	}
@@ -69,27 +69,27 @@ func (s *store) freeFetched(slot string, by remover) (freed int64, err error) {
 			if err := os.Remove(filepath.Join(dir, entry.Name())); err != nil {
 				return 0, err
 			}
-		case objectName.MatchString(slot + "/" + entry.Name()):
+		case objectNamePattern.MatchString(slot + "/" + entry.Name()):
 			info, err := entry.Info()
 			if err != nil {
 				return 0, err
 			}
-			freed -= depot.Cost(info.Size())
+			freed -= depot.QuotaCost(info.Size())
 		}
 	}
 	if freed <= 0 {
 		return 0, nil
 	}
 
-	if err := durable.WriteFile(filepath.Join(dir, freedFile), nil, 0o600); err != nil {
+	if err := durable.WriteFile(filepath.Join(dir, freedMarker), nil, 0o600); err != nil {
 		return 0, err
 	}
 	return freed, s.addToRecord(slot, record, -freed)
 }
 
-func isFetched(object string) bool { return strings.HasPrefix(object, depot.Fetched+".") }
+func isFetched(object string) bool { return strings.HasPrefix(object, depot.StreamFetched+".") }
 
 // wasFreed reports whether an object belongs to fetched files that a user has freed.
 func (s *store) wasFreed(slot, object string) bool {
-	return isFetched(object) && s.hasFile(slot, freedFile)
+	return isFetched(object) && s.hasFile(slot, freedMarker)
 }

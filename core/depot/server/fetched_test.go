@@ -16,7 +16,7 @@ import (
 // putOrder stores one object of output and one of fetched files.
 func (f *fixture) putOrder(reservation depot.Reservation) (output, fetched depot.Object) {
 	output = newObject()
-	fetched = depot.Object{Slot: output.Slot, Stream: depot.Fetched}
+	fetched = depot.Object{Slot: output.Slot, Stream: depot.StreamFetched}
 	must(f.t, f.put(reservation, output, "output"))
 	must(f.t, f.put(reservation, fetched, "files"))
 	return output, fetched
@@ -36,9 +36,9 @@ func TestFreeingFetchedFilesKeepsOutput(t *testing.T) { // R39
 		before func(f *fixture, fetched depot.Object)
 	}{
 		{"usually", func(*fixture, depot.Object) {}},
-		{"on a full depot", func(f *fixture, _ depot.Object) { f.server.store.used.Add(f.config.LimitBytes) }},
+		{"on a full depot", func(f *fixture, _ depot.Object) { f.server.store.usedBytes.Add(f.config.LimitBytes) }},
 		{"after a crash before the record", func(f *fixture, fetched depot.Object) {
-			must(f.t, os.Remove(filepath.Join(f.server.store.slots, fetched.Name())))
+			must(f.t, os.Remove(filepath.Join(f.server.store.slotsDir, fetched.Name())))
 		}},
 	} {
 		t.Run(c.name, func(t *testing.T) {
@@ -46,7 +46,7 @@ func TestFreeingFetchedFilesKeepsOutput(t *testing.T) { // R39
 			output, fetched := f.putOrder(f.reservation(1 << 20))
 			c.before(f, fetched)
 
-			for _, want := range []int64{depot.Cost(0), 0} {
+			for _, want := range []int64{depot.QuotaCost(0), 0} {
 				if got, err := f.freeAs(f.signer, output.Slot); got != want || err != nil {
 					t.Errorf("freed %d bytes (%v), want %d", got, err, want)
 				}
@@ -54,7 +54,7 @@ func TestFreeingFetchedFilesKeepsOutput(t *testing.T) { // R39
 
 			f.stop()
 			f.start()
-			if got, want := f.server.store.used.Load(), depot.Cost(0); got != want {
+			if got, want := f.server.store.usedBytes.Load(), depot.QuotaCost(0); got != want {
 				t.Errorf("the depot uses %d bytes, want %d", got, want)
 			}
 			if got, err := f.Get(t.Context(), output); string(got) != "output" {

@@ -27,13 +27,13 @@ const (
 )
 
 func (s *Server) invitedFile(i invitation.AtDepot) string {
-	return filepath.Join(s.invited, i.Digest.Hex())
+	return filepath.Join(s.invitedPath, i.Digest.Hex())
 }
 
 // invitedKeys returns the keys that have accepted the invitations in the file of signers.
 func (s *Server) invitedKeys(signers []byte) (keys []wire.Signer, err error) {
 	for _, i := range invitation.InSigners(signers) {
-		invited, err := s.keysOf(i)
+		invited, err := s.keysOfInvitation(i)
 		if err != nil {
 			return nil, err
 		}
@@ -42,8 +42,8 @@ func (s *Server) invitedKeys(signers []byte) (keys []wire.Signer, err error) {
 	return keys, nil
 }
 
-// keysOf returns the key that an invitation stands for, or none.
-func (s *Server) keysOf(i invitation.AtDepot) ([]wire.Signer, error) {
+// keysOfInvitation returns the key that an invitation stands for, or none.
+func (s *Server) keysOfInvitation(i invitation.AtDepot) ([]wire.Signer, error) {
 	line, err := artifact.ReadFile(s.invitedFile(i), maxKeyLine)
 	if errors.Is(err, fs.ErrNotExist) {
 		return nil, nil
@@ -60,9 +60,9 @@ func (s *Server) keysOf(i invitation.AtDepot) ([]wire.Signer, error) {
 	return keys, nil
 }
 
-// endInvited takes the keys that a team has removed off their invitations, which stay used. The file of signers does not
+// revokeInvitedKeys takes the keys that a team has removed off their invitations, which stay used. The file of signers does not
 // show these keys, so a person could not tell which line to remove.
-func (s *Server) endInvited(former []string) error {
+func (s *Server) revokeInvitedKeys(former []string) error {
 	signers, err := s.readSigners()
 	if err != nil {
 		return err
@@ -70,7 +70,7 @@ func (s *Server) endInvited(former []string) error {
 
 	isFormer := func(key wire.Signer) bool { return slices.Contains(former, key.Fingerprint) }
 	for _, i := range invitation.InSigners(signers) {
-		keys, err := s.keysOf(i)
+		keys, err := s.keysOfInvitation(i)
 		if err == nil && slices.ContainsFunc(keys, isFormer) {
 			err = durable.WriteFile(s.invitedFile(i), nil, 0o600)
 		}
@@ -84,7 +84,7 @@ func (s *Server) endInvited(former []string) error {
 
 // acceptInvitation stores the first key that comes with the secret of an invitation.
 func (s *Server) acceptInvitation(_ http.ResponseWriter, r *http.Request) error {
-	if err := s.checkRestored(""); err != nil {
+	if err := s.checkRestoreAccess(""); err != nil {
 		return err
 	}
 
@@ -93,7 +93,7 @@ func (s *Server) acceptInvitation(_ http.ResponseWriter, r *http.Request) error 
 		return err
 	}
 
-	presented := bearer(r).Digest()
+	presented := bearerToken(r).Digest()
 	all := invitation.InSigners(signers)
 	n := slices.IndexFunc(all, func(i invitation.AtDepot) bool { return secret.Match(presented, i.Digest) == 0 })
 	if n < 0 {
@@ -105,12 +105,12 @@ func (s *Server) acceptInvitation(_ http.ResponseWriter, r *http.Request) error 
 		return err
 	}
 
-	return s.storeInvited(all[n], key)
+	return s.storeInvitedKey(all[n], key)
 }
 
-func (s *Server) storeInvited(i invitation.AtDepot, key ssh.PublicKey) error {
-	s.changingSigners.Lock()
-	defer s.changingSigners.Unlock()
+func (s *Server) storeInvitedKey(i invitation.AtDepot, key ssh.PublicKey) error {
+	s.signersMu.Lock()
+	defer s.signersMu.Unlock()
 
 	line := ssh.MarshalAuthorizedKey(key)
 	switch stored, err := artifact.ReadFile(s.invitedFile(i), maxKeyLine); {
@@ -126,7 +126,7 @@ func (s *Server) storeInvited(i invitation.AtDepot, key ssh.PublicKey) error {
 		return refusal{http.StatusForbidden, "the invitation has expired"}
 	}
 
-	if err := os.MkdirAll(s.invited, 0o700); err != nil {
+	if err := os.MkdirAll(s.invitedPath, 0o700); err != nil {
 		return err
 	}
 	if err := durable.CreateFile(s.invitedFile(i), line, 0o600); err != nil {
@@ -134,5 +134,5 @@ func (s *Server) storeInvited(i invitation.AtDepot, key ssh.PublicKey) error {
 	}
 
 	s.log.Info("an invitation has added a signer", "signer", ssh.FingerprintSHA256(key), "invitation", i.Digest.Hex())
-	return durable.SyncDir(filepath.Dir(s.invited))
+	return durable.SyncDir(filepath.Dir(s.invitedPath))
 }

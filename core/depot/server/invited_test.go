@@ -22,7 +22,7 @@ func TestInvitationAddsOneSignerWhileItsLineStays(t *testing.T) {
 	line := func(s secret.Text) string {
 		return invitation.AtDepot{Digest: s.Digest(), ExpiresAt: time.Now().Add(10 * time.Minute)}.Line()
 	}
-	must(t, os.WriteFile(f.config.Signers, []byte(line(early)+line(late)), 0o600))
+	must(t, os.WriteFile(f.config.SignersFile, []byte(line(early)+line(late)), 0o600))
 	accept := func(s secret.Text, by ssh.Signer) error {
 		return f.AcceptInvitation(t.Context(), s, signerfile.Of(by.PublicKey()).Key)
 	}
@@ -44,10 +44,10 @@ func TestInvitationAddsOneSignerWhileItsLineStays(t *testing.T) {
 	must(t, accept(early, f.signer))
 	refused(accept(early, other), "another key")
 
-	must(t, os.WriteFile(f.config.Signers, []byte(invitation.EndUnused(line(early)+line(late))), 0o600))
+	must(t, os.WriteFile(f.config.SignersFile, []byte(invitation.EndUnused(line(early)+line(late))), 0o600))
 	must(t, reserve(f.signer))
 	refused(accept(late, other), "expired")
-	must(t, os.WriteFile(f.config.Signers, []byte(line(early)+line(late)), 0o600))
+	must(t, os.WriteFile(f.config.SignersFile, []byte(line(early)+line(late)), 0o600))
 
 	f.stop()
 	f.ahead.Store(int64(11 * time.Minute))
@@ -57,7 +57,7 @@ func TestInvitationAddsOneSignerWhileItsLineStays(t *testing.T) {
 	refused(accept(late, other), "expired")
 	refused(reserve(other), "not in the depot's signers file")
 
-	must(t, os.WriteFile(f.config.Signers, []byte(line(late)), 0o600))
+	must(t, os.WriteFile(f.config.SignersFile, []byte(line(late)), 0o600))
 	refused(reserve(f.signer), "not in the depot's signers file")
 }
 
@@ -65,13 +65,13 @@ func TestRemovalFromTeamEndsInvitedKey(t *testing.T) { // R46
 	f := newFixture(t)
 	stolen, colleague := f.signer, newSigner(t)
 	invite := secret.New("fd_")
-	must(t, os.WriteFile(f.config.Signers, []byte(invitation.AtDepot{Digest: invite.Digest(), ExpiresAt: time.Now().Add(time.Hour)}.Line()), 0o600))
+	must(t, os.WriteFile(f.config.SignersFile, []byte(invitation.AtDepot{Digest: invite.Digest(), ExpiresAt: time.Now().Add(time.Hour)}.Line()), 0o600))
 	accept := func(by ssh.Signer) error {
 		return f.AcceptInvitation(t.Context(), invite, signerfile.Of(by.PublicKey()).Key)
 	}
 	send := func(by ssh.Signer, number int64, former ...string) error {
 		list := signerfile.TeamList{Team: "T", Number: number, Keys: []wire.Signer{signerfile.Of(colleague.PublicKey())}, Former: former}
-		return f.SendTeam(t.Context(), list.Format(), func(text []byte) ([]byte, error) { return artifact.Sign(text, by, wire.NamespaceDepotTeam) })
+		return f.SendMemberList(t.Context(), list.Format(), func(text []byte) ([]byte, error) { return artifact.Sign(text, by, wire.NamespaceDepotTeam) })
 	}
 	must(t, accept(stolen))
 	must(t, send(stolen, 1))
@@ -79,7 +79,7 @@ func TestRemovalFromTeamEndsInvitedKey(t *testing.T) { // R46
 	must(t, send(colleague, 2, ssh.FingerprintSHA256(stolen.PublicKey())))
 
 	// Without the team's list, only the file of signers counts.
-	must(t, os.Remove(filepath.Join(f.config.Data, teamsDir, "T")))
+	must(t, os.Remove(filepath.Join(f.config.DataDir, teamsDir, "T")))
 	if err := send(stolen, 1); err == nil || !strings.Contains(err.Error(), "not in the depot's signers file") {
 		t.Errorf("the removed key is still a signer: %v", err)
 	}
@@ -94,7 +94,7 @@ func TestInvitedKeyHasNoRightsOfItsOwnWhileConfined(t *testing.T) { // R49
 	f := newFixture(t)
 	founder := signerfile.Of(f.signer.PublicKey())
 	invite := secret.New("fd_")
-	must(t, os.WriteFile(f.config.Signers, []byte(invitation.AtDepot{Digest: invite.Digest(), ExpiresAt: time.Now().Add(time.Hour)}.Line()), 0o600))
+	must(t, os.WriteFile(f.config.SignersFile, []byte(invitation.AtDepot{Digest: invite.Digest(), ExpiresAt: time.Now().Add(time.Hour)}.Line()), 0o600))
 	must(t, f.AcceptInvitation(t.Context(), invite, founder.Key))
 
 	for i, step := range []struct {
@@ -113,7 +113,7 @@ func TestInvitedKeyHasNoRightsOfItsOwnWhileConfined(t *testing.T) { // R49
 
 		lists, err := f.server.teamLists()
 		must(t, err)
-		if err := f.server.maySend(founder.Fingerprint, "another", lists); (err == nil) != step.wantFull {
+		if err := f.server.checkMaySendList(founder.Fingerprint, "another", lists); (err == nil) != step.wantFull {
 			t.Errorf("%s: starting another team: got %v, want allowed = %v", step.name, err, step.wantFull)
 		}
 	}

@@ -45,7 +45,7 @@ func TestLimitedKeyGetsNoRelay(t *testing.T) { // R50
 	_, err = f.ReserveRelays(t.Context(), need(job, wire.NamespaceRoom, time.Hour, 0))
 	wantStatus(t, err, http.StatusForbidden)
 	place, _ := earlier.NewPlace()
-	_, err = f.arrive(place, depot.Person)
+	_, err = f.arrive(place, depot.PartyPerson)
 	wantStatus(t, err, http.StatusForbidden)
 }
 
@@ -58,7 +58,7 @@ func TestLimitedKeyRemovesOnlyWhatItStored(t *testing.T) { // R39
 	removals := map[string]func(by ssh.Signer, slot depot.Slot) error{
 		"delete the slot": func(by ssh.Signer, slot depot.Slot) error {
 			deletion, _ := depot.DeleteTokenFor(f.reserveAs(by), slot)
-			return f.Free(t.Context(), deletion)
+			return f.DeleteSlot(t.Context(), deletion)
 		},
 		"free the fetched files": func(by ssh.Signer, slot depot.Slot) error {
 			_, err := f.freeAs(by, slot)
@@ -91,7 +91,7 @@ func TestLimitedKeyRemovesOnlyWhatItStored(t *testing.T) { // R39
 				output, fetched := f.putOrder(f.reserveAs(c.creator))
 				reservation := f.reserveAs(c.laterWriter)
 				for number := range 3 { // the first exists already
-					must(t, f.put(reservation, depot.Object{Slot: output.Slot, Stream: depot.Output, Number: number}, "more"))
+					must(t, f.put(reservation, depot.Object{Slot: output.Slot, Stream: depot.StreamOutput, Number: number}, "more"))
 				}
 
 				if err := remove(c.by, output.Slot); c.want {
@@ -120,15 +120,15 @@ func TestDeleteTokenStillWorksAfterKeyIsLimited(t *testing.T) {
 	key := newSigner(t)
 	f.allow(key)
 	reservation := f.reserveAs(key)
-	upload := depot.Object{Slot: depot.RandomSlot(), Stream: depot.Files}
+	upload := depot.Object{Slot: depot.RandomSlot(), Stream: depot.StreamFiles}
 	must(t, f.put(reservation, upload, "files"))
 	deletion, _ := depot.DeleteTokenFor(reservation, upload.Slot)
 
 	f.allow(f.signer)
 	f.sendNewTeam(newSigner(t), key)
-	must(t, f.Free(t.Context(), deletion))
+	must(t, f.DeleteSlot(t.Context(), deletion))
 
-	if used := f.server.store.used.Load(); used != 0 {
+	if used := f.server.store.usedBytes.Load(); used != 0 {
 		t.Errorf("the depot uses %d bytes, want 0", used)
 	}
 }

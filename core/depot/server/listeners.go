@@ -39,27 +39,27 @@ func listen(address string, getenv func(string) string, log *slog.Logger) (net.L
 		}
 	}
 
-	return merge(all), nil
+	return newMultiListener(all), nil
 }
 
-// merged accepts connections from several listeners. Its address is that of the first.
-type merged struct {
-	all       []net.Listener
-	conns     chan net.Conn
-	closed    chan struct{}
-	closing   sync.Once
-	accepting sync.WaitGroup
+// multiListener accepts connections from several listeners. Its address is that of the first.
+type multiListener struct {
+	listeners   []net.Listener
+	conns       chan net.Conn
+	closed      chan struct{}
+	closeOnce   sync.Once
+	acceptLoops sync.WaitGroup
 }
 
-func merge(all []net.Listener) *merged {
-	m := &merged{all: all, conns: make(chan net.Conn), closed: make(chan struct{})}
+func newMultiListener(all []net.Listener) *multiListener {
+	m := &multiListener{listeners: all, conns: make(chan net.Conn), closed: make(chan struct{})}
 	for _, l := range all {
-		m.accepting.Go(func() { m.acceptFrom(l) })
+		m.acceptLoops.Go(func() { m.acceptFrom(l) })
 	}
 	return m
 }
 
-func (m *merged) acceptFrom(l net.Listener) {
+func (m *multiListener) acceptFrom(l net.Listener) {
 	for {
 		conn, open := socket.Accept(l)
 		if !open {
@@ -73,9 +73,9 @@ func (m *merged) acceptFrom(l net.Listener) {
 	}
 }
 
-func (m *merged) Addr() net.Addr { return m.all[0].Addr() }
+func (m *multiListener) Addr() net.Addr { return m.listeners[0].Addr() }
 
-func (m *merged) Accept() (net.Conn, error) {
+func (m *multiListener) Accept() (net.Conn, error) {
 	select {
 	case conn := <-m.conns:
 		return conn, nil
@@ -84,11 +84,11 @@ func (m *merged) Accept() (net.Conn, error) {
 	}
 }
 
-func (m *merged) Close() error {
-	m.closing.Do(func() { close(m.closed) })
-	for _, l := range m.all {
+func (m *multiListener) Close() error {
+	m.closeOnce.Do(func() { close(m.closed) })
+	for _, l := range m.listeners {
 		l.Close()
 	}
-	m.accepting.Wait()
+	m.acceptLoops.Wait()
 	return nil
 }

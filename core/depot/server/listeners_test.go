@@ -14,7 +14,7 @@ func TestOneListenerServesFormerAddresses(t *testing.T) {
 		t.Fatal(err)
 	}
 
-	all := l.(*merged).all
+	all := l.(*multiListener).listeners
 	if len(all) != 2 {
 		t.Fatalf("got %d listeners, want the depot's own and the usable former one", len(all))
 	}

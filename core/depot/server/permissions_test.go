@@ -72,10 +72,10 @@ var permissions = []permission{
 	{"GET /v1/team/{id}", everyone, everyone, attempt.anonymous},
 
 	// Objects are encrypted, and adding one never replaces another.
-	{"GET /v1/objects/{name...}", everyone, everyone, inSlot(firstOutput)},
-	{"PUT /v1/objects/{name...}", currentKeys, currentKeys, inSlot(depot.Output + ".2")},
-	{"PUT /v1/uploads/{name...}", currentKeys, currentKeys, inSlot(depot.Output + ".2")},
-	{"GET /v1/uploads/{name...}", currentKeys, currentKeys, inSlot(depot.Output + ".2")},
+	{"GET /v1/objects/{name...}", everyone, everyone, inSlot(firstOutputName)},
+	{"PUT /v1/objects/{name...}", currentKeys, currentKeys, inSlot(depot.StreamOutput + ".2")},
+	{"PUT /v1/uploads/{name...}", currentKeys, currentKeys, inSlot(depot.StreamOutput + ".2")},
+	{"GET /v1/uploads/{name...}", currentKeys, currentKeys, inSlot(depot.StreamOutput + ".2")},
 	{"PUT /v1/outputs/{slot}", currentKeys, unconfined, inSlot("")},
 	{"DELETE /v1/slots/{slot}", currentKeys, unconfined, attempt.removal},
 	{"DELETE /v1/fetched/{slot}", currentKeys, unconfined, attempt.removal},
@@ -151,8 +151,8 @@ func newDepotWithAllKeys(t *testing.T) *depotWithAllKeys {
 
 	invited := invitation.AtDepot{Digest: d.invite.Digest(), ExpiresAt: d.until}
 	signers := invited.Line() + d.key("signer").Key + "\n" + d.key("removed").Key + "\n"
-	must(t, os.WriteFile(d.config.Signers, []byte(signers), 0o600))
-	must(t, d.server.storeInvited(invited, d.keys["founder"].PublicKey()))
+	must(t, os.WriteFile(d.config.SignersFile, []byte(signers), 0o600))
+	must(t, d.server.storeInvitedKey(invited, d.keys["founder"].PublicKey()))
 
 	uptime := [][]string{{"uptime"}}
 	d.storeTeam("outsider", teamlist.Roster{})
@@ -185,7 +185,7 @@ func (d *depotWithAllKeys) storeTeam(admin string, roster teamlist.Roster) *team
 	teamKey, err := depot.NewKey()
 	must(d.t, err)
 	roster.Members = append(roster.Members, teamlist.Member{Name: admin, Admin: true, Keys: []string{d.key(admin).Key}})
-	list := teamlist.List{Team: rand.Text(), Number: 1, Key: teamKey.Reader(), Carrier: teamlist.CarrierDepot, Roster: roster}
+	list := teamlist.List{Team: rand.Text(), Number: 1, Key: teamKey.PublicKey(), Carrier: teamlist.CarrierDepot, Roster: roster}
 
 	first, err := teamlist.SignList(list, memberKey{d.keys[admin]})
 	must(d.t, err)
@@ -247,7 +247,7 @@ type attempt struct {
 }
 
 func (a attempt) terms(kind string) depot.Terms {
-	return depot.Terms{Until: a.until, LimitBytes: 1 << 20, Signer: a.key(kind).Fingerprint}
+	return depot.Terms{ExpiresAt: a.until, SlotLimitBytes: 1 << 20, Signer: a.key(kind).Fingerprint}
 }
 
 func (a attempt) owner() string {
@@ -278,7 +278,7 @@ func (a attempt) reservation() call {
 
 func (a attempt) relay() call {
 	place := rand.Text()
-	return call{values: []string{place, string(depot.Person)}, token: a.token(depot.RelaySlot(place, depot.Person))}
+	return call{values: []string{place, string(depot.PartyPerson)}, token: a.token(depot.RelayTokenScope(place, depot.PartyPerson))}
 }
 
 func (a attempt) memberList() call {
@@ -289,8 +289,8 @@ func (a attempt) memberList() call {
 // storeOutput returns a new slot with the owner's output.
 func (a attempt) storeOutput() string {
 	slot := randomDigest()
-	output := make([]byte, 2*depot.Cost(1)) // it can be replaced only with something smaller
-	must(a.t, a.server.putInSlot(slot, firstOutput, a.terms(a.owner()), bytes.NewReader(output), int64(len(output))))
+	output := make([]byte, 2*depot.QuotaCost(1)) // it can be replaced only with something smaller
+	must(a.t, a.server.putInSlot(slot, firstOutputName, a.terms(a.owner()), bytes.NewReader(output), int64(len(output))))
 	return slot
 }
 
@@ -303,19 +303,19 @@ func inSlot(object string) func(attempt) call {
 
 func (a attempt) removal() call {
 	slot := a.storeOutput()
-	return call{values: []string{slot}, token: a.token(depot.RemovalOf(slot))}
+	return call{values: []string{slot}, token: a.token(depot.DeleteTokenScope(slot))}
 }
 
 func (a attempt) shelfCall(name string) call {
 	shelf := depot.ShelfID(string(a.team.Head.Identity()))
-	return call{[]string{shelf, name}, a.token(depot.ShelfSlot(shelf)), []byte(name)}
+	return call{[]string{shelf, name}, a.token(depot.ShelfTokenScope(shelf)), []byte(name)}
 }
 
 func (a attempt) newRecord() call { return a.shelfCall(depot.ShelfRecords + randomDigest()) }
 
 func (a attempt) onShelf() call {
 	c := a.newRecord()
-	must(a.t, a.server.keep(label{Path: path.Join(c.values...), Signer: a.key(a.owner()).Fingerprint}, []byte("x")))
+	must(a.t, a.server.storeDirectoryObject(objectMeta{Path: path.Join(c.values...), Signer: a.key(a.owner()).Fingerprint}, []byte("x")))
 	return c
 }
 
@@ -332,7 +332,7 @@ func (a attempt) passRequest(team string) call {
 }
 
 func (a attempt) withPass() call {
-	return call{[]string{a.team.Head.Team, randomDigest()}, a.token(depot.PassSlot(a.team.Head.Team)), []byte("{}")}
+	return call{[]string{a.team.Head.Team, randomDigest()}, a.token(depot.PassTokenScope(a.team.Head.Team)), []byte("{}")}
 }
 
 func (a attempt) invited() call {
@@ -344,6 +344,6 @@ func (a attempt) invited() call {
 }
 
 func (a attempt) afterRestore() call {
-	must(a.t, a.server.restored.Set(restoremark.State{Digest: a.invite.Digest().Hex()}))
+	must(a.t, a.server.restoreMark.Set(restoremark.State{Digest: a.invite.Digest().Hex()}))
 	return a.invited()
 }

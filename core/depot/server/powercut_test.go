@@ -17,10 +17,10 @@ import (
 func TestOutputIsFlushedBeforeResponse(t *testing.T) { // R39
 	flushtest.Run(t, func(disk *flushtest.Disk) {
 		f := newFixture(t)
-		disk.Watch(f.config.Data)
+		disk.Watch(f.config.DataDir)
 		reservation := f.reservation(1 << 20)
 		o := newObject()
-		slot := filepath.Join(f.server.store.slots, filepath.Dir(o.Name()))
+		slot := filepath.Join(f.server.store.slotsDir, filepath.Dir(o.Name()))
 
 		must(t, f.put(reservation, o, "one"))
 		disk.Require(slot)
@@ -42,13 +42,13 @@ func TestRepeatedUploadCompletesFlush(t *testing.T) { // R39
 	flushtest.Run(t, func(disk *flushtest.Disk) {
 		f := newFixture(t)
 		o := newObject()
-		slot := filepath.Join(f.server.store.slots, filepath.Dir(o.Name()))
+		slot := filepath.Join(f.server.store.slotsDir, filepath.Dir(o.Name()))
 
 		// The sweep at startup removes a slot that has no record.
 		reservation := f.reservation(1 << 20)
-		must(t, f.put(reservation, depot.Object{Slot: o.Slot, Stream: depot.Output, Number: 1}, "two"))
+		must(t, f.put(reservation, depot.Object{Slot: o.Slot, Stream: depot.StreamOutput, Number: 1}, "two"))
 		disk.Watch(slot)
-		must(t, os.WriteFile(filepath.Join(slot, firstOutput), nil, 0o600))
+		must(t, os.WriteFile(filepath.Join(slot, firstOutputName), nil, 0o600))
 
 		must(t, f.put(reservation, o, "one"))
 		disk.Require(slot)
@@ -59,9 +59,9 @@ func TestShelfIsFlushedBeforeResponse(t *testing.T) {
 	flushtest.Run(t, func(disk *flushtest.Disk) {
 		f := newFixture(t)
 		f.stop()
-		f.config.Data = filepath.Join(disk.Watch(t.TempDir()), "new", "depot")
+		f.config.DataDir = filepath.Join(disk.Watch(t.TempDir()), "new", "depot")
 		f.start()
-		disk.Require(f.server.shelves.dir, f.server.store.slots, filepath.Join(f.config.Data, identityFile))
+		disk.Require(f.server.shelves.dir, f.server.store.slotsDir, filepath.Join(f.config.DataDir, identityFile))
 
 		must(t, f.Shelf("team").Put(t.Context(), f.reservation(1), "version", []byte("files"), time.Time{}))
 		disk.Require(f.server.shelves.dir)
@@ -74,34 +74,34 @@ func TestShelfIsFlushedBeforeResponse(t *testing.T) {
 func TestSignersAreFlushed(t *testing.T) { // R46
 	flushtest.Run(t, func(disk *flushtest.Disk) {
 		f := newFixture(t)
-		disk.Watch(f.config.Data)
+		disk.Watch(f.config.DataDir)
 
 		must(t, f.server.storeList(signerfile.TeamList{Team: "T", Number: 1}, "dana"))
-		disk.Require(f.server.teams)
+		disk.Require(f.server.teamsPath)
 
-		must(t, f.server.storeInvited(invitation.AtDepot{ExpiresAt: time.Now().Add(time.Hour)}, f.signer.PublicKey()))
-		disk.Require(f.server.invited)
+		must(t, f.server.storeInvitedKey(invitation.AtDepot{ExpiresAt: time.Now().Add(time.Hour)}, f.signer.PublicKey()))
+		disk.Require(f.server.invitedPath)
 	})
 }
 
 func TestWholeOutputIsFlushedBeforeItsPartsAreRemoved(t *testing.T) { // R39
 	flushtest.Run(t, func(disk *flushtest.Disk) {
 		f := newFixture(t)
-		disk.Watch(f.config.Data)
+		disk.Watch(f.config.DataDir)
 		reservation := f.reservation(1 << 20)
 		first := newObject()
 		must(t, f.put(reservation, first, "one"))
-		must(t, f.put(reservation, depot.Object{Slot: first.Slot, Stream: depot.Output, Number: 1}, "two"))
+		must(t, f.put(reservation, depot.Object{Slot: first.Slot, Stream: depot.StreamOutput, Number: 1}, "two"))
 
 		s := f.server.store
-		upload := filepath.Join(f.config.Data, "upload")
+		upload := filepath.Join(f.config.DataDir, "upload")
 		must(t, durable.WriteFile(upload, []byte("one two"), 0o600))
 
 		// With a file in place of this directory, the replacement stops where it would move the parts.
 		must(t, errors.Join(os.Remove(s.retired.dir), os.WriteFile(s.retired.dir, nil, 0o600)))
-		if s.replaceOutput(filepath.Dir(first.Name()), upload, depot.Cost(7), time.Now(), remover{}) == nil {
+		if s.replaceOutput(filepath.Dir(first.Name()), upload, depot.QuotaCost(7), time.Now(), removerKey{}) == nil {
 			t.Fatal("got no error, want an interrupted replacement")
 		}
-		disk.Require(filepath.Join(s.slots, first.Name()))
+		disk.Require(filepath.Join(s.slotsDir, first.Name()))
 	})
 }

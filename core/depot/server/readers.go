@@ -26,7 +26,7 @@ import (
 // chainedTeam is the stored list of a team with a chain. It does not change.
 type chainedTeam struct {
 	*teamlist.InForce
-	shelf string // its depot.ShelfID
+	shelfID string // its depot.ShelfID
 }
 
 // teamCache spares each request that reads the verification of the lists. It is safe for concurrent use.
@@ -36,16 +36,16 @@ type teamCache struct {
 }
 
 type cachedTeam struct {
-	file os.FileInfo
-	team *chainedTeam // nil without a chain
+	fileInfo os.FileInfo
+	team     *chainedTeam // nil without a chain
 }
 
 // chainedTeams returns the teams by ID. It looks at each file, because the depot's operator can remove one.
 func (s *Server) chainedTeams() (map[string]*chainedTeam, error) {
-	s.cache.mu.Lock()
-	defer s.cache.mu.Unlock()
+	s.teamCache.mu.Lock()
+	defer s.teamCache.mu.Unlock()
 
-	entries, err := os.ReadDir(s.teams)
+	entries, err := os.ReadDir(s.teamsPath)
 	if err != nil && !errors.Is(err, fs.ErrNotExist) {
 		return nil, err
 	}
@@ -56,7 +56,7 @@ func (s *Server) chainedTeams() (map[string]*chainedTeam, error) {
 		if !teamlist.IsTeamID(e.Name()) {
 			continue
 		}
-		cached, err := s.cache.byName[e.Name()].refreshed(filepath.Join(s.teams, e.Name()))
+		cached, err := s.teamCache.byName[e.Name()].reloadIfChanged(filepath.Join(s.teamsPath, e.Name()))
 		if err != nil {
 			return nil, err
 		}
@@ -66,17 +66,17 @@ func (s *Server) chainedTeams() (map[string]*chainedTeam, error) {
 		}
 	}
 
-	s.cache.byName = current
+	s.teamCache.byName = current
 	return teams, nil
 }
 
-func (c cachedTeam) refreshed(path string) (cachedTeam, error) {
+func (c cachedTeam) reloadIfChanged(path string) (cachedTeam, error) {
 	file, err := os.Stat(path)
-	if err != nil || (os.SameFile(file, c.file) && file.ModTime().Equal(c.file.ModTime()) && file.Size() == c.file.Size()) {
+	if err != nil || (os.SameFile(file, c.fileInfo) && file.ModTime().Equal(c.fileInfo.ModTime()) && file.Size() == c.fileInfo.Size()) {
 		return c, err
 	}
 	text, err := artifact.ReadFile(path, signerfile.MaxTeamText)
-	c = cachedTeam{file: file}
+	c = cachedTeam{fileInfo: file}
 	if inForce, _ := teamlist.Load(text); inForce != nil { // a damaged chain counts as none
 		c.team = &chainedTeam{inForce, depot.ShelfID(string(inForce.Head.Identity()))}
 	}
@@ -99,7 +99,7 @@ func (s *Server) requestedTeam(r *http.Request) (*chainedTeam, error) {
 	return team, err
 }
 
-func (s *Server) givePass(w http.ResponseWriter, r *http.Request) error {
+func (s *Server) issuePass(w http.ResponseWriter, r *http.Request) error {
 	team, err := s.requestedTeam(r)
 	if err != nil {
 		return err
@@ -110,11 +110,11 @@ func (s *Server) givePass(w http.ResponseWriter, r *http.Request) error {
 		return errNotValid
 	}
 
-	if err := s.checkRestoredSigner(wire.NamespacePass, signed); err != nil {
+	if err := s.checkSignerRestoreAccess(wire.NamespacePass, signed); err != nil {
 		return err
 	}
 
-	signer, err := s.verify(slices.DeleteFunc(team.Signers(), s.expired), wire.NamespacePass, signed)
+	signer, err := s.verifySignature(slices.DeleteFunc(team.Signers(), s.isKeyExpired), wire.NamespacePass, signed)
 	if err != nil {
 		return refusal{http.StatusForbidden, "your SSH key has expired or is not in the depot's copy of the team's member list"}
 	}
@@ -123,7 +123,7 @@ func (s *Server) givePass(w http.ResponseWriter, r *http.Request) error {
 		return err
 	}
 
-	reservation := depot.NewSignedReservation(s.identity.secret, depot.Terms{Until: s.now().Add(depot.PassLifetime), Signer: signer})
+	reservation := depot.NewSignedReservation(s.identity.secret, depot.Terms{ExpiresAt: s.now().Add(depot.PassLifetime), Signer: signer})
 	io.WriteString(w, reservation.PassFor(team.Head.Team).Reveal())
 	return nil
 }
@@ -134,7 +134,7 @@ func (s *Server) checkPassRequest(text []byte, team string) error {
 		return errSignature
 	}
 	if s.now().Sub(request.SignedAt).Abs() > maxRequestAge {
-		return errClocks
+		return errClockSkew
 	}
 	return nil
 }
@@ -145,12 +145,12 @@ func (s *Server) listOwnTeams(w http.ResponseWriter, r *http.Request) error {
 		return errNotValid
 	}
 
-	keys, err := s.knownKeys()
+	keys, err := s.authorizedKeys()
 	if err != nil {
 		return err
 	}
 
-	signer, err := s.verify(keys, wire.NamespacePass, signed)
+	signer, err := s.verifySignature(keys, wire.NamespacePass, signed)
 	if err != nil {
 		return err
 	}
@@ -169,27 +169,27 @@ func (s *Server) listOwnTeams(w http.ResponseWriter, r *http.Request) error {
 	return err
 }
 
-// presentKey returns the key of the team that a request's token stands for. The token must be for one of the slots.
-func (s *Server) presentKey(r *http.Request, team *chainedTeam, slots ...string) (teamlist.Key, error) {
+// keyForToken returns the key of the team that a request's token stands for. The token must be for one of the slots.
+func (s *Server) keyForToken(r *http.Request, team *chainedTeam, slots ...string) (teamlist.Key, error) {
 	token := secret.FromString(cmp.Or(r.URL.Query().Get("token"), strings.TrimPrefix(r.Header.Get("Authorization"), "Bearer ")))
 	for _, slot := range slots {
 		terms, valid := depot.CheckToken(s.identity.secret, token, slot)
 		key, present := teamlist.FindKey(team.Keys, terms.Signer)
-		if valid && present && s.now().Before(terms.Until) && !s.expired(key.Signer) {
-			s.unauthenticated.recognize(r)
-			return key, s.checkRestored(key.Fingerprint)
+		if valid && present && s.now().Before(terms.ExpiresAt) && !s.isKeyExpired(key.Signer) {
+			s.unauthenticated.markAuthenticated(r)
+			return key, s.checkRestoreAccess(key.Fingerprint)
 		}
 	}
 	return teamlist.Key{}, errNoPass
 }
 
-// passHolder returns the requested team, and the key whose pass the request has.
-func (s *Server) passHolder(r *http.Request) (*chainedTeam, teamlist.Key, error) {
+// authenticatePass returns the requested team, and the key whose pass the request has.
+func (s *Server) authenticatePass(r *http.Request) (*chainedTeam, teamlist.Key, error) {
 	team, err := s.requestedTeam(r)
 	if err != nil {
 		return nil, teamlist.Key{}, err
 	}
-	key, err := s.presentKey(r, team, depot.PassSlot(team.Head.Team))
+	key, err := s.keyForToken(r, team, depot.PassTokenScope(team.Head.Team))
 	return team, key, err
 }
 
@@ -197,7 +197,7 @@ func (s *Server) passHolder(r *http.Request) (*chainedTeam, teamlist.Key, error)
 func (s *Server) ownerOfShelf(id string) (*chainedTeam, error) {
 	teams, err := s.chainedTeams()
 	for _, team := range teams {
-		if team.shelf == id && team.Head.Carrier == teamlist.CarrierDepot {
+		if team.shelfID == id && team.Head.Carrier == teamlist.CarrierDepot {
 			return team, nil
 		}
 	}
@@ -217,29 +217,29 @@ func (s *Server) checkMayRead(r *http.Request) error {
 	}
 
 	path := id + "/" + r.PathValue("name")
-	first, hasDirectory := s.shelves.first(packsOf(id), s.now())
+	first, hasDirectory := s.shelves.firstWithPrefix(packsPrefix(id), s.now())
 	switch {
-	case team == nil && !hasDirectory, hasDirectory && s.mayHavePlainURL(path, first):
+	case team == nil && !hasDirectory, hasDirectory && s.allowsTokenlessRead(path, first):
 		return nil
 	case team == nil: // the depot's operator has removed the team
 		return errNoTeam
 	}
 
-	_, err = s.presentKey(r, team, depot.PassSlot(team.Head.Team), depot.ShelfSlot(id), depot.ObjectSlot(path))
+	_, err = s.keyForToken(r, team, depot.PassTokenScope(team.Head.Team), depot.ShelfTokenScope(id), depot.ObjectTokenScope(path))
 	return err
 }
 
-// mayHavePlainURL reports whether an order from before the team's upgrade can still name an object, without a token.
-func (s *Server) mayHavePlainURL(path string, firstPack label) bool {
-	l, _ := s.shelves.first(path, s.now())
-	return l.Path == path && strings.Contains(path, "/"+depot.Files+".") && l.At.Before(firstPack.At) && s.now().Sub(firstPack.At) < depot.MaxReservationLifetime
+// allowsTokenlessRead reports whether an order from before the team's upgrade can still name an object, without a token.
+func (s *Server) allowsTokenlessRead(path string, firstPack objectMeta) bool {
+	l, _ := s.shelves.firstWithPrefix(path, s.now())
+	return l.Path == path && strings.Contains(path, "/"+depot.StreamFiles+".") && l.At.Before(firstPack.At) && s.now().Sub(firstPack.At) < depot.MaxReservationLifetime
 }
 
-// checkSealedUnder refuses an upload that names another list than the depot has (see depot.SealedUnder).
-func (s *Server) checkSealedUnder(r *http.Request) error {
+// checkListDigest refuses an upload that names another list than the depot has (see depot.WithListDigest).
+func (s *Server) checkListDigest(r *http.Request) error {
 	team, err := s.ownerOfShelf(r.PathValue("id"))
 	if list := r.URL.Query().Get("list"); team != nil && list != "" && list != string(team.Head.Digest) {
-		return errOtherList
+		return errListMismatch
 	}
 	return err
 }

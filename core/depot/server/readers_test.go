@@ -113,7 +113,7 @@ func TestPassRequiresFreshRequestByCurrentKey(t *testing.T) { // R46
 func TestOnlyCurrentKeysReadTeamStorage(t *testing.T) { // R46
 	f := newStoredTeam(t)
 	shelf := depot.ShelfID(string(f.first.Digest))
-	must(t, f.server.keep(label{Path: shelf + "/object"}, []byte("x")))
+	must(t, f.server.storeDirectoryObject(objectMeta{Path: shelf + "/object"}, []byte("x")))
 	reads := func(status int, pass string) {
 		t.Helper()
 		f.expect(status, "GET", f.directory(), pass, nil)
@@ -127,7 +127,7 @@ func TestOnlyCurrentKeysReadTeamStorage(t *testing.T) { // R46
 	reads(http.StatusOK, job)
 	reads(http.StatusOK, member)
 	reads(http.StatusUnauthorized, "")
-	terms := depot.Terms{Until: time.Now().Add(time.Hour), Signer: f.first.Signer}
+	terms := depot.Terms{ExpiresAt: time.Now().Add(time.Hour), Signer: f.first.Signer}
 	reads(http.StatusUnauthorized, depot.NewSignedReservation(f.server.identity.secret, terms).PassFor(rand.Text()).Reveal())
 
 	list := f.first.List
@@ -160,10 +160,10 @@ func TestDirectoryChangeRequiresFullKeyAndCurrentList(t *testing.T) { // R46
 	f.deposit(http.StatusOK, pass, second.Digest, withList)
 	f.deposit(http.StatusConflict, pass, f.first.Digest, depot.Pack{})
 
-	for list, want := range map[teamlist.Digest]error{second.Digest: nil, f.first.Digest: errOtherList} {
+	for list, want := range map[teamlist.Digest]error{second.Digest: nil, f.first.Digest: errListMismatch} {
 		r := httptest.NewRequest("PUT", "/?list="+string(list), nil)
 		r.SetPathValue("id", depot.ShelfID(string(f.first.Digest)))
-		if err := f.server.checkSealedUnder(r); !errors.Is(err, want) {
+		if err := f.server.checkListDigest(r); !errors.Is(err, want) {
 			t.Errorf("upload under list %s: got %v, want %v", list.Short(), err, want)
 		}
 	}

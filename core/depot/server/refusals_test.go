@@ -40,10 +40,10 @@ func TestExpiredKeyStoresNothing(t *testing.T) { // R37, R46
 
 func TestEveryWriteRequiresItsSlotToken(t *testing.T) { // R37, R39
 	f := newStoredTeam(t)
-	terms := depot.Terms{Until: time.Now().Add(time.Hour), LimitBytes: 1 << 20, Signer: f.first.Signer}
+	terms := depot.Terms{ExpiresAt: time.Now().Add(time.Hour), SlotLimitBytes: 1 << 20, Signer: f.first.Signer}
 	reservation, slot := depot.NewSignedReservation(f.server.identity.secret, terms), depot.RandomSlot()
 	valid := reservation.Token(slot).Reveal()
-	object := depot.Object{Slot: slot, Stream: depot.Output}.Name()
+	object := depot.Object{Slot: slot, Stream: depot.StreamOutput}.Name()
 	directory, _, _ := strings.Cut(object, "/")
 	for name, token := range map[string]string{
 		"valid":         valid,
@@ -71,11 +71,11 @@ func TestRestoreSuspendsPassesRelaysAndInvitations(t *testing.T) { // R54
 	pass := f.askForPass(http.StatusOK, f.member)
 	place, _ := f.relayReservation().NewPlace()
 	f.expect(http.StatusOK, "GET", f.directory(), pass, nil)
-	must(t, f.server.restored.Set(restoremark.State{Digest: secret.New("fd_").Digest().Hex()}))
+	must(t, f.server.restoreMark.Set(restoremark.State{Digest: secret.New("fd_").Digest().Hex()}))
 	f.expect(depot.StatusRestored, "GET", f.directory(), pass, nil)
 	f.expect(depot.StatusRestored, "POST", depot.PathSigners, "invitation", nil)
 	f.askForPass(depot.StatusRestored, f.member)
-	_, err := f.arrive(place, depot.Person)
+	_, err := f.arrive(place, depot.PartyPerson)
 	wantStatus(t, err, depot.StatusRestored)
 }
 
@@ -114,7 +114,7 @@ func TestRemovedTeamStorageStaysPrivate(t *testing.T) { // R46
 	shelf := depot.PathShelves + depot.ShelfID(string(f.first.Digest))
 	f.expect(http.StatusOK, "GET", shelf, pass, nil)
 	f.expect(http.StatusUnauthorized, "GET", shelf, "", nil)
-	must(t, os.Remove(filepath.Join(f.server.teams, f.first.Team)))
+	must(t, os.Remove(filepath.Join(f.server.teamsPath, f.first.Team)))
 	f.expect(depot.StatusNoTeam, "GET", shelf, "", nil)
 }
 
@@ -122,7 +122,7 @@ func TestLimitedKeyGetsQuarterOfSpace(t *testing.T) { // R52
 	f, job := newFixture(t), newSigner(t)
 	f.sendNewTeam(newSigner(t), job)
 	for size, want := range map[int64]error{1 << 20: nil, 1<<20 + 1: errShareOfMax} {
-		err := f.server.withinShare(ssh.FingerprintSHA256(job.PublicKey()), size, quota{1 << 20, errShareOfMax}, func(bool) error { return nil })
+		err := f.server.putWithinShare(ssh.FingerprintSHA256(job.PublicKey()), size, quota{1 << 20, errShareOfMax}, func(bool) error { return nil })
 		if !errors.Is(err, want) {
 			t.Errorf("%d bytes: got %v, want %v", size, err, want)
 		}
@@ -130,9 +130,9 @@ func TestLimitedKeyGetsQuarterOfSpace(t *testing.T) { // R52
 }
 
 func TestRelaySlotsAreLimited(t *testing.T) { // R50
-	var p places
+	var p relayPlaces
 	for i := range 1001 {
-		if err := p.enter(placeKey{name: strconv.Itoa(i)}, time.Time{}, new(relayStream)); (err == nil) != (i < 1000) {
+		if err := p.admit(placeKey{name: strconv.Itoa(i)}, time.Time{}, new(relayStream)); (err == nil) != (i < 1000) {
 			t.Fatalf("slot %d: got %v", i, err)
 		}
 	}
@@ -141,7 +141,7 @@ func TestRelaySlotsAreLimited(t *testing.T) { // R50
 func TestDepotFilesArePrivate(t *testing.T) {
 	f := newStoredTeam(t)
 	for _, name := range []string{".", identityFile, teamsDir + "/" + f.first.Team} {
-		info, err := os.Stat(filepath.Join(f.config.Data, name))
+		info, err := os.Stat(filepath.Join(f.config.DataDir, name))
 		must(t, err)
 		if info.Mode().Perm()&0o077 != 0 {
 			t.Errorf("%s has mode %v", name, info.Mode())
@@ -152,13 +152,13 @@ func TestDepotFilesArePrivate(t *testing.T) {
 func TestVersionIsStoredOnlyUnderCurrentList(t *testing.T) { // R46
 	f := newStoredTeam(t)
 	shelf, reservation := f.Shelf(string(f.first.Digest)), f.reserveAs(f.member)
-	must(t, depot.SealedUnder(shelf, string(f.first.Digest)).Put(t.Context(), reservation, "a", []byte("x"), time.Time{}))
-	wantStatus(t, depot.SealedUnder(shelf, "other").Put(t.Context(), reservation, "b", []byte("x"), time.Time{}), http.StatusConflict)
+	must(t, depot.WithListDigest(shelf, string(f.first.Digest)).Put(t.Context(), reservation, "a", []byte("x"), time.Time{}))
+	wantStatus(t, depot.WithListDigest(shelf, "other").Put(t.Context(), reservation, "b", []byte("x"), time.Time{}), http.StatusConflict)
 }
 
 func TestRestoreAcceptsOnlyDepotFiles(t *testing.T) { // R54
 	var saved bytes.Buffer
-	must(t, Backup(&saved, newFixture(t).config.Data))
+	must(t, Backup(&saved, newFixture(t).config.DataDir))
 	for name, want := range map[string]bool{teamsDir + "/x": true, "other/x": false, "x": false} {
 		var extra bytes.Buffer
 		must(t, tar.NewWriter(&extra).WriteHeader(&tar.Header{Name: name}))
@@ -170,7 +170,7 @@ func TestRestoreAcceptsOnlyDepotFiles(t *testing.T) { // R54
 }
 
 func TestLimitsOnUnknownCallersAreAsDocumented(t *testing.T) { // R19
-	if maxLingering != 96 || lingerAfter != 3*time.Second || maxUnverified != 16<<20 {
-		t.Errorf("got %d callers beyond %v, and %d bytes", maxLingering, lingerAfter, maxUnverified)
+	if maxLingering != 96 || authGracePeriod != 3*time.Second || maxUnverifiedBytes != 16<<20 {
+		t.Errorf("got %d callers beyond %v, and %d bytes", maxLingering, authGracePeriod, maxUnverifiedBytes)
 	}
 }

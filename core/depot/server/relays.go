@@ -11,27 +11,27 @@ import (
 	"fleet.example/fleet/core/depot"
 )
 
-// placeName matches the names that depot.RelayReservation chooses.
-var placeName = regexp.MustCompile(`^[A-Z2-7]{26}$`)
+// placeNamePattern matches the names that depot.RelayReservation chooses.
+var placeNamePattern = regexp.MustCompile(`^[A-Z2-7]{26}$`)
 
-const upgradeAnswer = "HTTP/1.1 101 Switching Protocols\r\nConnection: Upgrade\r\nUpgrade: " + depot.UpgradeRelay + "\r\n\r\n"
+const upgradeResponse = "HTTP/1.1 101 Switching Protocols\r\nConnection: Upgrade\r\nUpgrade: " + depot.UpgradeRelay + "\r\n\r\n"
 
-// meet lets a party wait at its place, and joins it with the other party.
-func (s *Server) meet(w http.ResponseWriter, r *http.Request) error {
-	name, party := r.PathValue("place"), depot.Party(r.PathValue("party"))
-	if !placeName.MatchString(name) || (party != depot.Person && party != depot.Machine) || r.Header.Get("Upgrade") != depot.UpgradeRelay {
+// serveRelay lets a party wait at its place, and joins it with the other party.
+func (s *Server) serveRelay(w http.ResponseWriter, r *http.Request) error {
+	name, party := r.PathValue("place"), depot.RelayParty(r.PathValue("party"))
+	if !placeNamePattern.MatchString(name) || (party != depot.PartyPerson && party != depot.PartyMachine) || r.Header.Get("Upgrade") != depot.UpgradeRelay {
 		return refusal{http.StatusBadRequest, "the request is not valid"}
 	}
 
-	terms, err := s.authorize(r, depot.RelaySlot(name, party))
+	terms, err := s.authorize(r, depot.RelayTokenScope(name, party))
 	if err == nil {
-		err = s.checkRestored(terms.Signer)
+		err = s.checkRestoreAccess(terms.Signer)
 	}
 	if err != nil {
 		return err
 	}
 
-	keys, err := s.knownKeys()
+	keys, err := s.authorizedKeys()
 	if err != nil {
 		return err
 	}
@@ -40,10 +40,10 @@ func (s *Server) meet(w http.ResponseWriter, r *http.Request) error {
 	}
 
 	stream := &relayStream{party: party}
-	if err := s.places.enter(placeKey{name, terms.Signer}, terms.Until, stream); err != nil {
+	if err := s.places.admit(placeKey{name, terms.Signer}, terms.ExpiresAt, stream); err != nil {
 		return err
 	}
-	defer s.places.leave(stream)
+	defer s.places.remove(stream)
 
 	conn, _, err := http.NewResponseController(w).Hijack() // a party sends nothing before it is joined
 	if err != nil {
@@ -51,15 +51,15 @@ func (s *Server) meet(w http.ResponseWriter, r *http.Request) error {
 	}
 	defer conn.Close()
 
-	if send(conn, []byte(upgradeAnswer)) == nil {
-		s.places.attend(stream, conn)
+	if send(conn, []byte(upgradeResponse)) == nil {
+		s.places.serveStream(stream, conn)
 	}
 
 	return nil
 }
 
 func send(conn net.Conn, data []byte) error {
-	conn.SetWriteDeadline(time.Now().Add(streamSilence))
+	conn.SetWriteDeadline(time.Now().Add(streamIdleTimeout))
 	_, err := conn.Write(data)
 	return err
 }
@@ -75,27 +75,27 @@ func (s *Server) watchPlaces(ctx context.Context) {
 		case <-time.After(watchPlacesInterval):
 		}
 
-		if s.places.empty() {
+		if s.places.isEmpty() {
 			continue
 		}
 
-		keys, err := s.knownKeys()
-		s.places.cut(func(signer string, until time.Time) bool {
+		keys, err := s.authorizedKeys()
+		s.places.closeEnded(func(signer string, until time.Time) bool {
 			return !s.now().Before(until) || (err == nil && !mayRelay(keys, signer))
 		})
 	}
 }
 
-// relayBuffer holds one TLS record, which is the most that a read returns.
-const relayBuffer = 16 << 10
+// relayBufferBytes holds one TLS record, which is the most that a read returns.
+const relayBufferBytes = 16 << 10
 
-// relay copies one direction of a relay until it fails or is silent for too long. It then ends both directions.
-func relay(to, from net.Conn) {
+// copyRelay copies one direction of a relay until it fails or is silent for too long. It then ends both directions.
+func copyRelay(to, from net.Conn) {
 	defer to.Close()
 	defer from.Close()
-	buffer := make([]byte, relayBuffer)
+	buffer := make([]byte, relayBufferBytes)
 	for {
-		from.SetReadDeadline(time.Now().Add(streamSilence))
+		from.SetReadDeadline(time.Now().Add(streamIdleTimeout))
 		n, err := io.ReadAtLeast(from, buffer, 1)
 		if err != nil || send(to, buffer[:n]) != nil {
 			return

@@ -18,20 +18,20 @@ func (f *fixture) relayReservation() depot.RelayReservation {
 	return reservation
 }
 
-func (f *fixture) arrive(place wire.RelayPlace, as depot.Party) (*depot.Waiting, error) {
+func (f *fixture) arrive(place wire.RelayPlace, as depot.RelayParty) (*depot.PendingRelay, error) {
 	place.URL = f.url // a restart changes the port
-	return depot.Arrive(f.t.Context(), place, as, depot.Route{})
+	return depot.DialRelay(f.t.Context(), place, as, depot.Route{})
 }
 
 func (f *fixture) join(person, machine wire.RelayPlace) (a, b net.Conn) {
-	first, err := f.arrive(person, depot.Person)
+	first, err := f.arrive(person, depot.PartyPerson)
 	must(f.t, err)
-	second, err := f.arrive(machine, depot.Machine)
+	second, err := f.arrive(machine, depot.PartyMachine)
 	must(f.t, err)
-	a, err = first.Join(f.t.Context())
+	a, err = first.AwaitPeer(f.t.Context())
 	must(f.t, err)
 
-	b, err = second.Join(f.t.Context())
+	b, err = second.AwaitPeer(f.t.Context())
 	must(f.t, err)
 	f.t.Cleanup(func() {
 		a.Close()
@@ -72,24 +72,24 @@ func TestDepotIsNoOpenRelay(t *testing.T) { // R50
 	wantRefusal(t, err, http.StatusForbidden)
 	reservation := f.relayReservation()
 	person, machine := reservation.NewPlace()
-	_, err = f.arrive(machine, depot.Person)
+	_, err = f.arrive(machine, depot.PartyPerson)
 	wantRefusal(t, err, http.StatusForbidden)
 	other, _ := reservation.NewPlace()
 	other.Name = person.Name
-	_, err = f.arrive(other, depot.Person)
+	_, err = f.arrive(other, depot.PartyPerson)
 	wantRefusal(t, err, http.StatusForbidden)
 
 	var last net.Conn
-	for range maxJoined {
+	for range maxJoinedPerPlace {
 		last, _ = f.join(person, machine)
 	}
-	_, err = f.arrive(person, depot.Person)
+	_, err = f.arrive(person, depot.PartyPerson)
 	wantRefusal(t, err, http.StatusServiceUnavailable)
 
 	f.allow(newSigner(t))
-	_, err = f.arrive(machine, depot.Machine)
+	_, err = f.arrive(machine, depot.PartyMachine)
 	wantRefusal(t, err, http.StatusForbidden)
-	last.SetReadDeadline(time.Now().Add(streamSilence / 2))
+	last.SetReadDeadline(time.Now().Add(streamIdleTimeout / 2))
 	if _, err := last.Read(make([]byte, 1)); !errors.Is(err, io.EOF) && !errors.Is(err, io.ErrUnexpectedEOF) {
 		t.Errorf("want the stream of a removed key to end, got %v", err)
 	}

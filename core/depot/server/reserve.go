@@ -14,26 +14,26 @@ const (
 	reserveBytes = 2 << 20
 	// maxFromReserve is the size of the largest object that can use the reserve, in bytes.
 	maxFromReserve = 512 << 10
-	// reserveOpenFor is how long an urgent command has for its objects.
-	reserveOpenFor = 2 * time.Minute
+	// reserveOpenDuration is how long an urgent command has for its objects.
+	reserveOpenDuration = 2 * time.Minute
 )
 
-// reserve lets a member take back or remove a release in a full depot, because freeing space needs some space. It is an
+// emergencyReserve lets a member take back or remove a release in a full depot, because freeing space needs some space. It is an
 // allowance beyond the depot's limit, and a file that holds as much of the disk. It is safe for concurrent use.
-type reserve struct {
+type emergencyReserve struct {
 	file      string
 	openUntil atomic.Int64 // in Unix seconds
 }
 
-func (r *reserve) isOpen() bool { return time.Now().Unix() < r.openUntil.Load() }
+func (r *emergencyReserve) isOpen() bool { return time.Now().Unix() < r.openUntil.Load() }
 
-func (r *reserve) open() {
-	r.openUntil.Store(time.Now().Add(reserveOpenFor).Unix())
+func (r *emergencyReserve) openTemporarily() {
+	r.openUntil.Store(time.Now().Add(reserveOpenDuration).Unix())
 	os.Remove(r.file) // an earlier command can have used it up
 }
 
 // refill writes the file if it is missing, and if the disk has enough free bytes.
-func (r *reserve) refill(free int64) error {
+func (r *emergencyReserve) refill(free int64) error {
 	if _, err := os.Stat(r.file); err == nil || r.isOpen() || free < reserveBytes {
 		return nil
 	}

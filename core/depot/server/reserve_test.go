@@ -13,10 +13,10 @@ func TestOnlyMemberOpensReserveOfFullDepot(t *testing.T) { // R53
 	f := newFixture(t)
 	job := newSigner(t)
 	team := f.sendNewTeam(newSigner(t), job)
-	f.server.store.used.Store(f.config.LimitBytes)
+	f.server.store.usedBytes.Store(f.config.LimitBytes)
 	ofJob, ofMember := need(job, wire.NamespaceRoom, time.Hour, 1), need(f.signer, wire.NamespaceRoom, time.Hour, 1)
 	ofJob.Urgent = true
-	for _, refused := range []depot.Need{ofJob, ofMember} {
+	for _, refused := range []depot.ReserveOptions{ofJob, ofMember} {
 		_, err := f.Reserve(t.Context(), refused)
 		wantStatus(t, err, http.StatusInsufficientStorage)
 	}

@@ -18,19 +18,19 @@ import (
 	"fleet.example/fleet/core/system/durable"
 )
 
-// checkRestored refuses a key that a restored depot does not serve.
-func (s *Server) checkRestored(fingerprint string) error {
-	return restoreRefusal(s.restored.Check(fingerprint))
+// checkRestoreAccess refuses a key that a restored depot does not serve.
+func (s *Server) checkRestoreAccess(fingerprint string) error {
+	return restoreRefusal(s.restoreMark.Check(fingerprint))
 }
 
-// checkRestoredSigner is checkRestored for the key that has signed a request, which need not be in the depot's list.
-func (s *Server) checkRestoredSigner(namespace string, signed depot.SignedRequest) error {
+// checkSignerRestoreAccess is checkRestoreAccess for the key that has signed a request, which need not be in the depot's list.
+func (s *Server) checkSignerRestoreAccess(namespace string, signed depot.SignedRequest) error {
 	keys, err := s.restoringKeys()
 	if err != nil {
 		return err
 	}
-	signer, _ := s.verify(keys, namespace, signed) // it is empty for every other key
-	return s.checkRestored(signer)
+	signer, _ := s.verifySignature(keys, namespace, signed) // it is empty for every other key
+	return s.checkRestoreAccess(signer)
 }
 
 func restoreRefusal(err error) error {
@@ -45,7 +45,7 @@ func restoreRefusal(err error) error {
 
 // restoringKeys returns the keys that bring a restored depot up to date. Its list can be older than they are.
 func (s *Server) restoringKeys() ([]wire.Signer, error) {
-	state, err := s.restored.Read()
+	state, err := s.restoreMark.Read()
 	if state == nil {
 		return nil, err
 	}
@@ -57,7 +57,7 @@ func (s *Server) restoringKeys() ([]wire.Signer, error) {
 	return keys, err
 }
 
-func bearer(r *http.Request) secret.Text {
+func bearerToken(r *http.Request) secret.Text {
 	return secret.FromString(strings.TrimPrefix(r.Header.Get("Authorization"), "Bearer "))
 }
 
@@ -67,7 +67,7 @@ func (s *Server) claimRestore(w http.ResponseWriter, r *http.Request) error {
 		return err
 	}
 
-	state, err := s.restored.Claim(bearer(r), key)
+	state, err := s.restoreMark.Claim(bearerToken(r), key)
 	if err != nil {
 		return restoreRefusal(err)
 	}
@@ -93,15 +93,15 @@ func keyInBody(r *http.Request) (ssh.PublicKey, error) {
 }
 
 func (s *Server) endRestore(_ http.ResponseWriter, r *http.Request) error {
-	if state, err := s.restored.Verify(bearer(r)); state == nil {
+	if state, err := s.restoreMark.Verify(bearerToken(r)); state == nil {
 		return restoreRefusal(err)
 	}
 	s.log.Info("the restored depot is up to date")
-	return openRestored(filepath.Dir(s.teams), s.restored)
+	return clearRestoreMark(filepath.Dir(s.teamsPath), s.restoreMark)
 }
 
-func openRestored(dir string, mark *restoremark.Mark) error {
-	if err := durable.Remove(filepath.Join(dir, unpackedFile)); err != nil {
+func clearRestoreMark(dir string, mark *restoremark.Mark) error {
+	if err := durable.Remove(filepath.Join(dir, unpackedMarker)); err != nil {
 		return err
 	}
 	return mark.Remove()

@@ -22,8 +22,8 @@ const (
 	maxRequestAge = time.Hour
 )
 
-// objectName matches depot.Object.Name. No name that it matches can leave the store's directory.
-var objectName = regexp.MustCompile(`^([0-9a-f]{64})/([a-z]{1,16}\.(?:0|[1-9][0-9]{0,8}))$`)
+// objectNamePattern matches depot.Object.Name. No name that it matches can leave the store's directory.
+var objectNamePattern = regexp.MustCompile(`^([0-9a-f]{64})/([a-z]{1,16}\.(?:0|[1-9][0-9]{0,8}))$`)
 
 // refusal is an error that the client gets to see.
 type refusal struct {
@@ -34,10 +34,10 @@ type refusal struct {
 func (r refusal) Error() string { return r.text }
 
 var (
-	errNotValid = refusal{http.StatusBadRequest, "the request is not valid"}
-	errClocks   = refusal{http.StatusBadRequest, "its clock differs from yours by more than an hour"}
-	errNoObject = refusal{http.StatusNotFound, "no such object"}
-	errTooLarge = refusal{http.StatusRequestEntityTooLarge, "an object must have a declared length of at most 8 MiB"}
+	errNotValid  = refusal{http.StatusBadRequest, "the request is not valid"}
+	errClockSkew = refusal{http.StatusBadRequest, "its clock differs from yours by more than an hour"}
+	errNoObject  = refusal{http.StatusNotFound, "no such object"}
+	errTooLarge  = refusal{http.StatusRequestEntityTooLarge, "an object must have a declared length of at most 8 MiB"}
 )
 
 func (s *Server) routes() http.Handler {
@@ -52,39 +52,39 @@ type router interface {
 
 // addRoutes registers all routes. Each needs a row in permissions_test.go, which says exactly who may call it.
 func (s *Server) addRoutes(mux router) {
-	mux.Handle("POST "+depot.PathRooms, s.handle(s.grantReservation))         // a signer
-	mux.Handle("POST "+depot.PathSigners, s.handle(s.acceptInvitation))       // the holder of an invitation
-	mux.Handle("PUT "+depot.PathTeam, s.handle(s.putTeam))                    // a signer with all rights
-	mux.Handle("POST "+depot.PathTeam+"/{id}/chain", s.handle(s.sendChain))   // a signer with all rights in that team
-	mux.Handle("GET "+depot.PathTeam+"/{id}/list", s.handle(s.getList))       // everybody who knows the team's ID
-	mux.Handle("GET "+depot.PathTeam+"/{id}", s.handle(s.getFormer))          // everybody who knows the team's ID
-	mux.Handle("PUT "+depot.PathObjects+"{name...}", s.handle(s.putObject))   // the holder of the slot's token
-	mux.Handle("GET "+depot.PathObjects+"{name...}", s.handle(s.getObject))   // everybody who knows the name
-	mux.Handle("PUT "+depot.PathOutputs+"{slot}", s.handle(s.putWholeOutput)) // the holder of the slot's token; see checkRemover
-	mux.Handle("GET "+depot.PathUsage, s.handle(s.getUsage))                  // everybody; shares need the team's ID
-	mux.Handle("DELETE "+depot.PathSlots+"{slot}", s.handle(s.deleteSlot))    // the holder of the slot's delete token; see checkRemover
-	mux.Handle("PUT "+depot.PathUploads+"{name...}", s.uploading(s.inSlot))   // the holder of the slot's token
-	mux.Handle("GET "+depot.PathUploads+"{name...}", s.uploading(s.inSlot))   // the same
-	mux.Handle("POST "+depot.PathRelays, s.handle(s.grantReservation))        // a signer
-	mux.Handle("GET "+depot.PathRelays+"/{place}/{party}", s.handle(s.meet))  // the holder of the party's token
+	mux.Handle("POST "+depot.PathRooms, s.handle(s.grantReservation))                    // a signer
+	mux.Handle("POST "+depot.PathSigners, s.handle(s.acceptInvitation))                  // the holder of an invitation
+	mux.Handle("PUT "+depot.PathTeam, s.handle(s.putTeam))                               // a signer with all rights
+	mux.Handle("POST "+depot.PathTeam+"/{id}/chain", s.handle(s.sendChain))              // a signer with all rights in that team
+	mux.Handle("GET "+depot.PathTeam+"/{id}/list", s.handle(s.getTeamState))             // everybody who knows the team's ID
+	mux.Handle("GET "+depot.PathTeam+"/{id}", s.handle(s.getFormerKeys))                 // everybody who knows the team's ID
+	mux.Handle("PUT "+depot.PathObjects+"{name...}", s.handle(s.putObject))              // the holder of the slot's token
+	mux.Handle("GET "+depot.PathObjects+"{name...}", s.handle(s.getObject))              // everybody who knows the name
+	mux.Handle("PUT "+depot.PathOutputs+"{slot}", s.handle(s.putWholeOutput))            // the holder of the slot's token; see checkRemover
+	mux.Handle("GET "+depot.PathUsage, s.handle(s.getUsage))                             // everybody; shares need the team's ID
+	mux.Handle("DELETE "+depot.PathSlots+"{slot}", s.handle(s.deleteSlot))               // the holder of the slot's delete token; see checkRemover
+	mux.Handle("PUT "+depot.PathUploads+"{name...}", s.uploadHandler(s.slotDestination)) // the holder of the slot's token
+	mux.Handle("GET "+depot.PathUploads+"{name...}", s.uploadHandler(s.slotDestination)) // the same
+	mux.Handle("POST "+depot.PathRelays, s.handle(s.grantReservation))                   // a signer
+	mux.Handle("GET "+depot.PathRelays+"/{place}/{party}", s.handle(s.serveRelay))       // the holder of the party's token
 
 	mux.Handle("POST "+depot.PathFetched, s.handle(s.grantReservation))          // a signer
 	mux.Handle("DELETE "+depot.PathFetched+"/{slot}", s.handle(s.deleteFetched)) // a signer; see checkRemover
 
-	mux.Handle("GET "+depot.PathShelves+"{id}", s.handle(s.listShelf))                    // see checkMayRead
-	mux.Handle("GET "+depot.PathShelves+"{id}/{name...}", s.handle(s.getFromShelf))       // the same
-	mux.Handle("DELETE "+depot.PathShelves+"{id}/{name...}", s.handle(s.deleteFromShelf)) // a signer of the depot or of that team
-	mux.Handle("PUT "+depot.PathShelfUploads+"{id}/{name...}", s.uploading(s.onShelf))    // the same
-	mux.Handle("GET "+depot.PathShelfUploads+"{id}/{name...}", s.uploading(s.onShelf))    // the same
+	mux.Handle("GET "+depot.PathShelves+"{id}", s.handle(s.listShelf))                              // see checkMayRead
+	mux.Handle("GET "+depot.PathShelves+"{id}/{name...}", s.handle(s.getFromShelf))                 // the same
+	mux.Handle("DELETE "+depot.PathShelves+"{id}/{name...}", s.handle(s.deleteFromShelf))           // a signer of the depot or of that team
+	mux.Handle("PUT "+depot.PathShelfUploads+"{id}/{name...}", s.uploadHandler(s.shelfDestination)) // the same
+	mux.Handle("GET "+depot.PathShelfUploads+"{id}/{name...}", s.uploadHandler(s.shelfDestination)) // the same
 
 	mux.Handle("POST "+depot.PathShelfObjects+"{id}", s.handle(s.readManyFromShelf))     // see checkMayRead
 	mux.Handle("DELETE "+depot.PathShelfObjects+"{id}", s.handle(s.deleteManyFromShelf)) // a signer of the depot or of that team
 
-	mux.Handle("POST "+depot.PathOwnTeams, s.handle(s.listOwnTeams))                                     // a signer
-	mux.Handle("POST "+depot.PathDirectories+"{team}/pass", s.handle(s.givePass))                        // a present key of that team
-	mux.Handle("GET "+depot.PathDirectories+"{team}", s.handle(s.readDirectory))                         // the holder of its pass
-	mux.Handle("POST "+depot.PathDirectories+"{team}", s.handle(s.addToDirectory))                       // the same, with all rights
-	mux.Handle("DELETE "+depot.PathDirectories+"{team}/invitations/{name}", s.handle(s.useUpInvitation)) // the same, if invited
+	mux.Handle("POST "+depot.PathOwnTeams, s.handle(s.listOwnTeams))                                       // a signer
+	mux.Handle("POST "+depot.PathDirectories+"{team}/pass", s.handle(s.issuePass))                         // a present key of that team
+	mux.Handle("GET "+depot.PathDirectories+"{team}", s.handle(s.readDirectory))                           // the holder of its pass
+	mux.Handle("POST "+depot.PathDirectories+"{team}", s.handle(s.addToDirectory))                         // the same, with all rights
+	mux.Handle("DELETE "+depot.PathDirectories+"{team}/invitations/{name}", s.handle(s.consumeInvitation)) // the same, if invited
 
 	mux.Handle("POST "+depot.PathRestore, s.handle(s.claimRestore)) // the holder of the restore's invitation
 	mux.Handle("DELETE "+depot.PathRestore, s.handle(s.endRestore)) // the same
@@ -111,12 +111,12 @@ func (s *Server) grantReservation(w http.ResponseWriter, r *http.Request) error 
 		return errNotValid
 	}
 
-	keys, err := s.knownKeys()
+	keys, err := s.authorizedKeys()
 	if err != nil {
 		return err
 	}
 
-	signer, err := s.verify(keys, wire.NamespaceRoom, signed)
+	signer, err := s.verifySignature(keys, wire.NamespaceRoom, signed)
 	if err != nil {
 		return err
 	}
@@ -126,7 +126,7 @@ func (s *Server) grantReservation(w http.ResponseWriter, r *http.Request) error 
 		return errSignature
 	}
 
-	s.unauthenticated.recognize(r)
+	s.unauthenticated.markAuthenticated(r)
 	now := s.now()
 	switch {
 	case !hasRight(keys, signer, func(key wire.Signer) bool { return !key.ViewsOnly() }):
@@ -134,23 +134,23 @@ func (s *Server) grantReservation(w http.ResponseWriter, r *http.Request) error 
 	case r.URL.Path == depot.PathRelays && !mayRelay(keys, signer):
 		return errNoRelay
 	case now.Sub(request.SignedAt).Abs() > maxRequestAge:
-		return errClocks
+		return errClockSkew
 	case !request.Until.After(now) || request.Until.Sub(now) > depot.MaxReservationLifetime || request.LimitBytes <= 0:
 		return refusal{http.StatusBadRequest, "a storage reservation must have a size limit and expire within 45 days"}
 	case request.Urgent && hasRight(keys, signer, func(key wire.Signer) bool { return key.Kind() == wire.SignerFull }):
-		s.store.reserve.open()
-	case r.URL.Path == depot.PathRooms && s.store.used.Load()+depot.MaxPart > s.store.limit:
+		s.store.reserve.openTemporarily()
+	case r.URL.Path == depot.PathRooms && s.store.usedBytes.Load()+depot.MaxPartBytes > s.store.limitBytes:
 		return errMaxGiB
 	}
 
 	s.log.Info("made room", "signer", signer, "until", request.Until)
-	reservation := depot.NewSignedReservation(s.identity.secret, depot.Terms{Until: request.Until, LimitBytes: request.LimitBytes, Signer: signer})
+	reservation := depot.NewSignedReservation(s.identity.secret, depot.Terms{ExpiresAt: request.Until, SlotLimitBytes: request.LimitBytes, Signer: signer})
 	io.WriteString(w, reservation.Secret().Reveal())
 	return nil
 }
 
 func (s *Server) putObject(w http.ResponseWriter, r *http.Request) error {
-	name := objectName.FindStringSubmatch(r.PathValue("name"))
+	name := objectNamePattern.FindStringSubmatch(r.PathValue("name"))
 	if name == nil {
 		return errNoObject
 	}
@@ -163,11 +163,11 @@ func (s *Server) putObject(w http.ResponseWriter, r *http.Request) error {
 		return errTooLarge
 	}
 
-	return s.putInSlot(name[1], name[2], terms, incoming{r.Body, newTransfer(w)}, r.ContentLength)
+	return s.putInSlot(name[1], name[2], terms, uploadReader{r.Body, newIdleDeadline(w)}, r.ContentLength)
 }
 
-// answerFor returns the answer for the writer of an object that was stored with this result.
-func (s *Server) answerFor(err error) error {
+// refusalForPut returns the answer for the writer of an object that was stored with this result.
+func (s *Server) refusalForPut(err error) error {
 	if errors.Is(err, errSlotFull) {
 		return refusal{http.StatusRequestEntityTooLarge, err.Error()}
 	}
@@ -178,7 +178,7 @@ func (s *Server) answerFor(err error) error {
 	}
 
 	switch {
-	case wire.DiskFull(err) && s.store.disk().HasFewerInodes(1):
+	case wire.DiskFull(err) && s.store.statDisk().HasFewerInodes(1):
 		return errNoInodes
 	case wire.DiskFull(err):
 		return errNoBytes
@@ -193,11 +193,11 @@ func (s *Server) authorize(r *http.Request, slot string) (depot.Terms, error) {
 	if !valid {
 		return terms, refusal{http.StatusForbidden, "the token is not valid for this object"}
 	}
-	if !s.now().Before(terms.Until) {
+	if !s.now().Before(terms.ExpiresAt) {
 		return terms, refusal{http.StatusGone, "the storage reservation has expired"}
 	}
 
-	keys, err := s.knownKeys()
+	keys, err := s.authorizedKeys()
 	if err != nil {
 		return terms, err
 	}
@@ -206,20 +206,20 @@ func (s *Server) authorize(r *http.Request, slot string) (depot.Terms, error) {
 		return terms, refusal{http.StatusForbidden, "the key that reserved this storage is not in the depot's signers file"}
 	}
 
-	s.unauthenticated.recognize(r)
+	s.unauthenticated.markAuthenticated(r)
 	return terms, nil
 }
 
 func (s *Server) getObject(w http.ResponseWriter, r *http.Request) error {
-	name := objectName.FindStringSubmatch(r.PathValue("name"))
+	name := objectNamePattern.FindStringSubmatch(r.PathValue("name"))
 	if name == nil {
 		return errNoObject
 	}
 
-	arriving := s.uploads.arriving(uploadSlot(name[1], name[2]), name[2]) // asked first, because the upload can end at any time
+	arriving := s.uploads.isInProgress(uploadSlot(name[1], name[2]), name[2]) // asked first, because the upload can end at any time
 	file, err := s.store.open(name[1], name[2], s.now())
 	if errors.Is(err, fs.ErrNotExist) && arriving {
-		return refusal{http.StatusNotFound, depot.TextArriving}
+		return refusal{http.StatusNotFound, depot.TextUploadInProgress}
 	}
 	if errors.Is(err, fs.ErrNotExist) {
 		return errNoObject
@@ -234,7 +234,7 @@ func (s *Server) getObject(w http.ResponseWriter, r *http.Request) error {
 }
 
 func (s *Server) serveObject(w http.ResponseWriter, r *http.Request, content io.ReadSeeker) {
-	s.unauthenticated.recognize(r)
+	s.unauthenticated.markAuthenticated(r)
 	w.Header().Set("Content-Type", "application/octet-stream")
-	http.ServeContent(w, r, "", time.Time{}, outgoing{content, newTransfer(w)})
+	http.ServeContent(w, r, "", time.Time{}, downloadReader{content, newIdleDeadline(w)})
 }

@@ -29,62 +29,62 @@ const (
 
 // Config describes a depot.
 type Config struct {
-	Data       string // the directory, which Open creates
-	Signers    string // a file with public keys, as in authorized_keys
-	LimitBytes int64  // of all objects together
-	Log        *slog.Logger
-	Now        func() time.Time
+	DataDir     string // the directory, which Open creates
+	SignersFile string // a file with public keys, as in authorized_keys
+	LimitBytes  int64  // of all objects together
+	Log         *slog.Logger
+	Now         func() time.Time
 }
 
 // Server is a depot with its directory. The caller must close it.
 type Server struct {
-	signers  string // the path of the file
-	teams    string // the path of teamsDir
-	staged   string // the path of stagedDir
-	invited  string // the path of invitedDir
-	log      *slog.Logger
-	now      func() time.Time
-	lock     *os.File
-	identity identity
-	store    *store
-	shelves  *shelves
-	uploads  *uploads
-	places   places
-	cache    teamCache
-	restored *restoremark.Mark
+	signersPath string // the path of the file
+	teamsPath   string // the path of teamsDir
+	stagedPath  string // the path of stagedDir
+	invitedPath string // the path of invitedDir
+	log         *slog.Logger
+	now         func() time.Time
+	lockFile    *os.File
+	identity    identity
+	store       *store
+	shelves     *shelves
+	uploads     *partialUploads
+	places      relayPlaces
+	teamCache   teamCache
+	restoreMark *restoremark.Mark
 
 	unauthenticated unauthenticatedConns
-	shares          shares
+	shares          shareCounters
 
-	changingSigners sync.Mutex
+	signersMu sync.Mutex
 }
 
 // Open locks the depot's directory, and creates what is missing in it.
 func Open(c Config) (*Server, error) {
-	s := &Server{signers: c.Signers, teams: filepath.Join(c.Data, teamsDir), staged: filepath.Join(c.Data, stagedDir),
-		invited: filepath.Join(c.Data, invitedDir), restored: restoremark.Open(c.Data), log: c.Log, now: c.Now}
-	_, err := s.knownKeys()
+	s := &Server{signersPath: c.SignersFile, teamsPath: filepath.Join(c.DataDir, teamsDir), stagedPath: filepath.Join(c.DataDir, stagedDir),
+		invitedPath: filepath.Join(c.DataDir, invitedDir), restoreMark: restoremark.Open(c.DataDir), log: c.Log, now: c.Now}
+	_, err := s.authorizedKeys()
 	if err != nil {
 		return nil, err
 	}
 
-	if s.lock, err = lockDirectory(c.Data); err != nil {
+	if s.lockFile, err = lockDirectory(c.DataDir); err != nil {
 		return nil, err
 	}
 
-	s.identity, err = loadIdentity(c.Data)
+	s.identity, err = loadIdentity(c.DataDir)
 	if err == nil {
-		s.store, err = openStore(c.Data, c.LimitBytes)
+		s.store, err = openStore(c.DataDir, c.LimitBytes)
 	}
 	if err == nil {
-		s.shelves, err = openShelves(c.Data, s.store, c.Log)
+		s.shelves, err = openShelves(c.DataDir, s.store, c.Log)
 	}
 	if err != nil {
 		s.Close()
 		return nil, err
 	}
 
-	s.uploads = &uploads{dir: s.store.incoming, limit: max(c.LimitBytes/8, depot.MaxObject), now: c.Now, bySlot: map[string]*upload{}}
+	s.uploads = &partialUploads{dir: s.store.incomingDir, idleLimitBytes: max(c.LimitBytes/8, depot.MaxObject), now: c.Now, bySlot: map[string]*partialUpload{}}
 	return s, nil
 }
 
@@ -123,7 +123,7 @@ func lockDirectory(dir string) (*os.File, error) {
 }
 
 // Close releases the directory.
-func (s *Server) Close() { s.lock.Close() }
+func (s *Server) Close() { s.lockFile.Close() }
 
 // Pin returns the pin of the depot's certificate.
 func (s *Server) Pin() string { return depot.PinOf(s.identity.certificate.Leaf) }
@@ -134,11 +134,11 @@ func (s *Server) Serve(ctx context.Context, listener net.Listener) error {
 	server := &http.Server{
 		Handler:           s.routes(),
 		ReadHeaderTimeout: 10 * time.Second,
-		ReadTimeout:       silentFor, // see transfer
-		WriteTimeout:      silentFor,
+		ReadTimeout:       idleTimeout, // see idleDeadline
+		WriteTimeout:      idleTimeout,
 		IdleTimeout:       70 * time.Second,
-		ConnContext:       s.unauthenticated.arrive,
-		ConnState:         s.unauthenticated.noteState,
+		ConnContext:       s.unauthenticated.trackConn,
+		ConnState:         s.unauthenticated.onConnState,
 		MaxHeaderBytes:    8 << 10,
 		ErrorLog:          slog.NewLogLogger(s.log.Handler(), slog.LevelDebug), // unauthenticated callers cause failed handshakes
 	}
@@ -167,7 +167,7 @@ func (s *Server) sweepUntilDone(ctx context.Context) {
 	for {
 		s.uploads.sweep()
 		s.store.retired.sweep(s.now())
-		if err := s.store.reserve.refill(s.store.disk().FreeBytes); err != nil {
+		if err := s.store.reserve.refill(s.store.statDisk().FreeBytes); err != nil {
 			s.log.Warn("cannot set space aside for a full disk", "error", err)
 		}
 

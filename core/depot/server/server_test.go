@@ -54,7 +54,7 @@ func newFixture(t *testing.T) *fixture {
 	dir := t.TempDir()
 	f := &fixture{t: t, signer: newSigner(t)}
 	now := func() time.Time { return time.Now().Add(time.Duration(f.ahead.Load())) }
-	f.config = Config{Data: dir + "/data", Signers: dir + "/signers", LimitBytes: 12 << 20, Log: slog.New(slog.DiscardHandler), Now: now}
+	f.config = Config{DataDir: dir + "/data", SignersFile: dir + "/signers", LimitBytes: 12 << 20, Log: slog.New(slog.DiscardHandler), Now: now}
 	f.allow(f.signer)
 	f.start()
 	t.Cleanup(func() { f.stop() })
@@ -62,7 +62,7 @@ func newFixture(t *testing.T) *fixture {
 }
 
 func (f *fixture) allow(signer ssh.Signer) {
-	must(f.t, os.WriteFile(f.config.Signers, ssh.MarshalAuthorizedKey(signer.PublicKey()), 0o600))
+	must(f.t, os.WriteFile(f.config.SignersFile, ssh.MarshalAuthorizedKey(signer.PublicKey()), 0o600))
 }
 
 func (f *fixture) start() {
@@ -86,9 +86,9 @@ func (f *fixture) start() {
 	}
 }
 
-func need(signer ssh.Signer, namespace string, lifetime time.Duration, limit int64) depot.Need {
+func need(signer ssh.Signer, namespace string, lifetime time.Duration, limit int64) depot.ReserveOptions {
 	sign := func(message []byte) ([]byte, error) { return artifact.Sign(message, signer, namespace) }
-	return depot.Need{Until: time.Now().Add(lifetime), LimitBytes: limit, Sign: sign}
+	return depot.ReserveOptions{Until: time.Now().Add(lifetime), SlotLimitBytes: limit, Sign: sign}
 }
 
 func (f *fixture) reservation(limit int64) depot.Reservation {
@@ -111,7 +111,9 @@ func (f *fixture) putWith(reservation depot.Reservation, slot depot.Slot, o depo
 	return writer.Put(f.t.Context(), o, []byte(data))
 }
 
-func newObject() depot.Object { return depot.Object{Slot: depot.RandomSlot(), Stream: depot.Output} }
+func newObject() depot.Object {
+	return depot.Object{Slot: depot.RandomSlot(), Stream: depot.StreamOutput}
+}
 
 func wantStatus(t *testing.T, err error, status int) {
 	t.Helper()
@@ -123,7 +125,7 @@ func wantStatus(t *testing.T, err error, status int) {
 func TestOnlySignersGetReservations(t *testing.T) {
 	f := newFixture(t)
 	for name, c := range map[string]struct {
-		need   depot.Need
+		need   depot.ReserveOptions
 		status int
 	}{
 		"stranger":        {need(newSigner(t), wire.NamespaceRoom, time.Hour, 1), http.StatusForbidden},
@@ -184,14 +186,14 @@ func TestObjectsSurviveRestartUnchanged(t *testing.T) {
 		t.Errorf("want the first content and the same pin, got %q, %v", data, err)
 	}
 
-	if used := f.server.store.used.Load(); used != depot.Cost(5) {
+	if used := f.server.store.usedBytes.Load(); used != depot.QuotaCost(5) {
 		t.Errorf("the depot counts %d bytes", used)
 	}
 }
 
 func TestLimitsHold(t *testing.T) {
 	f := newFixture(t)
-	small := f.reservation(depot.Cost(1))
+	small := f.reservation(depot.QuotaCost(1))
 	large := f.reservation(1 << 30)
 	o := newObject()
 	must(t, f.put(small, o, "a"))
@@ -217,21 +219,21 @@ func TestExpiredObjectsAreRemoved(t *testing.T) {
 	}
 	wantStatus(t, f.put(reservation, newObject(), "late"), http.StatusGone)
 	must(t, f.server.store.sweep(f.config.Now()))
-	if left, _ := filepath.Glob(f.config.Data + "/slots/*"); len(left) > 0 || f.server.store.used.Load() != 0 {
-		t.Errorf("%v and %d bytes are left", left, f.server.store.used.Load())
+	if left, _ := filepath.Glob(f.config.DataDir + "/slots/*"); len(left) > 0 || f.server.store.usedBytes.Load() != 0 {
+		t.Errorf("%v and %d bytes are left", left, f.server.store.usedBytes.Load())
 	}
 }
 
 func TestClientChecksPin(t *testing.T) {
 	client := depot.NewClient(newFixture(t).url, "sha256:"+strings.Repeat("0", 64), depot.Route{})
-	if _, err := client.Follow(t.Context(), "/"); !errors.Is(err, depot.ErrPin) {
+	if _, err := client.Download(t.Context(), "/"); !errors.Is(err, depot.ErrPinMismatch) {
 		t.Errorf("want a wrong pin, got %v", err)
 	}
 }
 
 func TestOpenRefusesDirectoryWithOtherFiles(t *testing.T) {
 	config := newFixture(t).config
-	config.Data = filepath.Dir(config.Signers)
+	config.DataDir = filepath.Dir(config.SignersFile)
 	if _, err := Open(config); err == nil || !strings.Contains(err.Error(), "not empty") {
 		t.Errorf("want a refusal, got %v", err)
 	}

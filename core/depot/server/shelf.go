@@ -19,10 +19,10 @@ import (
 	"fleet.example/fleet/core/protocol/wire"
 )
 
-// shelfPage is the number of names in one answer. With the longest names, it is still below the depot.MaxObject that clients read.
-const shelfPage = 12_000
+// shelfPageSize is the number of names in one answer. With the longest names, it is still below the depot.MaxObject that clients read.
+const shelfPageSize = 12_000
 
-// shelfPath returns the label.Path of the object that a request names.
+// shelfPath returns the objectMeta.Path of the object that a request names.
 func shelfPath(r *http.Request) (string, error) {
 	id, name := r.PathValue("id"), r.PathValue("name")
 	if !isDigest(id) || depot.CheckShelfName(name) != nil {
@@ -38,7 +38,7 @@ func (s *Server) listShelf(w http.ResponseWriter, r *http.Request) error {
 
 	shelf := r.PathValue("id") + "/"
 	query := r.URL.Query()
-	labels, more := s.shelves.list(shelf+query.Get("prefix"), shelf+query.Get("after"), shelfPage, s.now())
+	labels, more := s.shelves.list(shelf+query.Get("prefix"), shelf+query.Get("after"), shelfPageSize, s.now())
 	page := depot.ShelfPage{More: more}
 	for _, l := range labels {
 		page.Items = append(page.Items, depot.ShelfItem{Name: strings.TrimPrefix(l.Path, shelf), Size: l.Size, At: l.At})
@@ -71,12 +71,12 @@ func (s *Server) getFromShelf(w http.ResponseWriter, r *http.Request) error {
 	return nil
 }
 
-// shelfWriter returns the key on whose behalf a request writes to a shelf, and whether that key has all rights there.
-func (s *Server) shelfWriter(r *http.Request) (fingerprint string, full bool, err error) {
+// authorizeShelfWrite returns the key on whose behalf a request writes to a shelf, and whether that key has all rights there.
+func (s *Server) authorizeShelfWrite(r *http.Request) (fingerprint string, full bool, err error) {
 	id := r.PathValue("id")
-	terms, err := s.authorize(r, depot.ShelfSlot(id))
+	terms, err := s.authorize(r, depot.ShelfTokenScope(id))
 	if err == nil {
-		err = s.checkRestored(terms.Signer)
+		err = s.checkRestoreAccess(terms.Signer)
 	}
 	if err != nil {
 		return "", false, err
@@ -87,7 +87,7 @@ func (s *Server) shelfWriter(r *http.Request) (fingerprint string, full bool, er
 		return "", false, err
 	}
 
-	keys, err := s.ownKeys(lists)
+	keys, err := s.signersFileKeys(lists)
 	if err != nil {
 		return "", false, err
 	}
@@ -98,7 +98,7 @@ func (s *Server) shelfWriter(r *http.Request) (fingerprint string, full bool, er
 		}
 	}
 
-	keys = slices.DeleteFunc(keys, s.expired)
+	keys = slices.DeleteFunc(keys, s.isKeyExpired)
 	if _, found := signerfile.Find(keys, terms.Signer); !found {
 		return "", false, refusal{http.StatusForbidden, "your SSH key is not in the depot's signers file or its copy of the team's member list"}
 	}
@@ -110,40 +110,40 @@ func (s *Server) shelfWriter(r *http.Request) (fingerprint string, full bool, er
 	return terms.Signer, full, nil
 }
 
-// onShelf returns the destination of a request for depot.PathShelfUploads.
-func (s *Server) onShelf(r *http.Request) (destination, error) {
+// shelfDestination returns the destination of a request for depot.PathShelfUploads.
+func (s *Server) shelfDestination(r *http.Request) (uploadDestination, error) {
 	path, err := shelfPath(r)
 	if err != nil {
-		return destination{}, err
+		return uploadDestination{}, err
 	}
 
-	l := label{Path: path}
-	if l.Signer, _, err = s.shelfWriter(r); err != nil {
-		return destination{}, err
+	l := objectMeta{Path: path}
+	if l.Signer, _, err = s.authorizeShelfWrite(r); err != nil {
+		return uploadDestination{}, err
 	}
 
 	if until := r.URL.Query().Get("until"); until != "" {
 		seconds, err := strconv.ParseUint(until, 10, 36)
 		if err != nil {
-			return destination{}, refusal{http.StatusBadRequest, "the object's expiry time is not valid"}
+			return uploadDestination{}, refusal{http.StatusBadRequest, "the object's expiry time is not valid"}
 		}
 		l.Until = time.Unix(int64(seconds), 0).UTC()
 	}
 
-	return destination{
+	return uploadDestination{
 		slot: fmt.Sprintf("shelf-%x", sha256.Sum256([]byte(path+" "+l.Signer))), // no key continues the upload of another
-		open: func() (io.Closer, error) {
+		openExisting: func() (io.Closer, error) {
 			file, _, err := s.shelves.open(path, s.now())
 			return file, err
 		},
 		store: func(body io.Reader, size int64) error {
-			if err := s.checkSealedUnder(r); err != nil {
+			if err := s.checkListDigest(r); err != nil {
 				return err
 			}
 			l.Size = size
 			l.At = s.now().UTC()
-			limits := s.store.limitsOnShelf(r.PathValue("name"), size)
-			return s.withinShare(l.Signer, size, limits.share, func(bool) error { return s.shelves.putWithin(limits.depot, l, body) })
+			limits := s.store.shelfQuotas(r.PathValue("name"), size)
+			return s.putWithinShare(l.Signer, size, limits.limitedKey, func(bool) error { return s.shelves.putWithinQuota(limits.depot, l, body) })
 		},
 	}, nil
 }
@@ -153,17 +153,17 @@ func (s *Server) deleteFromShelf(_ http.ResponseWriter, r *http.Request) error {
 	if err != nil {
 		return err
 	}
-	signer, full, err := s.shelfWriter(r)
+	signer, full, err := s.authorizeShelfWrite(r)
 	if err != nil {
 		return err
 	}
-	return s.deleteAs(signer, full, path)
+	return s.deleteAsSigner(signer, full, path)
 }
 
-// deleteAs removes objects for a result of shelfWriter.
-func (s *Server) deleteAs(signer string, full bool, paths ...string) error {
-	err := s.shelves.removeAll(paths, func(l label) bool { return full || l.Signer == signer })
-	if errors.Is(err, errNotOwn) {
+// deleteAsSigner removes objects for a result of authorizeShelfWrite.
+func (s *Server) deleteAsSigner(signer string, full bool, paths ...string) error {
+	err := s.shelves.removeAll(paths, func(l objectMeta) bool { return full || l.Signer == signer })
+	if errors.Is(err, errNotOwnObject) {
 		return refusal{http.StatusForbidden, err.Error()}
 	}
 	return err

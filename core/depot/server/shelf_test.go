@@ -42,7 +42,7 @@ func TestShelfOutlivesReservationAndRestartAndCounts(t *testing.T) {
 	must(t, f.server.shelves.sweep(f.config.Now()))
 
 	items, err := f.Shelf("team").List(t.Context(), "")
-	if used := f.server.store.used.Load(); len(items) != 1 || items[0].Name != "kept" || used != 6<<20 {
+	if used := f.server.store.usedBytes.Load(); len(items) != 1 || items[0].Name != "kept" || used != 6<<20 {
 		t.Errorf("want only the kept object, got %v in %d bytes, %v", items, used, err)
 	}
 }
@@ -51,11 +51,11 @@ func TestShelfListsAllPages(t *testing.T) {
 	f := newFixture(t)
 	shelves := f.server.shelves
 	shelves.mu.Lock()
-	for i := range 2*shelfPage + 1 {
-		shelves.labels = append(shelves.labels, label{Path: fmt.Sprintf("%s/n/%05d", depot.ShelfID("team"), i)})
+	for i := range 2*shelfPageSize + 1 {
+		shelves.objects = append(shelves.objects, objectMeta{Path: fmt.Sprintf("%s/n/%05d", depot.ShelfID("team"), i)})
 	}
 	shelves.mu.Unlock()
-	if items, err := f.Shelf("team").List(t.Context(), "n/"); len(items) != 2*shelfPage+1 {
+	if items, err := f.Shelf("team").List(t.Context(), "n/"); len(items) != 2*shelfPageSize+1 {
 		t.Errorf("got %d names: %v", len(items), err)
 	}
 }
@@ -78,7 +78,7 @@ func (f *fixture) sendNewTeam(admin, job ssh.Signer) string {
 	must(t, err)
 	inForce, err := teamlist.Begin(teamlist.Update{First: first.Digest, Head: first.Digest, Lists: []teamlist.File{first.File}})
 	must(t, err)
-	must(t, f.SendTeam(t.Context(), inForce.Flat(inForce.ForNewParty()).Format(), func(text []byte) ([]byte, error) {
+	must(t, f.SendMemberList(t.Context(), inForce.Flat(inForce.ForNewParty()).Format(), func(text []byte) ([]byte, error) {
 		return artifact.Sign(text, f.signer, wire.NamespaceDepotTeam)
 	}))
 	return string(first.Digest)
@@ -148,7 +148,7 @@ func TestDepotWithoutShelvesIsNamed(t *testing.T) {
 	_, listErr := shelf.List(t.Context(), "")
 	_, getErr := shelf.Get(t.Context(), "a")
 	for _, err := range []error{listErr, getErr, shelf.Put(t.Context(), reservation, "a", []byte("x"), time.Time{}), shelf.Delete(t.Context(), reservation, "a")} {
-		if !errors.Is(err, depot.ErrNoShelf) {
+		if !errors.Is(err, depot.ErrShelfUnsupported) {
 			t.Errorf("want the depot to be too old, got %v", err)
 		}
 	}

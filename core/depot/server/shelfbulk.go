@@ -12,9 +12,9 @@ import (
 	"fleet.example/fleet/core/depot"
 )
 
-// namedObjects returns the objects that the body of a request for depot.PathShelfObjects names, each once. It keeps only
+// requestedObjects returns the objects that the body of a request for depot.PathShelfObjects names, each once. It keeps only
 // names that exist, so an unauthenticated request needs no memory.
-func (s *Server) namedObjects(r *http.Request) (named []label, _ error) {
+func (s *Server) requestedObjects(r *http.Request) (named []objectMeta, _ error) {
 	seen := map[string]bool{}
 	lines := bufio.NewScanner(r.Body)
 	lines.Buffer(nil, 2*depot.MaxShelfName)
@@ -33,7 +33,7 @@ func (s *Server) namedObjects(r *http.Request) (named []label, _ error) {
 			continue
 		}
 
-		for _, l := range s.labelsAt(path) {
+		for _, l := range s.metaAtPath(path) {
 			if !seen[l.Path] && (l.Path == path || depot.ShelfDir(l.Path) == path) {
 				seen[l.Path] = true
 				named = append(named, l)
@@ -49,13 +49,13 @@ func (s *Server) namedObjects(r *http.Request) (named []label, _ error) {
 	return named, nil
 }
 
-// labelsAt returns the label with a path, or all labels below a path that ends with a slash.
-func (s *Server) labelsAt(path string) []label {
+// metaAtPath returns the metadata of the object at a path, or of all objects below a path that ends with a slash.
+func (s *Server) metaAtPath(path string) []objectMeta {
 	if strings.HasSuffix(path, "/") {
-		return s.shelves.all(path, s.now())
+		return s.shelves.listAll(path, s.now())
 	}
-	if l, _ := s.shelves.first(path, s.now()); l.Path == path {
-		return []label{l}
+	if l, _ := s.shelves.firstWithPrefix(path, s.now()); l.Path == path {
+		return []objectMeta{l}
 	}
 	return nil
 }
@@ -65,14 +65,14 @@ func (s *Server) readManyFromShelf(w http.ResponseWriter, r *http.Request) error
 		return err
 	}
 
-	labels, err := s.namedObjects(r)
+	labels, err := s.requestedObjects(r)
 	if len(labels) == 0 {
 		return err
 	}
 
-	s.unauthenticated.recognize(r)
+	s.unauthenticated.markAuthenticated(r)
 	w.Header().Set("Content-Type", "application/octet-stream")
-	progress := newTransfer(w)
+	progress := newIdleDeadline(w)
 
 	out := bufio.NewWriterSize(w, 32<<10)
 	defer out.Flush()
@@ -89,7 +89,7 @@ func (s *Server) readManyFromShelf(w http.ResponseWriter, r *http.Request) error
 }
 
 // sendObject skips an object that was just removed.
-func (s *Server) sendObject(out io.Writer, progress *transfer, l label) error {
+func (s *Server) sendObject(out io.Writer, progress *idleDeadline, l objectMeta) error {
 	file, content, err := s.shelves.open(l.Path, s.now())
 	if errors.Is(err, fs.ErrNotExist) {
 		return nil
@@ -104,7 +104,7 @@ func (s *Server) sendObject(out io.Writer, progress *transfer, l label) error {
 		return err
 	}
 
-	_, err = io.CopyN(out, outgoing{content, progress}, content.Size())
+	_, err = io.CopyN(out, downloadReader{content, progress}, content.Size())
 	return err
 }
 
@@ -113,12 +113,12 @@ func (s *Server) deleteManyFromShelf(_ http.ResponseWriter, r *http.Request) err
 		return errNotValid
 	}
 
-	signer, full, err := s.shelfWriter(r)
+	signer, full, err := s.authorizeShelfWrite(r)
 	if err != nil {
 		return err
 	}
 
-	labels, err := s.namedObjects(r)
+	labels, err := s.requestedObjects(r)
 	if err != nil {
 		return err
 	}
@@ -128,5 +128,5 @@ func (s *Server) deleteManyFromShelf(_ http.ResponseWriter, r *http.Request) err
 		paths = append(paths, l.Path)
 	}
 
-	return s.deleteAs(signer, full, paths...)
+	return s.deleteAsSigner(signer, full, paths...)
 }

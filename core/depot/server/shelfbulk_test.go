@@ -22,7 +22,7 @@ func FuzzNamedObjects(f *testing.F) { // R52
 
 	server := &Server{shelves: new(shelves), now: time.Now}
 	for _, path := range []string{"other/a", "team/a", "team/ab", "team/dir/deep/one", "team/dir/one", "team/dir/two", "team2/a"} {
-		server.shelves.labels = append(server.shelves.labels, label{Path: path})
+		server.shelves.objects = append(server.shelves.objects, objectMeta{Path: path})
 	}
 
 	f.Fuzz(func(t *testing.T, body string, deletes bool) {
@@ -32,7 +32,7 @@ func FuzzNamedObjects(f *testing.F) { // R52
 		}
 
 		r.SetPathValue("id", "team")
-		named, err := server.namedObjects(r)
+		named, err := server.requestedObjects(r)
 		if err != nil && body == "a" {
 			t.Fatalf("a plain name is refused: %v", err)
 		}
@@ -43,7 +43,7 @@ func FuzzNamedObjects(f *testing.F) { // R52
 		}
 
 		lines := strings.Fields(body)
-		for _, l := range server.shelves.labels {
+		for _, l := range server.shelves.objects {
 			name, onShelf := strings.CutPrefix(l.Path, "team/")
 			byDirectory := !deletes && slices.Contains(lines, depot.ShelfDir(name))
 			if err == nil && onShelf && (slices.Contains(lines, name) || byDirectory) {

@@ -25,18 +25,18 @@ import (
 const shelvesDir = "shelves"
 
 // shelves keeps the objects of all teams' shelves in DIR/shelves. Each is one file, whose name is the hash of its path,
-// and which has a line with its label before the content. An object therefore appears and goes as a whole. It is safe for
+// and which has a line with its objectMeta before the content. An object therefore appears and goes as a whole. It is safe for
 // concurrent use.
 type shelves struct {
 	dir   string
 	store *store // counts the space
 
-	mu     sync.RWMutex
-	labels []label // of all files, sorted by path
+	mu      sync.RWMutex
+	objects []objectMeta // of all files, sorted by path
 }
 
-// label describes an object on a shelf.
-type label struct {
+// objectMeta describes an object on a shelf.
+type objectMeta struct {
 	Path   string    `json:"path"` // the shelf's ID, a slash and the name
 	Size   int64     `json:"size"`
 	At     time.Time `json:"at"`
@@ -44,14 +44,14 @@ type label struct {
 	Signer string    `json:"signer"` // the fingerprint of the key that has put it
 }
 
-func (l label) expired(now time.Time) bool { return !l.Until.IsZero() && !now.Before(l.Until) }
+func (l objectMeta) expired(now time.Time) bool { return !l.Until.IsZero() && !now.Before(l.Until) }
 
 // name returns the last element of the path.
-func (l label) name() string { return filepath.Base(l.Path) }
+func (l objectMeta) name() string { return filepath.Base(l.Path) }
 
-var errNotOwn = errors.New("a key without full access can delete only objects that it uploaded")
+var errNotOwnObject = errors.New("a key without full access can delete only objects that it uploaded")
 
-// openShelves reads all labels. It leaves out a damaged file, so that the rest of the depot stays in service.
+// openShelves reads the metadata of all objects. It leaves out a damaged file, so that the rest of the depot stays in service.
 func openShelves(dir string, store *store, log *slog.Logger) (*shelves, error) {
 	s := &shelves{dir: filepath.Join(dir, shelvesDir), store: store}
 	if err := errors.Join(os.MkdirAll(s.dir, 0o700), durable.SyncDir(dir)); err != nil {
@@ -61,20 +61,20 @@ func openShelves(dir string, store *store, log *slog.Logger) (*shelves, error) {
 	entries, err := os.ReadDir(s.dir)
 	for _, e := range entries {
 		file := filepath.Join(s.dir, e.Name())
-		l, err := readLabel(file)
-		if err != nil || s.file(l.Path) != file {
+		l, err := readObjectMeta(file)
+		if err != nil || s.filePath(l.Path) != file {
 			log.Warn("ignoring a damaged file", "file", file, "error", err)
 			continue
 		}
-		s.labels = append(s.labels, l)
-		store.used.Add(depot.Cost(l.Size))
+		s.objects = append(s.objects, l)
+		store.usedBytes.Add(depot.QuotaCost(l.Size))
 	}
 
-	slices.SortFunc(s.labels, func(a, b label) int { return strings.Compare(a.Path, b.Path) })
+	slices.SortFunc(s.objects, func(a, b objectMeta) int { return strings.Compare(a.Path, b.Path) })
 	return s, err
 }
 
-func readLabel(file string) (l label, err error) {
+func readObjectMeta(file string) (l objectMeta, err error) {
 	f, err := os.Open(file)
 	if err != nil {
 		return l, err
@@ -87,22 +87,22 @@ func readLabel(file string) (l label, err error) {
 	return l, err
 }
 
-func (s *shelves) file(path string) string {
+func (s *shelves) filePath(path string) string {
 	return filepath.Join(s.dir, fmt.Sprintf("%x", sha256.Sum256([]byte(path))))
 }
 
-// find returns where a path is or belongs in s.labels. The caller holds the mutex.
-func (s *shelves) find(path string) (i int, found bool) {
-	return slices.BinarySearchFunc(s.labels, path, func(l label, path string) int { return strings.Compare(l.Path, path) })
+// indexOf returns where a path is or belongs in s.objects. The caller holds the mutex.
+func (s *shelves) indexOf(path string) (i int, found bool) {
+	return slices.BinarySearchFunc(s.objects, path, func(l objectMeta, path string) int { return strings.Compare(l.Path, path) })
 }
 
-// list returns up to "limit" labels whose paths have the prefix and follow "after".
-func (s *shelves) list(prefix, after string, limit int, now time.Time) (labels []label, more bool) {
+// list returns up to "limit" objects whose paths have the prefix and follow "after".
+func (s *shelves) list(prefix, after string, limit int, now time.Time) (labels []objectMeta, more bool) {
 	s.mu.RLock()
 	defer s.mu.RUnlock()
 
-	first, _ := s.find(max(prefix, after))
-	for _, l := range s.labels[first:] {
+	first, _ := s.indexOf(max(prefix, after))
+	for _, l := range s.objects[first:] {
 		switch {
 		case !strings.HasPrefix(l.Path, prefix):
 			return labels, false
@@ -117,14 +117,14 @@ func (s *shelves) list(prefix, after string, limit int, now time.Time) (labels [
 	return labels, false
 }
 
-// all returns the labels whose paths have the prefix.
-func (s *shelves) all(prefix string, now time.Time) []label {
+// listAll returns the objects whose paths have the prefix.
+func (s *shelves) listAll(prefix string, now time.Time) []objectMeta {
 	labels, _ := s.list(prefix, "", depot.MaxShelfItems, now)
 	return labels
 }
 
-// first returns the first of them.
-func (s *shelves) first(prefix string, now time.Time) (l label, found bool) {
+// firstWithPrefix returns the first of them.
+func (s *shelves) firstWithPrefix(prefix string, now time.Time) (l objectMeta, found bool) {
 	labels, _ := s.list(prefix, "", 1, now)
 	if len(labels) == 0 {
 		return l, false
@@ -147,12 +147,12 @@ func (s *shelves) open(path string, now time.Time) (*os.File, *io.SectionReader,
 	s.mu.RLock()
 	defer s.mu.RUnlock()
 
-	i, found := s.find(path)
-	if !found || s.labels[i].expired(now) {
+	i, found := s.indexOf(path)
+	if !found || s.objects[i].expired(now) {
 		return nil, nil, fs.ErrNotExist
 	}
 
-	file, err := os.Open(s.file(path))
+	file, err := os.Open(s.filePath(path))
 	if err != nil {
 		return nil, nil, err
 	}
@@ -163,22 +163,22 @@ func (s *shelves) open(path string, now time.Time) (*os.File, *io.SectionReader,
 		return nil, nil, err
 	}
 
-	size := s.labels[i].Size
+	size := s.objects[i].Size
 	return file, io.NewSectionReader(file, info.Size()-size, size), nil
 }
 
-// putWithin stores an object of exactly l.Size bytes, unless it exists. It lets the depot fill up to the limit.
-func (s *shelves) putWithin(limit quota, l label, body io.Reader) error {
+// putWithinQuota stores an object of exactly l.Size bytes, unless it exists. It lets the depot fill up to the limit.
+func (s *shelves) putWithinQuota(limit quota, l objectMeta, body io.Reader) error {
 	line, err := json.Marshal(l)
 	if err != nil {
 		return err
 	}
 
 	line = append(line, '\n')
-	cost := depot.Cost(l.Size)
+	cost := depot.QuotaCost(l.Size)
 	content := io.MultiReader(bytes.NewReader(line), body)
 
-	return s.store.receive(content, int64(len(line))+l.Size, cost, limit, func(upload string) error {
+	return s.store.receiveToTemp(content, int64(len(line))+l.Size, cost, limit, func(upload string) error {
 		if err := s.commit(l, upload); err != nil {
 			return err
 		}
@@ -186,12 +186,12 @@ func (s *shelves) putWithin(limit quota, l label, body io.Reader) error {
 	})
 }
 
-func (s *shelves) commit(l label, upload string) error {
+func (s *shelves) commit(l objectMeta, upload string) error {
 	s.mu.Lock()
 	defer s.mu.Unlock()
 
-	i, found := s.find(l.Path)
-	if found && !s.labels[i].expired(l.At) {
+	i, found := s.indexOf(l.Path)
+	if found && !s.objects[i].expired(l.At) {
 		return nil
 	}
 
@@ -201,27 +201,27 @@ func (s *shelves) commit(l label, upload string) error {
 		}
 	}
 
-	if err := os.Rename(upload, s.file(l.Path)); err != nil {
+	if err := os.Rename(upload, s.filePath(l.Path)); err != nil {
 		return err
 	}
 
-	s.labels = slices.Insert(s.labels, i, l)
-	s.store.used.Add(depot.Cost(l.Size))
+	s.objects = slices.Insert(s.objects, i, l)
+	s.store.usedBytes.Add(depot.QuotaCost(l.Size))
 	return nil
 }
 
-// remove removes an object, if it exists. It returns errNotOwn if allowed() returns false.
-func (s *shelves) remove(path string, allowed func(label) bool) error {
+// remove removes an object, if it exists. It returns errNotOwnObject if allowed() returns false.
+func (s *shelves) remove(path string, allowed func(objectMeta) bool) error {
 	return s.removeAll([]string{path}, allowed)
 }
 
-// removeAll is remove for each path in turn. It continues after errNotOwn, because a job cannot tell which of its objects a
+// removeAll is remove for each path in turn. It continues after errNotOwnObject, because a job cannot tell which of its objects a
 // member has copied from another depot. It stops at any other failure, and flushes the directory once.
-func (s *shelves) removeAll(paths []string, allowed func(label) bool) error {
+func (s *shelves) removeAll(paths []string, allowed func(objectMeta) bool) error {
 	var refused error
 	for _, path := range paths {
 		switch err := s.unlink(path, allowed); {
-		case errors.Is(err, errNotOwn):
+		case errors.Is(err, errNotOwnObject):
 			refused = err
 		case err != nil:
 			return errors.Join(err, durable.SyncDir(s.dir))
@@ -230,26 +230,26 @@ func (s *shelves) removeAll(paths []string, allowed func(label) bool) error {
 	return cmp.Or(durable.SyncDir(s.dir), refused)
 }
 
-func (s *shelves) unlink(path string, allowed func(label) bool) error {
+func (s *shelves) unlink(path string, allowed func(objectMeta) bool) error {
 	s.mu.Lock()
 	defer s.mu.Unlock()
-	i, found := s.find(path)
+	i, found := s.indexOf(path)
 	if !found {
 		return nil
 	}
-	if !allowed(s.labels[i]) {
-		return errNotOwn
+	if !allowed(s.objects[i]) {
+		return errNotOwnObject
 	}
 	return s.removeAt(i)
 }
 
-// removeAt removes the object of a label. The caller holds the mutex.
+// removeAt removes the object at an index. The caller holds the mutex.
 func (s *shelves) removeAt(i int) error {
-	if err := os.Remove(s.file(s.labels[i].Path)); err != nil && !errors.Is(err, fs.ErrNotExist) {
+	if err := os.Remove(s.filePath(s.objects[i].Path)); err != nil && !errors.Is(err, fs.ErrNotExist) {
 		return err
 	}
-	s.store.used.Add(-depot.Cost(s.labels[i].Size))
-	s.labels = slices.Delete(s.labels, i, i+1)
+	s.store.usedBytes.Add(-depot.QuotaCost(s.objects[i].Size))
+	s.objects = slices.Delete(s.objects, i, i+1)
 	return nil
 }
 
@@ -257,8 +257,8 @@ func (s *shelves) removeAt(i int) error {
 func (s *shelves) sweep(now time.Time) (last error) {
 	s.mu.Lock()
 	defer s.mu.Unlock()
-	for i := len(s.labels) - 1; i >= 0; i-- {
-		if !s.labels[i].expired(now) {
+	for i := len(s.objects) - 1; i >= 0; i-- {
+		if !s.objects[i].expired(now) {
 			continue
 		}
 		if err := s.removeAt(i); err != nil {

@@ -24,13 +24,13 @@ const (
 	teamsDir  = "teams"        // has the latest list of each team, under the team's ID
 	stagedDir = "teams-staged" // has the lists that steps have brought, under the team's ID
 	maxTeams  = 16
-	// maxSigned limits a request before its signature is checked. It has room for a step with the keys of a large team.
-	maxSigned = 8 << 20
+	// maxSignedRequestBytes limits a request before its signature is checked. It has room for a step with the keys of a large team.
+	maxSignedRequestBytes = 8 << 20
 )
 
 // teamLists returns the lists that teams have sent.
 func (s *Server) teamLists() ([]signerfile.TeamList, error) {
-	entries, err := os.ReadDir(s.teams)
+	entries, err := os.ReadDir(s.teamsPath)
 	if err != nil && !errors.Is(err, fs.ErrNotExist) {
 		return nil, err
 	}
@@ -41,7 +41,7 @@ func (s *Server) teamLists() ([]signerfile.TeamList, error) {
 			continue // it is being written
 		}
 
-		file := filepath.Join(s.teams, e.Name())
+		file := filepath.Join(s.teamsPath, e.Name())
 		text, err := artifact.ReadFile(file, signerfile.MaxTeamText)
 		if err != nil {
 			return nil, err
@@ -58,16 +58,16 @@ func (s *Server) teamLists() ([]signerfile.TeamList, error) {
 }
 
 func (s *Server) readSigners() ([]byte, error) {
-	text, err := artifact.ReadFile(s.signers, signerfile.MaxSize)
+	text, err := artifact.ReadFile(s.signersPath, signerfile.MaxSize)
 	if err != nil && !errors.Is(err, fs.ErrNotExist) {
 		return nil, fmt.Errorf("cannot read the signers: %w", err)
 	}
 	return text, nil
 }
 
-// ownKeys returns the keys that the file of signers has or has invited, without those that one of these teams has removed.
+// signersFileKeys returns the keys that the file of signers has or has invited, without those that one of these teams has removed.
 // An invited key does not count while a team confines it, because the file has no line on which to limit it.
-func (s *Server) ownKeys(lists []signerfile.TeamList) ([]wire.Signer, error) {
+func (s *Server) signersFileKeys(lists []signerfile.TeamList) ([]wire.Signer, error) {
 	text, err := s.readSigners()
 	if err != nil {
 		return nil, err
@@ -75,7 +75,7 @@ func (s *Server) ownKeys(lists []signerfile.TeamList) ([]wire.Signer, error) {
 
 	keys, _, err := signerfile.Parse(text)
 	if err != nil {
-		return nil, fmt.Errorf("cannot read the signers: %s: %w", s.signers, err)
+		return nil, fmt.Errorf("cannot read the signers: %s: %w", s.signersPath, err)
 	}
 
 	invited, err := s.invitedKeys(text)
@@ -96,14 +96,14 @@ func (s *Server) ownKeys(lists []signerfile.TeamList) ([]wire.Signer, error) {
 	return append(keys, restoring...), err
 }
 
-// knownKeys returns the keys that may reserve space.
-func (s *Server) knownKeys() ([]wire.Signer, error) {
+// authorizedKeys returns the keys that may reserve space.
+func (s *Server) authorizedKeys() ([]wire.Signer, error) {
 	lists, err := s.teamLists()
 	if err != nil {
 		return nil, err
 	}
 
-	keys, err := s.ownKeys(lists)
+	keys, err := s.signersFileKeys(lists)
 	if err != nil {
 		return nil, err
 	}
@@ -112,14 +112,14 @@ func (s *Server) knownKeys() ([]wire.Signer, error) {
 		keys = append(keys, list.Keys...)
 	}
 
-	return slices.DeleteFunc(keys, s.expired), nil
+	return slices.DeleteFunc(keys, s.isKeyExpired), nil
 }
 
-func (s *Server) expired(key wire.Signer) bool { return key.Expired(s.now()) }
+func (s *Server) isKeyExpired(key wire.Signer) bool { return key.Expired(s.now()) }
 
-// maySend returns a refusal unless the key is a full signer in the file of signers, or in the stored list of this team.
-func (s *Server) maySend(fingerprint, team string, lists []signerfile.TeamList) error {
-	keys, err := s.ownKeys(lists)
+// checkMaySendList returns a refusal unless the key is a full signer in the file of signers, or in the stored list of this team.
+func (s *Server) checkMaySendList(fingerprint, team string, lists []signerfile.TeamList) error {
+	keys, err := s.signersFileKeys(lists)
 	if err != nil {
 		return err
 	}
@@ -137,15 +137,15 @@ func (s *Server) maySend(fingerprint, team string, lists []signerfile.TeamList) 
 	return nil
 }
 
-// verify returns the fingerprint of the key that has signed a request.
-func (s *Server) verify(keys []wire.Signer, namespace string, signed depot.SignedRequest) (string, error) {
+// verifySignature returns the fingerprint of the key that has signed a request.
+func (s *Server) verifySignature(keys []wire.Signer, namespace string, signed depot.SignedRequest) (string, error) {
 	public, err := signerfile.PublicKeys(keys)
 	if err != nil {
 		return "", err
 	}
 
 	signer, err := artifact.Signers(public).VerifyIn(namespace, signed.Text, []byte(signed.Signature))
-	if err := s.checkRestored(signer); err != nil {
+	if err := s.checkRestoreAccess(signer); err != nil {
 		return "", err
 	}
 
@@ -161,13 +161,13 @@ func (s *Server) verify(keys []wire.Signer, namespace string, signed depot.Signe
 
 var errSignature = refusal{http.StatusBadRequest, "the signature is not valid for this depot"}
 
-// openTeamRequest returns a request that a key with all rights has signed, and that key's fingerprint.
-func (s *Server) openTeamRequest(signed depot.SignedRequest) (request depot.TeamRequest, signer string, err error) {
-	keys, err := s.knownKeys()
+// verifyTeamRequest returns a request that a key with all rights has signed, and that key's fingerprint.
+func (s *Server) verifyTeamRequest(signed depot.SignedRequest) (request depot.TeamRequest, signer string, err error) {
+	keys, err := s.authorizedKeys()
 	if err != nil {
 		return request, "", err
 	}
-	if signer, err = s.verify(signerfile.OfKind(keys, wire.SignerFull), wire.NamespaceDepotTeam, signed); err != nil {
+	if signer, err = s.verifySignature(signerfile.OfKind(keys, wire.SignerFull), wire.NamespaceDepotTeam, signed); err != nil {
 		return request, "", err
 	}
 	if json.Unmarshal(signed.Text, &request) != nil || request.Pin != s.Pin() {
@@ -188,7 +188,7 @@ func (s *Server) sendChain(w http.ResponseWriter, r *http.Request) error {
 		return err
 	}
 
-	if err := s.maySend(signer, r.PathValue("id"), lists); err != nil {
+	if err := s.checkMaySendList(signer, r.PathValue("id"), lists); err != nil {
 		return err
 	}
 
@@ -208,8 +208,8 @@ func (s *Server) putTeam(_ http.ResponseWriter, r *http.Request) error {
 		return err
 	}
 
-	s.changingSigners.Lock()
-	defer s.changingSigners.Unlock()
+	s.signersMu.Lock()
+	defer s.signersMu.Unlock()
 
 	list, err := signerfile.ParseTeam([]byte(request.List))
 	if err != nil || strings.HasPrefix(list.Team, ".") {
@@ -221,11 +221,11 @@ func (s *Server) putTeam(_ http.ResponseWriter, r *http.Request) error {
 		return err
 	}
 
-	if err := s.maySend(signer, list.Team, lists); err != nil {
+	if err := s.checkMaySendList(signer, list.Team, lists); err != nil {
 		return err
 	}
 
-	got, err := s.judgeList(signer, list, lists)
+	got, err := s.validateList(signer, list, lists)
 	if err != nil {
 		return err
 	}
@@ -236,23 +236,23 @@ func (s *Server) putTeam(_ http.ResponseWriter, r *http.Request) error {
 	return s.storeList(got.List, signer)
 }
 
-// storeList puts a list into force. The caller holds changingSigners.
+// storeList puts a list into force. The caller holds signersMu.
 func (s *Server) storeList(list signerfile.TeamList, signer string) error {
 	text := list.Format()
 	if len(text) > signerfile.MaxTeamText { // teamLists could not read it
 		return refusal{http.StatusRequestEntityTooLarge, "the team's member list is too large"}
 	}
 
-	if err := os.MkdirAll(s.teams, 0o700); err != nil {
+	if err := os.MkdirAll(s.teamsPath, 0o700); err != nil {
 		return err
 	}
-	if err := durable.WriteFile(filepath.Join(s.teams, list.Team), text, 0o600); err != nil {
+	if err := durable.WriteFile(filepath.Join(s.teamsPath, list.Team), text, 0o600); err != nil {
 		return err
 	}
 
-	os.Remove(filepath.Join(s.staged, list.Team)) // a file that stays grants nothing
+	os.Remove(filepath.Join(s.stagedPath, list.Team)) // a file that stays grants nothing
 	s.log.Info("stored a team's list", "team", list.Team, "number", list.Number, "signer", signer)
-	return errors.Join(durable.SyncDir(filepath.Dir(s.teams)), s.endInvited(list.Former))
+	return errors.Join(durable.SyncDir(filepath.Dir(s.teamsPath)), s.revokeInvitedKeys(list.Former))
 }
 
 // storeStaged does nothing if "staged" is nil.
@@ -260,14 +260,14 @@ func (s *Server) storeStaged(team string, staged *teamlist.Staged) error {
 	if staged == nil {
 		return nil
 	}
-	if err := os.MkdirAll(s.staged, 0o700); err != nil {
+	if err := os.MkdirAll(s.stagedPath, 0o700); err != nil {
 		return err
 	}
-	return durable.WriteFile(filepath.Join(s.staged, team), staged.Format(), 0o600)
+	return durable.WriteFile(filepath.Join(s.stagedPath, team), staged.Format(), 0o600)
 }
 
-// judgeList judges a list. Only a key in the file of signers can take a team over.
-func (s *Server) judgeList(signer string, sent signerfile.TeamList, lists []signerfile.TeamList) (got teamlist.Received, err error) {
+// validateList judges a list. Only a key in the file of signers can take a team over.
+func (s *Server) validateList(signer string, sent signerfile.TeamList, lists []signerfile.TeamList) (got teamlist.Received, err error) {
 	var stored signerfile.TeamList
 	if i := slices.IndexFunc(lists, func(l signerfile.TeamList) bool { return l.Team == sent.Team }); i >= 0 {
 		stored = lists[i]
@@ -275,15 +275,15 @@ func (s *Server) judgeList(signer string, sent signerfile.TeamList, lists []sign
 		return got, refusal{http.StatusInsufficientStorage, "it has too many teams"}
 	}
 
-	own, err := s.ownKeys(lists)
+	own, err := s.signersFileKeys(lists)
 	if err != nil {
 		return got, err
 	}
 
 	_, isOwn := signerfile.Find(signerfile.OfKind(own, wire.SignerFull), signer)
 	sent.TakeOver = sent.TakeOver && isOwn
-	inForce, _ := teamlist.Load(stored.Chain)                                              // a damaged chain counts as none, as on a machine
-	staged, _ := artifact.ReadFile(filepath.Join(s.staged, sent.Team), teamlist.MaxUpdate) // the steps can be repeated
+	inForce, _ := teamlist.Load(stored.Chain)                                                  // a damaged chain counts as none, as on a machine
+	staged, _ := artifact.ReadFile(filepath.Join(s.stagedPath, sent.Team), teamlist.MaxUpdate) // the steps can be repeated
 	got, err = teamlist.Receive(inForce, teamlist.LoadStaged(staged), stored.Record(), sent)
 	switch {
 	case errors.Is(err, signerfile.ErrOlderList):
@@ -296,14 +296,14 @@ func (s *Server) judgeList(signer string, sent signerfile.TeamList, lists []sign
 	return got, nil
 }
 
-// getList answers with the depot.TeamState of a team.
-func (s *Server) getList(w http.ResponseWriter, r *http.Request) error {
+// getTeamState answers with the depot.TeamState of a team.
+func (s *Server) getTeamState(w http.ResponseWriter, r *http.Request) error {
 	lists, err := s.teamLists()
 	if err != nil {
 		return err
 	}
 
-	own, err := s.ownKeys(nil)
+	own, err := s.signersFileKeys(nil)
 	if err != nil {
 		return err
 	}
@@ -326,10 +326,10 @@ func (s *Server) getList(w http.ResponseWriter, r *http.Request) error {
 	return json.NewEncoder(w).Encode(state)
 }
 
-// getFormer answers with the keys that a team has removed, one fingerprint on each line. It leaves out a key that
+// getFormerKeys answers with the keys that a team has removed, one fingerprint on each line. It leaves out a key that
 // another team still has, because the depot accepts that key.
-func (s *Server) getFormer(w http.ResponseWriter, r *http.Request) error {
-	keys, err := s.knownKeys()
+func (s *Server) getFormerKeys(w http.ResponseWriter, r *http.Request) error {
+	keys, err := s.authorizedKeys()
 	if err != nil {
 		return err
 	}

@@ -21,7 +21,7 @@ func TestDepotFollowsTeamList(t *testing.T) { // R46
 	keys := []wire.Signer{signerfile.Of(colleague.PublicKey()), limited}
 	send := func(by ssh.Signer, number int64, former ...string) error {
 		list := signerfile.TeamList{Team: "T", Number: number, Keys: keys, Former: former}
-		return f.SendTeam(t.Context(), list.Format(), func(text []byte) ([]byte, error) { return artifact.Sign(text, by, wire.NamespaceDepotTeam) })
+		return f.SendMemberList(t.Context(), list.Format(), func(text []byte) ([]byte, error) { return artifact.Sign(text, by, wire.NamespaceDepotTeam) })
 	}
 	reserve := func(by ssh.Signer) error {
 		_, err := f.Reserve(t.Context(), need(by, wire.NamespaceRoom, time.Hour, depot.MaxObject))
@@ -52,7 +52,7 @@ func TestListAffectsOnlyItsOwnTeam(t *testing.T) { // R46
 	owner, mo, ira := f.signer, newSigner(t), newSigner(t)
 	send := func(by ssh.Signer, team string, member ssh.Signer, former ...string) error {
 		list := signerfile.TeamList{Team: team, Number: 1, Keys: []wire.Signer{signerfile.Of(member.PublicKey())}, Former: former}
-		return f.SendTeam(t.Context(), list.Format(), func(text []byte) ([]byte, error) { return artifact.Sign(text, by, wire.NamespaceDepotTeam) })
+		return f.SendMemberList(t.Context(), list.Format(), func(text []byte) ([]byte, error) { return artifact.Sign(text, by, wire.NamespaceDepotTeam) })
 	}
 	must(t, send(owner, "A", mo))
 	must(t, send(owner, "B", ira))

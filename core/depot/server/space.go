@@ -21,7 +21,7 @@ func (s *Server) getUsage(w http.ResponseWriter, r *http.Request) error {
 }
 
 func (s *Server) sharesOf(team *chainedTeam) (shares []depot.Share, _ error) {
-	keys, err := s.knownKeys()
+	keys, err := s.authorizedKeys()
 	for _, key := range team.Keys {
 		if !key.Confined() || key.ViewsOnly() || !isLimited(keys, key.Fingerprint) {
 			continue
@@ -34,13 +34,13 @@ func (s *Server) sharesOf(team *chainedTeam) (shares []depot.Share, _ error) {
 
 func (s *Server) deleteSlot(_ http.ResponseWriter, r *http.Request) error {
 	slot := r.PathValue("slot")
-	if !objectName.MatchString(slot + "/" + depot.Files + ".0") {
+	if !objectNamePattern.MatchString(slot + "/" + depot.StreamFiles + ".0") {
 		return refusal{http.StatusBadRequest, "invalid slot name"}
 	}
-	terms, by, err := s.authorizeRemoval(r, depot.RemovalOf(slot))
+	terms, by, err := s.authorizeRemoval(r, depot.DeleteTokenScope(slot))
 	if err != nil {
 		return err
 	}
 	// A slot ends with the reservation that created it. The delete token of a reservation that ends earlier removes nothing.
-	return s.store.removeExpired(slot, terms.Until, by)
+	return s.store.removeExpired(slot, terms.ExpiresAt, by)
 }

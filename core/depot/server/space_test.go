@@ -21,16 +21,16 @@ func TestOnlyDeleteTokenFreesSlot(t *testing.T) {
 	otherDeletion, _ := depot.DeleteTokenFor(reservation, other.Slot)
 	grant, err := reservation.Grant(o.Slot)
 	must(t, err)
-	wantStatus(t, f.Free(t.Context(), depot.DeleteToken{Slot: deletion.Slot, Token: secret.FromString(grant.Token)}), http.StatusForbidden)
-	wantStatus(t, f.Free(t.Context(), depot.DeleteToken{Slot: deletion.Slot, Token: otherDeletion.Token}), http.StatusForbidden)
+	wantStatus(t, f.DeleteSlot(t.Context(), depot.DeleteToken{Slot: deletion.Slot, Token: secret.FromString(grant.Token)}), http.StatusForbidden)
+	wantStatus(t, f.DeleteSlot(t.Context(), depot.DeleteToken{Slot: deletion.Slot, Token: otherDeletion.Token}), http.StatusForbidden)
 	for range 2 {
-		must(t, f.Free(t.Context(), deletion))
+		must(t, f.DeleteSlot(t.Context(), deletion))
 	}
 
 	if _, err := f.Get(t.Context(), o); !errors.Is(err, depot.ErrMissing) {
 		t.Errorf("want no object, got %v", err)
 	}
-	if u, err := f.Usage(t.Context(), ""); err != nil || u.UsedBytes != depot.Cost(4) || u.LimitBytes != f.config.LimitBytes {
+	if u, err := f.Usage(t.Context(), ""); err != nil || u.UsedBytes != depot.QuotaCost(4) || u.LimitBytes != f.config.LimitBytes {
 		t.Errorf("want the cost of one object, got %+v, %v", u, err)
 	}
 }
@@ -40,9 +40,9 @@ func TestFilesLeaveRoomForOutput(t *testing.T) {
 	reservation := f.reservation(1 << 30)
 	megabyte := strings.Repeat("x", 1<<20)
 	for i := range 10 {
-		must(t, f.put(reservation, depot.Object{Slot: depot.RandomSlot(), Stream: depot.Files, Number: i}, megabyte))
+		must(t, f.put(reservation, depot.Object{Slot: depot.RandomSlot(), Stream: depot.StreamFiles, Number: i}, megabyte))
 	}
-	for _, stream := range []string{depot.Files, depot.Fetched} {
+	for _, stream := range []string{depot.StreamFiles, depot.StreamFetched} {
 		wantStatus(t, f.put(reservation, depot.Object{Slot: depot.RandomSlot(), Stream: stream}, megabyte), http.StatusInsufficientStorage)
 	}
 	must(t, f.put(f.reservation(1<<30), newObject(), megabyte))
@@ -52,7 +52,7 @@ func TestWholeOutputReplacesItsPartsOnce(t *testing.T) {
 	f := newFixture(t)
 	reservation := f.reservation(1 << 20)
 	first := newObject()
-	second := depot.Object{Slot: first.Slot, Stream: depot.Output, Number: 1}
+	second := depot.Object{Slot: first.Slot, Stream: depot.StreamOutput, Number: 1}
 	grant, err := reservation.Grant(first.Slot)
 	must(t, err)
 	writer := depot.NewWriter(&grant, depot.Route{})
@@ -71,10 +71,10 @@ func TestWholeOutputReplacesItsPartsOnce(t *testing.T) {
 	must(t, writer.ReplaceOutput(t.Context(), first.Slot, []byte("one two")))
 	want(first, "one two")
 	want(second, "two")
-	if used := f.server.store.used.Load(); used != depot.Cost(0) {
+	if used := f.server.store.usedBytes.Load(); used != depot.QuotaCost(0) {
 		t.Errorf("the output counts as %d bytes", used)
 	}
-	f.server.store.retired.sweep(time.Now().Add(2 * keepPartsFor))
+	f.server.store.retired.sweep(time.Now().Add(2 * retiredPartRetention))
 	want(second, "")
 
 	must(t, f.put(reservation, second, "two"))

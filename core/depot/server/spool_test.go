@@ -24,14 +24,14 @@ func TestUploadIsOnDiskOnce(t *testing.T) { // R53
 			must(t, err)
 			defer file.Close()
 
-			s := &spool{file: file, size: 4, turn: new(sync.Mutex)}
+			s := &spool{file: file, size: 4, copyMu: new(sync.Mutex)}
 			wantFreeTurn := func() {
-				if !s.turn.TryLock() {
+				if !s.copyMu.TryLock() {
 					t.Fatal("the upload blocks the others")
 				}
-				s.turn.Unlock()
+				s.copyMu.Unlock()
 			}
-			s.receive = func() error {
+			s.receiveRest = func() error {
 				wantFreeTurn()
 				file.WriteString("abcd")
 				return c.failure
@@ -39,8 +39,8 @@ func TestUploadIsOnDiskOnce(t *testing.T) { // R53
 
 			stored, err := io.ReadAll(s)
 			inFile, _ := os.ReadFile(file.Name())
-			if !errors.Is(err, c.failure) || string(stored) != c.stored || string(inFile) != c.inFile || s.isSpent != c.isSpent {
-				t.Errorf("stored %q and left %q (spent: %t, error: %v), want %+v", stored, inFile, s.isSpent, err, c)
+			if !errors.Is(err, c.failure) || string(stored) != c.stored || string(inFile) != c.inFile || s.isUnresumable != c.isSpent {
+				t.Errorf("stored %q and left %q (spent: %t, error: %v), want %+v", stored, inFile, s.isUnresumable, err, c)
 			}
 			wantFreeTurn()
 		})

@@ -17,37 +17,37 @@ import (
 )
 
 const (
-	// lingerAfter is how long a connection has to show a token, a signature or the name of an object.
-	lingerAfter = 3 * time.Second
+	// authGracePeriod is how long a connection has to show a token, a signature or the name of an object.
+	authGracePeriod = 3 * time.Second
 	// maxLingering is how many connections may take longer, as they do on a slow connection. The nginx of Debian passes on about
 	// 380 connections for each processor, and the plane needs most of them.
 	maxLingering = 96
-	// maxUnverified limits, in bytes, all bodies whose signatures the depot has yet to verify.
-	maxUnverified = 2 * maxSigned
+	// maxUnverifiedBytes limits, in bytes, all bodies whose signatures the depot has yet to verify.
+	maxUnverifiedBytes = 2 * maxSignedRequestBytes
 )
 
 // unauthenticatedConns limits what callers cost until the depot knows them (R19). At each limit, the connection that has used it for
 // the longest time is closed. Refusing the newest one would let a few idle connections lock everybody out. The zero value
 // is ready, and is safe for concurrent use.
 type unauthenticatedConns struct {
-	mu        sync.Mutex
-	arrived   map[net.Conn]*time.Timer // the timer adds the connection to lingering
-	lingering []net.Conn               // the oldest first
-	bodies    []*unverifiedBody        // likewise
+	mu          sync.Mutex
+	graceTimers map[net.Conn]*time.Timer // the timer adds the connection to lingering
+	lingering   []net.Conn               // the oldest first
+	bodies      []*unverifiedBody        // likewise
 
-	decoding sync.Mutex // only one large body is in memory
+	decodeMu sync.Mutex // only one large body is in memory
 }
 
 type connKey struct{}
 
-// arrive is an http.Server.ConnContext.
-func (s *unauthenticatedConns) arrive(ctx context.Context, conn net.Conn) context.Context {
+// trackConn is an http.Server.ConnContext.
+func (s *unauthenticatedConns) trackConn(ctx context.Context, conn net.Conn) context.Context {
 	s.mu.Lock()
 	defer s.mu.Unlock()
-	if s.arrived == nil {
-		s.arrived = map[net.Conn]*time.Timer{}
+	if s.graceTimers == nil {
+		s.graceTimers = map[net.Conn]*time.Timer{}
 	}
-	s.arrived[conn] = time.AfterFunc(lingerAfter, func() { s.linger(conn) })
+	s.graceTimers[conn] = time.AfterFunc(authGracePeriod, func() { s.markLingering(conn) })
 	return context.WithValue(ctx, connKey{}, conn)
 }
 
@@ -57,21 +57,21 @@ func connOf(r *http.Request) net.Conn {
 	return conn
 }
 
-func (s *unauthenticatedConns) linger(conn net.Conn) {
+func (s *unauthenticatedConns) markLingering(conn net.Conn) {
 	s.mu.Lock()
 	defer s.mu.Unlock()
-	if s.arrived[conn] == nil {
+	if s.graceTimers[conn] == nil {
 		return
 	}
 	s.lingering = append(s.lingering, conn)
 	if len(s.lingering) > maxLingering {
-		cutOff(s.lingering[0])
+		closeRawConn(s.lingering[0])
 		s.lingering = slices.Delete(s.lingering, 0, 1)
 	}
 }
 
-// cutOff does not wait to say goodbye in TLS.
-func cutOff(conn net.Conn) {
+// closeRawConn does not wait to say goodbye in TLS.
+func closeRawConn(conn net.Conn) {
 	if secure, ok := conn.(*tls.Conn); ok {
 		conn = secure.NetConn()
 	}
@@ -80,36 +80,36 @@ func cutOff(conn net.Conn) {
 	}
 }
 
-// noteState is an http.Server.ConnState.
-func (s *unauthenticatedConns) noteState(conn net.Conn, state http.ConnState) {
+// onConnState is an http.Server.ConnState.
+func (s *unauthenticatedConns) onConnState(conn net.Conn, state http.ConnState) {
 	if state == http.StateClosed || state == http.StateHijacked {
-		s.forget(conn)
+		s.untrackConn(conn)
 	}
 }
 
-// recognize exempts the caller from the limits, for as long as its connection lasts.
-func (s *unauthenticatedConns) recognize(r *http.Request) { s.forget(connOf(r)) }
+// markAuthenticated exempts the caller from the limits, for as long as its connection lasts.
+func (s *unauthenticatedConns) markAuthenticated(r *http.Request) { s.untrackConn(connOf(r)) }
 
-func (s *unauthenticatedConns) forget(conn net.Conn) {
+func (s *unauthenticatedConns) untrackConn(conn net.Conn) {
 	s.mu.Lock()
 	defer s.mu.Unlock()
-	if timer := s.arrived[conn]; timer != nil {
+	if timer := s.graceTimers[conn]; timer != nil {
 		timer.Stop()
-		delete(s.arrived, conn)
+		delete(s.graceTimers, conn)
 		s.lingering = slices.DeleteFunc(s.lingering, func(c net.Conn) bool { return c == conn })
 	}
 }
 
 // unverifiedBody counts the bytes that are written to it.
 type unverifiedBody struct {
-	of   *unauthenticatedConns
-	conn net.Conn
-	file *os.File
-	size int
+	tracker *unauthenticatedConns
+	conn    net.Conn
+	file    *os.File
+	size    int
 }
 
 func (b *unverifiedBody) Write(p []byte) (int, error) {
-	s := b.of
+	s := b.tracker
 	s.mu.Lock()
 	defer s.mu.Unlock()
 
@@ -119,9 +119,9 @@ func (b *unverifiedBody) Write(p []byte) (int, error) {
 		total += other.size
 	}
 
-	for total > maxUnverified {
+	for total > maxUnverifiedBytes {
 		total -= s.bodies[0].size
-		cutOff(s.bodies[0].conn)
+		closeRawConn(s.bodies[0].conn)
 		s.bodies[0].file.Truncate(0) // its request may be waiting for its turn
 		s.bodies = slices.Delete(s.bodies, 0, 1)
 	}
@@ -133,9 +133,9 @@ func (b *unverifiedBody) Write(p []byte) (int, error) {
 	return len(p), nil
 }
 
-// count returns a writer that counts for maxUnverified, until release() is called.
-func (s *unauthenticatedConns) count(r *http.Request, file *os.File) (_ io.Writer, release func()) {
-	b := &unverifiedBody{of: s, conn: connOf(r), file: file}
+// trackBody returns a writer that counts for maxUnverifiedBytes, until release() is called.
+func (s *unauthenticatedConns) trackBody(r *http.Request, file *os.File) (_ io.Writer, release func()) {
+	b := &unverifiedBody{tracker: s, conn: connOf(r), file: file}
 	s.mu.Lock()
 	defer s.mu.Unlock()
 	s.bodies = append(s.bodies, b)
@@ -146,32 +146,32 @@ func (s *unauthenticatedConns) count(r *http.Request, file *os.File) (_ io.Write
 	}
 }
 
-// readTeamRequest is openTeamRequest for the body of a request. The signature follows the text, so a large body waits on
+// readTeamRequest is verifyTeamRequest for the body of a request. The signature follows the text, so a large body waits on
 // the disk until it is complete.
 func (s *Server) readTeamRequest(r *http.Request) (request depot.TeamRequest, signer string, err error) {
-	body := io.LimitReader(r.Body, maxSigned)
+	body := io.LimitReader(r.Body, maxSignedRequestBytes)
 	if r.ContentLength < 0 || r.ContentLength > maxReservationRequest {
-		file, err := os.CreateTemp(s.store.incoming, "")
+		file, err := os.CreateTemp(s.store.incomingDir, "")
 		if err != nil {
 			return request, "", err
 		}
 		defer os.Remove(file.Name())
 		defer file.Close()
 
-		counter, release := s.unauthenticated.count(r, file)
+		counter, release := s.unauthenticated.trackBody(r, file)
 		defer release()
 
 		size, err := io.Copy(io.MultiWriter(counter, file), body)
 		if wire.DiskFull(err) {
-			return request, "", s.answerFor(err)
+			return request, "", s.refusalForPut(err)
 		}
 		if err != nil {
 			return request, "", errCutOff
 		}
 
 		body = io.NewSectionReader(file, 0, size)
-		s.unauthenticated.decoding.Lock()
-		defer s.unauthenticated.decoding.Unlock()
+		s.unauthenticated.decodeMu.Lock()
+		defer s.unauthenticated.decodeMu.Unlock()
 	}
 
 	var signed depot.SignedRequest
@@ -179,10 +179,10 @@ func (s *Server) readTeamRequest(r *http.Request) (request depot.TeamRequest, si
 		return request, "", errNotValid
 	}
 
-	if request, signer, err = s.openTeamRequest(signed); err != nil {
+	if request, signer, err = s.verifyTeamRequest(signed); err != nil {
 		return request, "", err
 	}
 
-	s.unauthenticated.recognize(r)
+	s.unauthenticated.markAuthenticated(r)
 	return request, signer, nil
 }

@@ -22,7 +22,7 @@ func (c *watchedConn) Close() error {
 
 func connect(t *testing.T, s *unauthenticatedConns) *watchedConn {
 	c := new(watchedConn)
-	c.request = new(http.Request).WithContext(s.arrive(t.Context(), c))
+	c.request = new(http.Request).WithContext(s.trackConn(t.Context(), c))
 	return c
 }
 
@@ -30,8 +30,8 @@ func TestOldestUnauthenticatedConnectionsAreClosed(t *testing.T) { // R19
 	synctest.Test(t, func(t *testing.T) {
 		var s unauthenticatedConns
 		known := connect(t, &s)
-		time.Sleep(2 * lingerAfter)
-		s.recognize(known.request)
+		time.Sleep(2 * authGracePeriod)
+		s.markAuthenticated(known.request)
 
 		var all []*watchedConn
 		for range 500 {
@@ -39,7 +39,7 @@ func TestOldestUnauthenticatedConnectionsAreClosed(t *testing.T) { // R19
 			time.Sleep(time.Millisecond)
 		}
 
-		time.Sleep(lingerAfter)
+		time.Sleep(authGracePeriod)
 		synctest.Wait()
 		for i, c := range all {
 			if known.closed || c.closed != (i < len(all)-maxLingering) {
@@ -54,12 +54,12 @@ func TestUnfinishedBodiesDoNotLockOutMember(t *testing.T) { // R19
 	var all []*watchedConn
 	for range 3 {
 		c := connect(t, &s)
-		defer s.forget(c)
+		defer s.untrackConn(c)
 		file, err := os.CreateTemp(t.TempDir(), "")
 		must(t, err)
 		defer file.Close()
-		counter, _ := s.count(c.request, file)
-		_, err = counter.Write(make([]byte, maxSigned))
+		counter, _ := s.trackBody(c.request, file)
+		_, err = counter.Write(make([]byte, maxSignedRequestBytes))
 		must(t, err)
 		all = append(all, c)
 	}

@@ -14,27 +14,27 @@ import (
 )
 
 const (
-	// silentFor is how long a request goes on without progress. It is long, because a client notices a hang by itself,
+	// idleTimeout is how long a request goes on without progress. It is long, because a client notices a hang by itself,
 	// and because a write returns only when much of the kernel's buffer is free.
-	silentFor = 10 * time.Minute
+	idleTimeout = 10 * time.Minute
 	// progressInterval is the shortest time between two signs that an upload makes progress.
 	progressInterval = 5 * time.Second
 )
 
 var errCutOff = refusal{http.StatusRequestTimeout, "the upload was interrupted"}
 
-// transfer moves the deadlines of a request ahead for as long as it makes progress.
-type transfer struct {
+// idleDeadline moves the deadlines of a request ahead for as long as it makes progress.
+type idleDeadline struct {
 	control     *http.ResponseController
 	interrupted atomic.Bool
 }
 
-func newTransfer(w http.ResponseWriter) *transfer {
-	return &transfer{control: http.NewResponseController(w)}
+func newIdleDeadline(w http.ResponseWriter) *idleDeadline {
+	return &idleDeadline{control: http.NewResponseController(w)}
 }
 
-func (t *transfer) extend() {
-	deadline := time.Now().Add(silentFor)
+func (t *idleDeadline) extend() {
+	deadline := time.Now().Add(idleTimeout)
 	t.control.SetReadDeadline(deadline)
 	t.control.SetWriteDeadline(deadline)
 	if t.interrupted.Load() {
@@ -43,29 +43,29 @@ func (t *transfer) extend() {
 }
 
 // interrupt makes the current and all later reads from the connection fail. It is safe for concurrent use.
-func (t *transfer) interrupt() {
+func (t *idleDeadline) interrupt() {
 	t.interrupted.Store(true)
 	t.control.SetReadDeadline(time.Now())
 }
 
-// outgoing is an object that is being sent.
-type outgoing struct {
+// downloadReader is an object that is being sent.
+type downloadReader struct {
 	io.ReadSeeker
-	*transfer
+	*idleDeadline
 }
 
-func (o outgoing) Read(p []byte) (int, error) {
+func (o downloadReader) Read(p []byte) (int, error) {
 	o.extend()
 	return o.ReadSeeker.Read(p)
 }
 
-// incoming is the body of an upload.
-type incoming struct {
+// uploadReader is the body of an upload.
+type uploadReader struct {
 	body io.Reader
-	*transfer
+	*idleDeadline
 }
 
-func (i incoming) Read(p []byte) (int, error) {
+func (i uploadReader) Read(p []byte) (int, error) {
 	i.extend()
 	n, err := i.body.Read(p)
 	if err != nil && err != io.EOF {
@@ -74,48 +74,48 @@ func (i incoming) Read(p []byte) (int, error) {
 	return n, err
 }
 
-// destination is where an upload that can be continued goes.
-type destination struct {
+// uploadDestination is where an upload that can be continued goes.
+type uploadDestination struct {
 	slot, object string // identify the upload; a slot has one at a time
-	open         func() (io.Closer, error)
+	openExisting func() (io.Closer, error)
 	store        func(body io.Reader, size int64) error // returns the answer for the writer
 }
 
-// A locator authorizes a request for an upload, and returns its destination.
-type locator func(*http.Request) (destination, error)
+// A destinationFunc authorizes a request for an upload, and returns its destination.
+type destinationFunc func(*http.Request) (uploadDestination, error)
 
 // uploadSlot returns where an object's unfinished upload is kept. See depot.HeaderSideBySide.
 func uploadSlot(slot, object string) string {
-	if strings.HasPrefix(object, depot.Files+".") {
+	if strings.HasPrefix(object, depot.StreamFiles+".") {
 		return slot + "." + object
 	}
 	return slot
 }
 
-// inSlot returns the destination of a request for depot.PathUploads.
-func (s *Server) inSlot(r *http.Request) (destination, error) {
-	name := objectName.FindStringSubmatch(r.PathValue("name"))
+// slotDestination returns the destination of a request for depot.PathUploads.
+func (s *Server) slotDestination(r *http.Request) (uploadDestination, error) {
+	name := objectNamePattern.FindStringSubmatch(r.PathValue("name"))
 	if name == nil {
-		return destination{}, errNotValid
+		return uploadDestination{}, errNotValid
 	}
 
 	slot, object := name[1], name[2]
 	terms, err := s.authorize(r, slot)
-	return destination{
-		slot:   uploadSlot(slot, object),
-		object: object,
-		open:   func() (io.Closer, error) { return s.store.open(slot, object, s.now()) },
+	return uploadDestination{
+		slot:         uploadSlot(slot, object),
+		object:       object,
+		openExisting: func() (io.Closer, error) { return s.store.open(slot, object, s.now()) },
 		store: func(body io.Reader, size int64) error {
 			return s.putInSlot(slot, object, terms, body, size)
 		},
 	}, err
 }
 
-// holdUpload authorizes a request, and holds its upload.
-func (s *Server) holdUpload(r *http.Request, locate locator, interrupt func()) (*upload, destination, error) {
+// acquireUpload authorizes a request, and holds its upload.
+func (s *Server) acquireUpload(r *http.Request, locate destinationFunc, interrupt func()) (*partialUpload, uploadDestination, error) {
 	mac := r.Header.Get(depot.HeaderUpload)
 	if len(mac) != 64 {
-		return nil, destination{}, errNotValid
+		return nil, uploadDestination{}, errNotValid
 	}
 
 	to, err := locate(r)
@@ -123,7 +123,7 @@ func (s *Server) holdUpload(r *http.Request, locate locator, interrupt func()) (
 		return nil, to, err
 	}
 
-	u, err := s.uploads.hold(r.Context(), to.slot, to.object, mac, interrupt)
+	u, err := s.uploads.acquire(r.Context(), to.slot, to.object, mac, interrupt)
 	if err != nil {
 		return nil, to, errCutOff
 	}
@@ -131,8 +131,8 @@ func (s *Server) holdUpload(r *http.Request, locate locator, interrupt func()) (
 	return u, to, nil
 }
 
-// uploading returns the handler that says where an upload continues (GET), and receives its rest (PUT).
-func (s *Server) uploading(locate locator) http.Handler {
+// uploadHandler returns the handler that says where an upload continues (GET), and receives its rest (PUT).
+func (s *Server) uploadHandler(locate destinationFunc) http.Handler {
 	return s.handle(func(w http.ResponseWriter, r *http.Request) error {
 		if r.Method == http.MethodPut {
 			return s.putUpload(w, r, locate)
@@ -141,14 +141,14 @@ func (s *Server) uploading(locate locator) http.Handler {
 	})
 }
 
-func (s *Server) getUpload(w http.ResponseWriter, r *http.Request, locate locator) error {
-	u, to, err := s.holdUpload(r, locate, func() {})
+func (s *Server) getUpload(w http.ResponseWriter, r *http.Request, locate destinationFunc) error {
+	u, to, err := s.acquireUpload(r, locate, func() {})
 	if err != nil {
 		return err
 	}
 
 	answer := strconv.FormatInt(u.size, 10)
-	if file, err := to.open(); err == nil {
+	if file, err := to.openExisting(); err == nil {
 		file.Close()
 		answer = depot.TextStored
 	}
@@ -159,19 +159,19 @@ func (s *Server) getUpload(w http.ResponseWriter, r *http.Request, locate locato
 	return nil
 }
 
-func (s *Server) putUpload(w http.ResponseWriter, r *http.Request, locate locator) (err error) {
-	t := newTransfer(w)
-	u, to, err := s.holdUpload(r, locate, t.interrupt)
+func (s *Server) putUpload(w http.ResponseWriter, r *http.Request, locate destinationFunc) (err error) {
+	t := newIdleDeadline(w)
+	u, to, err := s.acquireUpload(r, locate, t.interrupt)
 	if err != nil {
 		return err
 	}
 
-	object := &spool{size: u.size + r.ContentLength, turn: &s.uploads.copying}
-	s.store.spooled.Add(u.size)
+	object := &spool{size: u.size + r.ContentLength, copyMu: &s.uploads.copyMu}
+	s.store.spooledBytes.Add(u.size)
 	defer func() {
-		object.endTurn()
-		s.store.spooled.Add(-u.size)
-		s.uploads.release(u, err != nil && !object.isSpent)
+		object.releaseCopyMu()
+		s.store.spooledBytes.Add(-u.size)
+		s.uploads.release(u, err != nil && !object.isUnresumable)
 	}()
 
 	if r.Header.Get(depot.HeaderOffset) != strconv.FormatInt(u.size, 10) { // the writer asks again
@@ -187,33 +187,33 @@ func (s *Server) putUpload(w http.ResponseWriter, r *http.Request, locate locato
 	}
 	defer file.Close()
 
-	rest := &appender{uploads: s.uploads, upload: u, spooled: &s.store.spooled, file: file, client: w, signed: time.Now()}
+	rest := &uploadAppender{uploads: s.uploads, upload: u, spooledBytes: &s.store.spooledBytes, file: file, response: w, progressSentAt: time.Now()}
 	object.file = file
-	object.receive = func() error {
-		_, err := io.CopyN(rest, incoming{r.Body, t}, r.ContentLength)
+	object.receiveRest = func() error {
+		_, err := io.CopyN(rest, uploadReader{r.Body, t}, r.ContentLength)
 		return err
 	}
 
 	return to.store(object, object.size)
 }
 
-// appender adds bytes to an upload, and shows the client that they arrive.
-type appender struct {
-	uploads *uploads
-	upload  *upload
-	spooled *atomic.Int64
-	file    *os.File
-	client  http.ResponseWriter
-	signed  time.Time
+// uploadAppender adds bytes to an upload, and shows the client that they arrive.
+type uploadAppender struct {
+	uploads        *partialUploads
+	upload         *partialUpload
+	spooledBytes   *atomic.Int64
+	file           *os.File
+	response       http.ResponseWriter
+	progressSentAt time.Time
 }
 
-func (a *appender) Write(p []byte) (int, error) {
+func (a *uploadAppender) Write(p []byte) (int, error) {
 	n, err := a.file.WriteAt(p, a.upload.size)
-	a.uploads.grow(a.upload, n)
-	a.spooled.Add(int64(n))
-	if time.Since(a.signed) >= progressInterval {
-		a.signed = time.Now()
-		a.client.WriteHeader(http.StatusProcessing)
+	a.uploads.recordAppend(a.upload, n)
+	a.spooledBytes.Add(int64(n))
+	if time.Since(a.progressSentAt) >= progressInterval {
+		a.progressSentAt = time.Now()
+		a.response.WriteHeader(http.StatusProcessing)
 	}
 	return n, err
 }

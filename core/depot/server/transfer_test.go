@@ -55,12 +55,12 @@ func (f *fixture) receive(files *wire.OrderFiles, dir string) (archive []byte, l
 		}
 	}
 
-	offer, err := f.ReceiveOffer(ctx, files, dir, tell)
+	offer, err := f.DownloadOffer(ctx, files, dir, tell)
 	if err != nil {
 		return nil, last, err
 	}
 
-	r, err := f.Receive(ctx, offer, dir, tell)
+	r, err := f.DownloadArchive(ctx, offer, dir, tell)
 	if err != nil {
 		return nil, last, err
 	}
@@ -88,7 +88,7 @@ func TestTransfersContinueAfterResets(t *testing.T) {
 
 	_, down := link.Bytes()
 	wantAtMost(t, "the download", down, len(archive))
-	if left, _ := filepath.Glob(f.config.Data + "/incoming/*"); len(left) > 0 {
+	if left, _ := filepath.Glob(f.config.DataDir + "/incoming/*"); len(left) > 0 {
 		t.Errorf("%v are left", left)
 	}
 }
@@ -134,7 +134,7 @@ func TestUploadContinuesWithAnotherWriter(t *testing.T) {
 
 	f.awaitIdleUploads()
 	link.Set(badlink.Faults{})
-	if _, err := f.Get(t.Context(), o); !errors.Is(err, depot.ErrArriving) {
+	if _, err := f.Get(t.Context(), o); !errors.Is(err, depot.ErrUploadInProgress) {
 		t.Errorf("want an object on its way, got %v", err)
 	}
 
@@ -221,12 +221,12 @@ func TestUploadOfOtherBytesBeginsAgain(t *testing.T) {
 
 func TestUnfinishedUploadsAreLimited(t *testing.T) {
 	now := time.Now()
-	s := &uploads{dir: t.TempDir(), limit: 2e6, now: func() time.Time { return now }, bySlot: map[string]*upload{}}
+	s := &partialUploads{dir: t.TempDir(), idleLimitBytes: 2e6, now: func() time.Time { return now }, bySlot: map[string]*partialUpload{}}
 	for _, slot := range []string{"a", "b", "c"} {
-		u, err := s.hold(t.Context(), slot, "o", "mac", func() {})
+		u, err := s.acquire(t.Context(), slot, "o", "mac", func() {})
 		must(t, err)
 		now = now.Add(time.Second)
-		s.grow(u, 1e6)
+		s.recordAppend(u, 1e6)
 		s.release(u, true)
 	}
 
@@ -234,7 +234,7 @@ func TestUnfinishedUploadsAreLimited(t *testing.T) {
 		t.Errorf("want the two latest uploads, got %v", s.bySlot)
 	}
 
-	now = now.Add(keepUploadsFor + time.Second)
+	now = now.Add(uploadRetention + time.Second)
 	s.sweep()
 	if len(s.bySlot) != 0 {
 		t.Errorf("%v are left", s.bySlot)
@@ -249,8 +249,8 @@ func TestFilesArriveWholeOrNotAtAll(t *testing.T) {
 		"withheld": {func(*wire.OrderFiles, []byte) []byte { return nil }, depot.ErrMissing},
 		"forged by another machine of the batch": {func(files *wire.OrderFiles, _ []byte) []byte {
 			key, _ := depot.ParseKey(secret.FromString(files.Key))
-			o := depot.Object{Slot: depot.SlotOf(files.Secret, "", "", time.Time{}), Stream: depot.Files, Number: 1}
-			data, _ := o.Seal([]string{key.Reader()}, []byte("evil"), true)
+			o := depot.Object{Slot: depot.SlotOf(files.Secret, "", "", time.Time{}), Stream: depot.StreamFiles, Number: 1}
+			data, _ := o.Seal([]string{key.PublicKey()}, []byte("evil"), true)
 			return data
 		}, depot.ErrWrongFiles},
 		"altered under the genuine HMAC": {func(_ *wire.OrderFiles, second []byte) []byte {
@@ -260,8 +260,8 @@ func TestFilesArriveWholeOrNotAtAll(t *testing.T) {
 	} {
 		t.Run(name, func(t *testing.T) {
 			f := newFixture(t)
-			files := f.send(make([]byte, depot.FilesPiece+1))
-			paths, _ := filepath.Glob(f.config.Data + "/slots/*/files.1")
+			files := f.send(make([]byte, depot.FilesPieceBytes+1))
+			paths, _ := filepath.Glob(f.config.DataDir + "/slots/*/files.1")
 			second, err := os.ReadFile(paths[0])
 			must(t, errors.Join(err, os.Remove(paths[0])))
 			if changed := c.change(files, second); changed != nil {
@@ -294,7 +294,7 @@ func TestPiecesOfArchiveResumeIndependently(t *testing.T) {
 
 	pieces := map[depot.Object]string{}
 	for number := range 2 {
-		o := depot.Object{Slot: slot, Stream: depot.Files, Number: number}
+		o := depot.Object{Slot: slot, Stream: depot.StreamFiles, Number: number}
 		pieces[o] = string(randomBytes(2e6))
 		link.Set(badlink.Faults{OutageAfter: 1e6})
 		if err := f.put(reservation, o, pieces[o]); !errors.Is(err, depot.ErrUnreachable) {

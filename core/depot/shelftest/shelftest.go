@@ -43,7 +43,7 @@ func Run(t *testing.T, storage depot.Storage, reservation depot.Reservation, cli
 	}
 
 	wantNames("")
-	large := make([]byte, depot.FilesPiece)
+	large := make([]byte, depot.FilesPieceBytes)
 	rand.Read(large)
 	must(shelf.Put(ctx, reservation, "a/b/files.0", large, time.Time{}))
 	must(shelf.Put(ctx, reservation, "a.b", []byte("first"), time.Now().Add(time.Hour)))
@@ -57,7 +57,7 @@ func Run(t *testing.T, storage depot.Storage, reservation depot.Reservation, cli
 	wantNames("a/b/fi", "a/b/files.0")
 	objectURL, err := shelf.ObjectURL(reservation, "a/b/files.0")
 	must(err)
-	if data, err := client.Follow(ctx, objectURL); !bytes.Equal(data, large) {
+	if data, err := client.Download(ctx, objectURL); !bytes.Equal(data, large) {
 		t.Errorf("the link returns %d other bytes: %v", len(data), err)
 	}
 

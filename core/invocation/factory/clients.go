@@ -157,7 +157,7 @@ func (f *Factory) DepotClient(location depot.Location) *depot.Client {
 	if f.clients.depots[at] == nil {
 		f.clients.depots[at] = depot.NewClient(location.URL, location.Pin, depot.Route{Proxy: proxy.FromEnv(f.call.Getenv)})
 	}
-	return f.clients.depots[at].Borrow()
+	return f.clients.depots[at].SharedCopy()
 }
 
 // Close closes the command's connections.

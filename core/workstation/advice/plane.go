@@ -186,8 +186,8 @@ func (f *Facts) depotSpace() (items []Item) {
 		items = append(items, it)
 	}
 
-	if f.Usage.Percent() >= FullDepot {
-		add(fmt.Sprintf("the depot is %d%% full", f.Usage.Percent()), "free space on its disk, or "+raise)
+	if f.Usage.UsedPercent() >= FullDepot {
+		add(fmt.Sprintf("the depot is %d%% full", f.Usage.UsedPercent()), "free space on its disk, or "+raise)
 	}
 
 	if f.Usage.LowOnInodes {
@@ -196,14 +196,14 @@ func (f *Facts) depotSpace() (items []Item) {
 	}
 
 	for _, share := range f.Usage.Shares {
-		percent := share.Effective().Percent()
+		percent := share.FilesSpace().UsedPercent()
 		summary := fmt.Sprintf("%s has filled %d%% of its share of the depot, and can send no files from 90%% on", share.Name, percent)
 		refusesFiles := share.UsedBytes+depot.MaxObject > share.FilesLimitBytes
 		switch {
 		case percent < FullDepot:
 		case share.DiskLimitBytes == 0:
 			add(summary, raise)
-		case refusesFiles, share.Percent() >= FullDepot: // until then, a publisher's spare versions may fill a small share
+		case refusesFiles, share.UsedPercent() >= FullDepot: // until then, a publisher's spare versions may fill a small share
 			add(summary, "free space on its disk")
 		}
 	}

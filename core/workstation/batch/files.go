@@ -174,7 +174,7 @@ func (p *Plan) finalizeUploads(ctx context.Context) {
 
 // Archive streams the files as an archive for uploading. The caller must call done when it has finished reading.
 func Archive(files LocalFiles) (archive io.Reader, done func()) {
-	collectAsUsual := depot.CollectEarly()
+	collectAsUsual := depot.LowerGCTarget()
 	reader, writer := io.Pipe()
 	var packing sync.WaitGroup
 	packing.Go(func() { writer.CloseWithError(packFiles(writer, files)) })
@@ -196,7 +196,7 @@ func FilesDigest(files LocalFiles) (string, error) {
 
 func packFiles(w io.Writer, files LocalFiles) error {
 	packer := filearchive.NewPacker(w)
-	packer.Symlinks = true
+	packer.IncludeSymlinks = true
 	for _, path := range files.Paths() {
 		if err := packer.Add(path); err != nil {
 			return err

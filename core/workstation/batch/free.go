@@ -48,7 +48,7 @@ func (f *Finder) FreeTeamFiles(ctx context.Context, d *localstate.Depot) error {
 
 	shared.progress = quietPrinter{f.Progress} // a limited key cannot decrypt others' records, so do not warn about them
 	ids, err := shared.loadUploads(ctx)
-	if errors.Is(err, depot.ErrNoShelf) {
+	if errors.Is(err, depot.ErrShelfUnsupported) {
 		return nil
 	}
 	if err != nil {
@@ -157,7 +157,7 @@ func (f *Finder) freeRecorded(ctx context.Context, shared *TeamRecords, b wire.B
 		if !stored(m) || len(orders) < len(m.Machines) { // the caller may see only a part of the batch
 			continue
 		}
-		if err := builtIn.Free(ctx, depot.DeleteToken{Slot: m.Upload.Slot, Token: secret.FromString(m.Upload.Token)}); err != nil {
+		if err := builtIn.DeleteSlot(ctx, depot.DeleteToken{Slot: m.Upload.Slot, Token: secret.FromString(m.Upload.Token)}); err != nil {
 			return freed, err
 		}
 		freed++
@@ -180,7 +180,7 @@ func (c *Client) freeOfColleague(ctx context.Context, of *wire.Batch) (freed int
 	if err == nil {
 		freed, err = c.freeRecorded(ctx, shared, b)
 	}
-	if errors.Is(err, depot.ErrNoShelf) {
+	if errors.Is(err, depot.ErrShelfUnsupported) {
 		return 0, nil
 	}
 
@@ -283,7 +283,7 @@ func freeUpload(ctx context.Context, store *Store, d depot.BuiltIn, u *Upload) e
 			return err
 		}
 	}
-	if err := d.Free(ctx, depot.DeleteToken{Slot: u.Slot, Token: secret.FromString(u.Token)}); err != nil {
+	if err := d.DeleteSlot(ctx, depot.DeleteToken{Slot: u.Slot, Token: secret.FromString(u.Token)}); err != nil {
 		return err
 	}
 	return store.dropUpload(u)

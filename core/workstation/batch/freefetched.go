@@ -55,7 +55,7 @@ func (c *Client) FetchedRemover(ctx context.Context) (depot.FetchedRemover, erro
 			WithSteps(remedy.Inspect("in an S3 bucket, your lifecycle rule deletes them; see", "help", "depot"))
 	}
 
-	need, err := signedBy(c.Progress, c.Key, depot.Need{Until: time.Now().Add(removerLifetime)})
+	need, err := signedBy(c.Progress, c.Key, depot.ReserveOptions{Until: time.Now().Add(removerLifetime)})
 	if err != nil {
 		return depot.FetchedRemover{}, err
 	}

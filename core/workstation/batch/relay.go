@@ -119,12 +119,12 @@ func (c *Client) signRelays(ctx context.Context, builtIn depot.Location, pending
 
 // ReserveRelays asks a built-in depot for permission to relay connections until the given time.
 func ReserveRelays(ctx context.Context, progress Printer, client *depot.Client, key Key, until time.Time) (depot.RelayReservation, error) {
-	need, err := signedBy(progress, key, depot.Need{Until: until})
+	need, err := signedBy(progress, key, depot.ReserveOptions{Until: until})
 	if err != nil {
 		return depot.RelayReservation{}, err
 	}
 	reservation, err := depot.BuiltIn{Client: client}.ReserveRelays(ctx, need)
-	if errors.Is(err, depot.ErrNoRelays) {
+	if errors.Is(err, depot.ErrRelaysUnsupported) {
 		err = fault.New(fault.Refused, "depot_too_old", "%w", err).
 			WithSteps(remedy.Fix("ask the depot's operator to install the new depotd and run systemctl restart depotd"))
 	}

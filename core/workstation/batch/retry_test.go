@@ -47,7 +47,7 @@ func TestRetryRefusesRecordOfRemovedKey(t *testing.T) { // R52
 		t.Fatal(err)
 	}
 
-	sealed, err := depot.Seal([]string{teamKey.Reader()}, record)
+	sealed, err := depot.Seal([]string{teamKey.PublicKey()}, record)
 	if err != nil {
 		t.Fatal(err)
 	}

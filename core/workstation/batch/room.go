@@ -19,7 +19,7 @@ import (
 const outputLifetime = 7 * 24 * time.Hour
 
 // Reserve reserves storage in a depot. It needs at most one signature from the user's key.
-func Reserve(ctx context.Context, progress Printer, d depot.Storage, key Key, need depot.Need) (depot.Reservation, error) {
+func Reserve(ctx context.Context, progress Printer, d depot.Storage, key Key, need depot.ReserveOptions) (depot.Reservation, error) {
 	need, err := signedBy(progress, key, need)
 	if err != nil {
 		return nil, err
@@ -28,13 +28,13 @@ func Reserve(ctx context.Context, progress Printer, d depot.Storage, key Key, ne
 }
 
 // signedBy fills in need.Sign and need.Touch, so that the reservation is signed with the user's key.
-func signedBy(progress Printer, key Key, need depot.Need) (depot.Need, error) {
+func signedBy(progress Printer, key Key, need depot.ReserveOptions) (depot.ReserveOptions, error) {
 	touch, err := key.NeedsTouch()
 	if err != nil {
 		return need, err
 	}
 
-	need.Touch = touch
+	need.NeedsTouch = touch
 	need.Sign = func(message []byte) ([]byte, error) {
 		if touch {
 			progress.Notef("touch your security key to reserve storage in the depot")
@@ -126,13 +126,13 @@ func (p *Plan) addGrants(ctx context.Context, pending []*PendingOrder, withFiles
 // reservation if that is sufficient, so that a command with several batches needs only one touch of a security key for
 // storage.
 func (c *Client) reserveStorage(ctx context.Context, expires time.Time, withFiles bool) (depot.Reservation, error) {
-	need := depot.Need{Until: expires.Add(outputLifetime), LimitBytes: depot.OutputLimit, Files: withFiles, Urgent: c.Urgent}
+	need := depot.ReserveOptions{Until: expires.Add(outputLifetime), SlotLimitBytes: depot.OutputLimit, CarriesFiles: withFiles, Urgent: c.Urgent}
 	if withFiles {
-		need.LimitBytes += depot.FilesLimit
+		need.SlotLimitBytes += depot.FilesLimit
 	}
 
 	const slack = time.Hour // lets a reservation from earlier in this command still qualify
-	if c.reservation != nil && need.Until.Before(c.reservedNeed.Until.Add(slack)) && need.LimitBytes <= c.reservedNeed.LimitBytes && need.Urgent == c.reservedNeed.Urgent {
+	if c.reservation != nil && need.Until.Before(c.reservedNeed.Until.Add(slack)) && need.SlotLimitBytes <= c.reservedNeed.SlotLimitBytes && need.Urgent == c.reservedNeed.Urgent {
 		return c.reservation, nil
 	}
 
@@ -159,7 +159,7 @@ const forPuts = "for a bucket without POST policies"
 // ableToUpload returns the orders whose agents can upload to the depot. Some buckets accept only PUT, which older
 // agents do not support. It prints a message about those machines, or fails if their orders transfer files.
 func (c *Client) ableToUpload(pending []*PendingOrder) (able []*PendingOrder, err error) {
-	if c.Depot.Uploads() != s3.Puts {
+	if c.Depot.Uploads() != s3.UploadByPut {
 		return pending, nil
 	}
 
@@ -187,14 +187,14 @@ func (po *PendingOrder) grantIn(reservation depot.Reservation) (wire.DepotGrant,
 	o := po.order
 	slot := depot.SlotOf(o.Audience, o.Machine, o.ID, o.ExpiresAt.Time)
 	if po.withoutPuts != nil {
-		if grant, accepted := s3.FormOf(reservation, slot); accepted {
+		if grant, accepted := s3.PostFormGrant(reservation, slot); accepted {
 			return grant, nil
 		}
 	}
 	if len(po.job.Work.Fetch) > 0 {
-		return reservation.Grant(slot, depot.Output, depot.Fetched)
+		return reservation.Grant(slot, depot.StreamOutput, depot.StreamFetched)
 	}
-	return reservation.Grant(slot, depot.Output)
+	return reservation.Grant(slot, depot.StreamOutput)
 }
 
 // checkLatestList sets c.lacksList if this workstation is missing a member list, so that the output is not encrypted
@@ -231,7 +231,7 @@ func (c *Client) checkLatestList(ctx context.Context, pending []*PendingOrder) {
 // older team lists every workstation. Compression is enabled only if no reader can be running a fleet that is too old
 // to decompress.
 func (c *Client) outputReaders() []string {
-	own := c.Depot.Key.Reader()
+	own := c.Depot.Key.PublicKey()
 	var others []string
 	v := c.Plane.Team()
 	switch {
@@ -245,7 +245,7 @@ func (c *Client) outputReaders() []string {
 	others = slices.DeleteFunc(others, func(r string) bool { return r == own })
 	readers := append([]string{own}, others...)
 	if len(others) == 0 || v.Mode().HasChain() {
-		readers = depot.AcceptCompression(readers)
+		readers = depot.MarkAcceptsCompression(readers)
 	}
 
 	if len(readers) > wire.MaxDepotReaders {

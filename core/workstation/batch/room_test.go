@@ -15,7 +15,7 @@ import (
 
 func TestOlderAgentGetsNoPresignedPuts(t *testing.T) {
 	b := newBench(t, 2)
-	b.Depot = &localstate.Depot{Storage: &s3.Bucket{Uploads: s3.Puts}}
+	b.Depot = &localstate.Depot{Storage: &s3.Bucket{UploadMethod: s3.UploadByPut}}
 	job := new(Job)
 	pending := []*PendingOrder{{Machine: b.machines[0], job: job}, {Machine: b.machines[1], job: job, withoutPuts: tooold.Agent("box1", forPuts)}}
 	if able, err := b.ableToUpload(pending); err != nil || len(able) != 1 ||

@@ -41,12 +41,12 @@ func (c *Client) prepareSpace(ctx context.Context, job *Job) error {
 		return fault.Usagef("cannot use --file %w; nothing was uploaded", err)
 	}
 
-	for _, loss := range slices.Sorted(maps.Keys(measured.Losses)) {
-		c.Progress.Notef("fleet: warning: with --file, %s: %s", loss, phrase.JoinNames(measured.Losses[loss]))
+	for _, loss := range slices.Sorted(maps.Keys(measured.PathsByLoss)) {
+		c.Progress.Notef("fleet: warning: with --file, %s: %s", loss, phrase.JoinNames(measured.PathsByLoss[loss]))
 	}
 
-	smallVersion := job.Work.Release != nil && size <= depot.FilesPiece // checking the space would take as long as the upload
-	if err != nil || job.Files.Empty() || smallVersion {                // the upload reports a file that it cannot read
+	smallVersion := job.Work.Release != nil && size <= depot.FilesPieceBytes // checking the space would take as long as the upload
+	if err != nil || job.Files.Empty() || smallVersion {                     // the upload reports a file that it cannot read
 		return nil
 	}
 
@@ -58,7 +58,7 @@ func (c *Client) prepareSpace(ctx context.Context, job *Job) error {
 				WithSteps(remedy.Fix("the depot's operator can free disk space or raise --max-gib"))
 		}
 		space.UsedBytes += size
-		crowded = crowded || space.IsCrowded()
+		crowded = crowded || space.IsNearlyFull()
 	}
 
 	if crowded && !c.DryRun {
@@ -80,7 +80,7 @@ func (c *Client) ownSpaces(ctx context.Context) []depot.Space {
 	spaces := []depot.Space{usage.Space}
 	for _, share := range usage.Shares {
 		if own, err := c.Key.PublicKey(); err == nil && share.Key == ssh.FingerprintSHA256(own) {
-			spaces = append(spaces, share.Effective())
+			spaces = append(spaces, share.FilesSpace())
 		}
 	}
 	return spaces

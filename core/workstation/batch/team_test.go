@@ -61,7 +61,7 @@ func createTeam(t *testing.T, p *localstate.Plane) (*Client, string) {
 	shared, err := depot.NewKey()
 	must(errors.Join(signerErr, ownErr, err))
 	key := adminKey{signer: signer}
-	list := teamlist.List{Team: rand.Text(), Number: 1, Key: shared.Reader()}
+	list := teamlist.List{Team: rand.Text(), Number: 1, Key: shared.PublicKey()}
 	list.Members = []teamlist.Member{{Name: "dana", Admin: true, Keys: []string{signerfile.Of(signer.PublicKey()).Key}}}
 	first, err := teamlist.SignList(list, key)
 	must(err)

@@ -18,7 +18,7 @@ type watchedDepot struct {
 
 func (d watchedDepot) Shelf(string) depot.Shelf { return watchedShelf{onPut: d.onPut} }
 
-func (watchedDepot) Reserve(_ context.Context, need depot.Need) (depot.Reservation, error) {
+func (watchedDepot) Reserve(_ context.Context, need depot.ReserveOptions) (depot.Reservation, error) {
 	return grantsUntil{until: need.Until.UTC()}, nil
 }
 

@@ -7,21 +7,21 @@ import (
 	"fleet.example/fleet/core/system/durable"
 )
 
-// bucketFile caches how machines must upload to the S3 bucket, as found by s3.Bucket.Probe. It is a separate file
+// bucketFile caches how machines must upload to the S3 bucket, as found by s3.Bucket.ProbeUploadMethod. It is a separate file
 // because older versions of fleet reject unknown fields in depotFile and in the team's settings. As a result, each
 // workstation probes the bucket itself.
 const bucketFile = "depot-bucket.json"
 
 type bucketRecord struct {
-	Depot   string     `json:"depot"` // see Depot.Name
-	Uploads s3.Uploads `json:"uploads"`
+	Depot   string          `json:"depot"` // see Depot.Name
+	Uploads s3.UploadMethod `json:"uploads"`
 }
 
 // Uploads returns the method by which machines upload to the bucket. It is empty before LearnUploads has succeeded, and
 // for the built-in depot.
-func (d *Depot) Uploads() s3.Uploads {
+func (d *Depot) Uploads() s3.UploadMethod {
 	if bucket, isBucket := d.Storage.(*s3.Bucket); isBucket {
-		return bucket.Uploads
+		return bucket.UploadMethod
 	}
 	return ""
 }
@@ -41,16 +41,16 @@ func (d *Depot) LearnUploads(ctx context.Context, dirs Dirs, again bool) error {
 
 	var known bucketRecord
 	if !again && durable.ReadJSON(path, &known) == nil && known.Depot == d.Name() {
-		bucket.Uploads = known.Uploads
+		bucket.UploadMethod = known.Uploads
 		return nil
 	}
 
-	uploads, err := bucket.Probe(ctx)
+	uploads, err := bucket.ProbeUploadMethod(ctx)
 	if err != nil {
 		return err
 	}
 
-	bucket.Uploads = uploads
+	bucket.UploadMethod = uploads
 	writeJSON(path, bucketRecord{d.Name(), uploads}) // after a failure, the next command asks the bucket again
 	return nil
 }

@@ -126,7 +126,7 @@ func (d *Depot) BuiltIn() (builtIn depot.BuiltIn, is bool) {
 func (d *Depot) Has(ctx context.Context, objectURL string) bool {
 	ctx, cancel := context.WithTimeout(ctx, depot.ReserveTimeout)
 	defer cancel()
-	_, err := d.client.Follow(ctx, objectURL)
+	_, err := d.client.Download(ctx, objectURL)
 	return err == nil
 }
 
@@ -165,12 +165,12 @@ func DepotFault(err error) error {
 	switch {
 	case errors.As(err, new(*fault.Error)):
 		return err
-	case errors.Is(err, depot.ErrPin):
+	case errors.Is(err, depot.ErrPinMismatch):
 		return fault.New(fault.Refused, "depot_pin", "%w", err).
 			WithHint("if the depot has a new certificate, run fleet depot use with its pin\n%s", phrase.PullHint)
 	case errors.Is(err, depot.ErrNotReader), errors.Is(err, depot.ErrUnsigned):
 		return fault.Of(err).WithHint(phrase.PullHint)
-	case errors.Is(err, depot.ErrNoShelf), errors.Is(err, depot.ErrNoDirectories), errors.Is(err, depot.ErrNoOwnTeams),
+	case errors.Is(err, depot.ErrShelfUnsupported), errors.Is(err, depot.ErrDirectoriesUnsupported), errors.Is(err, depot.ErrOwnTeamsUnsupported),
 		errors.Is(err, depot.ErrCannotFreeFetched):
 		return fault.New(fault.Refused, "depot_too_old", "%w", err)
 	case errors.Is(err, depot.ErrUnreachable):

@@ -100,7 +100,7 @@ func (d Dirs) TeamPass(team string, sign func(message []byte) ([]byte, error)) (
 	}
 
 	keep := func(token secret.Text) error { return durable.WriteFile(file, []byte(token.Reveal()), 0o600) }
-	return &depot.Pass{Team: team, Token: secret.FromString(string(token)), Sign: sign, Keep: keep}, nil
+	return &depot.Pass{Team: team, Token: secret.FromString(string(token)), Sign: sign, SaveToken: keep}, nil
 }
 
 // addTeam loads the team's private keys and this workstation's pass into d.
@@ -115,10 +115,10 @@ func (d *Depot) addTeam(dirs Dirs, v *teamdir.View, signPass func(message []byte
 		return err
 	}
 
-	d.Key = d.Key.With(teamKeys)
+	d.Key = d.Key.WithFallbacks(teamKeys)
 	if invited != nil &&
-		!slices.Contains(v.Readers(), d.Key.Reader()) { // prefer the invitation's key, the only one that the job's next container will still have
-		d.Key = invited.With([]*depot.Key{d.Key})
+		!slices.Contains(v.Readers(), d.Key.PublicKey()) { // prefer the invitation's key, the only one that the job's next container will still have
+		d.Key = invited.WithFallbacks([]*depot.Key{d.Key})
 	}
 
 	d.KeyAdvice = dirs.TeamKeyAdvice(v)

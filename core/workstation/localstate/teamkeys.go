@@ -77,7 +77,7 @@ func (d Dirs) KeepTeamKeys(a *teamdir.Accepted) error {
 // key, or if the team has none.
 func (d Dirs) TeamKeyAdvice(v *teamdir.View) string {
 	teamKeys, _ := d.TeamKeys(v) // treat unreadable keys as missing
-	if !v.Mode().HasChain() || slices.ContainsFunc(teamKeys, func(k *depot.Key) bool { return k.Reader() == v.Chain.Key }) {
+	if !v.Mode().HasChain() || slices.ContainsFunc(teamKeys, func(k *depot.Key) bool { return k.PublicKey() == v.Chain.Key }) {
 		return ""
 	}
 	if v.Mode().InDepot() {
@@ -85,14 +85,14 @@ func (d Dirs) TeamKeyAdvice(v *teamdir.View) string {
 	}
 
 	own, err := d.DepotKey()
-	if err != nil || !slices.Contains(v.Readers(), own.Reader()) {
+	if err != nil || !slices.Contains(v.Readers(), own.PublicKey()) {
 		return "this workstation does not have the team's key because it is not in the team's directory; if you have full access, run fleet team save and push"
 	}
 
 	var holders []string
 	for _, person := range v.People {
 		hasKey := func(computer string) bool {
-			return computer != own.Reader() && !slices.Contains(v.Chain.Unsealed, computer)
+			return computer != own.PublicKey() && !slices.Contains(v.Chain.Unsealed, computer)
 		}
 		if slices.ContainsFunc(person.Readers, hasKey) {
 			holders = append(holders, person.Name)
@@ -104,7 +104,7 @@ func (d Dirs) TeamKeyAdvice(v *teamdir.View) string {
 	}
 
 	save := "fleet team save"
-	if !slices.Contains(v.Chain.Unsealed, own.Reader()) { // the directory has a key file for this workstation, but it is damaged
+	if !slices.Contains(v.Chain.Unsealed, own.PublicKey()) { // the directory has a key file for this workstation, but it is damaged
 		save += " --all"
 	}
 

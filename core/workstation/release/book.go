@@ -105,7 +105,7 @@ func mayHaveReleases(ctx context.Context, client *batch.Client) bool {
 // depotUsage returns how full the depot is, and caches the result for the other releases. It does not reuse a result
 // that says the depot is crowded, because pruning one release may have freed enough space.
 func (s *Snapshot) depotUsage(ctx context.Context) *depot.Usage {
-	if s.usage == nil || s.usage.IsCrowded() || slices.ContainsFunc(s.usage.Shares, depot.Share.IsCrowded) {
+	if s.usage == nil || s.usage.IsNearlyFull() || slices.ContainsFunc(s.usage.Shares, depot.Share.IsNearlyFull) {
 		s.usage = s.client.DepotUsage(ctx)
 	}
 	return s.usage

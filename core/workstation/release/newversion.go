@@ -148,7 +148,7 @@ func (s *sender) storeFiles(ctx context.Context, r *history.Release, v *history.
 
 	work := v.Content
 	archive, done := batch.Archive(job.Files)
-	work.Files, err = depot.KeepFiles(ctx, s.shelf.CachedFiles(), reservation, history.FilesPrefix(v.Release, v.Number), archive)
+	work.Files, err = depot.UploadArchive(ctx, s.shelf.CachedFiles(), reservation, history.FilesPrefix(v.Release, v.Number), archive)
 
 	done()
 	if err != nil {
@@ -178,7 +178,7 @@ func (s *sender) storeDocument(ctx context.Context, r *history.Release, v *histo
 }
 
 // dropFiles deletes the pieces that a failed upload left in the depot.
-func (s *sender) dropFiles(ctx context.Context, r *history.Release, files *depot.KeptFiles) error {
+func (s *sender) dropFiles(ctx context.Context, r *history.Release, files *depot.ShelfArchive) error {
 	var pieces []history.Object
 	for number := range len(files.MACs) {
 		pieces = append(pieces, history.Object{Name: files.Prefix + strconv.Itoa(number)})

@@ -33,8 +33,8 @@ import (
 // downloads describes the files that a delivery's machines already have, from which patches can start.
 type downloads struct {
 	machines []planner.Holding
-	archives map[string]*depot.KeptFiles // by their digests
-	notes    []string                    // for the plan
+	archives map[string]*depot.ShelfArchive // by their digests
+	notes    []string                       // for the plan
 }
 
 func (s *sender) planDownloads(r *history.Release, ready *prepared) downloads {
@@ -44,7 +44,7 @@ func (s *sender) planDownloads(r *history.Release, ready *prepared) downloads {
 	}
 
 	plan := s.findHoldings(r, ready.Delivery, ready.orders)
-	var target depot.KeptFiles
+	var target depot.ShelfArchive
 	if v.Content.Files != nil {
 		target = *v.Content.Files
 	} else if measured, err := filearchive.Measure(s.draftFiles.Paths()); err == nil {
@@ -76,7 +76,7 @@ func (s *sender) suggestAllowPatches(r *history.Release) []string {
 	return []string{"to let this job make patches from the versions that others publish from now on, an administrator can run: " + grant}
 }
 
-func basesOf(patches []*depot.KeptPatch) (bases []string) {
+func basesOf(patches []*depot.ShelfPatch) (bases []string) {
 	for _, p := range patches {
 		bases = append(bases, p.Base)
 	}
@@ -84,7 +84,7 @@ func basesOf(patches []*depot.KeptPatch) (bases []string) {
 }
 
 func (s *sender) findHoldings(r *history.Release, d *planner.Delivery, orders *batch.Plan) downloads {
-	found := downloads{archives: map[string]*depot.KeptFiles{}}
+	found := downloads{archives: map[string]*depot.ShelfArchive{}}
 	installed := map[string]int64{}
 	for _, m := range d.Machines {
 		installed[m.ID] = m.Installed(r.Name).Number
@@ -149,7 +149,7 @@ func (s *sender) filesSource(r *history.Release, ready *prepared) func(context.C
 		return nil
 	}
 
-	var uploaded *depot.KeptFiles
+	var uploaded *depot.ShelfArchive
 	if ready.UploadsOwnFiles {
 		uploaded = s.shelf.UploadedFiles(r, v)
 		if uploaded == nil || uploaded.SHA256 != v.Content.Work.FilesSHA256 {
@@ -163,7 +163,7 @@ func (s *sender) filesSource(r *history.Release, ready *prepared) func(context.C
 		if !ready.hasOwnPatches && files.SizeBytes >= planner.MinPatched {
 			patches = s.withMissingPatches(ctx, r, ready, files, reservation.Until())
 		}
-		return files.Offer(ctx, s.shelf.Store, reservation, s.client.Depot.Route, patches)
+		return files.UploadIndex(ctx, s.shelf.Store, reservation, s.client.Depot.Route, patches)
 	}
 }
 
@@ -173,7 +173,7 @@ func (s *sender) filesSource(r *history.Release, ready *prepared) func(context.C
 //
 // The new patches do not use history.FilesPrefix. A job would take such objects for its own version's files and try to
 // prune them, which the depot would refuse.
-func (s *sender) withMissingPatches(ctx context.Context, r *history.Release, ready *prepared, files *depot.KeptFiles, until time.Time) []*depot.KeptPatch {
+func (s *sender) withMissingPatches(ctx context.Context, r *history.Release, ready *prepared, files *depot.ShelfArchive, until time.Time) []*depot.ShelfPatch {
 	if s.client.Urgent {
 		var cancel context.CancelFunc
 		ctx, cancel = context.WithTimeout(ctx, rollbackPatchTime)
@@ -224,7 +224,7 @@ type patchMaker struct {
 	*sender
 	release *history.Release
 	ready   *prepared
-	files   *depot.KeptFiles
+	files   *depot.ShelfArchive
 	store   depot.Shelf
 
 	scratch scratchFiles
@@ -232,7 +232,7 @@ type patchMaker struct {
 }
 
 // makeAll stores a patch from each base, under names that begin with the prefix. It reports and skips those that fail.
-func (m *patchMaker) makeAll(ctx context.Context, prefix string, bases []string) (patches []*depot.KeptPatch) {
+func (m *patchMaker) makeAll(ctx context.Context, prefix string, bases []string) (patches []*depot.ShelfPatch) {
 	defer m.scratch.close()
 	for i, base := range bases {
 		switch made, err := m.makeOne(ctx, fmt.Sprintf("%s%d-", prefix, i), base); {
@@ -245,7 +245,7 @@ func (m *patchMaker) makeAll(ctx context.Context, prefix string, bases []string)
 	return patches
 }
 
-func (m *patchMaker) makeOne(ctx context.Context, prefix, base string) (_ *depot.KeptPatch, err error) {
+func (m *patchMaker) makeOne(ctx context.Context, prefix, base string) (_ *depot.ShelfPatch, err error) {
 	if m.target == nil {
 		if m.target, err = m.copyFiles(ctx, &m.scratch, m.files); err != nil {
 			return nil, err
@@ -272,17 +272,17 @@ func (m *patchMaker) makeOne(ctx context.Context, prefix, base string) (_ *depot
 		return nil, err
 	}
 
-	kept, err := depot.KeepFiles(ctx, m.store, reservation, prefix, made)
+	kept, err := depot.UploadArchive(ctx, m.store, reservation, prefix, made)
 	if err != nil {
 		return nil, errors.Join(err, m.dropFiles(ctx, m.release, kept))
 	}
 
-	return &depot.KeptPatch{KeptFiles: *kept, Base: base}, nil
+	return &depot.ShelfPatch{ShelfArchive: *kept, Base: base}, nil
 }
 
 // copyFiles copies an archive to a scratch file. It tries the user's local files or the cache first, and then the
 // depot.
-func (m *patchMaker) copyFiles(ctx context.Context, scratch *scratchFiles, files *depot.KeptFiles) (*io.SectionReader, error) {
+func (m *patchMaker) copyFiles(ctx context.Context, scratch *scratchFiles, files *depot.ShelfArchive) (*io.SectionReader, error) {
 	nearby := files.Open(ctx, m.shelf.CachedFiles())
 	if m.ready.FromDraft && files == m.files {
 		local, done := batch.Archive(m.draftFiles)
@@ -318,7 +318,7 @@ func (s *scratchFiles) write(fill func(io.Writer) error) (*io.SectionReader, err
 	return io.NewSectionReader(file, 0, size), err
 }
 
-func (s *scratchFiles) copyArchive(archive io.Reader, want *depot.KeptFiles) (*io.SectionReader, error) {
+func (s *scratchFiles) copyArchive(archive io.Reader, want *depot.ShelfArchive) (*io.SectionReader, error) {
 	return s.write(func(w io.Writer) error {
 		hash := sha256.New()
 		_, err := io.Copy(io.MultiWriter(w, hash), io.LimitReader(archive, depot.FilesLimit))

@@ -60,7 +60,7 @@ func TestParallelJobsFlushNoMoreThanOne(t *testing.T) { // R56
 		check(err)
 		dir, key := t.TempDir(), keyInMemory{signer}
 		admin := teamlist.Member{Name: "dana", Admin: true, Keys: []string{signerfile.Of(signer.PublicKey()).Key}}
-		pin, err := teamdir.Create(dir, admin, computer.Reader(), teamlist.CarrierGit, key)
+		pin, err := teamdir.Create(dir, admin, computer.PublicKey(), teamlist.CarrierGit, key)
 		check(err)
 
 		newWorkstation := func() localstate.Dirs {
@@ -97,7 +97,7 @@ func TestParallelJobsFlushNoMoreThanOne(t *testing.T) { // R56
 		} {
 			accepted, err := teamdir.Read(dir, &teamdir.Accepted{View: teamdir.View{Anchor: string(pin)}})
 			check(err)
-			check(c.change(teamdir.Writer{Accepted: accepted, Key: key, Computer: computer.Reader(), TeamKeys: accepted.OpenTeamKeys(computer, nil)}))
+			check(c.change(teamdir.Writer{Accepted: accepted, Key: key, Computer: computer.PublicKey(), TeamKeys: accepted.OpenTeamKeys(computer, nil)}))
 
 			one := disk.Count(func() { startJob(t, quiet, dir, "") })
 			six := disk.Count(func() {

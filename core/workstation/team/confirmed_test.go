@@ -65,7 +65,7 @@ func chainOf(t *testing.T, rosters ...teamlist.Roster) *teamlist.InForce {
 	var update teamlist.Update
 	var previous []*teamlist.Signed
 	for _, roster := range rosters {
-		list := teamlist.List{Team: strings.Repeat("A", 26), Number: 1, Key: teamKey.Reader(), Roster: roster.Clone()}
+		list := teamlist.List{Team: strings.Repeat("A", 26), Number: 1, Key: teamKey.PublicKey(), Roster: roster.Clone()}
 		list.Members = append(list.Members, teamlist.Member{Name: "founder", Admin: true, Keys: []string{signerfile.Of(signer.PublicKey()).Key}})
 		signed, err := teamlist.SignList(list, testKey{signer}, previous...)
 		if err != nil {

@@ -142,7 +142,7 @@ func (t *Editor) reread(ctx context.Context) (err error) {
 		return err
 	}
 
-	t.Computer = computer.Reader()
+	t.Computer = computer.PublicKey()
 	if t.Accepted.View.WantsDepot() {
 		t.Writing = t.outbox.Add
 	}

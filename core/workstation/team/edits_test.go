@@ -66,7 +66,7 @@ func adminSession(t *testing.T, member seededKey) Session {
 	s := loggedIn(t, admin)
 	computer, err := s.Dirs.DepotKey()
 	must(t, err)
-	pin, err := teamdir.Create(dir, teamlist.Member{Name: "dana", Admin: true, Keys: admin.lines()}, computer.Reader(), "", admin)
+	pin, err := teamdir.Create(dir, teamlist.Member{Name: "dana", Admin: true, Keys: admin.lines()}, computer.PublicKey(), "", admin)
 	must(t, err)
 	followTeam(t, s, dir, string(pin))
 

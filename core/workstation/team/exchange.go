@@ -192,7 +192,7 @@ func exchangeOnce(ctx context.Context, s Session, at depot.Location) (again bool
 	cannotStore := !m.MayStore() && m.Outbox.Len() > 0
 	usesStoredPass := m.Pass.Token.Digest() == earlierPass
 	if cannotStore && usesStoredPass && !s.Plane.Login().HasLimitedKey() {
-		return true, m.Pass.Keep(secret.Text{}) // the stored pass may be a limited key's, so discard it and retry
+		return true, m.Pass.SaveToken(secret.Text{}) // the stored pass may be a limited key's, so discard it and retry
 	}
 
 	again, storeErr := m.store(ctx, editor)
@@ -216,7 +216,7 @@ func (m *mirror) hasOnlyCheckout(s Session) bool {
 		return false
 	}
 	computer, err := s.Dirs.DepotKey()
-	return err == nil && !slices.Contains(s.Plane.Team().Readers(), computer.Reader())
+	return err == nil && !slices.Contains(s.Plane.Team().Readers(), computer.PublicKey())
 }
 
 // store uploads this workstation's changes after a fetch, if the depot allows it to upload. It reports whether the
@@ -305,7 +305,7 @@ func (m *mirror) sendLists(ctx context.Context, editor *Editor) error {
 
 	delivery := Delivery{List: own.Flat(own.ForNewParty()), InForce: own}
 	for _, text := range delivery.Texts(atDepot) {
-		if err := m.SendTeam(ctx, text, editor.session.signIn(wire.NamespaceDepotTeam)); err != nil {
+		if err := m.SendMemberList(ctx, text, editor.session.signIn(wire.NamespaceDepotTeam)); err != nil {
 			return err
 		}
 	}
@@ -317,7 +317,7 @@ func (m *mirror) sendLists(ctx context.Context, editor *Editor) error {
 // keys that this workstation just obtained from an invitation or a key backup.
 func (t *Editor) shareKeys(ctx context.Context, further []*depot.Key) error {
 	for _, private := range further {
-		if !slices.ContainsFunc(t.TeamKeys, func(known *depot.Key) bool { return known.Reader() == private.Reader() }) {
+		if !slices.ContainsFunc(t.TeamKeys, func(known *depot.Key) bool { return known.PublicKey() == private.PublicKey() }) {
 			t.TeamKeys = append(t.TeamKeys, private)
 		}
 	}
@@ -387,7 +387,7 @@ func carrierFor(ctx context.Context, s Session, at *depot.Location) teamlist.Car
 	state, err := client.TeamState(ctx, "none")
 	lacksDirectories := err == nil && !state.KeepsDirectories
 	if lacksDirectories || depot.HasStatus(err, http.StatusNotFound) {
-		s.Notef("fleet: %s, and run fleet team upgrade; until then, the team needs git", depot.ErrNoDirectories)
+		s.Notef("fleet: %s, and run fleet team upgrade; until then, the team needs git", depot.ErrDirectoriesUnsupported)
 		return teamlist.CarrierGit
 	}
 

@@ -67,7 +67,7 @@ func Invite(ctx context.Context, s Session, name string, fingerprints []string) 
 		return invited, err
 	}
 	defer editor.Close()
-	return invited, editor.finishWrite(ctx, editor.Invite(keys, own.Reader(), time.Now()))
+	return invited, editor.finishWrite(ctx, editor.Invite(keys, own.PublicKey(), time.Now()))
 }
 
 // NewInviteFile returns a file name for a member's invitation that is not yet taken in the working directory.
@@ -141,7 +141,7 @@ func Redeem(ctx context.Context, s Session, invited invitation.Invitation) error
 	}
 	defer m.Close()
 
-	if err := m.UseUpInvitation(ctx, depot.InvitationName(m.Invitation.Reader())); err != nil {
+	if err := m.ConsumeInvitation(ctx, depot.InvitationName(m.Invitation.PublicKey())); err != nil {
 		return exchangeFault(err)
 	}
 
@@ -165,7 +165,7 @@ func replaceInvitation(ctx context.Context, s Session, invited invitation.Invita
 		err = editor.Add(editor.me.Name, teamdir.KindComputer, editor.Computer)
 	}
 	if err == nil {
-		err = editor.CloseInvitation(key.Reader(), time.Now())
+		err = editor.CloseInvitation(key.PublicKey(), time.Now())
 	}
 
 	return editor.finishWrite(ctx, err)

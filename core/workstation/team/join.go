@@ -60,7 +60,7 @@ func AddComputer(ctx context.Context, s Session) error {
 
 	v := s.Plane.Team()
 	has := func(person teamdir.Person) bool {
-		return slices.Contains(person.Readers, key.Reader()) && v.HasComputer(person.Name, key.Reader())
+		return slices.Contains(person.Readers, key.PublicKey()) && v.HasComputer(person.Name, key.PublicKey())
 	}
 	if slices.ContainsFunc(v.People, has) {
 		return nil
@@ -72,7 +72,7 @@ func AddComputer(ctx context.Context, s Session) error {
 	}
 	defer editor.Close()
 
-	if err := editor.Add(editor.me.Name, teamdir.KindComputer, key.Reader()); err != nil {
+	if err := editor.Add(editor.me.Name, teamdir.KindComputer, key.PublicKey()); err != nil {
 		return err
 	}
 

@@ -108,7 +108,7 @@ func (m *mirror) storeKeyBackup(ctx context.Context, s Session) error {
 	if err != nil {
 		return err
 	}
-	if !slices.ContainsFunc(teamKeys, func(key *depot.Key) bool { return key.Reader() == v.Chain.Key }) {
+	if !slices.ContainsFunc(teamKeys, func(key *depot.Key) bool { return key.PublicKey() == v.Chain.Key }) {
 		return errors.New("this workstation does not have the team's key")
 	}
 	defer s.Key.Close()
@@ -159,7 +159,7 @@ func (m *mirror) putKeyBackups(ctx context.Context, s Session, contents map[stri
 		return err
 	}
 
-	if err := m.Pass.Keep(secret.Text{}); err != nil { // the stored pass may belong to another key
+	if err := m.Pass.SaveToken(secret.Text{}); err != nil { // the stored pass may belong to another key
 		return err
 	}
 

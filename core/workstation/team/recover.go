@@ -42,7 +42,7 @@ func FindBackup(ctx context.Context, s Session, at depot.Location, id string) (*
 
 	teams := []string{id}
 	if id == "" {
-		if teams, err = client.OwnTeams(ctx, sign); err != nil {
+		if teams, err = client.AdministeredTeams(ctx, sign); err != nil {
 			return nil, localstate.DepotFault(fmt.Errorf("cannot find the team for the key %s: %w", own, err))
 		}
 	}
@@ -54,7 +54,7 @@ func FindBackup(ctx context.Context, s Session, at depot.Location, id string) (*
 			return nil, fault.Usagef("%q is not a valid team ID", team)
 		}
 
-		client.Pass = &depot.Pass{Team: team, Sign: sign, Keep: func(secret.Text) error { return nil }}
+		client.Pass = &depot.Pass{Team: team, Sign: sign, SaveToken: func(secret.Text) error { return nil }}
 		page, err := client.ReadDirectory(ctx, "", teamdir.KeyBackupEnvelope())
 		if err != nil {
 			return nil, localstate.DepotFault(err)

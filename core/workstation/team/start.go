@@ -127,7 +127,7 @@ func createList(ctx context.Context, s Session, dir string) (teamlist.Digest, er
 		return "", err
 	}
 
-	pin, err := teamdir.Create(dir, admin, computer.Reader(), carrierFor(ctx, s, chosen), key)
+	pin, err := teamdir.Create(dir, admin, computer.PublicKey(), carrierFor(ctx, s, chosen), key)
 	if err != nil {
 		return "", fmt.Errorf("cannot create the team's directory: %w", err)
 	}

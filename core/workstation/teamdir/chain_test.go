@@ -325,13 +325,13 @@ func TestTeamKeyReachesOnlyFullMembers(t *testing.T) { // R46
 	job := newPerson(t, "job")
 	dana.editList(true, func(r *teamlist.Roster) { adding(job, false)(r); limiting(job, "deploy")(r) })
 	ci := dana.clone("job")
-	must(t, ci.writer().Add("job", KindComputer, ci.own.Reader()))
+	must(t, ci.writer().Add("job", KindComputer, ci.own.PublicKey()))
 	dana.pull(ci)
 	dana.editList(true, removing(mo.person))
 
 	laptop := dana.clone("ada")
-	must(t, laptop.writer().Add("ada", KindComputer, laptop.own.Reader()))
-	if v := ada.pull(laptop); !slices.Equal(v.Chain.Unsealed, []string{laptop.own.Reader()}) {
+	must(t, laptop.writer().Add("ada", KindComputer, laptop.own.PublicKey()))
+	if v := ada.pull(laptop); !slices.Equal(v.Chain.Unsealed, []string{laptop.own.PublicKey()}) {
 		t.Errorf("want the new laptop, got %v", v.Chain.Unsealed)
 	}
 
@@ -339,7 +339,7 @@ func TestTeamKeyReachesOnlyFullMembers(t *testing.T) { // R46
 	must(t, err)
 	for c, want := range map[*computer]int{dana: 2, laptop: 2, mo: 1, ci: 0} {
 		c.pull(ada)
-		if len(c.teamKeys) != want || want == 2 && c.teamKeys[1].Reader() != c.accepted.View.Chain.Key {
+		if len(c.teamKeys) != want || want == 2 && c.teamKeys[1].PublicKey() != c.accepted.View.Chain.Key {
 			t.Errorf("%s has %d of the team's two keys, want %d", c.name, len(c.teamKeys), want)
 		}
 	}
@@ -352,7 +352,7 @@ func TestUpgradeKeepsEntriesAndOrigins(t *testing.T) {
 	laptop := newPerson(t, "laptop")
 	must(t, f.as(f.mo).Add("mo", KindKey, laptop.line()))
 	f.read()
-	must(t, f.as(laptop).Add("mo", KindComputer, mo.own.Reader()))
+	must(t, f.as(laptop).Add("mo", KindComputer, mo.own.PublicKey()))
 	f.read()
 	dana.dir = f.dir
 	dana.accepted = f.accepted

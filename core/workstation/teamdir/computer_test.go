@@ -70,7 +70,7 @@ func (c *computer) read() *View {
 
 func (c *computer) writer() Writer {
 	c.read()
-	w := Writer{Accepted: c.accepted, Key: keyOfComputer{ownKey{c.Signer}, c}, Computer: c.own.Reader(), TeamKeys: c.teamKeys}
+	w := Writer{Accepted: c.accepted, Key: keyOfComputer{ownKey{c.Signer}, c}, Computer: c.own.PublicKey(), TeamKeys: c.teamKeys}
 	if c.mirror != nil {
 		w.Writing = c.mirror.Outbox.Add
 	}
@@ -199,7 +199,7 @@ func newTeam(t testing.TB) (dana, ada, mo *computer) {
 	dana = newComputer(t, "dana")
 	admin := dana.member()
 	admin.Admin = true
-	pin, err := Create(dana.dir, admin, dana.own.Reader(), teamlist.CarrierGit, ownKey{dana.Signer})
+	pin, err := Create(dana.dir, admin, dana.own.PublicKey(), teamlist.CarrierGit, ownKey{dana.Signer})
 	must(t, err)
 	dana.accepted = Unconfirmed(string(pin))
 	dana.setPlane("https://plane.example")
@@ -212,7 +212,7 @@ func newTeam(t testing.TB) (dana, ada, mo *computer) {
 	mo = dana.clone("mo")
 	mo.edit(web, func(m *Machine) { *m = machine(web, "web.example") })
 	for _, c := range []*computer{ada, mo} {
-		must(t, c.writer().Add(c.name, KindComputer, c.own.Reader()))
+		must(t, c.writer().Add(c.name, KindComputer, c.own.PublicKey()))
 		dana.pull(c)
 	}
 

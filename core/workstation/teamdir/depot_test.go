@@ -36,7 +36,7 @@ func startDepot(c *computer) *honestDepot {
 	dir := t.TempDir()
 	must(t, os.WriteFile(dir+"/signers", []byte(c.line()), 0o600))
 	now := func() time.Time { return time.Now().Add(time.Duration(d.ahead.Load())) }
-	s, err := server.Open(server.Config{Data: dir + "/data", Signers: dir + "/signers", LimitBytes: 1 << 30, Log: slog.New(slog.DiscardHandler), Now: now})
+	s, err := server.Open(server.Config{DataDir: dir + "/data", SignersFile: dir + "/signers", LimitBytes: 1 << 30, Log: slog.New(slog.DiscardHandler), Now: now})
 	must(t, err)
 
 	listener, err := net.Listen("tcp", "127.0.0.1:0")
@@ -52,7 +52,7 @@ func startDepot(c *computer) *honestDepot {
 	})
 
 	given := c.accepted.Chain.Given
-	must(t, d.as(c).SendTeam(t.Context(), given.Flat(given.ForNewParty()).Format(), c.signIn(wire.NamespaceDepotTeam)))
+	must(t, d.as(c).SendMemberList(t.Context(), given.Flat(given.ForNewParty()).Format(), c.signIn(wire.NamespaceDepotTeam)))
 	return d
 }
 
@@ -61,7 +61,7 @@ func (c *computer) signIn(namespace string) func([]byte) ([]byte, error) {
 }
 
 func (d *honestDepot) as(c *computer) depot.BuiltIn {
-	return depot.BuiltIn{Client: d.client, Pass: &depot.Pass{Team: d.team, Sign: c.signIn(wire.NamespacePass), Keep: func(secret.Text) error { return nil }}}
+	return depot.BuiltIn{Client: d.client, Pass: &depot.Pass{Team: d.team, Sign: c.signIn(wire.NamespacePass), SaveToken: func(secret.Text) error { return nil }}}
 }
 
 func (d *honestDepot) remoteFor(c *computer) Remote { return d.as(c) }
@@ -148,7 +148,7 @@ func (c *computer) invite(d testDepot, name string) *computer {
 	key, err := depot.NewKey()
 	must(c.t, err)
 	_, listed := c.read().Holder(invited.fingerprint())
-	must(c.t, c.writer().Invite([]Key{*listed}, key.Reader(), time.Now()))
+	must(c.t, c.writer().Invite([]Key{*listed}, key.PublicKey(), time.Now()))
 	must(c.t, c.exchange())
 	invited.accepted = Unconfirmed(c.accepted.View.ListDigest)
 	invited.use(d)

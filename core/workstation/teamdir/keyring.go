@@ -27,7 +27,7 @@ type sealedKey struct {
 func newKeyRing(dir string, known []*depot.Key) *keyRing {
 	r := &keyRing{dir: dir, known: map[string]*depot.Key{}, sealed: map[string][]sealedKey{}}
 	for _, key := range known {
-		r.known[tag(key.Reader())] = key
+		r.known[tag(key.PublicKey())] = key
 	}
 	found, _ := names(dir, KeysDir) // on an error, find returns nil for these keys
 	for _, name := range found {
@@ -48,7 +48,7 @@ func (r *keyRing) find(public string) *depot.Key {
 		r.open(sealed.reader) // the directory's key is encrypted for the team's key, so decrypt that first
 	}
 	r.open(tag(public))
-	if key := r.known[tag(public)]; key != nil && key.Reader() == public {
+	if key := r.known[tag(public)]; key != nil && key.PublicKey() == public {
 		return key
 	}
 	return nil
@@ -71,7 +71,7 @@ func (r *keyRing) open(wanted string) {
 		if sealed.content == nil {
 			sealed.content, _ = readFile(r.dir, sealed.name, maxSealedKey) // an unreadable file fails to decrypt below
 		}
-		if key := openSealedKey(sealed.content, reader); key != nil && tag(key.Reader()) == wanted {
+		if key := openSealedKey(sealed.content, reader); key != nil && tag(key.PublicKey()) == wanted {
 			r.known[wanted] = key
 		}
 	}

@@ -123,7 +123,7 @@ func (m *Mirror) MayStore() bool { return m.last.MayStore }
 func (m *Mirror) readPage(ctx context.Context, after string) (packs []json.RawMessage, err error) {
 	invitation := KeyBackupEnvelope()
 	if m.Invitation != nil {
-		invitation = depot.InvitationName(m.Invitation.Reader())
+		invitation = depot.InvitationName(m.Invitation.PublicKey())
 	}
 	m.last, err = m.Remote.ReadDirectory(ctx, after, invitation)
 	packs = m.last.Packs
@@ -255,9 +255,9 @@ func (m *Mirror) download(ctx context.Context, l *ledger) (packs []depot.Pack, _
 
 		before := total
 		for _, text := range texts {
-			total += depot.Cost(int64(len(text)))
+			total += depot.QuotaCost(int64(len(text)))
 			var pack depot.Pack
-			if total <= depot.MaxDirectory && json.Unmarshal(text, &pack) == nil && len(pack.Key) <= maxWord {
+			if total <= depot.MaxDirectoryBytes && json.Unmarshal(text, &pack) == nil && len(pack.Key) <= maxWord {
 				packs = append(packs, pack)
 			}
 		}
@@ -265,7 +265,7 @@ func (m *Mirror) download(ctx context.Context, l *ledger) (packs []depot.Pack, _
 		if m.last.More { // charge a full page, so that endless tiny pages also reach the limit
 			total = max(total, before+depot.PageBytes)
 		}
-		if total > depot.MaxDirectory || len(m.last.Cursor) > maxWord {
+		if total > depot.MaxDirectoryBytes || len(m.last.Cursor) > maxWord {
 			return nil, errDirectoryTooLarge
 		}
 
@@ -299,7 +299,7 @@ func (m *Mirror) InvitedTeamKeys(a *Accepted) []*depot.Key {
 	for _, list := range a.Chain.inForce.Lists() {
 		isTeamKey[list.Key] = true
 	}
-	return slices.DeleteFunc(m.invitedKeys(), func(key *depot.Key) bool { return !isTeamKey[key.Reader()] })
+	return slices.DeleteFunc(m.invitedKeys(), func(key *depot.Key) bool { return !isTeamKey[key.PublicKey()] })
 }
 
 // unpack adds a pack's files to "into", skipping any whose name does not match its content. If the ring cannot decrypt
@@ -370,7 +370,7 @@ func (m *Mirror) take(l *ledger, files map[string]teamlist.File) error {
 		}
 	}
 
-	if l.Bytes > depot.MaxDirectory || len(l.Files) > maxFiles {
+	if l.Bytes > depot.MaxDirectoryBytes || len(l.Files) > maxFiles {
 		return errDirectoryTooLarge
 	}
 

@@ -102,7 +102,7 @@ func TestRemovalAdoptsWhatDepotTookBefore(t *testing.T) { // R46
 func TestOnlyRightfulAndUnusedInvitationsGetKeys(t *testing.T) { // R46
 	dana, _, mo := newTeam(t)
 	for _, key := range []Key{{Fingerprint: dana.fingerprint()}, {Fingerprint: mo.fingerprint()}, {Fingerprint: dana.fingerprint(), Limited: true}} {
-		must(t, mo.writer().Invite([]Key{key}, mo.own.Reader(), time.Now()))
+		must(t, mo.writer().Invite([]Key{key}, mo.own.PublicKey(), time.Now()))
 	}
 
 	w := mo.writer()
@@ -110,7 +110,7 @@ func TestOnlyRightfulAndUnusedInvitationsGetKeys(t *testing.T) { // R46
 		t.Errorf("a member has opened %+v", open)
 	}
 
-	must(t, w.CloseInvitation(mo.own.Reader(), time.Now()))
+	must(t, w.CloseInvitation(mo.own.PublicKey(), time.Now()))
 	if open := mo.writer().Accepted.openInvitations(time.Now()); len(open) > 0 {
 		t.Errorf("after its use, %+v is open", open)
 	}
@@ -123,25 +123,25 @@ func TestOnlyPresentKeysReadShelf(t *testing.T) { // R46
 	identity := string(dana.accepted.View.Chain.Identity)
 	shelf := d.as(mo).Shelf(identity)
 	unauthenticated := depot.BuiltIn{Client: d.client}.Shelf(identity)
-	reservation, err := d.as(mo).Reserve(ctx, depot.Need{Until: time.Now().Add(time.Hour), LimitBytes: 1, Sign: mo.signIn(wire.NamespaceRoom)})
+	reservation, err := d.as(mo).Reserve(ctx, depot.ReserveOptions{Until: time.Now().Add(time.Hour), SlotLimitBytes: 1, Sign: mo.signIn(wire.NamespaceRoom)})
 	must(t, err)
 	must(t, shelf.Put(ctx, reservation, "a/files.1.0", []byte("x"), time.Time{}))
 
 	earlier := dana.accepted.View.ListDigest
 	dana.moveTo(d, mo)
 	const name = "a/files.2.0"
-	if err := depot.SealedUnder(shelf, earlier).Put(ctx, reservation, name, []byte("x"), time.Time{}); !depot.HasStatus(err, http.StatusConflict) {
+	if err := depot.WithListDigest(shelf, earlier).Put(ctx, reservation, name, []byte("x"), time.Time{}); !depot.HasStatus(err, http.StatusConflict) {
 		t.Errorf("under an earlier list: %v", err)
 	}
 
-	must(t, depot.SealedUnder(shelf, dana.accepted.View.ListDigest).Put(ctx, reservation, name, []byte("x"), time.Time{}))
+	must(t, depot.WithListDigest(shelf, dana.accepted.View.ListDigest).Put(ctx, reservation, name, []byte("x"), time.Time{}))
 	link, err := shelf.ObjectURL(reservation, name)
 	must(t, err)
 
 	reads := func(s depot.Shelf, link string) [3]bool {
 		_, listErr := s.List(ctx, "")
 		_, getErr := s.Get(ctx, name)
-		_, linkErr := d.client.Follow(ctx, link)
+		_, linkErr := d.client.Download(ctx, link)
 		return [3]bool{listErr == nil, getErr == nil, linkErr == nil}
 	}
 

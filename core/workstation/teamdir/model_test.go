@@ -201,7 +201,7 @@ const afterRemoval = "after-removal"
 // useDepot moves the team to a depot, while her computer has all keys.
 func (m *model) useDepot(isHonest bool) {
 	dana := m.honest[0]
-	must(m.t, m.her.writer().Add(m.her.name, KindComputer, m.her.own.Reader()))
+	must(m.t, m.her.writer().Add(m.her.name, KindComputer, m.her.own.PublicKey()))
 	dana.pull(m.her)
 	dishonest := new(dishonestDepot)
 	m.depot = dishonest

@@ -36,7 +36,7 @@ func TestInvitationEndsAfterAWeekOrWithEitherKey(t *testing.T) { // R46
 	const week = 7 * 24 * time.Hour
 	_, ada, mo := newTeam(t)
 	now := time.Now()
-	must(t, ada.writer().Invite([]Key{{Fingerprint: mo.fingerprint()}}, mo.own.Reader(), now))
+	must(t, ada.writer().Invite([]Key{{Fingerprint: mo.fingerprint()}}, mo.own.PublicKey(), now))
 
 	accepted := ada.writer().Accepted
 	for age, want := range map[time.Duration]int{week - time.Second: 1, week: 0} {

@@ -53,11 +53,11 @@ func (r *reader) findUnsealed() {
 func (a *Accepted) OpenTeamKeys(computer *depot.Key, known []*depot.Key) []*depot.Key {
 	sealed := sealedKeyFiles(a.View.Dir)
 	for _, list := range a.Chain.inForce.Lists() {
-		for _, name := range sealed[tag(list.Key)+"-"+tag(computer.Reader())] {
-			if slices.ContainsFunc(known, func(k *depot.Key) bool { return k.Reader() == list.Key }) {
+		for _, name := range sealed[tag(list.Key)+"-"+tag(computer.PublicKey())] {
+			if slices.ContainsFunc(known, func(k *depot.Key) bool { return k.PublicKey() == list.Key }) {
 				break
 			}
-			if private := openKeyFile(a.View.Dir, name, computer); private != nil && private.Reader() == list.Key {
+			if private := openKeyFile(a.View.Dir, name, computer); private != nil && private.PublicKey() == list.Key {
 				known = append(known, private)
 			}
 		}
@@ -106,7 +106,7 @@ func renewKeys(list *teamlist.List) (keys listKeys, err error) {
 		return keys, err
 	}
 
-	list.Key = keys.team.Reader()
+	list.Key = keys.team.PublicKey()
 	list.DirectoryKey = ""
 	if list.Carrier != teamlist.CarrierDepot {
 		return keys, nil
@@ -116,7 +116,7 @@ func renewKeys(list *teamlist.List) (keys listKeys, err error) {
 		return keys, err
 	}
 
-	list.DirectoryKey = keys.directory.Reader()
+	list.DirectoryKey = keys.directory.PublicKey()
 	return keys, nil
 }
 
@@ -127,7 +127,7 @@ func (t target) sealKeys(keys listKeys, computers []string) (err error) {
 		_, err = t.sealForReaders([]*depot.Key{keys.team}, computers, false)
 	}
 	if keys.directory != nil && err == nil {
-		_, err = t.sealForReaders([]*depot.Key{keys.directory}, []string{keys.team.Reader()}, false)
+		_, err = t.sealForReaders([]*depot.Key{keys.directory}, []string{keys.team.PublicKey()}, false)
 	}
 	return err
 }
@@ -136,7 +136,7 @@ func (t target) sealForReaders(teamKeys []*depot.Key, computers []string, again 
 	sealed := sealedKeyFiles(t.dir)
 	for _, private := range teamKeys {
 		for _, computer := range slices.Compact(slices.Sorted(slices.Values(computers))) {
-			prefix := tag(private.Reader()) + "-" + tag(computer)
+			prefix := tag(private.PublicKey()) + "-" + tag(computer)
 			if len(sealed[prefix]) > 0 && !again {
 				continue
 			}

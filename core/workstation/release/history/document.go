@@ -209,11 +209,11 @@ type Body struct {
 	Input    []byte                `json:"input,omitempty"`
 	Pacing   wire.Pacing           `json:"pacing"`
 	Machines Selection             `json:"machines"`
-	Files    *depot.KeptFiles      `json:"files,omitempty"`
-	Patch    *depot.KeptPatch      `json:"patch,omitempty"`
+	Files    *depot.ShelfArchive   `json:"files,omitempty"`
+	Patch    *depot.ShelfPatch     `json:"patch,omitempty"`
 	// MorePatches holds any patches after the first. They are a separate field because older versions of fleet read
 	// only Patch.
-	MorePatches []*depot.KeptPatch `json:"more_patches,omitempty"`
+	MorePatches []*depot.ShelfPatch `json:"more_patches,omitempty"`
 	// MachineIDs maps each name in Machines to the ID that it had at signing, so that the version follows a machine
 	// that is renamed. Older programs ignore it.
 	MachineIDs map[string]string `json:"machine_ids,omitempty"`
@@ -223,8 +223,8 @@ type Body struct {
 }
 
 // Patches returns the patches in the order in which a machine tries them.
-func (w *Body) Patches() []*depot.KeptPatch {
-	return slices.DeleteFunc(append([]*depot.KeptPatch{w.Patch}, w.MorePatches...), func(p *depot.KeptPatch) bool { return p == nil })
+func (w *Body) Patches() []*depot.ShelfPatch {
+	return slices.DeleteFunc(append([]*depot.ShelfPatch{w.Patch}, w.MorePatches...), func(p *depot.ShelfPatch) bool { return p == nil })
 }
 
 // HasSecretEnv reports whether the variables may be secrets.

@@ -17,8 +17,8 @@ func (r *Release) IsCrowded(usage *depot.Usage) bool {
 	if usage == nil {
 		return false
 	}
-	return usage.IsCrowded() || slices.ContainsFunc(usage.Shares, func(share depot.Share) bool {
-		return share.IsCrowded() && Find(r.Revisions, func(v *Revision) bool { return v.Signer == share.Key }) != nil
+	return usage.IsNearlyFull() || slices.ContainsFunc(usage.Shares, func(share depot.Share) bool {
+		return share.IsNearlyFull() && Find(r.Revisions, func(v *Revision) bool { return v.Signer == share.Key }) != nil
 	})
 }
 

@@ -204,7 +204,7 @@ func TestWhenDocumentsGo(t *testing.T) { // R53
 func TestVersionNeedsAllItsFiles(t *testing.T) { // R53
 	onePiece := edit(1, func(v *history.Revision) {
 		v.Files = 1
-		v.Content.Files = new(depot.KeptFiles)
+		v.Content.Files = new(depot.ShelfArchive)
 		v.Content.Files.MACs = slices.Grow(v.Content.Files.MACs, 1)[:1]
 	})
 

@@ -144,7 +144,7 @@ func TestInconsistentBodyIsDamaged(t *testing.T) { // R53
 	}{
 		"no command":                 {},
 		"a bad selector":             {body: history.Body{Work: work, Machines: history.Selection{Selector: "a in ("}}},
-		"an archive without names":   {body: history.Body{Work: work, Files: new(depot.KeptFiles)}},
+		"an archive without names":   {body: history.Body{Work: work, Files: new(depot.ShelfArchive)}},
 		"stored files without names": {body: history.Body{Work: work}, files: 1},
 	} {
 		v := &history.Revision{Signer: "member", VersionDoc: history.VersionDoc{Files: c.files}}

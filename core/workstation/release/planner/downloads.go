@@ -50,8 +50,8 @@ func PatchBases(covered []string, machines []Holding) []string {
 
 // SortPatches puts the patch from bases[0] first, because older agents try only the first patch. A patch with no base
 // works on every machine but is the largest, so it comes last.
-func SortPatches(patches []*depot.KeptPatch, bases []string) {
-	rank := func(p *depot.KeptPatch) int {
+func SortPatches(patches []*depot.ShelfPatch, bases []string) {
+	rank := func(p *depot.ShelfPatch) int {
 		switch {
 		case p.Base == "":
 			return 2
@@ -60,13 +60,13 @@ func SortPatches(patches []*depot.KeptPatch, bases []string) {
 		}
 		return 1
 	}
-	slices.SortStableFunc(patches, func(a, b *depot.KeptPatch) int { return cmp.Compare(rank(a), rank(b)) })
+	slices.SortStableFunc(patches, func(a, b *depot.ShelfPatch) int { return cmp.Compare(rank(a), rank(b)) })
 }
 
 // WantsPatchFromNothing reports whether to also store the whole archive as a patch with no base, for machines that no
 // other patch fits. Patches use Zstandard, which is about a fifth smaller than the archive's DEFLATE, so this pays off
 // for large archives that compress well.
-func WantsPatchFromNothing(target *depot.KeptFiles, bases []string, machines []Holding) bool {
+func WantsPatchFromNothing(target *depot.ShelfArchive, bases []string, machines []Holding) bool {
 	const least = 1 << 20
 	useful := append([]string{target.SHA256}, bases...)
 	gains := func(m Holding) bool { return !m.OldAgent && m.whyWhole(useful) != "" }

@@ -55,7 +55,7 @@ func TestWhenVersionGetsPatchFromNothing(t *testing.T) {
 		machines  string
 		want      bool
 	}{{1, "ab", true}, {1, "-", true}, {1, "at", false}, {1, "B", false}, {0, "b", false}, {5, "b", false}} {
-		target := &depot.KeptFiles{OrderFiles: wire.OrderFiles{SHA256: "t", SizeBytes: 10 << 20}, StoredBytes: c.storedMiB << 20}
+		target := &depot.ShelfArchive{OrderFiles: wire.OrderFiles{SHA256: "t", SizeBytes: 10 << 20}, StoredBytes: c.storedMiB << 20}
 		if got := WantsPatchFromNothing(target, []string{"a"}, holdingsOf(c.machines)); got != c.want {
 			t.Errorf("%+v: got %v", c, got)
 		}
@@ -63,7 +63,7 @@ func TestWhenVersionGetsPatchFromNothing(t *testing.T) {
 }
 
 func TestPatchOfMajorityComesFirst(t *testing.T) {
-	patches := []*depot.KeptPatch{{Base: "inherited"}, {}, {Base: "b"}, {Base: "a"}}
+	patches := []*depot.ShelfPatch{{Base: "inherited"}, {}, {Base: "b"}, {Base: "a"}}
 	SortPatches(patches, []string{"a", "b"})
 	if patches[0].Base != "a" || patches[3].Base != "" {
 		t.Errorf("the first base is %q, and the last %q", patches[0].Base, patches[3].Base)

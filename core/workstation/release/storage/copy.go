@@ -154,7 +154,7 @@ func (c *copying) copyAll(ctx context.Context, releases map[string]stages, recor
 func (c *copying) copyRelease(ctx context.Context, name string, objects stages) error {
 	var size int64
 	for _, item := range slices.Concat(objects...) {
-		size += depot.Cost(item.Size)
+		size += depot.QuotaCost(item.Size)
 	}
 
 	if free := c.FreeBytes(); size > free {

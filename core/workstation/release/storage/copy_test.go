@@ -84,7 +84,7 @@ func TestOneReleaseDoesNotBlockCopyOfOthers(t *testing.T) { // R53
 		wantPuts  int
 	}{
 		"failed object": {"releases/app/files.1.0", math.MaxInt64, "full", 3},
-		"small depot":   {"", 2 * depot.Cost(1), "app needs", 2},
+		"small depot":   {"", 2 * depot.QuotaCost(1), "app needs", 2},
 	} {
 		to := &namesShelf{until: map[string]time.Time{}, refused: c.refused}
 		got, err := Copy{

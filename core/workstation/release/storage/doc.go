@@ -16,7 +16,7 @@
 //	index    which revisions a member kept, so that pruned revisions and accepted losses do not count as gaps
 //	entries  per-machine files from --each, encrypted with the team key; NUMBER is the revision that created the set
 //	copies   those files, each encrypted for its machine, so that a job can pass them on without reading them
-//	files    the objects of a depot.KeptFiles, as files.NUMBER.PIECE, and of a revision's patches, as files.NUMBER.patch-N-PIECE
+//	files    the objects of a depot.ShelfArchive, as files.NUMBER.PIECE, and of a revision's patches, as files.NUMBER.patch-N-PIECE
 //
 // A patch for later orders has no document. It is stored as patch-RANDOM-PIECE, and expires with those orders.
 package storage

@@ -43,7 +43,7 @@ func TestJobPassesOnEntryOfAdmissionFor24Days(t *testing.T) { // R53
 	now := sealedAt
 	store := readOnlyShelf{files: map[string][]byte{}}
 	s := &Shelf{Store: store, Client: &batch.Client{Depot: &localstate.Depot{Key: jobKey}},
-		Team: &teamdir.View{Chain: &teamdir.ChainView{Identity: testTeam, Key: teamKey.Reader()}}}
+		Team: &teamdir.View{Chain: &teamdir.ChainView{Identity: testTeam, Key: teamKey.PublicKey()}}}
 	r := &history.Release{Name: "till"}
 	set := history.SetID{Entries: 7, EachName: "secrets"}
 

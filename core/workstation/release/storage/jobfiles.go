@@ -18,7 +18,7 @@ func (s *Shelf) SealFilesForJobs(r *history.Release, v *history.Revision) ([]byt
 		s.Client.Progress.Notef("fleet: warning: cannot share the files of %s with jobs that have --allow-patches: %v", v.Mark(), err)
 	}
 	if r.TrustOf(v.Signer) != history.Full { // the publishing job can read its own files, with the depot key from its invitation
-		readers = append(readers, s.Client.Depot.Key.Reader())
+		readers = append(readers, s.Client.Depot.Key.PublicKey())
 	}
 	if len(readers) == 0 {
 		return nil, nil
@@ -33,7 +33,7 @@ func (s *Shelf) SealFilesForJobs(r *history.Release, v *history.Revision) ([]byt
 }
 
 // ReadableFiles returns the files of a version, or nil if this command cannot read them.
-func (s *Shelf) ReadableFiles(r *history.Release, v *history.Revision) *depot.KeptFiles {
+func (s *Shelf) ReadableFiles(r *history.Release, v *history.Revision) *depot.ShelfArchive {
 	if v.Content != nil {
 		return v.Content.Files
 	}
@@ -44,7 +44,7 @@ func (s *Shelf) ReadableFiles(r *history.Release, v *history.Revision) *depot.Ke
 }
 
 // UploadedFiles returns the files that this job's key uploaded for a version, if the depot still has all of them.
-func (s *Shelf) UploadedFiles(r *history.Release, v *history.Revision) *depot.KeptFiles {
+func (s *Shelf) UploadedFiles(r *history.Release, v *history.Revision) *depot.ShelfArchive {
 	uploader := r.Revision(v.Files)
 	own, err := s.OwnKey(r)
 	if err != nil || uploader == nil || uploader.Signer != own.Fingerprint {
@@ -66,7 +66,7 @@ func (s *Shelf) UploadedFiles(r *history.Release, v *history.Revision) *depot.Ke
 }
 
 // openOwnFiles returns nil unless v exists and its OwnFiles is encrypted for this command.
-func (s *Shelf) openOwnFiles(v *history.Revision) (files *depot.KeptFiles) {
+func (s *Shelf) openOwnFiles(v *history.Revision) (files *depot.ShelfArchive) {
 	if v == nil {
 		return nil
 	}

@@ -80,7 +80,7 @@ func TestJobReadsOnlyFilesOfItsOwnVersion(t *testing.T) { // R53
 	s := &Shelf{Team: new(teamdir.View), Client: &batch.Client{Depot: &localstate.Depot{Key: key}}}
 	job := wire.Signer{Fingerprint: "job", OrdersOnly: true, Limits: &wire.SignerLimits{Releases: []string{"till"}}}
 	r := &history.Release{Name: "till", Rights: history.Rights{Keys: []teamlist.Key{{Signer: job}, {Signer: wire.Signer{Fingerprint: "member"}}}}}
-	body := &history.Body{Files: &depot.KeptFiles{Prefix: "files"}, Env: map[string]wire.Exact{"TOKEN": "secret"}}
+	body := &history.Body{Files: &depot.ShelfArchive{Prefix: "files"}, Env: map[string]wire.Exact{"TOKEN": "secret"}}
 	files, _ := json.Marshal(body.Files)
 	for signer, want := range map[string]string{"job": string(files), "member": ""} {
 		sealed, err := s.SealFilesForJobs(r, &history.Revision{Signer: signer, Content: body})

@@ -137,7 +137,7 @@ func (s *Shelf) WriteText(ctx context.Context, r *history.Release, h history.Hea
 	o := h.ObjectOf(file, own.Fingerprint)
 	store := s.Store
 	if o.Kind == history.KindVersion || o.Kind == history.KindEntries {
-		store = depot.SealedUnder(store, string(s.Team.Chain.Pin))
+		store = depot.WithListDigest(store, string(s.Team.Chain.Pin))
 	}
 
 	if err := store.Put(ctx, reservation, o.Name, file, time.Time{}); err != nil {
@@ -247,7 +247,7 @@ func unseal[T history.Body | map[string]history.Entry](s *Shelf, sealed []byte) 
 
 // isReader reports whether this is a member's workstation, as opposed to a job.
 func (s *Shelf) isReader() bool {
-	return slices.Contains(s.Team.Readers(), s.Client.Depot.Key.Reader())
+	return slices.Contains(s.Team.Readers(), s.Client.Depot.Key.PublicKey())
 }
 
 // hasNoKeys reports whether this workstation or job cannot decrypt anything from Seal.

@@ -124,7 +124,7 @@ type download struct {
 	recordFetchedAt time.Time // when the plane was last asked for the record
 	nextObject      depot.Object
 	oneTimeSlot     *depot.Slot // the slot if the order used the admission's one-time key; nil once the slot is known
-	origin          depot.Origin
+	origin          depot.ExpectedSigner
 	isUploading     bool        // the depot has said that the machine uploads
 	onFailure       func(error) // if set, it is told of failed attempts once they last
 }
@@ -136,7 +136,7 @@ func (d *Depot) startDownload(ctx context.Context, machine, id, stream string) (
 	}
 
 	slots := d.Slots(ctx, machine, id, record.ExpiresAt.Time) // first, because it may learn the signing key too
-	origin := depot.Origin{Machine: machine}
+	origin := depot.ExpectedSigner{Machine: machine}
 	if d.Signer != nil {
 		origin.Key, err = d.Signer(machine, record.Batch, id)
 		if err != nil {
@@ -173,7 +173,7 @@ func (d *download) get(ctx context.Context) ([]byte, error) {
 
 // print writes the output from an offset on, until the command ends.
 func (d *Depot) print(ctx context.Context, one *fanout.MachineCall, id string, at int64) error {
-	stream, err := d.startDownload(ctx, one.ID, id, depot.Output)
+	stream, err := d.startDownload(ctx, one.ID, id, depot.StreamOutput)
 	if err != nil {
 		return err
 	}
@@ -209,25 +209,25 @@ func (d *Depot) print(ctx context.Context, one *fanout.MachineCall, id string, a
 	}
 }
 
-// confirmsStdout reports whether the last part is followed by a depot.Trailer with this size.
+// confirmsStdout reports whether the last part is followed by a depot.EncodeTrailer with this size.
 func (d *download) confirmsStdout(ctx context.Context, size int64) bool {
 	data, err := d.Storage.Get(ctx, d.nextObject)
 	if err != nil {
 		return false
 	}
-	body, _, err := d.nextObject.OpenFrom(d.origin, d.Key, data)
-	return err == nil && bytes.Equal(body, depot.Trailer(size))
+	body, _, err := d.nextObject.OpenSigned(d.origin, d.Key, data)
+	return err == nil && bytes.Equal(body, depot.EncodeTrailer(size))
 }
 
 // readWhole returns the complete output if the machine has merged its parts into one object. That can happen midway
 // through reading, for example while this workstation was asleep.
 func (d *download) readWhole(ctx context.Context) (whole depot.Part, replaced bool) {
-	first := depot.Object{Slot: d.nextObject.Slot, Stream: depot.Output}
+	first := depot.Object{Slot: d.nextObject.Slot, Stream: depot.StreamOutput}
 	data, err := d.Storage.Get(ctx, first)
 	if err != nil {
 		return whole, false
 	}
-	body, last, err := first.OpenFrom(d.origin, d.Key, data)
+	body, last, err := first.OpenSigned(d.origin, d.Key, data)
 	if err != nil || !last {
 		return whole, false
 	}
@@ -238,7 +238,7 @@ func (d *download) readWhole(ctx context.Context) (whole depot.Part, replaced bo
 // OpenFetchedFiles returns the archive of the files that an order fetches. The reader waits for the order and for its upload.
 // The caller must close it.
 func (d *Depot) OpenFetchedFiles(ctx context.Context, machine, id string) (io.ReadCloser, error) {
-	stream, err := d.startDownload(ctx, machine, id, depot.Fetched)
+	stream, err := d.startDownload(ctx, machine, id, depot.StreamFetched)
 	if err != nil {
 		return nil, err
 	}
@@ -248,7 +248,7 @@ func (d *Depot) OpenFetchedFiles(ctx context.Context, machine, id string) (io.Re
 // objectTimeout returns how long fleet waits for the next object once it is due.
 func (d *download) objectTimeout() time.Duration {
 	switch {
-	case d.nextObject.Stream == depot.Fetched && d.nextObject.Number > 0:
+	case d.nextObject.Stream == depot.StreamFetched && d.nextObject.Number > 0:
 		return fetchedPieceTimeout
 	case !d.isUploading && d.record.EndedAt != nil && time.Since(d.record.EndedAt.Time) > uploadGracePeriod:
 		return 0
@@ -265,11 +265,11 @@ func (d *download) read(ctx context.Context) (body []byte, last bool, err error)
 	// A machine uploads its first output object when the order starts, so if that is missing, the order probably has no
 	// depot. An order with phases is the exception: it may have broken the network before that upload, and its undo
 	// will repair it.
-	awaitsOrder := d.ExpectsUploads || d.nextObject.Number > 0 || d.nextObject.Stream != depot.Output
+	awaitsOrder := d.ExpectsUploads || d.nextObject.Number > 0 || d.nextObject.Stream != depot.StreamOutput
 	for {
 		data, err := d.get(ctx)
 		if err == nil {
-			body, last, err = d.nextObject.OpenFrom(d.origin, d.Key, data)
+			body, last, err = d.nextObject.OpenSigned(d.origin, d.Key, data)
 			d.nextObject.Number++
 			if errors.Is(err, depot.ErrNotReader) && d.KeyAdvice != "" {
 				err = fmt.Errorf("%w: %s", err, d.KeyAdvice)
@@ -279,7 +279,7 @@ func (d *download) read(ctx context.Context) (body []byte, last bool, err error)
 
 		missing := errors.Is(err, depot.ErrMissing)
 		awaitsOrder = awaitsOrder || !missing // the outage may have delayed the machine too
-		if errors.Is(err, depot.ErrArriving) {
+		if errors.Is(err, depot.ErrUploadInProgress) {
 			due = time.Now()
 			d.isUploading = true
 		} else if d.isOrderRunning(ctx) && (awaitsOrder || d.record.Phase != "") {
@@ -295,7 +295,7 @@ func (d *download) read(ctx context.Context) (body []byte, last bool, err error)
 			return nil, false, ctx.Err()
 		case depot.HasStatus(err, depot.StatusFreed):
 			return nil, false, err
-		case !errors.Is(err, depot.ErrPin) && time.Since(due) < d.objectTimeout():
+		case !errors.Is(err, depot.ErrPinMismatch) && time.Since(due) < d.objectTimeout():
 		case !missing:
 			return nil, false, err
 		case d.nextObject.Number == 0:

@@ -50,7 +50,7 @@ func (s *shelf) slot() depot.Slot { return depot.SlotOf(s.audience, "m", "o", ti
 func (s *shelf) seal(slot depot.Slot, number int, offset int64, text string) []byte {
 	part := depot.Part{Offset: offset}
 	part.Add(false, []byte(text))
-	data, err := depot.Object{Slot: slot, Stream: depot.Output, Number: number}.Seal([]string{s.key.Reader()}, part.Body(), number == 1)
+	data, err := depot.Object{Slot: slot, Stream: depot.StreamOutput, Number: number}.Seal([]string{s.key.PublicKey()}, part.Encode(), number == 1)
 	if err != nil {
 		s.t.Fatal(err)
 	}
@@ -80,7 +80,7 @@ func (s *shelf) Order(context.Context, string, string) (wire.OrderRecord, error)
 
 func (s *shelf) reader() *Depot {
 	address := func(string) (localstate.AudienceKey, error) {
-		return localstate.AudienceKey{Value: s.audience + "." + s.key.Reader()}, nil
+		return localstate.AudienceKey{Value: s.audience + "." + s.key.PublicKey()}, nil
 	}
 	d := &Depot{Storage: s, Key: s.key, Plane: s, AudienceKey: address}
 	d.Signer = func(_, _, _ string) (machinekey.Public, error) { return s.recorded, nil }
@@ -142,8 +142,8 @@ func TestUnsignedOutputIsRefusedOnceKeyIsRecorded(t *testing.T) { // R39
 	s.recorded = key.Public()
 	var part depot.Part
 	part.Add(false, []byte("one "))
-	first := depot.Object{Slot: s.slot(), Stream: depot.Output}
-	s.objects[0], _ = first.SealAs(depot.Signer{Machine: "m", Key: key}, []string{s.key.Reader()}, part.Body(), false)
+	first := depot.Object{Slot: s.slot(), Stream: depot.StreamOutput}
+	s.objects[0], _ = first.SealSigned(depot.Signer{Machine: "m", Key: key}, []string{s.key.PublicKey()}, part.Encode(), false)
 	if printed, err := s.print(0); printed != "one " || !errors.Is(err, depot.ErrUnsigned) {
 		t.Errorf("got %q, %v", printed, err)
 	}
@@ -181,7 +181,7 @@ func TestReaderContinuesInReplacedOutput(t *testing.T) {
 		s := newShelf(t)
 		var part depot.Part
 		part.Add(false, []byte("one two"))
-		whole, err := depot.Object{Slot: s.slot(), Stream: depot.Output}.Seal([]string{s.key.Reader()}, part.Body(), true)
+		whole, err := depot.Object{Slot: s.slot(), Stream: depot.StreamOutput}.Seal([]string{s.key.PublicKey()}, part.Encode(), true)
 		if err != nil {
 			t.Fatal(err)
 		}

@@ -29,7 +29,7 @@ func TestDepotIsTriedForAsLongAsOutputCanCome(t *testing.T) {
 		want    string
 	}{
 		"outage while the order runs": {errDepotDown, time.Hour, "fleet: " + errDepotDown.Error() + "; trying again\none two"},
-		"slow upload after its end":   {depot.ErrArriving, 0, "one two"},
+		"slow upload after its end":   {depot.ErrUploadInProgress, 0, "one two"},
 	} {
 		t.Run(name, func(t *testing.T) {
 			synctest.Test(t, func(t *testing.T) {

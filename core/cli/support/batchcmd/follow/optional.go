@@ -55,7 +55,7 @@ func (l *Links) canSkipSSH(ctx context.Context, one *fanout.MachineCall, order s
 // hasWholeOutput reports whether the depot has all output of an order, without gaps. It returns an error if that is not known
 // yet.
 func (d *Depot) hasWholeOutput(ctx context.Context, machine, id string) (bool, error) {
-	stream, err := d.startDownload(ctx, machine, id, depot.Output)
+	stream, err := d.startDownload(ctx, machine, id, depot.StreamOutput)
 	switch {
 	case err != nil:
 		return false, err
