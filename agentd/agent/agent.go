@@ -342,7 +342,7 @@ func (a *Agent) setUp(ctx context.Context) error {
 			exe = real
 		}
 		a.programDir = filepath.Dir(exe)
-		a.plugins = artifact.ContentsIn(a.programDir).Plugins
+		a.plugins = artifact.ReadContents(a.programDir).Plugins
 	}
 
 	a.recordRepairs(a.RepairedFiles, nil)

@@ -38,12 +38,12 @@ func (a *Agent) maintainGuard(ctx context.Context, retry bool) {
 		}
 	}
 
-	if err := crashguard.Repair(a.Dirs.Data); err != nil {
+	if err := crashguard.RepairScript(a.Dirs.Data); err != nil {
 		a.Log.Warn("cannot write the guard's script", "error", err)
 		return
 	}
 
-	if !servicestate.Pending(a.Dirs.Data, filepath.Base(a.programDir), retry) {
+	if !servicestate.NeedsApply(a.Dirs.Data, filepath.Base(a.programDir), retry) {
 		return
 	}
 
@@ -74,7 +74,7 @@ func (a *Agent) isCurrentVersion() bool {
 
 // rollbackBlocker returns a warning if this version runs because the guard or a failed update has left another one.
 func (a *Agent) rollbackBlocker() *wire.Blocker {
-	r := crashguard.LastReturn(a.Dirs.Data)
+	r := crashguard.LastRollback(a.Dirs.Data)
 	if r == nil || !a.isCurrentVersion() {
 		return nil
 	}
@@ -91,7 +91,7 @@ func (a *Agent) rollbackBlocker() *wire.Blocker {
 	b := &wire.Blocker{Code: wire.CodeVersionFailed, Severity: wire.SeverityWarn,
 		Detail: "version " + left + " kept crashing, so the machine rolled back to version " + a.Version,
 		Remedy: "check the service log for the cause, then run fleet update MACHINE with a working version"}
-	if r.Ended {
+	if r.ExitedInUpdate {
 		b.Detail = "version " + left + " did not keep running after the update, so the machine rolled back to version " + a.Version
 	}
 

@@ -16,7 +16,7 @@ import (
 func installCanLock(t *testing.T, data string) bool {
 	shell := exec.Command("sh", "-c", lock.Script, "sh", data)
 	out, _ := shell.CombinedOutput()
-	err := lock.Outcome(shell.ProcessState.ExitCode(), string(out))
+	err := lock.ScriptError(shell.ProcessState.ExitCode(), string(out))
 	if err != nil && fault.Of(err).Code != lock.CodeHeld {
 		t.Fatalf("taking the lock: got %v, want success or a held lock", err)
 	}

@@ -117,12 +117,12 @@ func run(ctx context.Context, c *command.Call, opts runOptions, version string) 
 	oom.Unprotect(os.Getpid())
 	switch {
 	case err == nil:
-		crashguard.NoteExit(d.Data)
+		crashguard.RecordCleanExit(d.Data)
 		if rec != nil && rec.Manager == "launchd" && !stopfile.Stop(d).IsSet() {
 			return &command.Exit{Status: exitSignalled} // launchd restarts the agent only after a nonzero exit (R29)
 		}
 	case errors.Is(err, agent.ErrHandoff):
-		crashguard.ForgetCrashes(d.Data)
+		crashguard.ResetCrashCount(d.Data)
 		// The restarted agentd must start with the same umask.
 		syscall.Umask(umask)
 		os.Setenv(childrenEnv, formatPIDs(append(a.ChildPIDs, startUpdateMonitor(d, a.Trial, log)...)))

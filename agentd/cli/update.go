@@ -24,7 +24,7 @@ type updateOptions struct {
 	now         bool
 	overwrite   bool
 	stayUp      time.Duration
-	losses      artifact.Losses
+	losses      artifact.AllowedLosses
 }
 
 func updateCommand() *command.Command {
@@ -75,16 +75,16 @@ func (opts *updateOptions) run(ctx context.Context, c *command.Call, d agentpath
 }
 
 func (e *enrollment) currentContents() artifact.Contents {
-	return artifact.ContentsIn(filepath.Join(e.dirs.Data, agentpath.CurrentLink))
+	return artifact.ReadContents(filepath.Join(e.dirs.Data, agentpath.CurrentLink))
 }
 
 // isNewer reports whether the bundle has a newer agent, or the same agent with more or newer plugins.
 func (e *enrollment) isNewer(b *enroll.Bundle) bool {
-	has, offered := e.currentContents(), artifact.ContentsIn(b.Dir)
+	has, offered := e.currentContents(), artifact.ReadContents(b.Dir)
 	if has.Version != offered.Version {
 		return artifact.Newer(offered.Version, has.Version)
 	}
-	return len(has.Changes(offered)) > 0 && has.CheckKept(offered, "", artifact.Losses{}) == nil
+	return len(has.Changes(offered)) > 0 && has.CheckPluginsKept(offered, "", artifact.AllowedLosses{}) == nil
 }
 
 // updateIfOlder updates the installed agent if its service is registered and bundle b is newer.
@@ -107,7 +107,7 @@ func (e *enrollment) updateIfOlder(ctx context.Context, b *enroll.Bundle) error 
 // version as untrusted, so here it only needs to be unaltered (R4).
 func (e *enrollment) installBundle(b *enroll.Bundle, admitted bool) error {
 	has := e.currentContents()
-	loss := has.CheckKept(artifact.ContentsIn(b.Dir), "", artifact.Losses{})
+	loss := has.CheckPluginsKept(artifact.ReadContents(b.Dir), "", artifact.AllowedLosses{})
 	better := loss != nil || (len(has.Plugins) > 0 && artifact.Newer(has.Version, b.Version()))
 	if better && enroll.IsCurrentUnaltered(e.dirs.Data) {
 		return b.Store(e.dirs.Data)
@@ -146,7 +146,7 @@ func (e *enrollment) resolveVersion(ctx context.Context, b *enroll.Bundle) error
 	}
 
 	e.Notef("the agent keeps version %s, because the bundle's version %s is not newer; to install the bundle anyway, run agentd update BUNDLE",
-		e.currentContents(), artifact.ContentsIn(b.Dir))
+		e.currentContents(), artifact.ReadContents(b.Dir))
 	return nil
 }
 

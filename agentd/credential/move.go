@@ -147,7 +147,7 @@ func (s *Store) applyStatement(p Plane, m *wire.Material) (Plane, error) {
 		return p, errors.New("the statement is too long")
 	}
 
-	switch _, err := artifact.Signers(signers).VerifyIn(wire.NamespaceMaterial, []byte(m.Value), []byte(m.Signature)); {
+	switch _, err := artifact.Signers(signers).VerifyInNamespace(wire.NamespaceMaterial, []byte(m.Value), []byte(m.Signature)); {
 	case errors.Is(err, artifact.ErrUntrusted), errors.Is(err, artifact.ErrSignature):
 		return p, err
 	case err != nil:

@@ -89,7 +89,7 @@ func TestCurrentVersionIsIntactOnlyIfUnalteredAndTrusted(t *testing.T) { // R3, 
 		write(version, name, content)
 	}
 
-	write(version, artifact.ManifestFile, signed.Bytes)
+	write(version, artifact.ManifestFile, signed.ManifestBytes)
 	write(version, artifact.SignatureFile, signed.Signature)
 	check("unknown key", true, false)
 	write(data, SignersFile, ssh.MarshalAuthorizedKey(key.PublicKey()))

@@ -164,7 +164,7 @@ func NewVerifier(signers func() ([]wire.Signer, error)) Verifier {
 			return wire.Signer{}, waitingError(wire.OrderSignersUnreadable)
 		}
 
-		fingerprint, err := artifact.Signers(keys).VerifyIn(namespace, message, signature)
+		fingerprint, err := artifact.Signers(keys).VerifyInNamespace(namespace, message, signature)
 		by, found := signerfile.Find(all, fingerprint)
 		switch {
 		case unreadable != nil && (err != nil || !found):

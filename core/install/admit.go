@@ -21,13 +21,13 @@ import (
 // and of the credential.
 func (op *installer) admit(ctx context.Context) (bool, string, error) {
 	if p, ok := op.env.Plane.(EnrollingPlane); ok {
-		if op.inst.Found.Credential { // the machine is already admitted, and looking up its record requires a login
+		if op.inst.DiskState.HasCredential { // the machine is already admitted, and looking up its record requires a login
 			return false, "", fault.New(fault.NeedPerson, wire.CodeLoginRequired, "%s is already admitted, and you are not logged in", op.opts.Host).
 				WithHint("log in with fleet login %s, and then run this command again", command.Quote(op.env.PlaneURL))
 		}
 		facts := op.inst.Facts
-		p.Introduce(wire.EnrollReport{Host: facts.HostName, Account: facts.User, OS: facts.GOOS, Arch: facts.GOARCH,
-			Version: op.art.Manifest.Version, Scope: op.inst.Scope, ServiceManager: op.inst.ManagerName()})
+		p.SetReport(wire.EnrollReport{Host: facts.HostName, Account: facts.User, OS: facts.GOOS, Arch: facts.GOARCH,
+			Version: op.artifact.Manifest.Version, Scope: op.inst.Scope, ServiceManager: op.inst.ManagerName()})
 	}
 
 	was, err := op.inst.ReadAdmission(ctx)
@@ -35,21 +35,21 @@ func (op *installer) admit(ctx context.Context) (bool, string, error) {
 		return false, "", err
 	}
 
-	if err := op.mayLeave(ctx, was); err != nil {
+	if err := op.checkMayLeavePlane(ctx, was); err != nil {
 		return false, "", err
 	}
 
 	// A repair of an admitted machine leaves its signers alone, so it need not wait for the depot.
-	if len(op.opts.StatementSigners) == 0 && op.env.CheckTeam != nil && op.mayBeAdmittedAnew(ctx, was) {
-		if err := op.env.CheckTeam(ctx); err != nil {
+	if len(op.opts.StatementSigners) == 0 && op.env.CheckTeamList != nil && op.mayBeAdmittedAnew(ctx, was) {
+		if err := op.env.CheckTeamList(ctx); err != nil {
 			return false, "", err
 		}
 	}
 
 	fresh := secret.New("fm_")
 	request := wire.AdmitRequest{
-		InstallationDigest: op.inst.Id.Digest().Hex(), CredentialDigest: fresh.Digest().Hex(),
-		Name: cmp.Or(op.opts.Name, op.opts.TypedName()), Labels: op.opts.Labels, Scope: op.inst.Scope, ServiceManager: op.inst.ManagerName(),
+		InstallationDigest: op.inst.InstallationID.Digest().Hex(), CredentialDigest: fresh.Digest().Hex(),
+		Name: cmp.Or(op.opts.Name, op.opts.NameFromHost()), Labels: op.opts.Labels, Scope: op.inst.Scope, ServiceManager: op.inst.ManagerName(),
 	}
 
 	a, err := op.env.Plane.Admit(ctx, request)
@@ -58,32 +58,32 @@ func (op *installer) admit(ctx context.Context) (bool, string, error) {
 	fromOtherPlane := was.Machine != "" && was.Plane != op.env.PlaneURL
 
 	hasOldRecord := err == nil && a.Status == wire.AdmitLiving && was.Machine != a.Machine
-	if op.opts.Replace && fromOtherPlane && hasOldRecord {
+	if op.opts.ReplacePlane && fromOtherPlane && hasOldRecord {
 		if _, err := op.env.Plane.Delete(ctx, a.Machine); err != nil {
 			return false, "", err
 		}
 		a, err = op.env.Plane.Admit(ctx, request)
 	}
 	if err != nil {
-		return false, "", ExplainToken(ctx, op.env.Whoami, err)
+		return false, "", ExplainTokenRefusal(ctx, op.env.Whoami, err)
 	}
 
-	op.admitted = a
+	op.admission = a
 	op.inst.Machine = a.Machine
-	if was.Proven && was.Plane != op.env.PlaneURL {
-		op.leaves = was.Plane
+	if was.CredentialWorked && was.Plane != op.env.PlaneURL {
+		op.oldPlaneURL = was.Plane
 	}
 
 	if a.Status != wire.AdmitLiving {
-		op.secret = fresh
+		op.newCredential = fresh
 		return false, a.Machine, op.env.Links.NoteFirstLabels(a.Machine, op.opts.Labels)
 	}
 
-	if !op.inst.Found.Credential {
-		return false, "", op.inst.CredentialLost()
+	if !op.inst.DiskState.HasCredential {
+		return false, "", op.inst.CredentialLostError()
 	}
 
-	if op.inst.Found.Exposed {
+	if op.inst.DiskState.CredentialExposed {
 		return false, "", fault.New(fault.Refused, "credential_exposed",
 			"the agent cannot use %s/credential because other accounts can access the file", op.inst.Dirs.Data).
 			WithHint("run this on the machine, and install again: %s", hostshell.CommandLine([]string{"chmod", "-R", "go-rwx", op.inst.Dirs.Data}))
@@ -94,15 +94,15 @@ func (op *installer) admit(ctx context.Context) (bool, string, error) {
 
 // mayBeAdmittedAnew reports false if the installation belongs to a machine that this plane knows.
 func (op *installer) mayBeAdmittedAnew(ctx context.Context, was steps.Admission) bool {
-	if !op.inst.Found.Credential || was.Machine == "" {
+	if !op.inst.DiskState.HasCredential || was.Machine == "" {
 		return true
 	}
 	_, err := op.env.Plane.Machine(ctx, was.Machine)
 	return err != nil
 }
 
-// ExplainToken says how a script can admit machines, if the plane has refused an automation token. whoami can be nil.
-func ExplainToken(ctx context.Context, whoami func(context.Context) (wire.Whoami, error), err error) error {
+// ExplainTokenRefusal says how a script can admit machines, if the plane has refused an automation token. whoami can be nil.
+func ExplainTokenRefusal(ctx context.Context, whoami func(context.Context) (wire.Whoami, error), err error) error {
 	if whoami == nil || !steps.HasCode(err, wire.CodeForbidden) {
 		return err
 	}
@@ -112,10 +112,10 @@ func ExplainToken(ctx context.Context, whoami func(context.Context) (wire.Whoami
 	return fault.Of(err).WithHint(`scripts log in with their own key; see "Install unattended" in fleet help install`)
 }
 
-// mayLeave returns an error if the machine belongs to another plane, unless the person asks to move it
+// checkMayLeavePlane returns an error if the machine belongs to another plane, unless the person asks to move it
 // with --replace. It runs before the admission, so that a refusal changes nothing.
-func (op *installer) mayLeave(ctx context.Context, was steps.Admission) error {
-	if !was.Proven || was.Plane == "" || was.Plane == op.env.PlaneURL {
+func (op *installer) checkMayLeavePlane(ctx context.Context, was steps.Admission) error {
+	if !was.CredentialWorked || was.Plane == "" || was.Plane == op.env.PlaneURL {
 		return nil
 	}
 	if _, err := op.env.Plane.Machine(ctx, was.Machine); !steps.UnknownAtPlane(err) {
@@ -124,14 +124,14 @@ func (op *installer) mayLeave(ctx context.Context, was steps.Admission) error {
 
 	state := fmt.Sprintf("%s is already admitted as %s at another plane, %s", op.opts.Host, was.Machine, was.Plane)
 	refusal := fault.New(fault.Refused, "credential_lives", "%s", state)
-	if !op.opts.Replace {
+	if !op.opts.ReplacePlane {
 		return refusal.WithHint("to move it to %s, run the same command with --replace", op.env.PlaneURL)
 	}
-	if op.env.Agree == nil {
+	if op.env.Confirm == nil {
 		return nil
 	}
 
-	yes, err := op.env.Agree(ctx, state+".",
+	yes, err := op.env.Confirm(ctx, state+".",
 		"The machine will be removed from that plane. It keeps its workspaces and sessions.", "Move it to "+op.env.PlaneURL)
 	if err == nil && !yes {
 		return refusal
@@ -143,14 +143,14 @@ func (op *installer) mayLeave(ctx context.Context, was steps.Admission) error {
 // withdrawTimeout is the time limit for deleting the machine record after a failed install.
 const withdrawTimeout = 15 * time.Second
 
-// withdraw deletes the machine record that a failed install created, and returns the install's error (`cause`),
+// deleteNewRecord deletes the machine record that a failed install created, and returns the install's error (`cause`),
 // possibly with an added hint. It keeps the record if it may still be needed: if the machine has checked in or is
 // trying to, if the agent only needs to be started, or if another install has taken over. After an interrupt it skips
 // the cleanup, so that the command exits at once.
-func (op *installer) withdraw(ctx context.Context, cause error) error {
+func (op *installer) deleteNewRecord(ctx context.Context, cause error) error {
 	f := fault.Of(cause)
-	id := op.admitted.Machine
-	if op.admitted.Status != wire.AdmitNew || ctx.Err() != nil || f.Code == "stopped" || f.Code == lock.CodeHeld {
+	id := op.admission.Machine
+	if op.admission.Status != wire.AdmitNew || ctx.Err() != nil || f.Code == "stopped" || f.Code == lock.CodeHeld {
 		return cause
 	}
 
@@ -179,16 +179,16 @@ func (op *installer) withdraw(ctx context.Context, cause error) error {
 // withReturnHint adds a hint that explains how to return to the old plane. It does so only if a move between
 // planes failed after the machine's credential was replaced.
 func (op *installer) withReturnHint(cause error) error {
-	if op.leaves == "" || !op.inst.NewCredential {
+	if op.oldPlaneURL == "" || !op.inst.HasNewCredential {
 		return cause
 	}
 	return steps.AddHint(cause, "the machine has left its old plane; to move it back, run: "+
-		op.inst.Conn.Destination().Command("install", "--replace", "--plane", op.leaves))
+		op.inst.Conn.Destination().Command("install", "--replace", "--plane", op.oldPlaneURL))
 }
 
-// TypedName returns the name for a new machine if the person has typed its host as one word, such as web01, and otherwise "".
+// NameFromHost returns the name for a new machine if the person has typed its host as one word, such as web01, and otherwise "".
 // A host with a dot can be an address, which the plane must not learn. A host with a port can stand for many machines.
-func (o Options) TypedName() string {
+func (o Options) NameFromHost() string {
 	host := strings.TrimPrefix(o.Host, "ssh://")
 	host = host[strings.LastIndex(host, "@")+1:]
 	if strings.ContainsAny(host, ".:") || o.SSH.Port != 0 || host == "localhost" || naming.CheckName(host) != nil {

@@ -50,9 +50,9 @@ func TestOnlyNewMachineWaitsForTeamCheck(t *testing.T) { // R46
 	} {
 		t.Run(row.name, func(t *testing.T) {
 			checks := 0
-			op.inst.Found.Credential = row.hasCredential
+			op.inst.DiskState.HasCredential = row.hasCredential
 			op.env.Plane = planeUntilAdmit{known: row.known}
-			op.env.CheckTeam = func(context.Context) error {
+			op.env.CheckTeamList = func(context.Context) error {
 				checks++
 				return errStale
 			}

@@ -12,16 +12,16 @@ import (
 	"fleet.example/fleet/core/system/hostshell"
 )
 
-// Agentd runs an agentd command on a linked machine over SSH, and returns its output. `in` is the standard
+// RunAgentd runs an agentd command on a linked machine over SSH, and returns its output. `in` is the standard
 // input, and may contain secrets. The caller must validate the arguments first, because any usage error is
 // taken to mean that agentd is too old for the command.
-func (e *Env) Agentd(ctx context.Context, l sshlink.Link, in []byte, args ...string) ([]byte, error) {
+func (e *Env) RunAgentd(ctx context.Context, l sshlink.Link, in []byte, args ...string) ([]byte, error) {
 	open := openToChange
 	// The subcommands ls and show only read.
 	if len(args) > 1 && (args[1] == "ls" || args[1] == "show") {
 		open = openToRead
 	}
-	return e.agentdScript(ctx, l, open, `exec "$data/current/agentd" "$@" --data "$data"`, in, args)
+	return e.runAgentdScript(ctx, l, open, `exec "$data/current/agentd" "$@" --data "$data"`, in, args)
 }
 
 // NotSignersError says that a machine lacked some of the keys that it was to remove. It has lost the others.
@@ -36,7 +36,7 @@ func (e *NotSignersError) Error() string {
 // RemoveSigners removes keys from a linked machine. "number" is the flag --number, with its value. The error can wrap a
 // *NotSignersError.
 func (e *Env) RemoveSigners(ctx context.Context, l sshlink.Link, number string, fingerprints []string) error {
-	_, err := e.agentdScript(ctx, l, openToChange, "set +e\n"+RemoveSignersScript, nil, append([]string{number}, fingerprints...))
+	_, err := e.runAgentdScript(ctx, l, openToChange, "set +e\n"+RemoveSignersScript, nil, append([]string{number}, fingerprints...))
 	// Whatever fleet does not find on its way to the script has a code of its own.
 	if fault.CodeOf(err) != fault.CodeFailure || fault.Of(err).Exit != fault.NotFound {
 		return err
@@ -48,21 +48,21 @@ func (e *Env) RemoveSigners(ctx context.Context, l sshlink.Link, number string, 
 	return fault.New(fault.NotFound, fault.CodeFailure, "%w", &NotSignersError{missing})
 }
 
-// agentdScript runs a script that ends as agentd does. The script finds the data directory in $data.
-func (e *Env) agentdScript(ctx context.Context, l sshlink.Link, open opener, body string, in []byte, args []string) ([]byte, error) {
-	m := e.newLinked(l)
+// runAgentdScript runs a script that ends as agentd does. The script finds the data directory in $data.
+func (e *Env) runAgentdScript(ctx context.Context, l sshlink.Link, open openFunc, body string, in []byte, args []string) ([]byte, error) {
+	m := e.newLinkedMachine(l)
 	disconnect, err := m.connect(ctx, open)
 	if err != nil {
 		return nil, err
 	}
 	defer disconnect()
 
-	if _, err := m.match(ctx); err != nil {
-		if (refused(err) && !steps.HasCode(err, "stopped")) || ctx.Err() != nil {
+	if _, err := m.verifyIdentity(ctx); err != nil {
+		if (isFinalRefusal(err) && !steps.HasCode(err, "stopped")) || ctx.Err() != nil {
 			return nil, err
 		}
 		wouldLogInput := len(in) > 0 && steps.HasCode(err, tooold.CodeAgent) // sudo without the gateway
-		if wouldLogInput || m.matchOnDisk(ctx) != nil {
+		if wouldLogInput || m.verifyIdentityOnDisk(ctx) != nil {
 			return nil, err
 		}
 	}

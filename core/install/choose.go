@@ -11,12 +11,12 @@ import (
 	"fleet.example/fleet/core/install/steps"
 )
 
-// WhyKept says why an install leaves a machine's agent as it is. It returns "" if the install replaces the agent.
-func WhyKept(has, offered artifact.Contents) string {
+// ReasonToKeepAgent says why an install leaves a machine's agent as it is. It returns "" if the install replaces the agent.
+func ReasonToKeepAgent(has, offered artifact.Contents) string {
 	if artifact.Newer(has.Version, offered.Version) {
 		return fmt.Sprintf("keeping agent %s because this workstation only has the older %s", has, offered.Version)
 	}
-	if err := has.CheckKept(offered, "", artifact.Losses{}); err != nil {
+	if err := has.CheckPluginsKept(offered, "", artifact.AllowedLosses{}); err != nil {
 		return fmt.Sprintf("keeping agent %s because otherwise %s", has.Version, fault.Of(err).Msg)
 	}
 	return ""
@@ -24,19 +24,19 @@ func WhyKept(has, offered artifact.Contents) string {
 
 // chooseArtifact picks the artifact for a host that has the version `current`. It fails if the artifact neither fits on the
 // disk nor is there already.
-func (op *installer) chooseArtifact(ctx context.Context, current steps.Stored) (err error) {
+func (op *installer) chooseArtifact(ctx context.Context, current steps.StoredVersion) (err error) {
 	inst := op.inst
-	if op.art, op.versionNote, err = op.keepOrReplace(ctx, current); err != nil {
+	if op.artifact, op.versionNote, err = op.keepOrReplace(ctx, current); err != nil {
 		return err
 	}
 
-	op.version = op.art.ID
+	op.version = op.artifact.ID
 	full := checkSpace(inst.Facts)
 	if full == nil {
 		return nil
 	}
 
-	there, err := steps.Intact(ctx, inst.Remote, inst.Dirs.Data, op.art)
+	there, err := steps.IsIntact(ctx, inst.Remote, inst.Dirs.Data, op.artifact)
 	if err != nil || !there {
 		return errors.Join(err, full)
 	}
@@ -46,19 +46,19 @@ func (op *installer) chooseArtifact(ctx context.Context, current steps.Stored) (
 
 // keepOrReplace returns the machine's own artifact if that is newer or has more plugins, and else that of this computer. An
 // older agent can replace a damaged one, but not at the cost of a plugin.
-func (op *installer) keepOrReplace(ctx context.Context, current steps.Stored) (_ *artifact.Artifact, note string, _ error) {
+func (op *installer) keepOrReplace(ctx context.Context, current steps.StoredVersion) (_ *artifact.Artifact, note string, _ error) {
 	inst := op.inst
-	recipe, err := op.env.Artifacts.WithAll(inst.Facts.GOOS, inst.Facts.GOARCH)
+	recipe, err := op.env.Artifacts.RecipeWithAll(inst.Facts.GOOS, inst.Facts.GOARCH)
 	if err != nil {
 		return nil, "", err
 	}
 
-	if why := WhyKept(current.Contents, recipe.Contents); why != "" {
+	if why := ReasonToKeepAgent(current.Contents, recipe.Contents); why != "" {
 		kept, err := inst.IntactArtifact(ctx, current)
 		if kept != nil || err != nil {
 			return kept, why, err
 		}
-		if err := current.CheckKept(recipe.Contents, "", artifact.Losses{}); err != nil {
+		if err := current.CheckPluginsKept(recipe.Contents, "", artifact.AllowedLosses{}); err != nil {
 			return nil, "", fault.New(fault.Refused, artifact.CodePluginKept, "cannot replace the damaged agent: %s", fault.Of(err).Msg).
 				WithHint("first install the machine's plugins on this workstation (fleet help plugin install)")
 		}
@@ -76,7 +76,7 @@ func artifactFor(ctx context.Context, inst *steps.Installation, current string, 
 		return nil, err
 	}
 	if art.Signature == nil && art.ID == current {
-		if intact, err := steps.Intact(ctx, inst.Remote, inst.Dirs.Data, art); intact || err != nil {
+		if intact, err := steps.IsIntact(ctx, inst.Remote, inst.Dirs.Data, art); intact || err != nil {
 			return art, err
 		}
 	}

@@ -29,7 +29,7 @@ func installerOver(t *testing.T, version string, plugins ...string) *installer {
 		t.Fatal(err)
 	}
 
-	files[artifact.ManifestFile] = art.Bytes
+	files[artifact.ManifestFile] = art.ManifestBytes
 	dir := artifact.VersionDir(op.inst.Dirs.Data, art.ID)
 	err = errors.Join(os.MkdirAll(dir, 0o700), os.Symlink(dir, filepath.Join(op.inst.Dirs.Data, agentpath.CurrentLink)))
 	for name, content := range files {
@@ -73,7 +73,7 @@ func TestUpdateRemovesPluginOnlyOnRequest(t *testing.T) { // R4
 		"probe-b": artifact.CodePluginKept,
 	} {
 		op := installerOver(t, "1.0.0", "fleet-probe-a")
-		op.env.Losses.Remove = []string{removed}
+		op.env.PluginLosses.Remove = []string{removed}
 		if _, err := op.env.updateConnected(t.Context(), linkedOf(op)); fault.CodeOf(err) != want {
 			t.Errorf("--remove-plugin %s: got %v, want code %q", removed, err, want)
 		}

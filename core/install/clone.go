@@ -21,7 +21,7 @@ func (op *installer) formerLink() (l sshlink.Link, same bool, err error) {
 	if i := slices.IndexFunc(links, func(l sshlink.Link) bool { return l.Machine == op.inst.Machine }); i >= 0 {
 		l = links[i]
 	}
-	return l, leadsTo(l, op.conn.Destination()), err
+	return l, linkHasDestination(l, op.conn.Destination()), err
 }
 
 // refuseClone returns an error if the host looks like a clone of the admitted machine. The plane needs several check-ins
@@ -40,7 +40,7 @@ func (op *installer) refuseClone(ctx context.Context) error {
 
 	newID := agentpath.IsPerHostDir(op.inst.Dirs.Data) && path.Base(op.inst.Dirs.Data) != steps.HostOf(op.inst.Facts).MachineDigest
 	allNew := l.Host != "" && newID && op.opts.Name != "" && op.opts.Name != row.Name
-	if row.CloneSuspected || (allNew && Running(row)) {
+	if row.CloneSuspected || (allNew && IsAgentRunning(row)) {
 		return fault.New(fault.Refused, "clone_suspected",
 			"%s has the identity of %s (%s), which also appears to be running on another host", op.opts.Host, row.Name, row.ID).
 			WithHint("if this host is a copy, run the following command on it, and then install again: %s\nif this host is the original, run: %s",

@@ -21,8 +21,8 @@ import (
 	"fleet.example/fleet/core/system/hostshell"
 )
 
-// leadsTo reports whether the link has this destination.
-func leadsTo(l sshlink.Link, d steps.Destination) bool {
+// linkHasDestination reports whether the link has this destination.
+func linkHasDestination(l sshlink.Link, d steps.Destination) bool {
 	return l.Host == d.Host && slices.Equal(l.SSHArgs, d.Args)
 }
 
@@ -33,8 +33,8 @@ type sshConnection interface {
 	current() *ssh.Conn
 }
 
-// overSSH holds what ownedSSH and borrowedSSH have in common.
-type overSSH struct {
+// sshBase holds what ownedSSH and borrowedSSH have in common.
+type sshBase struct {
 	*ssh.Conn
 	env   *Env
 	host  string
@@ -42,27 +42,27 @@ type overSSH struct {
 	sudo  bool // work as root, through sudo
 }
 
-func (c *overSSH) current() *ssh.Conn { return c.Conn }
-func (c *overSSH) Destination() steps.Destination {
+func (c *sshBase) current() *ssh.Conn { return c.Conn }
+func (c *sshBase) Destination() steps.Destination {
 	return steps.Destination{Host: c.host, Args: c.flags.Args(), Sudo: c.sudo}
 }
 
-func (c *overSSH) OpenAgent(ctx context.Context, dirs agentpath.Dirs) (steps.Agent, error) {
-	return c.env.Open(ctx, c.Conn, dirs)
+func (c *sshBase) OpenAgent(ctx context.Context, dirs agentpath.Dirs) (steps.Agent, error) {
+	return c.env.OpenAgent(ctx, c.Conn, dirs)
 }
 
 // upload makes one attempt to send the archive in f.
-func (c *overSSH) upload(ctx context.Context, to string, f *io.SectionReader, size int64) (how string, err error) {
-	return c.Upload(ctx, to, f, size, func(sent int64) { c.env.Sent(sent, size) })
+func (c *sshBase) upload(ctx context.Context, to string, f *io.SectionReader, size int64) (how string, err error) {
+	return c.Upload(ctx, to, f, size, func(sent int64) { c.env.OnUploadProgress(sent, size) })
 }
 
 // ownedSSH is an SSH connection that the operation opens and closes. If it is lost during an upload, it is opened
 // again (see resume.go).
-type ownedSSH struct{ overSSH }
+type ownedSSH struct{ sshBase }
 
 // newOwnedSSH returns a connection that is not open yet.
 func (e *Env) newOwnedSSH(host string, flags sshconfig.Flags) *ownedSSH {
-	return &ownedSSH{overSSH{env: e, host: host, flags: flags}}
+	return &ownedSSH{sshBase{env: e, host: host, flags: flags}}
 }
 
 // dial opens the connection. If confirm is nil, the keys of all jump hosts must already be pinned.
@@ -75,11 +75,11 @@ func (c *ownedSSH) dial(ctx context.Context, confirm *ssh.Confirmation) error {
 	if !conn.Pinned { // the step "host-key" continues
 		return nil
 	}
-	return c.passSudo(ctx)
+	return c.becomeRootIfNeeded(ctx)
 }
 
-// passSudo makes the connection root's, if the operation asks for that.
-func (c *ownedSSH) passSudo(ctx context.Context) error {
+// becomeRootIfNeeded makes the connection root's, if the operation asks for that.
+func (c *ownedSSH) becomeRootIfNeeded(ctx context.Context) error {
 	c.sudo = c.sudo && c.Config.User != "root"
 	if !c.sudo {
 		return nil
@@ -112,21 +112,21 @@ func (c *ownedSSH) TryLock(ctx context.Context, data string) error {
 	if err != nil {
 		return err
 	}
-	return lock.Outcome(res.ExitCode, res.Stderr)
+	return lock.ScriptError(res.ExitCode, res.Stderr)
 }
 
 // borrowedSSH is an SSH connection that belongs to the caller and outlives the operation.
 type borrowedSSH struct {
-	overSSH
-	holder io.ReadWriteCloser // the shell that holds the lock, or nil
+	sshBase
+	lockShell io.ReadWriteCloser // the shell that holds the lock, or nil
 }
 
 func (e *Env) borrowSSH(conn *ssh.Conn, host string) *borrowedSSH {
-	return &borrowedSSH{overSSH: overSSH{Conn: conn, env: e, host: host, sudo: conn.UsesSudo()}}
+	return &borrowedSSH{sshBase: sshBase{Conn: conn, env: e, host: host, sudo: conn.UsesSudo()}}
 }
 
-// holdScript takes the lock and prints the exit status of lock.Script. It holds the lock until its input ends.
-const holdScript = "(" + lock.Script + `
+// holdLockScript takes the lock and prints the exit status of lock.Script. It holds the lock until its input ends.
+const holdLockScript = "(" + lock.Script + `
 )
 r=$?
 echo "$r"
@@ -136,7 +136,7 @@ rm -f "$1/install.lock"`
 
 // TryLock takes the lock with a separate shell, which unlock ends.
 func (c *borrowedSSH) TryLock(ctx context.Context, data string) error {
-	shell, err := c.OpenStream(ctx, hostshell.Script{Args: []string{data}, Body: holdScript})
+	shell, err := c.OpenStream(ctx, hostshell.Script{Args: []string{data}, Body: holdLockScript})
 	if err != nil {
 		return err
 	}
@@ -150,21 +150,21 @@ func (c *borrowedSSH) TryLock(ctx context.Context, data string) error {
 		return fmt.Errorf("cannot lock the data directory on the machine: %w", cmp.Or(ctx.Err(), err))
 	}
 
-	if err := lock.Outcome(exit, ""); err != nil {
+	if err := lock.ScriptError(exit, ""); err != nil {
 		shell.Close()
 		return err
 	}
 
-	c.holder = shell
+	c.lockShell = shell
 	return nil
 }
 
-// releaseIn is how long the installer waits for the shell to release the lock.
-const releaseIn = 5 * time.Second
+// unlockTimeout is how long the installer waits for the shell to release the lock.
+const unlockTimeout = 5 * time.Second
 
 // unlock releases the lock, and leaves the SSH connection open.
 func (c *borrowedSSH) unlock() {
-	shell := c.holder
+	shell := c.lockShell
 	if shell == nil {
 		return
 	}
@@ -178,7 +178,7 @@ func (c *borrowedSSH) unlock() {
 	input.CloseWrite()
 	// The shell should now remove the lock and exit. If the shell hangs, close its session. The next
 	// install then takes over the stale lock.
-	time.AfterFunc(releaseIn, func() { shell.Close() })
+	time.AfterFunc(unlockTimeout, func() { shell.Close() })
 }
 
 // SendArchive does not resume, because it cannot replace the caller's connection.

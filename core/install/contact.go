@@ -7,14 +7,14 @@ import (
 	"fleet.example/fleet/core/ssh"
 )
 
-// Contact takes the first two steps of an install, and returns the connection, which the caller must close. It uses only the
+// ConnectAndVerifyHost takes the first two steps of an install, and returns the connection, which the caller must close. It uses only the
 // options Host, SSH, Sudo and Confirm.
-func (e *Env) Contact(ctx context.Context, o Options) (*ssh.Conn, error) {
+func (e *Env) ConnectAndVerifyHost(ctx context.Context, o Options) (*ssh.Conn, error) {
 	p := e.NewProgress(o.Host)
 	conn := e.newOwnedSSH(o.Host, o.SSH)
 	conn.sudo = o.Sudo
-	contact := firstContact{conn, o.Confirm, p.Doc}
-	err := p.Steps(ctx, []steps.NamedStep{{Name: "connect", Do: contact.connect}, {Name: "host-key", Do: contact.hostKey}})
+	contact := firstContact{conn, o.Confirm, p.Result}
+	err := p.RunSteps(ctx, []steps.NamedStep{{Name: "connect", Do: contact.connect}, {Name: "host-key", Do: contact.confirmHostKey}})
 	if err != nil {
 		conn.close()
 		return nil, err

@@ -17,10 +17,10 @@ import (
 	"fleet.example/fleet/core/system/hostshell"
 )
 
-// credentialAndProxy runs the "credential" step: it delivers the credential, and then configures the proxy.
+// deliverCredentialAndProxy runs the "credential" step: it delivers the credential, and then configures the proxy.
 // The order matters, because agentd tests the proxy by connecting to the plane, whose URL and trust roots
 // arrive with the credential.
-func (op *installer) credentialAndProxy(ctx context.Context) (bool, string, error) {
+func (op *installer) deliverCredentialAndProxy(ctx context.Context) (bool, string, error) {
 	if err := op.conn.StartGateway(ctx, op.inst.Dirs); err != nil { // sudo must not log the secrets
 		return false, "", err
 	}
@@ -28,7 +28,7 @@ func (op *installer) credentialAndProxy(ctx context.Context) (bool, string, erro
 		return false, "", err
 	}
 
-	skipped, note, err := op.credential(ctx)
+	skipped, note, err := op.deliverCredential(ctx)
 	if err != nil {
 		return false, "", err
 	}
@@ -55,33 +55,33 @@ exec "$data/versions/$version/agentd" "$@" --data "$data"`}
 	return false, "", steps.AgentdError(res)
 }
 
-// credential sends the secret to agentd on the standard input of SSH (R1).
-func (op *installer) credential(ctx context.Context) (bool, string, error) {
-	note, err := op.signers(ctx)
+// deliverCredential sends the secret to agentd on the standard input of SSH (R1).
+func (op *installer) deliverCredential(ctx context.Context) (bool, string, error) {
+	note, err := op.installSigners(ctx)
 	if err != nil {
 		return false, "", err
 	}
 
-	more, err := op.keepLogin(ctx)
+	more, err := op.saveLoginEnvironment(ctx)
 	if err != nil {
 		return false, "", err
 	}
 
 	note = strings.Trim(note+"; "+more, "; ")
-	if op.secret.Empty() {
-		repaired, err := op.repoint(ctx)
+	if op.newCredential.Empty() {
+		repaired, err := op.updatePlaneAddress(ctx)
 		return repaired == "", strings.TrimSuffix(cmp.Or(repaired, "the machine has a working credential")+"; "+note, "; "), err
 	}
 
 	doc, err := json.Marshal(wire.Credential{Schema: wire.SchemaCredential, Machine: op.inst.Machine,
-		Generation: op.admitted.Generation, Secret: op.secret.Reveal(),
-		Plane: wire.CredentialPlane{URL: op.env.PlaneURL, RootsPEM: op.env.RootsPEM}, Gate: op.admitted.Gate})
+		Generation: op.admission.Generation, Secret: op.newCredential.Reveal(),
+		Plane: wire.CredentialPlane{URL: op.env.PlaneURL, RootsPEM: op.env.RootsPEM}, Gate: op.admission.Gate})
 	if err != nil {
 		return false, "", err
 	}
 
 	_, err = op.inst.Remote.RunChecked(ctx, false, hostshell.Script{
-		Args:      []string{op.inst.Dirs.Data, op.version, fmt.Sprint(op.opts.Replace)},
+		Args:      []string{op.inst.Dirs.Data, op.version, fmt.Sprint(op.opts.ReplacePlane)},
 		Stdin:     bytes.NewReader(doc),
 		StdinSize: int64(len(doc)),
 		Body:      `exec "$1/versions/$2/agentd" credential install --data "$1" --replace="$3"`,
@@ -92,13 +92,13 @@ func (op *installer) credential(ctx context.Context) (bool, string, error) {
 		return false, "", fmt.Errorf("cannot write the credential: %w", err)
 	}
 
-	op.inst.NewCredential = true
+	op.inst.HasNewCredential = true
 	return false, note, nil
 }
 
-// repoint gives an admitted machine the plane's URL and roots, if it cannot reach the plane with its own. It returns a
+// updatePlaneAddress gives an admitted machine the plane's URL and roots, if it cannot reach the plane with its own. It returns a
 // note if the machine has changed them.
-func (op *installer) repoint(ctx context.Context) (note string, err error) {
+func (op *installer) updatePlaneAddress(ctx context.Context) (note string, err error) {
 	doc, err := json.Marshal(wire.CredentialPlane{URL: op.env.PlaneURL, RootsPEM: op.env.RootsPEM})
 	if err != nil {
 		return "", err
@@ -123,10 +123,10 @@ func (op *installer) repoint(ctx context.Context) (note string, err error) {
 	return strings.TrimSpace(string(res.Stdout)), nil
 }
 
-// keepLogin saves this SSH login's environment, umask and resource limits, so that orders run with the same
+// saveLoginEnvironment saves this SSH login's environment, umask and resource limits, so that orders run with the same
 // settings. The agent works without these settings, so a failure on the machine produces a note instead of an
 // error.
-func (op *installer) keepLogin(ctx context.Context) (note string, err error) {
+func (op *installer) saveLoginEnvironment(ctx context.Context) (note string, err error) {
 	res, err := op.inst.Remote.RunScript(ctx, hostshell.Script{
 		Args: []string{op.inst.Dirs.Data, op.version},
 		Body: `exec "$1/versions/$2/agentd" login --keep --process $$ --data "$1"`,

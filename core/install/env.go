@@ -22,11 +22,11 @@ type Plane interface {
 }
 
 // EnrollingPlane is the Plane used when the person who installs is not logged in. Its Admit method blocks
-// until someone who is logged in approves the machine. Call Introduce first, to set the machine details that
+// until someone who is logged in approves the machine. Call SetReport first, to set the machine details that
 // the approver will see.
 type EnrollingPlane interface {
 	Plane
-	Introduce(r wire.EnrollReport)
+	SetReport(r wire.EnrollReport)
 }
 
 // Env holds the package's dependencies.
@@ -41,10 +41,10 @@ type Env struct {
 	RootsPEM string
 	// PersonKey is the person's login key in authorized_keys format. It may be empty.
 	PersonKey string
-	// Team returns the list of the person's team. It is nil without a team. A machine that an install admits gets these signers.
-	Team func() (*signerfile.TeamList, error)
-	// CheckTeam returns an error if that list is too old to give to a machine. It can be nil.
-	CheckTeam func(context.Context) error
+	// TeamList returns the list of the person's team. It is nil without a team. A machine that an install admits gets these signers.
+	TeamList func() (*signerfile.TeamList, error)
+	// CheckTeamList returns an error if that list is too old to give to a machine. It can be nil.
+	CheckTeamList func(context.Context) error
 
 	ssh.Connector
 	// SudoWithPassword calls BecomeRoot with the person's password.
@@ -53,23 +53,23 @@ type Env struct {
 	ExplainSudo func(line string)
 
 	Artifacts *addplugins.Composer
-	// Losses has the plugins that Update removes, or may downgrade.
-	Losses artifact.Losses
+	// PluginLosses has the plugins that Update removes, or may downgrade.
+	PluginLosses artifact.AllowedLosses
 
-	// Open connects to agentd on a machine.
-	Open OpenAgent
+	// OpenAgent connects to agentd on a machine.
+	OpenAgent OpenAgent
 
 	// AcceptLostWork lets Uninstall proceed even if the machine still has workspaces or running sessions.
 	AcceptLostWork bool
 	// RemoveKeys makes an uninstall remove the colleagues' keys from authorized_keys.
 	RemoveKeys bool
 
-	// Agree prints the given lines, the last of which is a yes/no question, and returns the person's answer.
-	// If Agree is nil, Options.Replace takes effect without confirmation.
-	Agree func(ctx context.Context, lines ...string) (bool, error)
+	// Confirm prints the given lines, the last of which is a yes/no question, and returns the person's answer.
+	// If Confirm is nil, Options.ReplacePlane takes effect without confirmation.
+	Confirm func(ctx context.Context, lines ...string) (bool, error)
 
-	// Sent is called with the progress of an upload, in bytes.
-	Sent func(sent, size int64)
+	// OnUploadProgress is called with the progress of an upload, in bytes.
+	OnUploadProgress func(sent, size int64)
 }
 
 // Options are the options of one install.
@@ -98,8 +98,8 @@ type Options struct {
 	Relays string
 	// Proxy says how the machine reaches the plane.
 	Proxy proxy.Choice
-	// Replace allows moving a machine from another plane to this one.
-	Replace bool
+	// ReplacePlane allows moving a machine from another plane to this one.
+	ReplacePlane bool
 	// IgnoreMissing lets UninstallHost succeed if the host has no agent. It then skips the step "find".
 	IgnoreMissing bool
 	// OnlyID, if set, makes UninstallHost refuse the agent of any other machine.

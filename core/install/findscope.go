@@ -17,8 +17,8 @@ import (
 // An account can have two installations on one host, one in each scope. Each is a separate machine, so an
 // operation on one must never touch the other.
 
-// installed describes an agentd installation that was found on the host.
-type installed struct {
+// foundInstallation describes an agentd installation that was found on the host.
+type foundInstallation struct {
 	scope   string
 	machine string // the machine ID in the credential file, or "" if there is no credential
 }
@@ -28,7 +28,7 @@ type installed struct {
 const locateScript = `
 for scope in system user; do
   if [ -e "$1/installation" ]; then
-    m=$(` + steps.MachineIn + ` "$1/credential" "$1/credential.next" 2>/dev/null | head -n 1)
+    m=$(` + steps.PrintMachineIDCommand + ` "$1/credential" "$1/credential.next" 2>/dev/null | head -n 1)
     echo "$scope:$m"
   fi
   shift
@@ -43,18 +43,18 @@ func findScope(ctx context.Context, c *ssh.Conn, dirsByScope map[string]agentpat
 	if err != nil {
 		return "", err
 	}
-	return choose(slices.DeleteFunc(all, func(in installed) bool { return scope != "" && in.scope != scope }), l)
+	return chooseScope(slices.DeleteFunc(all, func(in foundInstallation) bool { return scope != "" && in.scope != scope }), l)
 }
 
-func listInstalled(ctx context.Context, c *ssh.Conn, dirsByScope map[string]agentpath.Dirs) ([]installed, error) {
+func listInstalled(ctx context.Context, c *ssh.Conn, dirsByScope map[string]agentpath.Dirs) ([]foundInstallation, error) {
 	b, err := c.RunOK(ctx, hostshell.Script{Args: []string{dirsByScope[agentpath.ScopeSystem].Data, dirsByScope[agentpath.ScopeUser].Data}, Body: locateScript})
 	return parseInstalled(string(b)), err
 }
 
 // preferAdmitted filters out installations without a credential, which are left over from failed installs. If
 // none has a credential, it returns the whole list.
-func preferAdmitted(all []installed) []installed {
-	admitted := slices.DeleteFunc(slices.Clone(all), func(in installed) bool { return in.machine == "" })
+func preferAdmitted(all []foundInstallation) []foundInstallation {
+	admitted := slices.DeleteFunc(slices.Clone(all), func(in foundInstallation) bool { return in.machine == "" })
 	if len(admitted) > 0 {
 		return admitted
 	}
@@ -62,18 +62,18 @@ func preferAdmitted(all []installed) []installed {
 }
 
 // parseInstalled reads the output of locateScript.
-func parseInstalled(out string) []installed {
-	var all []installed
+func parseInstalled(out string) []foundInstallation {
+	var all []foundInstallation
 	for _, word := range strings.Fields(out) {
 		scope, machine, _ := strings.Cut(word, ":")
-		all = append(all, installed{scope, machine})
+		all = append(all, foundInstallation{scope, machine})
 	}
 	return all
 }
 
-// choose picks the installation that matches the link, and returns its scope (see findScope). An installation
+// chooseScope picks the installation that matches the link, and returns its scope (see findScope). An installation
 // without a credential has no machine ID, so it is matched by scope instead.
-func choose(all []installed, l sshlink.Link) (string, error) {
+func chooseScope(all []foundInstallation, l sshlink.Link) (string, error) {
 	switch {
 	case len(all) == 0:
 		return "", nil

@@ -59,7 +59,7 @@ func TestLocateChoosesInstallationOfMachine(t *testing.T) {
 				t.Fatal(err)
 			}
 
-			got, err := choose(parseInstalled(string(out)), x.link)
+			got, err := chooseScope(parseInstalled(string(out)), x.link)
 			code := ""
 			if err != nil {
 				code = fault.Of(err).Code

@@ -25,7 +25,7 @@ func (c firstContact) connect(ctx context.Context) (bool, string, error) {
 	return false, c.conn.Config.String(), nil
 }
 
-func (c firstContact) hostKey(ctx context.Context) (bool, string, error) {
+func (c firstContact) confirmHostKey(ctx context.Context) (bool, string, error) {
 	if c.conn.Pinned {
 		c.doc.Matched.HostKey = true
 		return true, "pinned", nil
@@ -41,7 +41,7 @@ func (c firstContact) hostKey(ctx context.Context) (bool, string, error) {
 	}
 
 	c.doc.Matched.HostKey = true
-	return false, "confirmed by " + by, c.conn.passSudo(ctx)
+	return false, "confirmed by " + by, c.conn.becomeRootIfNeeded(ctx)
 }
 
 // recordLogin notes in the result document that the account has logged in, and which key the host has shown.

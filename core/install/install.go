@@ -28,20 +28,20 @@ type installer struct {
 	conn     *ownedSSH
 
 	// Set by "platform".
-	inst    *steps.Installation
-	art     *artifact.Artifact
-	version string // the version that agentd should run; the old one if the update is deferred (R4)
+	inst     *steps.Installation
+	artifact *artifact.Artifact
+	version  string // the version that agentd should run; the old one if the update is deferred (R4)
 	// versionNote is the value of wire.InstallArtifact.Note.
 	versionNote string
 
 	// Set by "admit".
-	admitted wire.AdmitAnswer
-	secret   secret.Text // the new credential; empty if the machine keeps its own
-	leaves   string      // the old plane's URL if --replace moves the machine; otherwise ""
+	admission     wire.AdmitAnswer
+	newCredential secret.Text // the new credential; empty if the machine keeps its own
+	oldPlaneURL   string      // the old plane's URL if --replace moves the machine; otherwise ""
 
 	// Set by "verify".
-	trial  bool   // the new version gets a trial run before it becomes current
-	former string // the version to roll back to, or ""
+	needsTrial      bool   // the new version gets a trial run before it becomes current
+	rollbackVersion string // the version to roll back to, or ""
 }
 
 // Install installs agentd on a machine and links the machine. Even on error, it returns a document that lists
@@ -50,7 +50,7 @@ func (e *Env) Install(ctx context.Context, o Options) (*wire.Install, error) {
 	env := *e
 	p := env.NewProgress(o.Host)
 	env.OnJumpKey = func(m hostkey.SeenKey, by string, err error) {
-		p.Doc.Jumps = append(p.Doc.Jumps, jumpDoc(m, by, err))
+		p.Result.Jumps = append(p.Result.Jumps, jumpDoc(m, by, err))
 		if e.OnJumpKey != nil {
 			e.OnJumpKey(m, by, err)
 		}
@@ -60,25 +60,25 @@ func (e *Env) Install(ctx context.Context, o Options) (*wire.Install, error) {
 	op.conn.sudo = o.Sudo
 	defer op.close()
 
-	contact := firstContact{op.conn, o.Confirm, p.Doc}
+	contact := firstContact{op.conn, o.Confirm, p.Result}
 	for _, s := range []steps.NamedStep{
 		{Name: "connect", Do: contact.connect},
-		{Name: "host-key", Do: contact.hostKey},
-		{Name: "platform", Do: op.platform},
+		{Name: "host-key", Do: contact.confirmHostKey},
+		{Name: "platform", Do: op.preparePlatform},
 		{Name: "admit", Do: op.admit},
 		{Name: "upload", Do: op.upload},
-		{Name: "verify", Do: op.verify},
-		{Name: "credential", Do: op.credentialAndProxy},
-		{Name: "service", Do: op.service},
+		{Name: "verify", Do: op.unpackAndVerify},
+		{Name: "credential", Do: op.deliverCredentialAndProxy},
+		{Name: "service", Do: op.installService},
 		{Name: "first-check", Do: op.awaitFirstCheckIn},
-		{Name: "match", Do: op.match},
+		{Name: "match", Do: op.verifyIdentityAndLink},
 	} {
-		if err := p.Step(ctx, s.Name, s.Do); err != nil {
-			return p.Doc, op.failed(ctx, s.Name, err)
+		if err := p.RunStep(ctx, s.Name, s.Do); err != nil {
+			return p.Result, op.handleFailure(ctx, s.Name, err)
 		}
 	}
 
-	return p.Doc, nil
+	return p.Result, nil
 }
 
 func (op *installer) close() {
@@ -88,8 +88,8 @@ func (op *installer) close() {
 	op.conn.close()
 }
 
-// failed cleans up after a failed step, and returns the error of the install.
-func (op *installer) failed(ctx context.Context, step string, err error) error {
+// handleFailure cleans up after a failed step, and returns the error of the install.
+func (op *installer) handleFailure(ctx context.Context, step string, err error) error {
 	var f *fault.Error
 	if !errors.As(err, &f) {
 		err = fmt.Errorf("%s: %w", step, err)
@@ -102,61 +102,61 @@ func (op *installer) failed(ctx context.Context, step string, err error) error {
 	// which does not indicate that the new version is broken.
 	started := step == "service" || step == "first-check"
 	if started && fault.Of(err).Exit != fault.Refused {
-		change := steps.VersionChange{Progress: op.progress, Inst: op.inst, From: op.former, To: op.art.ID}
+		change := steps.VersionChange{Progress: op.progress, Inst: op.inst, From: op.rollbackVersion, To: op.artifact.ID}
 		err = change.Undo(ctx, err)
 	}
 
-	return op.withdraw(ctx, op.withReturnHint(err))
+	return op.deleteNewRecord(ctx, op.withReturnHint(err))
 }
 
 func (op *installer) upload(ctx context.Context) (bool, string, error) {
-	skipped, detail, err := op.inst.Upload(ctx, op.art, op.progress.Doc)
-	op.progress.Doc.Artifact.Note = op.versionNote
+	skipped, detail, err := op.inst.Upload(ctx, op.artifact, op.progress.Result)
+	op.progress.Result.Artifact.Note = op.versionNote
 	return skipped, cmp.Or(op.versionNote, detail), err
 }
 
-// verify unpacks the archive, and has the machine hash every file before the directory gets its final name
+// unpackAndVerify unpacks the archive, and has the machine hash every file before the directory gets its final name
 // (R3). If agentd is running, the new version gets a trial run later. Otherwise it becomes current at once.
-func (op *installer) verify(ctx context.Context) (bool, string, error) {
+func (op *installer) unpackAndVerify(ctx context.Context) (bool, string, error) {
 	var err error
-	if op.progress.Doc.Artifact.Sent {
-		err = op.inst.Unpack(ctx, op.art)
-	} else if op.art.Signature != nil { // otherwise the list may have a colleague's key, which has signed this version
-		err = op.inst.StoreArtifactSigners(ctx, op.art) // repairs a damaged list
+	if op.progress.Result.Artifact.Sent {
+		err = op.inst.Unpack(ctx, op.artifact)
+	} else if op.artifact.Signature != nil { // otherwise the list may have a colleague's key, which has signed this version
+		err = op.inst.StoreArtifactSigners(ctx, op.artifact) // repairs a damaged list
 	}
 	if err != nil {
 		return false, "", err
 	}
 
-	if op.inst.Found.Current == op.art.ID {
-		return !op.progress.Doc.Artifact.Sent, "", nil
+	if op.inst.DiskState.CurrentVersion == op.artifact.ID {
+		return !op.progress.Result.Artifact.Sent, "", nil
 	}
 
-	if op.inst.Found.Current != "" {
+	if op.inst.DiskState.CurrentVersion != "" {
 		err := op.inst.RequireIdle(ctx)
 		if steps.HasCode(err, wire.CodeDeferred) {
-			return true, op.keepFormer(fault.Of(err)), nil
+			return true, op.keepFormerVersion(fault.Of(err)), nil
 		}
-		op.trial = err == nil && !op.inst.Found.Latched
+		op.needsTrial = err == nil && !op.inst.DiskState.HasStopLatch
 	}
 
-	op.former = op.inst.Found.Current
-	if !op.trial {
-		if err := op.inst.SetCurrent(ctx, op.art.ID); err != nil {
+	op.rollbackVersion = op.inst.DiskState.CurrentVersion
+	if !op.needsTrial {
+		if err := op.inst.SetCurrent(ctx, op.artifact.ID); err != nil {
 			return false, "", err
 		}
 	}
 
-	return false, "signed by " + op.art.SignedBy, nil
+	return false, "signed by " + op.artifact.SignedBy, nil
 }
 
-// keepFormer keeps the former version running, and returns a message that tells the
+// keepFormerVersion keeps the former version running, and returns a message that tells the
 // person why.
-func (op *installer) keepFormer(why *fault.Error) string {
-	op.version = op.inst.Found.Current
-	op.former = ""
-	op.trial = false
-	return fmt.Sprintf("%s; run fleet update to install version %s", why.Msg, op.art.Manifest.Version)
+func (op *installer) keepFormerVersion(why *fault.Error) string {
+	op.version = op.inst.DiskState.CurrentVersion
+	op.rollbackVersion = ""
+	op.needsTrial = false
+	return fmt.Sprintf("%s; run fleet update to install version %s", why.Msg, op.artifact.Manifest.Version)
 }
 
 // awaitFirstCheckIn waits until the plane has confirmed agentd's machine record.
@@ -167,25 +167,25 @@ func (op *installer) awaitFirstCheckIn(ctx context.Context) (bool, string, error
 	}
 
 	// Even without a trial, the check-in can come from the former version, if the guard has returned to it.
-	if op.trial || op.former != "" {
-		if err := op.inst.MakeCurrent(ctx, op.version); err != nil {
+	if op.needsTrial || op.rollbackVersion != "" {
+		if err := op.inst.CommitTrial(ctx, op.version); err != nil {
 			return false, "", err
 		}
 	}
 
-	if op.trial {
-		op.inst.SetSkipped(ctx, "")
+	if op.needsTrial {
+		op.inst.SetSkippedVersion(ctx, "")
 	}
-	if op.former != "" {
-		op.inst.Prune(ctx)
+	if op.rollbackVersion != "" {
+		op.inst.PruneVersions(ctx)
 	}
 
-	return false, "generation " + fmt.Sprint(id.Generation) + op.inst.BlockersBeforeLogout(ctx) + op.inst.DiskWarning(ctx), nil
+	return false, "generation " + fmt.Sprint(id.Generation) + op.inst.DescribeLogoutBlockers(ctx) + op.inst.DiskWarning(ctx), nil
 }
 
-// match verifies the machine's identity, and then stores the link. The SSH account, the pinned host key and
+// verifyIdentityAndLink verifies the machine's identity, and then stores the link. The SSH account, the pinned host key and
 // the plane's machine record must all belong to the same machine (R5).
-func (op *installer) match(ctx context.Context) (bool, string, error) {
+func (op *installer) verifyIdentityAndLink(ctx context.Context) (bool, string, error) {
 	id, err := op.inst.Identity(ctx)
 	if err != nil {
 		return false, "", err
@@ -203,14 +203,14 @@ func (op *installer) match(ctx context.Context) (bool, string, error) {
 		return false, "", fault.New(fault.NotYet, "not_present", "the plane reports that %s is %s", row.ID, row.Presence)
 	}
 
-	op.progress.Doc.Matched.PlaneRow = true
-	op.progress.Doc.Machine = &row
+	op.progress.Result.Matched.PlaneRow = true
+	op.progress.Result.Machine = &row
 	if err := op.env.learnAudienceKey(id); err != nil {
 		return false, "", err
 	}
 
 	detail := row.Name
-	if note := op.opts.notApplied(row); note != "" && !op.opts.CallerRenames {
+	if note := op.opts.ignoredOptionsNote(row); note != "" && !op.opts.CallerRenames {
 		detail += "; " + note
 	}
 
@@ -242,9 +242,9 @@ func awaitPresent(ctx context.Context, plane Plane, machine string) (wire.Machin
 	}
 }
 
-// notApplied returns a note if the requested name or labels were ignored. An install applies them only to a
+// ignoredOptionsNote returns a note if the requested name or labels were ignored. An install applies them only to a
 // newly admitted machine. Later changes need `fleet rename` or `fleet label`.
-func (o Options) notApplied(row wire.Machine) string {
+func (o Options) ignoredOptionsNote(row wire.Machine) string {
 	var notes, labels []string
 	if o.Name != "" && o.Name != row.Name {
 		notes = append(notes, fmt.Sprintf("the machine was already admitted and keeps its name; to rename it, run: fleet rename %s %s", row.ID, o.Name))

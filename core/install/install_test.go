@@ -38,16 +38,16 @@ func (busy) Sessions(context.Context) (*wire.Sessions, error) {
 func TestInstallDefersUpdateWhileBusy(t *testing.T) { // R4
 	for what, status := range map[string]wire.AgentStatus{"1 session": {Sessions: 1}, "a workspace": {Workspaces: 1}} {
 		inst := new(steps.Setup).NewInstallation(toAgent{agent: busy{status: status}}, new(hostshell.Facts), agentpath.ScopeUser, agentpath.Dirs{})
-		inst.Found.Current = "old"
+		inst.DiskState.CurrentVersion = "old"
 		op := &installer{
-			progress: &steps.Progress{Doc: &wire.Install{Artifact: &wire.InstallArtifact{}}},
+			progress: &steps.Progress{Result: &wire.Install{Artifact: &wire.InstallArtifact{}}},
 			inst:     inst,
-			art:      &artifact.Artifact{ID: "new", Manifest: &artifact.Manifest{Version: "2"}},
+			artifact: &artifact.Artifact{ID: "new", Manifest: &artifact.Manifest{Version: "2"}},
 			version:  "new",
 		}
 
-		skipped, detail, err := op.verify(t.Context())
-		if !skipped || err != nil || op.version != "old" || op.trial || op.former != "" || !strings.Contains(detail, what) {
+		skipped, detail, err := op.unpackAndVerify(t.Context())
+		if !skipped || err != nil || op.version != "old" || op.needsTrial || op.rollbackVersion != "" || !strings.Contains(detail, what) {
 			t.Errorf("%s: skipped %t, detail %q, err %v, version %q; want the old version to keep running", what, skipped, detail, err, op.version)
 		}
 	}

@@ -19,7 +19,7 @@ func (e *Env) Link(ctx context.Context, machine, hostArg string, flags sshconfig
 		return sshlink.Link{}, err
 	}
 
-	m := e.newLinked(sshlink.Link{Machine: row.ID, Host: hostArg})
+	m := e.newLinkedMachine(sshlink.Link{Machine: row.ID, Host: hostArg})
 	if sudo {
 		m.link = m.link.WithSudo()
 	}
@@ -30,10 +30,10 @@ func (e *Env) Link(ctx context.Context, machine, hostArg string, flags sshconfig
 	}
 	defer disconnect()
 
-	if m.inst.Found.Latched {
-		err = m.matchOnDisk(ctx)
+	if m.inst.DiskState.HasStopLatch {
+		err = m.verifyIdentityOnDisk(ctx)
 	} else {
-		_, err = m.match(ctx)
+		_, err = m.verifyIdentity(ctx)
 	}
 	if err == nil {
 		err = markSudo(ctx, m.inst)
@@ -42,7 +42,7 @@ func (e *Env) Link(ctx context.Context, machine, hostArg string, flags sshconfig
 		return sshlink.Link{}, err
 	}
 
-	l := newLink(m.inst, row, m.inst.Found.Current)
+	l := newLink(m.inst, row, m.inst.DiskState.CurrentVersion)
 	return l, e.Links.Save(ctx, l)
 }
 

@@ -15,21 +15,21 @@ import (
 	"fleet.example/fleet/core/text/printable"
 )
 
-// linked is the installation of a machine that has a link. All operations on such a machine begin with its steps
+// linkedMachine is the installation of a machine that has a link. All operations on such a machine begin with its steps
 // "connect" and "match".
-type linked struct {
+type linkedMachine struct {
 	env      *Env
 	link     sshlink.Link
 	progress *steps.Progress
 	inst     *steps.Installation // nil until the step "connect" has found it
 }
 
-// opener finds the installation on a connected host, and prepares it for an operation.
-type opener func(ctx context.Context, host *search) (*steps.Installation, error)
+// openFunc finds the installation on a connected host, and prepares it for an operation.
+type openFunc func(ctx context.Context, host *hostSearch) (*steps.Installation, error)
 
-// openToChange is the opener that locks the installation.
-func openToChange(ctx context.Context, host *search) (*steps.Installation, error) {
-	inst, err := host.existing(ctx, "")
+// openToChange is the openFunc that locks the installation.
+func openToChange(ctx context.Context, host *hostSearch) (*steps.Installation, error) {
+	inst, err := host.findExisting(ctx, "")
 	if err != nil {
 		return nil, err
 	}
@@ -37,12 +37,12 @@ func openToChange(ctx context.Context, host *search) (*steps.Installation, error
 		return nil, err
 	}
 	inst.ResolveRuntimeDir()
-	return inst, inst.Claim(ctx)
+	return inst, inst.ClaimForHost(ctx)
 }
 
-// openToRead is the opener that takes no lock, and so works even on a full disk.
-func openToRead(ctx context.Context, host *search) (*steps.Installation, error) {
-	inst, err := host.existing(ctx, "")
+// openToRead is the openFunc that takes no lock, and so works even on a full disk.
+func openToRead(ctx context.Context, host *hostSearch) (*steps.Installation, error) {
+	inst, err := host.findExisting(ctx, "")
 	if err != nil {
 		return nil, err
 	}
@@ -53,13 +53,13 @@ func openToRead(ctx context.Context, host *search) (*steps.Installation, error) 
 	return inst, nil
 }
 
-func (e *Env) newLinked(l sshlink.Link) *linked {
-	return &linked{env: e, link: l, progress: e.NewProgress(l.Host)}
+func (e *Env) newLinkedMachine(l sshlink.Link) *linkedMachine {
+	return &linkedMachine{env: e, link: l, progress: e.NewProgress(l.Host)}
 }
 
 // connect runs the step "connect" on a new connection to the link's destination. The host key must already be
 // pinned. If the step succeeds, the caller must call disconnect().
-func (m *linked) connect(ctx context.Context, open opener) (disconnect func(), err error) {
+func (m *linkedMachine) connect(ctx context.Context, open openFunc) (disconnect func(), err error) {
 	flags, err := sshconfig.ParseFlags(m.link.SSHArgs)
 	if err != nil {
 		return nil, err
@@ -68,14 +68,14 @@ func (m *linked) connect(ctx context.Context, open opener) (disconnect func(), e
 }
 
 // connectWith is like connect, but with other ssh flags than those of the link.
-func (m *linked) connectWith(ctx context.Context, flags sshconfig.Flags, open opener) (disconnect func(), err error) {
+func (m *linkedMachine) connectWith(ctx context.Context, flags sshconfig.Flags, open openFunc) (disconnect func(), err error) {
 	conn := m.env.newOwnedSSH(m.link.Host, flags)
 	conn.sudo = m.link.UsesSudo()
-	err = m.progress.Step(ctx, "connect", func(ctx context.Context) (bool, string, error) {
+	err = m.progress.RunStep(ctx, "connect", func(ctx context.Context) (bool, string, error) {
 		if err := conn.dial(ctx, nil); err != nil { // unknown host keys are refused: there is no --fingerprint flag here
 			return false, "", err
 		}
-		return m.find(ctx, conn, open)
+		return m.findInstallation(ctx, conn, open)
 	})
 	if err != nil {
 		conn.close()
@@ -89,9 +89,9 @@ func (m *linked) connectWith(ctx context.Context, flags sshconfig.Flags, open op
 }
 
 // connectOver is like connect, but uses the caller's connection and leaves it open.
-func (m *linked) connectOver(ctx context.Context, borrowed *ssh.Conn, open opener) (disconnect func(), err error) {
+func (m *linkedMachine) connectOver(ctx context.Context, borrowed *ssh.Conn, open openFunc) (disconnect func(), err error) {
 	conn := m.env.borrowSSH(borrowed, m.link.Host)
-	err = m.progress.Step(ctx, "connect", func(ctx context.Context) (bool, string, error) { return m.find(ctx, conn, open) })
+	err = m.progress.RunStep(ctx, "connect", func(ctx context.Context) (bool, string, error) { return m.findInstallation(ctx, conn, open) })
 	if err != nil {
 		conn.unlock()
 		return nil, err
@@ -102,16 +102,16 @@ func (m *linked) connectOver(ctx context.Context, borrowed *ssh.Conn, open opene
 	}, nil
 }
 
-// find is the part of the step "connect" that follows the login.
-func (m *linked) find(ctx context.Context, conn sshConnection, open opener) (bool, string, error) {
+// findInstallation is the part of the step "connect" that follows the login.
+func (m *linkedMachine) findInstallation(ctx context.Context, conn sshConnection, open openFunc) (bool, string, error) {
 	login := conn.current()
-	recordLogin(m.progress.Doc, login)
+	recordLogin(m.progress.Result, login)
 	if !login.Pinned {
 		return false, "", ssh.UnconfirmedError(login)
 	}
 
-	m.progress.Doc.Matched.HostKey = true
-	host, err := m.env.newSearch(ctx, conn, m.link)
+	m.progress.Result.Matched.HostKey = true
+	host, err := m.env.newHostSearch(ctx, conn, m.link)
 	if err != nil {
 		return false, "", err
 	}
@@ -120,9 +120,9 @@ func (m *linked) find(ctx context.Context, conn sshConnection, open opener) (boo
 	return false, login.Config.String(), err
 }
 
-// match runs the step "match": agentd must confirm that it is the linked machine (R5). It returns agentd's identity.
-func (m *linked) match(ctx context.Context) (id wire.Identity, err error) {
-	err = m.progress.Step(ctx, "match", func(ctx context.Context) (_ bool, _ string, err error) {
+// verifyIdentity runs the step "match": agentd must confirm that it is the linked machine (R5). It returns agentd's identity.
+func (m *linkedMachine) verifyIdentity(ctx context.Context) (id wire.Identity, err error) {
+	err = m.progress.RunStep(ctx, "match", func(ctx context.Context) (_ bool, _ string, err error) {
 		if id, err = m.inst.Identity(ctx); err != nil {
 			return false, "", err
 		}
@@ -130,16 +130,16 @@ func (m *linked) match(ctx context.Context) (id wire.Identity, err error) {
 			return false, "", err
 		}
 		m.inst.Machine = m.link.Machine
-		m.progress.Doc.Matched.PlaneRow = true
+		m.progress.Result.Matched.PlaneRow = true
 		return false, m.link.Machine, m.env.learnAudienceKey(id)
 	})
 
 	return id, err
 }
 
-// refused reports whether err says that this is the wrong machine, that the machine was deleted, or that its
+// isFinalRefusal reports whether err says that this is the wrong machine, that the machine was deleted, or that its
 // agent was stopped on purpose.
-func refused(err error) bool {
+func isFinalRefusal(err error) bool {
 	switch fault.Of(err).Code {
 	case "account_mismatch", "row_mismatch", "stopped", wire.CodeRevoked:
 		return true
@@ -147,23 +147,23 @@ func refused(err error) bool {
 	return false
 }
 
-// matchesWhileDown reports whether an operation may repair the agent although match has failed with err. An agent that
+// mayRepairWhileDown reports whether an operation may repair the agent although verifyIdentity has failed with err. An agent that
 // a user stopped stays stopped (R29).
-func (m *linked) matchesWhileDown(ctx context.Context, err error) bool {
-	if refused(err) || m.inst.Found.Latched || ctx.Err() != nil {
+func (m *linkedMachine) mayRepairWhileDown(ctx context.Context, err error) bool {
+	if isFinalRefusal(err) || m.inst.DiskState.HasStopLatch || ctx.Err() != nil {
 		return false
 	}
-	return m.matchOnDisk(ctx) == nil
+	return m.verifyIdentityOnDisk(ctx) == nil
 }
 
-// matchOnDisk is the fallback for match when agentd does not answer. It checks that the account owns the
+// verifyIdentityOnDisk is the fallback for verifyIdentity when agentd does not answer. It checks that the account owns the
 // credential file, and that the file contains the linked machine's ID.
-func (m *linked) matchOnDisk(ctx context.Context) error {
+func (m *linkedMachine) verifyIdentityOnDisk(ctx context.Context) error {
 	machine := m.link.Machine
-	return m.progress.Step(ctx, "match-disk", func(ctx context.Context) (bool, string, error) {
+	return m.progress.RunStep(ctx, "match-disk", func(ctx context.Context) (bool, string, error) {
 		b, err := m.inst.Remote.RunChecked(ctx, false, hostshell.Script{Args: []string{m.inst.Dirs.Data}, Body: `
 [ -O "$1/credential" ] || exit 1
-` + steps.MachineIn + ` "$1/credential" | head -n 1`})
+` + steps.PrintMachineIDCommand + ` "$1/credential" | head -n 1`})
 		if err != nil {
 			return false, "", err
 		}
@@ -179,7 +179,7 @@ func (m *linked) matchOnDisk(ctx context.Context) error {
 }
 
 // recordVersion stores in the link which version the machine runs.
-func (m *linked) recordVersion(ctx context.Context, id string) error {
+func (m *linkedMachine) recordVersion(ctx context.Context, id string) error {
 	return m.env.Links.Update(ctx, m.link.Machine, func(l *sshlink.Link) { l.Artifact = id })
 }
 

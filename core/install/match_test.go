@@ -64,16 +64,16 @@ func (l *countedLinks) LearnAudienceKey(string, wire.Identity) error {
 // installerOf returns an install of the machine m_1 for UID 1000.
 func installerOf(t *testing.T, conn steps.Connection) *installer {
 	env := &Env{Links: new(countedLinks), Plane: planeOfOne{row: wire.Machine{ID: "m_1", Presence: wire.Present}}}
-	env.Notice = t.Logf
-	env.Report = func(wire.Step) {}
+	env.Noticef = t.Logf
+	env.OnStep = func(wire.Step) {}
 	inst := env.NewInstallation(conn, &hostshell.Facts{UID: 1000}, agentpath.ScopeUser, agentpath.Dirs{Data: t.TempDir()})
 	inst.Machine = "m_1"
 	inst.Record = new(wire.ServiceRecord)
 	return &installer{env: env, inst: inst, progress: env.NewProgress("box"), conn: env.newOwnedSSH("box", sshconfig.Flags{})}
 }
 
-func linkedOf(op *installer) *linked {
-	m := op.env.newLinked(sshlink.Link{Machine: "m_1"})
+func linkedOf(op *installer) *linkedMachine {
+	m := op.env.newLinkedMachine(sshlink.Link{Machine: "m_1"})
 	m.inst = op.inst
 	return m
 }
@@ -85,10 +85,10 @@ func TestNothingIsStoredWithoutMatch(t *testing.T) { // R5
 		"row_mismatch":     {UID: 1000, Row: &wire.IdentityRow{Machine: "m_2"}},
 	} {
 		op := installerOf(t, toAgent{agent: identified{id: id}})
-		if _, _, err := op.match(t.Context()); fault.CodeOf(err) != want {
+		if _, _, err := op.verifyIdentityAndLink(t.Context()); fault.CodeOf(err) != want {
 			t.Errorf("install: got %v, want code %q", err, want)
 		}
-		if _, err := linkedOf(op).match(t.Context()); fault.CodeOf(err) != want {
+		if _, err := linkedOf(op).verifyIdentity(t.Context()); fault.CodeOf(err) != want {
 			t.Errorf("linked machine: got %v, want code %q", err, want)
 		}
 		if writes := op.env.Links.(*countedLinks).writes; (writes > 0) != (want == "") {
@@ -119,11 +119,11 @@ func TestOnlyMatchingAgentThatFailedIsRepaired(t *testing.T) { // R4, R5, R29
 	} {
 		m := linkedOf(installerOf(t, toShell{}))
 		m.link.Machine = own
-		m.inst.Found.Latched = c.latched
+		m.inst.DiskState.HasStopLatch = c.latched
 		if err := os.WriteFile(m.inst.Dirs.Data+"/credential", fmt.Appendf(nil, "{\"machine\":%q}\n", c.onDisk), 0o600); err != nil {
 			t.Fatal(err)
 		}
-		if got := m.matchesWhileDown(t.Context(), fault.New(fault.Refused, c.code, "no identity")); got != (name == "down") {
+		if got := m.mayRepairWhileDown(t.Context(), fault.New(fault.Refused, c.code, "no identity")); got != (name == "down") {
 			t.Errorf("%s: got %t", name, got)
 		}
 	}
@@ -133,7 +133,7 @@ func TestInstallRefusesSuspectedClone(t *testing.T) { // R28
 	for suspected, want := range map[bool]string{false: "", true: "clone_suspected"} {
 		op := installerOf(t, toShell{})
 		op.env.Plane = planeOfOne{row: wire.Machine{ID: "m_1", CloneSuspected: suspected}}
-		op.inst.Found.Credential = true
+		op.inst.DiskState.HasCredential = true
 		if _, _, err := op.admit(t.Context()); fault.CodeOf(err) != want {
 			t.Errorf("got %v, want code %q", err, want)
 		}
@@ -151,10 +151,10 @@ func TestWorkingCredentialIsReplacedOnlyOnRequest(t *testing.T) { // R6
 		"declined":     {true, true, false, "credential_lives"},
 	} {
 		op := installerOf(t, toAgent{})
-		op.opts.Replace = c.replace
-		op.env.Agree = func(context.Context, ...string) (bool, error) { return c.agrees, nil }
-		was := steps.Admission{Machine: "m_2", Plane: "https://other.example", Proven: c.proven}
-		if err := op.mayLeave(t.Context(), was); fault.CodeOf(err) != c.want {
+		op.opts.ReplacePlane = c.replace
+		op.env.Confirm = func(context.Context, ...string) (bool, error) { return c.agrees, nil }
+		was := steps.Admission{Machine: "m_2", Plane: "https://other.example", CredentialWorked: c.proven}
+		if err := op.checkMayLeavePlane(t.Context(), was); fault.CodeOf(err) != c.want {
 			t.Errorf("%s: got %v, want code %q", name, err, c.want)
 		}
 	}
@@ -164,8 +164,8 @@ func TestAutomaticUpdateSkipsFailedVersion(t *testing.T) { // R4
 	stock := &artifact.Artifact{ID: "new", Manifest: &artifact.Manifest{Version: "2.0.0"}}
 	for skipped, want := range map[string]string{"": "", "other": "", "new": "held"} {
 		inst := installerOf(t, toShell{}).inst
-		inst.Found.Skipped = skipped
-		if err := refuseSkipped(t.Context(), inst, "m_1", stock); fault.CodeOf(err) != want {
+		inst.DiskState.SkippedVersion = skipped
+		if err := refuseSkippedVersion(t.Context(), inst, "m_1", stock); fault.CodeOf(err) != want {
 			t.Errorf("skipped %q: got %v, want code %q", skipped, err, want)
 		}
 	}

@@ -84,15 +84,15 @@ func checkSpace(f *hostshell.Facts) error {
 	return nil
 }
 
-// platform chooses the scope, the artifact and the service manager. It checks all preconditions before it creates
+// preparePlatform chooses the scope, the artifact and the service manager. It checks all preconditions before it creates
 // and locks the data directory, so that a refused install leaves nothing on the machine.
-func (op *installer) platform(ctx context.Context) (bool, string, error) {
-	host, err := op.env.newSearch(ctx, op.conn, sshlink.Link{})
+func (op *installer) preparePlatform(ctx context.Context) (bool, string, error) {
+	host, err := op.env.newHostSearch(ctx, op.conn, sshlink.Link{})
 	if err != nil {
 		return false, "", err
 	}
 
-	all, err := listInstalled(ctx, op.conn.Conn, host.sites.Dirs)
+	all, err := listInstalled(ctx, op.conn.Conn, host.sites.DirsByScope)
 	if err != nil {
 		return false, "", err
 	}
@@ -101,7 +101,7 @@ func (op *installer) platform(ctx context.Context) (bool, string, error) {
 		return false, "", err
 	}
 
-	var current steps.Stored
+	var current steps.StoredVersion
 	if len(all) > 0 {
 		if current, err = op.inst.ReadCurrent(ctx); err != nil {
 			return false, "", err
@@ -119,7 +119,7 @@ func (op *installer) platform(ctx context.Context) (bool, string, error) {
 	}
 
 	inst := op.inst
-	if inst.Found.Current != current.ID { // another install has changed the version before this one got the lock
+	if inst.DiskState.CurrentVersion != current.ID { // another install has changed the version before this one got the lock
 		if current, err = inst.ReadCurrent(ctx); err != nil {
 			return false, "", err
 		}
@@ -128,8 +128,8 @@ func (op *installer) platform(ctx context.Context) (bool, string, error) {
 		}
 	}
 
-	note, err := inst.JoinHome(ctx, host.sites.Others)
-	if len(all) == 1 && all[0].scope != inst.Scope && host.sites.Rival == "" {
+	note, err := inst.RecordSharedHome(ctx, host.sites.OtherHosts)
+	if len(all) == 1 && all[0].scope != inst.Scope && host.sites.ConflictingHost == "" {
 		note += fmt.Sprintf("; the account's installation in %s scope remains as a separate machine; to remove it, run: %s",
 			all[0].scope, inst.UninstallCommand(all[0].scope, all[0].machine))
 	}
@@ -139,21 +139,21 @@ func (op *installer) platform(ctx context.Context) (bool, string, error) {
 
 // chooseInstallation picks the scope, and checks that the host can have an installation there. `all` lists the
 // account's existing installations.
-func (op *installer) chooseInstallation(ctx context.Context, host *search, all []installed) (*steps.Installation, error) {
+func (op *installer) chooseInstallation(ctx context.Context, host *hostSearch, all []foundInstallation) (*steps.Installation, error) {
 	scope := op.opts.Scope
 	if op.conn.UsesSudo() {
 		scope = agentpath.ScopeSystem
 	}
 
 	if scope == "" {
-		existing, err := choose(preferAdmitted(all), sshlink.Link{})
+		existing, err := chooseScope(preferAdmitted(all), sshlink.Link{})
 		if err != nil {
 			return nil, err
 		}
 		scope = cmp.Or(existing, steps.DefaultScope(host.facts))
 	}
 
-	if err := steps.AskSudo(ctx, op.conn, host.facts, scope); err != nil {
+	if err := steps.CheckSudo(ctx, op.conn, host.facts, scope); err != nil {
 		return nil, err
 	}
 
@@ -167,7 +167,7 @@ func (op *installer) chooseInstallation(ctx context.Context, host *search, all [
 		return nil, err
 	}
 
-	dirs, err := host.sites.In(scope)
+	dirs, err := host.sites.DirsFor(scope)
 	if err != nil {
 		return nil, err
 	}
@@ -228,5 +228,5 @@ func (op *installer) createAndLock(ctx context.Context) error {
 		return err
 	}
 
-	return inst.Claim(ctx)
+	return inst.ClaimForHost(ctx)
 }

@@ -43,7 +43,7 @@ func TestServiceStepFlushesEvenIfItFails(t *testing.T) { // R6
 		op := &installer{}
 		op.env = &Env{}
 		op.inst = inst
-		if _, _, err := op.service(t.Context()); !errors.Is(err, os.ErrPermission) {
+		if _, _, err := op.installService(t.Context()); !errors.Is(err, os.ErrPermission) {
 			t.Fatalf("got %v, want the error of the service manager", err)
 		}
 		disk.Require(dir + "/unit")

@@ -28,10 +28,10 @@ import (
 //   - The old connection may still be open on the server. Late writes on it are harmless, because they go to
 //     a file that has been replaced.
 const (
-	resumeBlock  = ssh.UploadBlockSize
-	maxStalls    = 3                // give up after this many connections in a row make no progress
-	redialFor    = 30 * time.Second // how long reconnect keeps trying
-	aliveTimeout = 5 * time.Second
+	resumeBlock   = ssh.UploadBlockSize
+	maxStalls     = 3                // give up after this many connections in a row make no progress
+	redialTimeout = 30 * time.Second // how long reconnect keeps trying
+	aliveTimeout  = 5 * time.Second
 )
 
 // SendArchive uploads the archive. If the connection is lost, it reconnects and resumes the upload.
@@ -58,7 +58,7 @@ func (c *ownedSSH) SendArchive(ctx context.Context, data string, art *artifact.A
 			return "", fault.New(fault.Unreachable, "unreachable", "the upload made no progress after %d attempts on new connections: %w", maxStalls, err)
 		}
 
-		c.env.Notice("upload: connection lost; reconnecting")
+		c.env.Noticef("upload: connection lost; reconnecting")
 		if holder, err = c.reconnect(ctx, data, holder); err != nil {
 			return "", fmt.Errorf("cannot resume the upload after the connection was lost: %w", err)
 		}
@@ -102,7 +102,7 @@ cat "$1/install.lock"`
 // of the lock file, and the result is the new content.
 func (c *ownedSSH) reconnect(ctx context.Context, data string, holder []byte) ([]byte, error) {
 	c.Close()
-	end := time.Now().Add(redialFor)
+	end := time.Now().Add(redialTimeout)
 	for {
 		err := c.dial(ctx, nil)
 		if err == nil {
@@ -126,17 +126,17 @@ func (c *ownedSSH) reconnect(ctx context.Context, data string, holder []byte) ([
 		return nil, err
 	}
 
-	return res.Stdout, lock.Outcome(res.ExitCode, res.Stderr)
+	return res.Stdout, lock.ScriptError(res.ExitCode, res.Stderr)
 }
 
-// fillScript writes its input into the file $1, from block number $3 on. $2 is the size of a block. It captures
+// fillGapScript writes its input into the file $1, from block number $3 on. $2 is the size of a block. It captures
 // dd's statistics, because printing them to a lost connection would make dd fail, and so remove the file.
-const fillScript = `said=$(dd of="$1" bs="$2" seek="$3" conv=notrunc 2>&1) || { rm -f "$1"; echo "$said" >&2; exit 1; }`
+const fillGapScript = `said=$(dd of="$1" bs="$2" seek="$3" conv=notrunc 2>&1) || { rm -f "$1"; echo "$said" >&2; exit 1; }`
 
 // completeUpload sends what a partial upload lacks. It returns the number of bytes that were already there, even if
 // it then fails to send the remaining bytes.
 func (c *ownedSSH) completeUpload(ctx context.Context, partial string, f *io.SectionReader) (kept int64, err error) {
-	gaps, err := c.keepBlocks(ctx, partial, f)
+	gaps, err := c.keepMatchingBlocks(ctx, partial, f)
 	if err != nil {
 		return 0, err
 	}
@@ -146,10 +146,10 @@ func (c *ownedSSH) completeUpload(ctx context.Context, partial string, f *io.Sec
 		kept -= g.length
 	}
 
-	progress := &progressWriter{kept, f.Size(), c.env.Sent}
+	progress := &progressWriter{kept, f.Size(), c.env.OnUploadProgress}
 	for _, g := range gaps {
 		_, err := c.RunOK(ctx, hostshell.Script{
-			Body:      fillScript,
+			Body:      fillGapScript,
 			Args:      []string{partial, strconv.Itoa(resumeBlock), strconv.FormatInt(g.offset/resumeBlock, 10)},
 			Stdin:     io.TeeReader(io.NewSectionReader(f, g.offset, g.length), progress),
 			StdinSize: g.length,
@@ -163,10 +163,10 @@ func (c *ownedSSH) completeUpload(ctx context.Context, partial string, f *io.Sec
 	return kept, nil
 }
 
-// keepScript replaces the file $1 with a copy of the blocks that have the right hash. $2 is the size of a block.
+// keepBlocksScript replaces the file $1 with a copy of the blocks that have the right hash. $2 is the size of a block.
 // Standard input lists the expected hashes, one per line. For each, the script prints + if it has kept the block,
 // or - if not.
-const keepScript = steps.Hashing + `
+const keepBlocksScript = steps.HashFunctions + `
 umask 077
 cd "${1%/*}" || exit 1
 block=.incoming-block.$$
@@ -185,8 +185,8 @@ while read -r sum; do
 done
 mv -f "$kept" "$1"`
 
-// keepBlocks reduces the partial upload to the blocks that match the archive, and returns what is missing.
-func (c *ownedSSH) keepBlocks(ctx context.Context, partial string, f *io.SectionReader) ([]gap, error) {
+// keepMatchingBlocks reduces the partial upload to the blocks that match the archive, and returns what is missing.
+func (c *ownedSSH) keepMatchingBlocks(ctx context.Context, partial string, f *io.SectionReader) ([]missingRange, error) {
 	const maxBlocks = 1000 // keeps the list of hashes within the size limit for script input
 	var sums []byte
 	blocks := min(f.Size()/resumeBlock, maxBlocks)
@@ -198,7 +198,7 @@ func (c *ownedSSH) keepBlocks(ctx context.Context, partial string, f *io.Section
 		sums = fmt.Appendf(sums, "%x\n", h.Sum(nil))
 	}
 
-	out, err := c.RunOK(ctx, hostshell.Script{Args: []string{partial, strconv.Itoa(resumeBlock)}, Input: sums, Body: keepScript})
+	out, err := c.RunOK(ctx, hostshell.Script{Args: []string{partial, strconv.Itoa(resumeBlock)}, Input: sums, Body: keepBlocksScript})
 	if err != nil {
 		return nil, err
 	}
@@ -211,12 +211,12 @@ func (c *ownedSSH) keepBlocks(ctx context.Context, partial string, f *io.Section
 	return findGaps(marks, f.Size()), nil
 }
 
-// gap is a range of bytes that a partial upload lacks. It begins at a block.
-type gap struct{ offset, length int64 }
+// missingRange is a range of bytes that a partial upload lacks. It begins at a block.
+type missingRange struct{ offset, length int64 }
 
-// findGaps returns the ranges of a file that the output of keepScript does not mark as kept.
-func findGaps(marks string, size int64) []gap {
-	var gaps []gap
+// findGaps returns the ranges of a file that the output of keepBlocksScript does not mark as kept.
+func findGaps(marks string, size int64) []missingRange {
+	var gaps []missingRange
 	for offset := int64(0); offset < size; offset += resumeBlock {
 		if block := int(offset / resumeBlock); block < len(marks) && marks[block] == '+' {
 			continue
@@ -225,7 +225,7 @@ func findGaps(marks string, size int64) []gap {
 		if last := len(gaps) - 1; last >= 0 && gaps[last].offset+gaps[last].length == offset {
 			gaps[last].length += length
 		} else {
-			gaps = append(gaps, gap{offset, length})
+			gaps = append(gaps, missingRange{offset, length})
 		}
 	}
 

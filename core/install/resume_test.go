@@ -33,12 +33,12 @@ func TestResumedUploadSendsOnlyMissingBlocks(t *testing.T) {
 
 	for name, c := range map[string]struct {
 		partial []byte
-		want    []gap
+		want    []missingRange
 	}{
-		"no file":         {nil, []gap{{0, 5*b + 100}}},
-		"the beginning":   {archive[:2*b+7], []gap{{2 * b, 3*b + 100}}},
-		"several parts":   {damaged(0, 2*b, 4*b-1), []gap{{0, b}, {2 * b, 2 * b}, {5 * b, 100}}},
-		"too long a file": {append(damaged(), make([]byte, b)...), []gap{{5 * b, 100}}},
+		"no file":         {nil, []missingRange{{0, 5*b + 100}}},
+		"the beginning":   {archive[:2*b+7], []missingRange{{2 * b, 3*b + 100}}},
+		"several parts":   {damaged(0, 2*b, 4*b-1), []missingRange{{0, b}, {2 * b, 2 * b}, {5 * b, 100}}},
+		"too long a file": {append(damaged(), make([]byte, b)...), []missingRange{{5 * b, 100}}},
 	} {
 		t.Run(name, func(t *testing.T) {
 			file := filepath.Join(t.TempDir(), "archive")
@@ -58,13 +58,13 @@ func TestResumedUploadSendsOnlyMissingBlocks(t *testing.T) {
 				return string(out)
 			}
 
-			gaps := findGaps(run(keepScript, sums), int64(len(archive)))
+			gaps := findGaps(run(keepBlocksScript, sums), int64(len(archive)))
 			if !slices.Equal(gaps, c.want) {
 				t.Fatalf("gaps %v, want %v", gaps, c.want)
 			}
 
 			for _, g := range gaps {
-				run(fillScript, archive[g.offset:][:g.length], strconv.FormatInt(g.offset/b, 10))
+				run(fillGapScript, archive[g.offset:][:g.length], strconv.FormatInt(g.offset/b, 10))
 			}
 
 			if got, err := os.ReadFile(file); err != nil || !bytes.Equal(got, archive) {
@@ -83,7 +83,7 @@ func TestResumedUploadSurvivesAnotherLostConnection(t *testing.T) {
 
 	reader.Close()
 	file := filepath.Join(t.TempDir(), "archive")
-	cmd := exec.CommandContext(t.Context(), "sh", "-c", fillScript, "sh", file, strconv.Itoa(resumeBlock), "0")
+	cmd := exec.CommandContext(t.Context(), "sh", "-c", fillGapScript, "sh", file, strconv.Itoa(resumeBlock), "0")
 	cmd.Stdin = bytes.NewReader([]byte("a part"))
 	cmd.Stdout = lost
 	cmd.Stderr = lost

@@ -12,8 +12,8 @@ import (
 // because the current version may be broken and sessions survive the restart (R34). If agentd does not answer,
 // Rollback identifies the machine by its credential file, and restarts agentd through the service manager.
 func (e *Env) Rollback(ctx context.Context, l sshlink.Link) (*wire.Install, error) {
-	m := e.newLinked(l)
-	doc := m.progress.Doc
+	m := e.newLinkedMachine(l)
+	doc := m.progress.Result
 	disconnect, err := m.connect(ctx, openToChange)
 	if err != nil {
 		return doc, err
@@ -21,15 +21,15 @@ func (e *Env) Rollback(ctx context.Context, l sshlink.Link) (*wire.Install, erro
 	defer disconnect()
 
 	change := steps.VersionChange{Progress: m.progress, Inst: m.inst}
-	if _, err := m.match(ctx); err != nil {
-		if !m.matchesWhileDown(ctx, err) {
+	if _, err := m.verifyIdentity(ctx); err != nil {
+		if !m.mayRepairWhileDown(ctx, err) {
 			return doc, err
 		}
 		change.AgentDown = true
 	}
 
 	if m.inst.IsOnTrial(ctx) {
-		return doc, steps.EndTrial(ctx, change)
+		return doc, steps.AbortTrial(ctx, change)
 	}
 
 	id, err := steps.ReturnToPrevious(ctx, change)

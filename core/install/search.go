@@ -12,8 +12,8 @@ import (
 	"fleet.example/fleet/core/system/hostshell"
 )
 
-// search finds an account's installations on a host that is reached over SSH.
-type search struct {
+// hostSearch finds an account's installations on a host that is reached over SSH.
+type hostSearch struct {
 	env   *Env
 	conn  sshConnection
 	facts *hostshell.Facts
@@ -21,13 +21,13 @@ type search struct {
 	link  sshlink.Link // the machine that is wanted; empty if any will do
 }
 
-// newSearch collects the facts about the host, and computes where its installations can be.
-func (e *Env) newSearch(ctx context.Context, conn sshConnection, link sshlink.Link) (*search, error) {
+// newHostSearch collects the facts about the host, and computes where its installations can be.
+func (e *Env) newHostSearch(ctx context.Context, conn sshConnection, link sshlink.Link) (*hostSearch, error) {
 	facts, err := conn.current().Facts(ctx)
 	if err != nil {
 		return nil, err
 	}
-	s := &search{env: e, conn: conn, facts: facts, link: link}
+	s := &hostSearch{env: e, conn: conn, facts: facts, link: link}
 	linked, err := s.linkedDirs()
 	if err != nil {
 		return nil, err
@@ -37,7 +37,7 @@ func (e *Env) newSearch(ctx context.Context, conn sshConnection, link sshlink.Li
 }
 
 // linkedDirs returns the data directory of the wanted machine, or else those of all links to this SSH destination.
-func (s *search) linkedDirs() ([]string, error) {
+func (s *hostSearch) linkedDirs() ([]string, error) {
 	if s.link.DataDir != "" || s.env.Links == nil {
 		return []string{s.link.DataDir}, nil
 	}
@@ -49,7 +49,7 @@ func (s *search) linkedDirs() ([]string, error) {
 
 	var dirs []string
 	for _, l := range links {
-		if leadsTo(l, s.conn.Destination()) && l.Account == s.facts.User {
+		if linkHasDestination(l, s.conn.Destination()) && l.Account == s.facts.User {
 			dirs = append(dirs, l.DataDir)
 		}
 	}
@@ -60,13 +60,13 @@ func (s *search) linkedDirs() ([]string, error) {
 // codeNotInstalled is the code of the error for an account without an installation.
 const codeNotInstalled = "not_installed"
 
-// existing returns the wanted installation, neither locked nor read. A non-empty onlyScope restricts the search.
-func (s *search) existing(ctx context.Context, onlyScope string) (*steps.Installation, error) {
+// findExisting returns the wanted installation, neither locked nor read. A non-empty onlyScope restricts the search.
+func (s *hostSearch) findExisting(ctx context.Context, onlyScope string) (*steps.Installation, error) {
 	if s.conn.current().UsesSudo() {
 		onlyScope = agentpath.ScopeSystem
 	}
 
-	scope, err := findScope(ctx, s.conn.current(), s.sites.Dirs, s.link, onlyScope)
+	scope, err := findScope(ctx, s.conn.current(), s.sites.DirsByScope, s.link, onlyScope)
 	if err != nil {
 		return nil, err
 	}
@@ -75,11 +75,11 @@ func (s *search) existing(ctx context.Context, onlyScope string) (*steps.Install
 			WithHint("%s", s.conn.Destination().Command("install"))
 	}
 
-	if err := steps.AskSudo(ctx, s.conn, s.facts, scope); err != nil {
+	if err := steps.CheckSudo(ctx, s.conn, s.facts, scope); err != nil {
 		return nil, err
 	}
 
-	dirs, err := s.sites.In(scope)
+	dirs, err := s.sites.DirsFor(scope)
 	if err != nil {
 		return nil, err
 	}
@@ -87,15 +87,15 @@ func (s *search) existing(ctx context.Context, onlyScope string) (*steps.Install
 	return s.env.NewInstallation(s.conn, s.facts, scope, dirs), nil
 }
 
-// orphan looks for a service whose data directory is gone. It returns nil if there is none. The result cannot be
+// findOrphanService looks for a service whose data directory is gone. It returns nil if there is none. The result cannot be
 // locked, because the lock file would be in that directory.
-func (s *search) orphan(ctx context.Context, onlyScope string) (*steps.Installation, error) {
+func (s *hostSearch) findOrphanService(ctx context.Context, onlyScope string) (*steps.Installation, error) {
 	for _, scope := range []string{agentpath.ScopeUser, agentpath.ScopeSystem} {
 		if cmp.Or(onlyScope, s.link.Scope, scope) != scope {
 			continue
 		}
 
-		inst := s.env.NewInstallation(s.conn, s.facts, scope, s.sites.Dirs[scope])
+		inst := s.env.NewInstallation(s.conn, s.facts, scope, s.sites.DirsByScope[scope])
 		record, err := inst.RecoverRecord(ctx)
 		if err != nil {
 			return nil, err
@@ -103,7 +103,7 @@ func (s *search) orphan(ctx context.Context, onlyScope string) (*steps.Installat
 
 		if record != nil {
 			inst.UseRecord(record)
-			return inst, steps.AskSudo(ctx, s.conn, s.facts, scope)
+			return inst, steps.CheckSudo(ctx, s.conn, s.facts, scope)
 		}
 	}
 
@@ -115,7 +115,7 @@ func (s *search) orphan(ctx context.Context, onlyScope string) (*steps.Installat
 // agentpath.Survey.DataDirOf). `linked` lists the data directories from stored links. `wanted`, if set, is the data
 // directory to prefer among several user-scope installations.
 func findSites(ctx context.Context, c hostshell.Runner, f *hostshell.Facts, wanted string, linked ...string) (steps.Sites, error) {
-	s := steps.Sites{Dirs: map[string]agentpath.Dirs{}}
+	s := steps.Sites{DirsByScope: map[string]agentpath.Dirs{}}
 	host := steps.HostOf(f)
 	facts := agentpath.Facts{Scope: agentpath.ScopeUser, OS: f.GOOS, Account: f.User, UID: f.UID, Home: f.Home,
 		DataHome: f.DataHome, MachineID: f.MachineID, HasRunUserDir: f.HasRunUserDir}
@@ -136,12 +136,12 @@ func findSites(ctx context.Context, c hostshell.Runner, f *hostshell.Facts, want
 	case all.HasDataDir(computed.Data):
 		facts.ExistingDataDir = computed.Data
 	case facts.ExistingDataDir == "":
-		s.Others = all
+		s.OtherHosts = all
 	}
 
-	s.Rival = all.ConflictingHost(host, facts.ExistingDataDir)
+	s.ConflictingHost = all.ConflictingHost(host, facts.ExistingDataDir)
 	for _, facts.Scope = range []string{agentpath.ScopeUser, agentpath.ScopeSystem} {
-		if s.Dirs[facts.Scope], err = agentpath.Resolve(facts); err != nil {
+		if s.DirsByScope[facts.Scope], err = agentpath.Resolve(facts); err != nil {
 			return s, err
 		}
 	}

@@ -26,7 +26,7 @@ func TestInstallationIsFoundAfterMachineIDChanges(t *testing.T) { // R6
 		}
 
 		sites, err := findSites(t.Context(), hostshell.Local{}, facts, "")
-		if got := sites.Dirs[agentpath.ScopeUser].Data; err != nil || (got == data) != want {
+		if got := sites.DirsByScope[agentpath.ScopeUser].Data; err != nil || (got == data) != want {
 			t.Errorf("%s last ran the agent in %s: got %s, error %v", lastHost, data, got, err)
 		}
 	}

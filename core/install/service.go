@@ -18,9 +18,9 @@ import (
 	"fleet.example/fleet/plugins/sdk"
 )
 
-// service registers agentd, starts it, and flushes the disks. It also flushes after a failure, because the service of
+// installService registers agentd, starts it, and flushes the disks. It also flushes after a failure, because the service of
 // an agent that is stopped or slow to start stays registered.
-func (op *installer) service(ctx context.Context) (bool, string, error) {
+func (op *installer) installService(ctx context.Context) (bool, string, error) {
 	skipped, detail, err := op.registerAndStart(ctx)
 	flushErr := osservice.Flush(ctx, op.inst.Remote)
 	return skipped, detail, cmp.Or(err, flushErr)
@@ -49,7 +49,7 @@ func (op *installer) registerAndStart(ctx context.Context) (bool, string, error)
 		return false, "", err
 	}
 
-	op.progress.Doc.StopsAtLogout = reg.StopsAtLogout
+	op.progress.Result.StopsAtLogout = reg.StopsAtLogout
 	inst.Record = &reg.Record
 	raised, err := inst.RaiseLimits(ctx, s)
 	if err != nil {
@@ -61,13 +61,13 @@ func (op *installer) registerAndStart(ctx context.Context) (bool, string, error)
 		return false, "", err
 	}
 
-	moved, err := op.listen(ctx)
+	moved, err := op.setListenAddress(ctx)
 	if err != nil {
 		return false, "", err
 	}
 
 	detail := strings.Join(reg.Caveats, "; ")
-	if inst.Found.Latched {
+	if inst.DiskState.HasStopLatch {
 		if err := op.linkStopped(ctx); err != nil {
 			op.env.Notef("cannot record the SSH destination of the stopped machine: %v", err)
 		}
@@ -75,14 +75,14 @@ func (op *installer) registerAndStart(ctx context.Context) (bool, string, error)
 			WithHint("fleet start %s", inst.Machine)
 	}
 
-	running := reg.Before.State == sdk.StateRunning
-	wasReplaced := op.former != "" || moved
+	running := reg.PreviousStatus.State == sdk.StateRunning
+	wasReplaced := op.rollbackVersion != "" || moved
 
 	// "stale" means that the running agentd needs a restart. For example, an earlier install may have been
 	// interrupted after it made the new version current, so that agentd still runs the former version.
-	stale := running && (wasReplaced || !inst.RunsVersion(ctx, op.version) || op.missesCredential(ctx))
+	stale := running && (wasReplaced || !inst.RunsVersion(ctx, op.version) || op.needsCredentialReload(ctx))
 	switch {
-	case op.trial:
+	case op.needsTrial:
 		note, err := op.startTrial(ctx, s, renamed)
 		if err != nil {
 			return false, "", err
@@ -166,20 +166,20 @@ func (op *installer) startTrial(ctx context.Context, s *osservice.Service, renam
 
 	// Exclude the new version from automatic updates, in case it fails. The exclusion is removed once that
 	// version completes a check-in.
-	inst.SetSkipped(ctx, op.version)
-	err = inst.Try(ctx, op.version, inst.RequireIdle)
+	inst.SetSkippedVersion(ctx, op.version)
+	err = inst.StartTrial(ctx, op.version, inst.RequireIdle)
 	if steps.HasCode(err, wire.CodeDeferred) {
-		inst.SetSkipped(ctx, inst.Found.Skipped)
-		return op.keepFormer(fault.Of(err)), nil
+		inst.SetSkippedVersion(ctx, inst.DiskState.SkippedVersion)
+		return op.keepFormerVersion(fault.Of(err)), nil
 	}
 
 	return "", err
 }
 
-// missesCredential reports whether a credential file exists but agentd has no working credential loaded. This
+// needsCredentialReload reports whether a credential file exists but agentd has no working credential loaded. This
 // can happen if the file was repaired after agentd read it.
-func (op *installer) missesCredential(ctx context.Context) bool {
-	if !op.inst.Found.Credential || !op.secret.Empty() {
+func (op *installer) needsCredentialReload(ctx context.Context) bool {
+	if !op.inst.DiskState.HasCredential || !op.newCredential.Empty() {
 		return false
 	}
 	st, err := op.inst.Status(ctx)
@@ -211,9 +211,9 @@ func (op *installer) setRelays(ctx context.Context) (err error) {
 	return err
 }
 
-// listen stores the --listen address on the machine. The setting is a file in the data directory, so it
+// setListenAddress stores the --listen address on the machine. The setting is a file in the data directory, so it
 // survives updates, rollbacks and changes to the service.
-func (op *installer) listen(ctx context.Context) (changed bool, err error) {
+func (op *installer) setListenAddress(ctx context.Context) (changed bool, err error) {
 	if op.opts.Listen == "" {
 		return false, nil
 	}

@@ -87,15 +87,15 @@ func checkServiceFiles(ctx context.Context, conn *ssh.Conn, h *hostshell.Remote,
 // /usr/bin/env, which systemd uses to start the agent. The script changes nothing.
 const selinuxScript = `[ "$(cat /sys/fs/selinux/enforce 2>/dev/null)" = 1 ] && id -Z && stat -L -c %C /usr/bin/env`
 
-// selinux reports on the host's SELinux setup. It reports nothing unless SELinux is in enforcing mode.
-func (t *tester) selinux(ctx context.Context, conn *ssh.Conn, scope string) {
+// testSELinux reports on the host's SELinux setup. It reports nothing unless SELinux is in enforcing mode.
+func (t *tester) testSELinux(ctx context.Context, conn *ssh.Conn, scope string) {
 	begin := time.Now()
 	r, err := conn.RunReadOnly(ctx, hostshell.Script{Body: selinuxScript})
 	if err != nil {
-		t.add("selinux", wire.StepWarn, begin, "cannot check SELinux: "+err.Error(), "")
+		t.addStep("selinux", wire.StepWarn, begin, "cannot check SELinux: "+err.Error(), "")
 	} else if contexts := strings.Fields(string(r.Stdout)); len(contexts) == 2 {
 		status, detail, remedy := judgeSELinux(contexts[0], contexts[1], scope)
-		t.add("selinux", status, begin, detail, remedy)
+		t.addStep("selinux", status, begin, detail, remedy)
 	}
 }
 
@@ -118,10 +118,10 @@ func runsFapolicyd(ctx context.Context, conn *ssh.Conn) bool {
 	return err == nil && r.ExitCode == 0
 }
 
-// fapolicyd only warns, because the account cannot read the rules, which may already allow the agent.
-func (t *tester) fapolicyd(ctx context.Context, conn *ssh.Conn, dirs agentpath.Dirs) {
+// testFapolicyd only warns, because the account cannot read the rules, which may already allow the agent.
+func (t *tester) testFapolicyd(ctx context.Context, conn *ssh.Conn, dirs agentpath.Dirs) {
 	begin := time.Now()
 	if runsFapolicyd(ctx, conn) {
-		t.add("fapolicyd", wire.StepWarn, begin, "fapolicyd is running, and blocks the agent unless a rule allows "+dirs.Data, fapolicyd.Hint(dirs.Data))
+		t.addStep("fapolicyd", wire.StepWarn, begin, "fapolicyd is running, and blocks the agent unless a rule allows "+dirs.Data, fapolicyd.Hint(dirs.Data))
 	}
 }

@@ -19,15 +19,15 @@ import (
 	"fleet.example/fleet/plugins/sdk"
 )
 
-// signers writes the machine's lists of signer keys. The keys are sent over SSH, so that the plane cannot
+// installSigners writes the machine's lists of signer keys. The keys are sent over SSH, so that the plane cannot
 // influence them (R37). The returned note names the keys that were removed, or says why the lists were kept.
-func (op *installer) signers(ctx context.Context) (note string, err error) {
+func (op *installer) installSigners(ctx context.Context) (note string, err error) {
 	if len(op.opts.StatementSigners) > 0 {
 		return op.replaceSigners(ctx, op.opts.StatementSigners)
 	}
 
-	if op.env.Team != nil && !op.secret.Empty() {
-		list, err := op.env.Team()
+	if op.env.TeamList != nil && !op.newCredential.Empty() {
+		list, err := op.env.TeamList()
 		if err != nil {
 			return "", err
 		}
@@ -43,7 +43,7 @@ func (op *installer) signers(ctx context.Context) (note string, err error) {
 		return "", err
 	}
 
-	admits := !op.secret.Empty()
+	admits := !op.newCredential.Empty()
 	keys, note := newSigners(have, op.env.PersonKey, admits)
 	if keys == nil {
 		return note, nil
@@ -86,15 +86,15 @@ func (op *installer) joinTeam(ctx context.Context, list signerfile.TeamList) (no
 	}
 
 	failure := fault.Of(steps.AgentdError(res))
-	if res.ExitCode == fault.Refused && op.hasRecorded(ctx, list) { // only a former key in authorized_keys is left
+	if res.ExitCode == fault.Refused && op.hasAcceptedList(ctx, list) { // only a former key in authorized_keys is left
 		return strings.TrimPrefix(note+"; warning: "+failure.Msg, "; "), nil
 	}
 
 	return "", fmt.Errorf("cannot send the team's member list to the machine: %w", failure)
 }
 
-// hasRecorded reports whether the machine has accepted the list.
-func (op *installer) hasRecorded(ctx context.Context, list signerfile.TeamList) bool {
+// hasAcceptedList reports whether the machine has accepted the list.
+func (op *installer) hasAcceptedList(ctx context.Context, list signerfile.TeamList) bool {
 	text, _ := op.readSigners(ctx, agentpath.TeamListFile) // a file that cannot be read has no record
 	var records map[string]signerfile.TeamRecord
 	return json.Unmarshal(text, &records) == nil && records[list.Team].Number == list.Number

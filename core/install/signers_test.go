@@ -109,15 +109,15 @@ func TestInstallByNewOwnerReplacesSigners(t *testing.T) { // R37
 			}
 		}
 
-		op.secret = secret.Text{}
+		op.newCredential = secret.Text{}
 		if x.admits {
-			op.secret = secret.New("fm_")
+			op.newCredential = secret.New("fm_")
 		}
 		if x.admits && x.want != x.have {
 			x.note = strings.TrimPrefix(x.note+"; removed the signers "+fingerprint+" (orders-only)", "; ")
 		}
 
-		note, err := op.signers(t.Context())
+		note, err := op.installSigners(t.Context())
 		if got, _ := os.ReadFile(file); err != nil || note != x.note || string(got) != x.want {
 			t.Errorf("%s: %v, note %q, signers %q", x.name, err, note, got)
 		}
@@ -142,7 +142,7 @@ func TestInstallKeepsLimitsAndNamesDroppedKeys(t *testing.T) { // R37
 		t.Fatal(err)
 	}
 
-	note, err := op.signers(t.Context())
+	note, err := op.installSigners(t.Context())
 	if err != nil || !strings.Contains(note, fingerprint+" (orders-only)") {
 		t.Errorf("note %q, %v", note, err)
 	}

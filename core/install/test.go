@@ -30,16 +30,16 @@ type ProbeRunner func(ctx context.Context, h *hostshell.Remote) (map[string][]sd
 func (e *Env) Test(ctx context.Context, hostArg string, flags sshconfig.Flags, by ssh.Confirmation, scope string, probes ProbeRunner) (*wire.Test, error) {
 	doc := &wire.Test{Schema: wire.SchemaTest, Host: hostArg, Steps: []wire.Step{}}
 	own := *e
-	t := &tester{Env: &own, doc: doc, keyChecked: time.Now()}
-	own.OnJumpKey = t.jump
+	t := &tester{Env: &own, doc: doc, keyCheckStart: time.Now()}
+	own.OnJumpKey = t.recordJumpHost
 
-	conn, err := t.connect(ctx, hostArg, flags, by)
+	conn, err := t.testConnect(ctx, hostArg, flags, by)
 	if err != nil {
 		return doc, err
 	}
 	defer conn.Close()
 
-	facts, err := t.platform(ctx, conn, scope)
+	facts, err := t.testPlatform(ctx, conn, scope)
 	if err != nil {
 		return doc, err
 	}
@@ -56,20 +56,20 @@ func (e *Env) Test(ctx context.Context, hostArg string, flags sshconfig.Flags, b
 		return doc, err
 	}
 
-	dirs, err := sites.In(scope)
+	dirs, err := sites.DirsFor(scope)
 	if err != nil {
-		t.failed("home", time.Now(), err)
+		t.addFailedStep("home", time.Now(), err)
 	}
 
 	h.DataDir = dirs.Data
 	t.account = facts.User
-	t.sftp(ctx, conn)
-	t.managers(ctx, conn, h, facts, dirs)
-	t.selinux(ctx, conn, scope)
-	t.fapolicyd(ctx, conn, dirs)
-	t.probes(ctx, h, probes)
-	t.artifact(ctx, h, facts)
-	t.forward(ctx, conn, dirs)
+	t.testSFTP(ctx, conn)
+	t.testServiceManagers(ctx, conn, h, facts, dirs)
+	t.testSELinux(ctx, conn, scope)
+	t.testFapolicyd(ctx, conn, dirs)
+	t.runProbes(ctx, h, probes)
+	t.testArtifact(ctx, h, facts)
+	t.testForwarding(ctx, conn, dirs)
 
 	doc.OK = true
 	var failed []string
@@ -90,27 +90,27 @@ func (e *Env) Test(ctx context.Context, hostArg string, flags sshconfig.Flags, b
 // tester collects the results of Env.Test, step by step.
 type tester struct {
 	*Env
-	doc        *wire.Test
-	account    string
-	keyChecked time.Time // start time of the next "jump-host-key" step
+	doc           *wire.Test
+	account       string
+	keyCheckStart time.Time // start time of the next "jump-host-key" step
 }
 
-func (t *tester) add(name, status string, begin time.Time, detail, remedy string) {
+func (t *tester) addStep(name, status string, begin time.Time, detail, remedy string) {
 	s := wire.Step{Name: name, Status: status, MS: time.Since(begin).Milliseconds(), Detail: detail, Remedy: remedy}
 	t.doc.Steps = append(t.doc.Steps, s)
-	t.Report(s)
+	t.OnStep(s)
 }
 
-func (t *tester) failed(name string, begin time.Time, err error) {
+func (t *tester) addFailedStep(name string, begin time.Time, err error) {
 	f := fault.Of(err)
-	t.add(name, wire.StepFailed, begin, f.Msg, f.Hint)
+	t.addStep(name, wire.StepFailed, begin, f.Msg, f.Hint)
 }
 
-// jump records a step for a jump host. An unconfirmed jump host key ends the test, because fleet must not log
+// recordJumpHost records a step for a jump host. An unconfirmed jump host key ends the test, because fleet must not log
 // in to such a host (R2).
-func (t *tester) jump(m hostkey.SeenKey, by string, err error) {
-	begin := t.keyChecked
-	t.keyChecked = time.Now()
+func (t *tester) recordJumpHost(m hostkey.SeenKey, by string, err error) {
+	begin := t.keyCheckStart
+	t.keyCheckStart = time.Now()
 	d := jumpDoc(m, by, err)
 	t.doc.Jumps = append(t.doc.Jumps, d)
 
@@ -123,32 +123,32 @@ func (t *tester) jump(m hostkey.SeenKey, by string, err error) {
 		detail += "; " + ev.String()
 	}
 	if err == nil {
-		t.add("jump-host-key", wire.StepOK, begin, detail, "")
+		t.addStep("jump-host-key", wire.StepOK, begin, detail, "")
 		return
 	}
 
 	f := fault.Of(err)
-	t.add("jump-host-key", wire.StepFailed, begin, detail+"; "+f.Msg, f.Hint)
+	t.addStep("jump-host-key", wire.StepFailed, begin, detail+"; "+f.Msg, f.Hint)
 }
 
-func (t *tester) connect(ctx context.Context, hostArg string, flags sshconfig.Flags, by ssh.Confirmation) (*ssh.Conn, error) {
+func (t *tester) testConnect(ctx context.Context, hostArg string, flags sshconfig.Flags, by ssh.Confirmation) (*ssh.Conn, error) {
 	begin := time.Now()
 	by.SkipPinning = true // do not save the host key
 	conn, err := t.Connect(ctx, hostArg, flags, &by)
 	if n := len(t.doc.Jumps); err != nil && n > 0 && t.doc.Jumps[n-1].Confirmed == "" {
-		t.add("connect", wire.StepFailed, begin, "not tried, because jump host "+t.doc.Jumps[n-1].Host+" failed", "")
+		t.addStep("connect", wire.StepFailed, begin, "not tried, because jump host "+t.doc.Jumps[n-1].Host+" failed", "")
 		return nil, err
 	}
 	if err != nil {
-		t.failed("connect", begin, err)
+		t.addFailedStep("connect", begin, err)
 		return nil, err
 	}
 
-	t.add("connect", wire.StepOK, begin, conn.Config.String(), "")
+	t.addStep("connect", wire.StepOK, begin, conn.Config.String(), "")
 	t.doc.HostKey, t.doc.Pinned = keyDoc(conn.SeenKey()), conn.Pinned
 	detail := t.doc.HostKey.Type + " " + t.doc.HostKey.Fingerprint
 	if conn.Pinned {
-		t.add("host-key", wire.StepOK, begin, detail+", pinned", "")
+		t.addStep("host-key", wire.StepOK, begin, detail+", pinned", "")
 		return conn, nil
 	}
 
@@ -159,22 +159,22 @@ func (t *tester) connect(ctx context.Context, hostArg string, flags sshconfig.Fl
 	if len(by.Fingerprints) > 0 || by.Trust != "" {
 		how, err := t.DecideHostKey(ctx, conn.SeenKey(), by)
 		if err == nil {
-			t.add("host-key", wire.StepOK, begin, detail+", confirmed by "+how+", not pinned yet", "")
+			t.addStep("host-key", wire.StepOK, begin, detail+", confirmed by "+how+", not pinned yet", "")
 			return conn, nil
 		}
 		if fault.Of(err).Code != "host_key_unknown" {
-			t.failed("host-key", begin, err)
+			t.addFailedStep("host-key", begin, err)
 			conn.Close()
 			return nil, err
 		}
 	}
 
-	t.add("host-key", wire.StepWarn, begin, detail+"; not confirmed yet", "compare the fingerprint with the one on the host, and then run "+
+	t.addStep("host-key", wire.StepWarn, begin, detail+"; not confirmed yet", "compare the fingerprint with the one on the host, and then run "+
 		hostshell.CommandLine(slices.Concat([]string{"fleet", "install", hostArg}, flags.Args(), []string{"--fingerprint", t.doc.HostKey.Fingerprint})))
 	return conn, nil
 }
 
-func (t *tester) platform(ctx context.Context, conn *ssh.Conn, scope string) (*hostshell.Facts, error) {
+func (t *tester) testPlatform(ctx context.Context, conn *ssh.Conn, scope string) (*hostshell.Facts, error) {
 	begin := time.Now()
 	asks := []hostshell.ExtraFact{hostshell.AskGit}
 	if scope == agentpath.ScopeSystem {
@@ -187,51 +187,51 @@ func (t *tester) platform(ctx context.Context, conn *ssh.Conn, scope string) (*h
 		err = measureSystemDisk(ctx, conn, f)
 	}
 	if err != nil {
-		t.failed("platform", begin, err)
+		t.addFailedStep("platform", begin, err)
 		return nil, err
 	}
 
 	if err := checkPlatform(f, scope); err != nil {
-		t.failed("platform", begin, err)
+		t.addFailedStep("platform", begin, err)
 	} else {
-		t.add("platform", wire.StepOK, begin, fmt.Sprintf("%s, %s, process 1 is %s", f, f.OSRelease["PRETTY_NAME"], f.InitProcess), "")
+		t.addStep("platform", wire.StepOK, begin, fmt.Sprintf("%s, %s, process 1 is %s", f, f.OSRelease["PRETTY_NAME"], f.InitProcess), "")
 	}
 
 	if f.GOOS == "" {
 		return nil, f.CheckSupported()
 	}
 
-	t.add("shell", wire.StepOK, begin, path.Base(f.Shell)+", script round trip "+f.RoundTrip.Round(time.Millisecond).String(), "")
+	t.addStep("shell", wire.StepOK, begin, path.Base(f.Shell)+", script round trip "+f.RoundTrip.Round(time.Millisecond).String(), "")
 	if off := f.ClockOffset; off > f.RoundTrip+2*time.Second || -off > f.RoundTrip+2*time.Second {
-		t.add("clock", wire.StepWarn, begin, fmt.Sprintf("the machine's clock is off by about %s", off.Round(time.Second)),
+		t.addStep("clock", wire.StepWarn, begin, fmt.Sprintf("the machine's clock is off by about %s", off.Round(time.Second)),
 			"set the clock, or run an NTP client on the machine")
 	}
 
 	if f.GitVersion != "" {
-		t.add("git", wire.StepOK, begin, f.GitVersion, "")
+		t.addStep("git", wire.StepOK, begin, f.GitVersion, "")
 	} else {
-		t.add("git", wire.StepWarn, begin, "git is not installed", "install git on the machine if workspaces need repositories")
+		t.addStep("git", wire.StepWarn, begin, "git is not installed", "install git on the machine if workspaces need repositories")
 	}
 
 	return f, nil
 }
 
-func (t *tester) sftp(ctx context.Context, conn *ssh.Conn) {
+func (t *tester) testSFTP(ctx context.Context, conn *ssh.Conn) {
 	begin := time.Now()
 	err := conn.CheckSFTP(ctx)
 	f := fault.Of(err)
 	switch {
 	case err == nil:
-		t.add("sftp", wire.StepOK, begin, "", "")
+		t.addStep("sftp", wire.StepOK, begin, "", "")
 	case f.Code == "sessions_exhausted":
-		t.add("sftp", wire.StepWarn, begin, "the server allows only one session per connection, so uploads share it with the shell commands",
+		t.addStep("sftp", wire.StepWarn, begin, "the server allows only one session per connection, so uploads share it with the shell commands",
 			"set MaxSessions to 10, the default, for faster uploads")
 	default:
-		t.add("sftp", wire.StepWarn, begin, "no SFTP ("+f.Msg+"), so uploads use cat", "")
+		t.addStep("sftp", wire.StepWarn, begin, "no SFTP ("+f.Msg+"), so uploads use cat", "")
 	}
 }
 
-func (t *tester) managers(ctx context.Context, conn *ssh.Conn, h *hostshell.Remote, facts *hostshell.Facts, dirs agentpath.Dirs) {
+func (t *tester) testServiceManagers(ctx context.Context, conn *ssh.Conn, h *hostshell.Remote, facts *hostshell.Facts, dirs agentpath.Dirs) {
 	best, scope := 0, string(h.Scope)
 	var unwritable error // the result of checkServiceFiles for the best service manager
 	managers := t.Managers(facts.GOOS, facts.GOARCH)
@@ -240,9 +240,9 @@ func (t *tester) managers(ctx context.Context, conn *ssh.Conn, h *hostshell.Remo
 	begin := time.Now()
 	for _, name := range managers.Names {
 		begin := time.Now()
-		m, err := t.Launch(ctx, name)
+		m, err := t.LaunchManager(ctx, name)
 		if err != nil {
-			t.add("service-"+name, wire.StepWarn, begin, err.Error(), "")
+			t.addStep("service-"+name, wire.StepWarn, begin, err.Error(), "")
 			why = append(why, name+": "+err.Error())
 			continue
 		}
@@ -250,11 +250,11 @@ func (t *tester) managers(ctx context.Context, conn *ssh.Conn, h *hostshell.Remo
 		d, err := m.Detect(ctx, h.ForPlugin(m.Description()))
 		switch {
 		case err != nil:
-			t.add("service-"+name, wire.StepWarn, begin, err.Error(), "")
+			t.addStep("service-"+name, wire.StepWarn, begin, err.Error(), "")
 			why = append(why, name+": "+err.Error())
-		case osservice.Unusable(d, scope) != "":
-			t.add("service-"+name, wire.StepSkipped, begin, osservice.Unusable(d, scope), "")
-			why = append(why, name+": "+osservice.Unusable(d, scope))
+		case osservice.UnusableReason(d, scope) != "":
+			t.addStep("service-"+name, wire.StepSkipped, begin, osservice.UnusableReason(d, scope), "")
+			why = append(why, name+": "+osservice.UnusableReason(d, scope))
 		default:
 			if d.Score > best {
 				best, unwritable = d.Score, checkServiceFiles(ctx, conn, h, m, dirs, d.Details)
@@ -262,9 +262,9 @@ func (t *tester) managers(ctx context.Context, conn *ssh.Conn, h *hostshell.Remo
 					unwritable = checkSystemFiles(ctx, conn, h, m, dirs, d.Details)
 				}
 			}
-			t.add("service-"+name, wire.StepOK, begin, fmt.Sprintf("%s (score %d)", d.Reason, d.Score), "")
+			t.addStep("service-"+name, wire.StepOK, begin, fmt.Sprintf("%s (score %d)", d.Reason, d.Score), "")
 			if d.Linger && scope == agentpath.ScopeUser {
-				t.linger(ctx, m, h)
+				t.testLinger(ctx, m, h)
 			}
 		}
 
@@ -272,33 +272,33 @@ func (t *tester) managers(ctx context.Context, conn *ssh.Conn, h *hostshell.Remo
 	}
 
 	if ctx.Err() != nil { // an interrupt makes plugins fail
-		t.failed("service", begin, ctx.Err())
+		t.addFailedStep("service", begin, ctx.Err())
 	} else if best == 0 {
-		t.failed("service", begin, osservice.NoManager(scope, why, steps.UseUserScope))
+		t.addFailedStep("service", begin, osservice.NoManagerError(scope, why, steps.UserScopeHint))
 	} else if unwritable != nil {
-		t.failed("service", begin, unwritable)
+		t.addFailedStep("service", begin, unwritable)
 	}
 }
 
-func (t *tester) linger(ctx context.Context, m osservice.Manager, h *hostshell.Remote) {
+func (t *tester) testLinger(ctx context.Context, m osservice.Manager, h *hostshell.Remote) {
 	begin := time.Now()
 	l, err := m.Linger(ctx, h.ForPlugin(m.Description()), osservice.Spec(agentpath.Dirs{Data: h.DataDir, Runtime: h.DataDir}, string(h.Scope), t.account), false)
 	switch {
 	case errors.Is(err, sdk.ErrUnsupported):
 	case err != nil:
-		t.add("linger", wire.StepWarn, begin, "cannot check whether lingering is enabled: "+err.Error(), "")
+		t.addStep("linger", wire.StepWarn, begin, "cannot check whether lingering is enabled: "+err.Error(), "")
 	case l.Enabled:
-		t.add("linger", wire.StepOK, begin, "on", "")
+		t.addStep("linger", wire.StepOK, begin, "on", "")
 	default:
-		t.add("linger", wire.StepOK, begin, "off; fleet install turns it on if the account has permission", "")
+		t.addStep("linger", wire.StepOK, begin, "off; fleet install turns it on if the account has permission", "")
 	}
 }
 
-func (t *tester) probes(ctx context.Context, h *hostshell.Remote, run ProbeRunner) {
+func (t *tester) runProbes(ctx context.Context, h *hostshell.Remote, run ProbeRunner) {
 	begin := time.Now()
 	found, err := run(ctx, h)
 	if err != nil {
-		t.add("probes", wire.StepWarn, begin, err.Error(), "")
+		t.addStep("probes", wire.StepWarn, begin, err.Error(), "")
 	}
 
 	n := 0
@@ -309,25 +309,25 @@ func (t *tester) probes(ctx context.Context, h *hostshell.Remote, run ProbeRunne
 			if f.Severity != sdk.SeverityWarn { // a blocker is shown as a warning too, because the install would succeed
 				detail += "; the machine will not accept work until this is fixed"
 			}
-			t.add(f.Code, wire.StepWarn, begin, detail, fault.SuggestedBy("the probe "+probe, f.Remedy))
+			t.addStep(f.Code, wire.StepWarn, begin, detail, fault.SuggestedBy("the probe "+probe, f.Remedy))
 		}
 	}
 	if err == nil && n == 0 {
-		t.add("probes", wire.StepOK, begin, "no blockers", "")
+		t.addStep("probes", wire.StepOK, begin, "no blockers", "")
 	}
 }
 
-func (t *tester) artifact(ctx context.Context, h *hostshell.Remote, facts *hostshell.Facts) {
+func (t *tester) testArtifact(ctx context.Context, h *hostshell.Remote, facts *hostshell.Facts) {
 	begin := time.Now()
 	f, err := h.Facts(ctx)
 	if err != nil {
-		t.failed("artifact", begin, err)
+		t.addFailedStep("artifact", begin, err)
 		return
 	}
 
 	a, err := t.Artifacts.Stock(f.OS, f.Arch)
 	if err != nil {
-		t.failed("artifact", begin, err)
+		t.addFailedStep("artifact", begin, err)
 		return
 	}
 
@@ -335,22 +335,22 @@ func (t *tester) artifact(ctx context.Context, h *hostshell.Remote, facts *hosts
 	full := checkSpace(facts)
 	if h.Phase == sdk.PhaseUnconfirmed {
 		if full != nil {
-			t.failed("artifact", begin, full)
+			t.addFailedStep("artifact", begin, full)
 			return
 		}
-		t.add("artifact", wire.StepOK, begin, detail, "")
+		t.addStep("artifact", wire.StepOK, begin, detail, "")
 		return
 	}
 
-	ok, err := steps.Intact(ctx, h, h.DataDir, a)
+	ok, err := steps.IsIntact(ctx, h, h.DataDir, a)
 	switch {
 	case err != nil:
-		t.failed("artifact", begin, err)
+		t.addFailedStep("artifact", begin, err)
 	case ok:
-		t.add("artifact", wire.StepOK, begin, detail+"; already on the machine", "")
+		t.addStep("artifact", wire.StepOK, begin, detail+"; already on the machine", "")
 	case full != nil:
-		t.failed("artifact", begin, full)
+		t.addFailedStep("artifact", begin, full)
 	default:
-		t.add("artifact", wire.StepOK, begin, detail+"; not on the machine yet", "")
+		t.addStep("artifact", wire.StepOK, begin, detail+"; not on the machine yet", "")
 	}
 }

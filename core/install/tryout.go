@@ -40,8 +40,8 @@ type Tryout struct {
 
 	scopeGiven bool // the person has chosen the scope
 
-	written []sdk.File
-	dirs    []string // directories that Write had to create
+	writtenFiles []sdk.File
+	createdDirs  []string // directories that Write had to create
 }
 
 // Tryout connects to a machine. As in an install, a person must confirm a new host key. Nothing is created on
@@ -57,11 +57,11 @@ func (e *Env) Tryout(ctx context.Context, o Options) (*Tryout, error) {
 	}
 
 	t.scopeGiven = o.Scope != ""
-	contact := firstContact{t.conn, o.Confirm, t.progress.Doc}
-	err := t.progress.Steps(ctx, []steps.NamedStep{
+	contact := firstContact{t.conn, o.Confirm, t.progress.Result}
+	err := t.progress.RunSteps(ctx, []steps.NamedStep{
 		{Name: "connect", Do: contact.connect},
-		{Name: "host-key", Do: contact.hostKey},
-		{Name: "platform", Do: func(ctx context.Context) (bool, string, error) { return t.platform(ctx, o.Scope) }},
+		{Name: "host-key", Do: contact.confirmHostKey},
+		{Name: "platform", Do: func(ctx context.Context) (bool, string, error) { return t.preparePlatform(ctx, o.Scope) }},
 	})
 	if err != nil {
 		t.Close()
@@ -77,7 +77,7 @@ func (t *Tryout) Close() { t.conn.close() }
 // Host returns the remote host on which the plugin is tested.
 func (t *Tryout) Host() *hostshell.Remote { return t.inst.Remote }
 
-func (t *Tryout) platform(ctx context.Context, scope string) (bool, string, error) {
+func (t *Tryout) preparePlatform(ctx context.Context, scope string) (bool, string, error) {
 	facts, err := t.conn.Facts(ctx)
 	if err != nil {
 		return false, "", err
@@ -88,7 +88,7 @@ func (t *Tryout) platform(ctx context.Context, scope string) (bool, string, erro
 	}
 
 	scope = cmp.Or(scope, steps.DefaultScope(facts))
-	if err := steps.AskSudo(ctx, t.conn, facts, scope); err != nil {
+	if err := steps.CheckSudo(ctx, t.conn, facts, scope); err != nil {
 		return false, "", err
 	}
 
@@ -101,13 +101,13 @@ func (t *Tryout) useScope(ctx context.Context, facts *hostshell.Facts, scope str
 		return err
 	}
 	t.inst = t.env.NewInstallation(t.conn, facts, scope, t.dirsFor(facts, scope))
-	t.inst.Remote.DataDir = sites.Dirs[scope].Data // a plugin sees the data directory of a real installation
+	t.inst.Remote.DataDir = sites.DirsByScope[scope].Data // a plugin sees the data directory of a real installation
 	return nil
 }
 
-// FitScope runs the step "scope". If the person has chosen no scope, and the plugin offers the account only system
+// ChooseScopeFor runs the step "scope". If the person has chosen no scope, and the plugin offers the account only system
 // scope, the test uses that. Call Host again afterwards.
-func (t *Tryout) FitScope(ctx context.Context, m osservice.Manager) error {
+func (t *Tryout) ChooseScopeFor(ctx context.Context, m osservice.Manager) error {
 	offers := func(ctx context.Context, scope sdk.Scope) bool {
 		h := t.inst.Remote.ForPlugin(m.Description())
 		h.Phase = sdk.PhaseExamine
@@ -115,12 +115,12 @@ func (t *Tryout) FitScope(ctx context.Context, m osservice.Manager) error {
 		return err == nil && slices.Contains(found.Scopes, scope)
 	}
 
-	return t.progress.Step(ctx, "scope", func(ctx context.Context) (bool, string, error) {
+	return t.progress.RunStep(ctx, "scope", func(ctx context.Context) (bool, string, error) {
 		if t.inst.Scope == agentpath.ScopeSystem || offers(ctx, sdk.ScopeUser) {
 			return false, t.inst.Scope, nil
 		}
 		// Until sudo was tried, the plugin is told that the account has no privilege.
-		if err := steps.AskSudo(ctx, t.conn, t.inst.Facts, agentpath.ScopeSystem); err != nil {
+		if err := steps.CheckSudo(ctx, t.conn, t.inst.Facts, agentpath.ScopeSystem); err != nil {
 			return false, "", err
 		}
 		if t.scopeGiven || !offers(ctx, sdk.ScopeSystem) {
@@ -168,8 +168,8 @@ func (t *Tryout) Prepare(ctx context.Context) (sdk.Spec, error) {
 		}
 	}
 
-	err = t.progress.Step(ctx, "upload", func(ctx context.Context) (bool, string, error) {
-		how, err := inst.Send(ctx, art)
+	err = t.progress.RunStep(ctx, "upload", func(ctx context.Context) (bool, string, error) {
+		how, err := inst.SendArchive(ctx, art)
 		if err != nil {
 			return false, "", err
 		}
@@ -198,10 +198,10 @@ func (t *Tryout) Write(ctx context.Context, files []sdk.File) error {
 		}
 
 		for d := range strings.Lines(string(b)) {
-			t.dirs = append(t.dirs, strings.TrimSuffix(d, "\n"))
+			t.createdDirs = append(t.createdDirs, strings.TrimSuffix(d, "\n"))
 		}
 
-		t.written = append(t.written, f)
+		t.writtenFiles = append(t.writtenFiles, f)
 		if _, err := t.inst.Remote.WriteFile(ctx, f.Path, f.Content, f.Mode, root); err != nil {
 			return err
 		}
@@ -238,16 +238,16 @@ func (t *Tryout) Clean(ctx context.Context) error {
 	ctx, cancel := context.WithTimeout(ctx, 45*time.Second)
 	defer cancel()
 
-	if err := t.Remove(ctx, t.written); err != nil {
+	if err := t.Remove(ctx, t.writtenFiles); err != nil {
 		return err
 	}
 
-	slices.Sort(t.dirs)
-	slices.Reverse(t.dirs) // a directory comes before its parent
+	slices.Sort(t.createdDirs)
+	slices.Reverse(t.createdDirs) // a directory comes before its parent
 
 	// Pass the name and the paths on standard input. The script searches the process list for this name, and would match
 	// itself if the name were in an argument.
-	lines := append([]string{t.name, t.inst.Dirs.Data, t.inst.Dirs.Runtime, t.inst.Facts.Home}, t.dirs...)
+	lines := append([]string{t.name, t.inst.Dirs.Data, t.inst.Dirs.Runtime, t.inst.Facts.Home}, t.createdDirs...)
 	out, err := t.inst.Remote.RunChecked(ctx, t.inst.Scope == agentpath.ScopeSystem, hostshell.Script{
 		Input: []byte(strings.Join(lines, "\n") + "\n"),
 		Body: rmtree.ShellFunc + `
@@ -283,11 +283,13 @@ true`})
 	return nil
 }
 
-// Reach tests a transport plugin. It opens two SSH connections to the machine through dial(), and sends data
+// TestTransport tests a transport plugin. It opens two SSH connections to the machine through dial(), and sends data
 // over both at the same time.
-func (t *Tryout) Reach(ctx context.Context, dial func(ctx context.Context, target sdk.Target) (net.Conn, error)) error {
+func (t *Tryout) TestTransport(ctx context.Context, dial func(ctx context.Context, target sdk.Target) (net.Conn, error)) error {
 	over := t.env.Connector
-	over.StartTransport = func(context.Context, string, sdk.TransportHost) (ssh.Transport, error) { return tried(dial), nil }
+	over.StartTransport = func(context.Context, string, sdk.TransportHost) (ssh.Transport, error) {
+		return dialTransport(dial), nil
+	}
 	var conns [2]*ssh.Conn
 	for i := range conns {
 		c, err := over.Connect(ctx, t.conn.host, t.conn.flags, nil)
@@ -317,14 +319,14 @@ func (t *Tryout) Reach(ctx context.Context, dial func(ctx context.Context, targe
 	return both.Wait()
 }
 
-// tried adapts a dial function to the Transport interface. Its Close does nothing,
-// because the caller of Reach closes the transport.
-type tried func(ctx context.Context, target sdk.Target) (net.Conn, error)
+// dialTransport adapts a dial function to the Transport interface. Its Close does nothing,
+// because the caller of TestTransport closes the transport.
+type dialTransport func(ctx context.Context, target sdk.Target) (net.Conn, error)
 
-func (d tried) Dial(ctx context.Context, target sdk.Target) (net.Conn, bool, error) {
+func (d dialTransport) Dial(ctx context.Context, target sdk.Target) (net.Conn, bool, error) {
 	conn, err := d(ctx, target)
 	return conn, true, err
 }
 
-func (tried) SocketDir() string { return "" }
-func (tried) Close() error      { return nil }
+func (dialTransport) SocketDir() string { return "" }
+func (dialTransport) Close() error      { return nil }

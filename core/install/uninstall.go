@@ -14,15 +14,15 @@ import (
 
 // uninstaller is one uninstall of a linked machine in progress.
 type uninstaller struct {
-	*linked
-	orphanAt string // the SSH destination if only the service is left there; otherwise ""
+	*linkedMachine
+	orphanHost string // the SSH destination if only the service is left there; otherwise ""
 }
 
 // Uninstall stops agentd, removes the service, deletes the machine record, removes the
 // files and removes the link. After an interruption, it can be run again. It refuses if
 // the machine has workspaces or running sessions, unless AcceptLostWork is set.
 func (e *Env) Uninstall(ctx context.Context, l sshlink.Link) (*wire.Install, error) {
-	op := &uninstaller{linked: e.newLinked(l)}
+	op := &uninstaller{linkedMachine: e.newLinkedMachine(l)}
 	disconnect, err := op.connect(ctx, op.open)
 	switch {
 	case steps.HasCode(err, codeNotInstalled), steps.HasCode(err, "row_mismatch"):
@@ -32,31 +32,31 @@ func (e *Env) Uninstall(ctx context.Context, l sshlink.Link) (*wire.Install, err
 		err = op.removeAll(ctx)
 	}
 	if err != nil {
-		return op.progress.Doc, err
+		return op.progress.Result, err
 	}
 
-	return op.progress.Doc, e.Links.Forget(ctx, l.Machine)
+	return op.progress.Result, e.Links.Forget(ctx, l.Machine)
 }
 
-// open is the opener of an uninstall.
-func (op *uninstaller) open(ctx context.Context, host *search) (*steps.Installation, error) {
+// open is the openFunc of an uninstall.
+func (op *uninstaller) open(ctx context.Context, host *hostSearch) (*steps.Installation, error) {
 	inst, orphan, err := openToRemove(ctx, host, "")
 	if orphan {
-		op.orphanAt = host.conn.current().Config.String()
+		op.orphanHost = host.conn.current().Config.String()
 	}
 	return inst, err
 }
 
 // removeAll uninstalls a machine whose installation was found on the host.
 func (op *uninstaller) removeAll(ctx context.Context) error {
-	if err := op.mayDelete(ctx, nil); err != nil {
+	if err := op.checkMayDelete(ctx, nil); err != nil {
 		return err
 	}
 
 	if !op.env.AcceptLostWork {
 		name := printable.Shell(cmp.Or(op.link.Name, op.link.Machine))
 		noWork := func(ctx context.Context) error { return op.inst.RequireNoWork(ctx, name, "") }
-		if err := op.progress.Require(ctx, "work", noWork); err != nil {
+		if err := op.progress.RunRequired(ctx, "work", noWork); err != nil {
 			return err
 		}
 	}
@@ -64,11 +64,11 @@ func (op *uninstaller) removeAll(ctx context.Context) error {
 	unregister := func(ctx context.Context) (bool, string, error) {
 		return op.inst.UnregisterOverSSH(ctx, op.env.AcceptLostWork)
 	}
-	if err := op.progress.Step(ctx, "service", unregister); err != nil {
+	if err := op.progress.RunStep(ctx, "service", unregister); err != nil {
 		return err
 	}
 
-	if err := op.progress.Step(ctx, "delete", op.deleteRecord); err != nil {
+	if err := op.progress.RunStep(ctx, "delete", op.deleteRecord); err != nil {
 		if ctx.Err() != nil {
 			err = steps.AddHint(err, "to continue, run the same command again")
 		}
@@ -85,18 +85,18 @@ func (op *uninstaller) removeAll(ctx context.Context) error {
 		}
 	}
 
-	return op.progress.Step(ctx, "files", op.inst.RemoveFiles)
+	return op.progress.RunStep(ctx, "files", op.inst.RemoveFiles)
 }
 
 // deleteOnlyRecord uninstalls a machine whose installation is not on the host. `missing` says why.
 func (op *uninstaller) deleteOnlyRecord(ctx context.Context, missing error) error {
-	if err := op.mayDelete(ctx, missing); err != nil {
+	if err := op.checkMayDelete(ctx, missing); err != nil {
 		return err
 	}
-	if err := op.progress.Step(ctx, "delete", op.deleteRecord); err != nil {
+	if err := op.progress.RunStep(ctx, "delete", op.deleteRecord); err != nil {
 		return err
 	}
-	return op.progress.Step(ctx, "files", func(context.Context) (bool, string, error) {
+	return op.progress.RunStep(ctx, "files", func(context.Context) (bool, string, error) {
 		return true, "only the machine record was deleted, because " + missing.Error(), nil
 	})
 }
@@ -109,22 +109,22 @@ func (op *uninstaller) deleteRecord(ctx context.Context) (bool, string, error) {
 	return false, op.link.Machine, err
 }
 
-// mayDelete returns an error if the uninstall cannot or should not delete the machine record. It runs before
+// checkMayDelete returns an error if the uninstall cannot or should not delete the machine record. It runs before
 // anything is removed. `missing` says why the machine's installation was not found, and is nil if it was
 // found.
-func (op *uninstaller) mayDelete(ctx context.Context, missing error) error {
+func (op *uninstaller) checkMayDelete(ctx context.Context, missing error) error {
 	row, err := op.env.Plane.Machine(ctx, op.link.Machine)
 	switch {
 	case steps.UnknownAtPlane(err):
 		return nil
 	case err != nil:
 		return err
-	case op.orphanAt != "" && Running(row):
+	case op.orphanHost != "" && IsAgentRunning(row):
 		return fault.New(fault.Refused, "agent_elsewhere",
-			"nothing was removed: the agent's files at %s are missing, but %s checked in with the plane recently", op.orphanAt, row.Name).
+			"nothing was removed: the agent's files at %s are missing, but %s checked in with the plane recently", op.orphanHost, row.Name).
 			WithHint("to remove only the service, run: %s\nto delete the record, run: fleet delete %s",
 				command.Quote(op.link.UninstallArgs()...), row.ID)
-	case missing != nil && Running(row):
+	case missing != nil && IsAgentRunning(row):
 		return fault.New(fault.Refused, "agent_elsewhere", "nothing was removed: %v, but %s checked in with the plane recently", missing, row.Name).
 			WithHint("to set the correct destination, run: fleet host link %s HOST\nto delete only the record, run: fleet delete %s", row.ID, row.ID)
 	}
@@ -143,10 +143,10 @@ func (op *uninstaller) mayDelete(ctx context.Context, missing error) error {
 
 // openToRemove finds and locks what there is to remove. If the data directory is gone but its service is left,
 // `orphan` is true. A non-empty onlyScope restricts the search.
-func openToRemove(ctx context.Context, host *search, onlyScope string) (inst *steps.Installation, orphan bool, err error) {
-	inst, err = host.existing(ctx, onlyScope)
+func openToRemove(ctx context.Context, host *hostSearch, onlyScope string) (inst *steps.Installation, orphan bool, err error) {
+	inst, err = host.findExisting(ctx, onlyScope)
 	if steps.HasCode(err, codeNotInstalled) {
-		service, orphanErr := host.orphan(ctx, onlyScope)
+		service, orphanErr := host.findOrphanService(ctx, onlyScope)
 		if service != nil || orphanErr != nil {
 			return service, service != nil, orphanErr
 		}
@@ -160,5 +160,5 @@ func openToRemove(ctx context.Context, host *search, onlyScope string) (inst *st
 	}
 
 	inst.ResolveRuntimeDir()
-	return inst, false, inst.Claim(ctx)
+	return inst, false, inst.ClaimForHost(ctx)
 }

@@ -20,8 +20,8 @@ func TestUninstallChecksOwnerFirst(t *testing.T) {
 		allowed    bool
 	}{{"dana", wire.RoleMember, true}, {"mo", wire.RoleOwner, true}, {"mo", wire.RoleMember, false}} {
 		me := func(context.Context) (wire.Whoami, error) { return wire.Whoami{Name: x.name, Role: x.role}, nil }
-		op := &uninstaller{linked: &linked{env: &Env{Plane: planeOfDana{}, Whoami: me}}}
-		if err := op.mayDelete(t.Context(), nil); (err == nil) != x.allowed {
+		op := &uninstaller{linkedMachine: &linkedMachine{env: &Env{Plane: planeOfDana{}, Whoami: me}}}
+		if err := op.checkMayDelete(t.Context(), nil); (err == nil) != x.allowed {
 			t.Errorf("%+v: got %v", x, err)
 		}
 	}

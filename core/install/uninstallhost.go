@@ -20,12 +20,12 @@ type hostUninstaller struct {
 	scope         string // the only scope to search, or ""
 
 	// Set by "find".
-	facts *hostshell.Facts
-	inst  *steps.Installation
-	was   steps.Admission
-	stays string // why the machine record is not deleted, or ""
-	// undeleted is set if the plane has refused to delete the record. The uninstall continues, and fails at its end.
-	undeleted error
+	facts            *hostshell.Facts
+	inst             *steps.Installation
+	admission        steps.Admission
+	keepRecordReason string // why the machine record is not deleted, or ""
+	// deleteRecordErr is set if the plane has refused to delete the record. The uninstall continues, and fails at its end.
+	deleteRecordErr error
 }
 
 // UninstallHost is like Uninstall, but takes an SSH destination. It needs neither a link nor a machine record,
@@ -36,18 +36,18 @@ func (e *Env) UninstallHost(ctx context.Context, o Options) (*wire.Install, erro
 	op.conn.sudo = o.Sudo
 	defer op.close()
 
-	contact := firstContact{op.conn, o.Confirm, p.Doc}
-	err := p.Steps(ctx, []steps.NamedStep{
+	contact := firstContact{op.conn, o.Confirm, p.Result}
+	err := p.RunSteps(ctx, []steps.NamedStep{
 		{Name: "connect", Do: contact.connect},
-		{Name: "host-key", Do: contact.hostKey},
-		{Name: "find", Do: op.find},
+		{Name: "host-key", Do: contact.confirmHostKey},
+		{Name: "find", Do: op.findInstallation},
 	})
 	if err != nil {
-		return p.Doc, err
+		return p.Result, err
 	}
 
 	handleKeys := func() error {
-		again := sshlink.Link{Machine: op.was.Machine, Host: o.Host, SSHArgs: o.SSH.Args()}
+		again := sshlink.Link{Machine: op.admission.Machine, Host: o.Host, SSHArgs: o.SSH.Args()}
 		if o.Sudo {
 			again = again.WithSudo()
 		}
@@ -55,25 +55,25 @@ func (e *Env) UninstallHost(ctx context.Context, o Options) (*wire.Install, erro
 	}
 
 	if op.inst == nil {
-		return p.Doc, handleKeys()
+		return p.Result, handleKeys()
 	}
 
-	err = p.Steps(ctx, []steps.NamedStep{
-		{Name: "work", Do: op.work},
-		{Name: "service", Do: op.service},
+	err = p.RunSteps(ctx, []steps.NamedStep{
+		{Name: "work", Do: op.checkNoWork},
+		{Name: "service", Do: op.removeService},
 		{Name: "delete", Do: op.deleteRecord},
 	})
 	if err == nil && !e.AcceptLostWork {
 		err = op.inst.SaveKeptWork(ctx, p)
 	}
 	if err == nil {
-		err = p.Step(ctx, "files", op.files)
+		err = p.RunStep(ctx, "files", op.removeFiles)
 	}
 	if err == nil {
 		err = handleKeys()
 	}
 
-	return p.Doc, cmp.Or(err, op.undeleted)
+	return p.Result, cmp.Or(err, op.deleteRecordErr)
 }
 
 func (op *hostUninstaller) close() {
@@ -83,8 +83,8 @@ func (op *hostUninstaller) close() {
 	op.conn.close()
 }
 
-func (op *hostUninstaller) find(ctx context.Context) (bool, string, error) {
-	host, err := op.env.newSearch(ctx, op.conn, sshlink.Link{})
+func (op *hostUninstaller) findInstallation(ctx context.Context) (bool, string, error) {
+	host, err := op.env.newHostSearch(ctx, op.conn, sshlink.Link{})
 	if err != nil {
 		return false, "", err
 	}
@@ -98,42 +98,42 @@ func (op *hostUninstaller) find(ctx context.Context) (bool, string, error) {
 		return false, "", err
 	}
 
-	if op.was, err = op.inst.ReadAdmission(ctx); err != nil {
+	if op.admission, err = op.inst.ReadAdmission(ctx); err != nil {
 		return false, "", err
 	}
-	if other := op.was.Machine; op.onlyID != "" && other != "" && other != op.onlyID {
+	if other := op.admission.Machine; op.onlyID != "" && other != "" && other != op.onlyID {
 		return false, "", fault.New(fault.Refused, wire.CodeConflict, "nothing was removed because the agent on the host is now %s, not %s", other, op.onlyID)
 	}
 
-	op.stays = op.whyRecordStays(ctx, op.was)
+	op.keepRecordReason = op.whyRecordStays(ctx, op.admission)
 	return false, op.inst.Dirs.Data, nil
 }
 
-func (op *hostUninstaller) work(ctx context.Context) (bool, string, error) {
+func (op *hostUninstaller) checkNoWork(ctx context.Context) (bool, string, error) {
 	if op.env.AcceptLostWork {
 		return true, "", nil
 	}
-	err := op.inst.RequireNoWork(ctx, op.was.Machine, "")
+	err := op.inst.RequireNoWork(ctx, op.admission.Machine, "")
 	if steps.HasCode(err, "work_left") {
 		err = fault.Of(err).WithHint("the workspaces and sessions are in %s; to uninstall anyway, use --accept-lost-work", op.inst.Dirs.Data)
 	}
 	return false, "", err
 }
 
-func (op *hostUninstaller) service(ctx context.Context) (bool, string, error) {
+func (op *hostUninstaller) removeService(ctx context.Context) (bool, string, error) {
 	return op.inst.UnregisterOverSSH(ctx, op.env.AcceptLostWork)
 }
 
 func (op *hostUninstaller) deleteRecord(ctx context.Context) (bool, string, error) {
-	if op.stays != "" {
-		return true, "no record was deleted: " + op.stays, nil
+	if op.keepRecordReason != "" {
+		return true, "no record was deleted: " + op.keepRecordReason, nil
 	}
 
-	machine := op.was.Machine
+	machine := op.admission.Machine
 	_, err := op.env.Plane.Delete(ctx, machine)
 	if err != nil && !steps.UnknownAtPlane(err) {
 		f := fault.Of(err)
-		op.undeleted = fault.New(f.Exit, f.Code, "the agent was removed, but the machine could not be deleted from the plane: %w", err).
+		op.deleteRecordErr = fault.New(f.Exit, f.Code, "the agent was removed, but the machine could not be deleted from the plane: %w", err).
 			WithHint("fleet delete %s", machine)
 		return true, "cannot delete " + machine + " from the plane: " + err.Error(), ctx.Err()
 	}
@@ -146,7 +146,7 @@ func (op *hostUninstaller) deleteRecord(ctx context.Context) (bool, string, erro
 	return false, machine, linkErr
 }
 
-func (op *hostUninstaller) files(ctx context.Context) (bool, string, error) {
+func (op *hostUninstaller) removeFiles(ctx context.Context) (bool, string, error) {
 	return op.inst.RemoveFiles(ctx)
 }
 
@@ -173,17 +173,17 @@ func (op *hostUninstaller) whyRecordStays(ctx context.Context, was steps.Admissi
 		return err.Error() + later
 	}
 
-	id, _, err := op.inst.AskAgent(ctx)
+	id, _, err := op.inst.CheckIdentity(ctx)
 	checksIn := err == nil && id.Row != nil && id.Row.Fresh
-	if row.CloneSuspected || (Running(row) && !checksIn) {
+	if row.CloneSuspected || (IsAgentRunning(row) && !checksIn) {
 		return "a copy of this machine appears to be running on another host; if there is no copy, run: fleet delete " + was.Machine
 	}
 
 	return ""
 }
 
-// Running reports whether the plane has heard from the machine recently, and the agent said that it was
+// IsAgentRunning reports whether the plane has heard from the machine recently, and the agent said that it was
 // running.
-func Running(m wire.Machine) bool {
+func IsAgentRunning(m wire.Machine) bool {
 	return m.Presence == wire.Present && m.Lifecycle.Said != nil && *m.Lifecycle.Said == wire.SaidRunning
 }

@@ -35,7 +35,7 @@ func (e *Env) reportOrRemoveKeys(ctx context.Context, p *steps.Progress, host *h
 	}
 
 	people := strings.Join(names, ", ")
-	return p.Step(ctx, StepKeys, func(ctx context.Context) (bool, string, error) {
+	return p.RunStep(ctx, StepKeys, func(ctx context.Context) (bool, string, error) {
 		switch {
 		case !e.RemoveKeys:
 			line := printable.Shell(append(again, "--ignore-missing", "--remove-keys")...)

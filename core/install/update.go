@@ -18,36 +18,36 @@ import (
 // restored automatically if the new version fails to complete a check-in. If agentd does not answer, Update
 // identifies the machine by its credential file, and restarts agentd through the service manager.
 func (e *Env) Update(ctx context.Context, l sshlink.Link) (*wire.Install, error) {
-	m := e.newLinked(l)
+	m := e.newLinkedMachine(l)
 	disconnect, err := m.connect(ctx, openToChange)
 	if err != nil {
-		return m.progress.Doc, err
+		return m.progress.Result, err
 	}
 	defer disconnect()
 
 	return e.updateConnected(ctx, m)
 }
 
-func (e *Env) updateConnected(ctx context.Context, m *linked) (*wire.Install, error) {
-	doc := m.progress.Doc
+func (e *Env) updateConnected(ctx context.Context, m *linkedMachine) (*wire.Install, error) {
+	doc := m.progress.Result
 	update := steps.RequestedUpdate
-	if _, err := m.match(ctx); err != nil {
-		if _, down := m.inst.Status(ctx); down == nil || !m.matchesWhileDown(ctx, err) {
+	if _, err := m.verifyIdentity(ctx); err != nil {
+		if _, down := m.inst.Status(ctx); down == nil || !m.mayRepairWhileDown(ctx, err) {
 			return doc, err
 		}
 		update = steps.RepairingUpdate
 	}
 
-	recipe, err := e.Artifacts.WithAll(m.inst.Facts.GOOS, m.inst.Facts.GOARCH, e.Losses.Remove...)
+	recipe, err := e.Artifacts.RecipeWithAll(m.inst.Facts.GOOS, m.inst.Facts.GOARCH, e.PluginLosses.Remove...)
 	if err != nil {
 		return doc, err
 	}
 
-	if err := m.inst.CheckPluginsKept(ctx, recipe.Contents, e.Losses); err != nil {
+	if err := m.inst.CheckPluginsKept(ctx, recipe.Contents, e.PluginLosses); err != nil {
 		return doc, err
 	}
 
-	art, err := artifactFor(ctx, m.inst, m.inst.Found.Current, recipe)
+	art, err := artifactFor(ctx, m.inst, m.inst.DiskState.CurrentVersion, recipe)
 	if err != nil {
 		return doc, err
 	}
@@ -63,13 +63,13 @@ func (e *Env) updateConnected(ctx context.Context, m *linked) (*wire.Install, er
 	return doc, err
 }
 
-// ErrNothing means that there is no newer version for the machine.
-var ErrNothing = errors.New("there is no newer version for the machine")
+// ErrNoNewerVersion means that there is no newer version for the machine.
+var ErrNoNewerVersion = errors.New("there is no newer version for the machine")
 
-// UpdateOver performs an automatic update over an existing connection, which it leaves open (R4). It installs
+// AutoUpdateOver performs an automatic update over an existing connection, which it leaves open (R4). It installs
 // only a newer version, and never one that failed or was rolled back. Unlike a manual update, an automatic
 // update is also deferred while forwards or copies are active. It adds, changes and removes no plugin.
-func (e *Env) UpdateOver(ctx context.Context, conn *ssh.Conn, l sshlink.Link, runs string) (*wire.Install, error) {
+func (e *Env) AutoUpdateOver(ctx context.Context, conn *ssh.Conn, l sshlink.Link, runs string) (*wire.Install, error) {
 	facts, err := conn.Facts(ctx)
 	if err != nil {
 		return nil, err
@@ -78,16 +78,16 @@ func (e *Env) UpdateOver(ctx context.Context, conn *ssh.Conn, l sshlink.Link, ru
 	art, err := e.Artifacts.Stock(facts.GOOS, facts.GOARCH)
 	if err != nil {
 		if fault.Of(err).Code == "no_artifact" { // the newer artifact is for another platform
-			err = ErrNothing
+			err = ErrNoNewerVersion
 		}
 		return nil, err
 	}
 
-	m := e.newLinked(l)
-	doc := m.progress.Doc
+	m := e.newLinkedMachine(l)
+	doc := m.progress.Result
 	doc.Artifact = &wire.InstallArtifact{Version: art.Manifest.Version, SHA256: art.ID}
 	if !artifact.Newer(art.Manifest.Version, runs) {
-		return doc, ErrNothing
+		return doc, ErrNoNewerVersion
 	}
 
 	disconnect, err := m.connectOver(ctx, conn, openToChange)
@@ -96,7 +96,7 @@ func (e *Env) UpdateOver(ctx context.Context, conn *ssh.Conn, l sshlink.Link, ru
 	}
 	defer disconnect()
 
-	id, err := m.match(ctx)
+	id, err := m.verifyIdentity(ctx)
 	if err != nil {
 		return doc, err
 	}
@@ -111,14 +111,14 @@ func (e *Env) UpdateOver(ctx context.Context, conn *ssh.Conn, l sshlink.Link, ru
 	case !id.Row.Fresh:
 		return doc, fault.New(fault.NotYet, wire.CodeDeferred, "the update is deferred because the machine cannot check in with the plane")
 	case !artifact.Newer(art.Manifest.Version, st.Version):
-		return doc, ErrNothing
-	case m.inst.Found.Skipped == steps.Unreadable:
+		return doc, ErrNoNewerVersion
+	case m.inst.DiskState.SkippedVersion == steps.SkippedUnreadable:
 		return doc, fault.New(fault.Refused, "held", "cannot read %s, which records the version that automatic updates must skip",
 			path.Join(m.inst.Dirs.Data, agentpath.SkippedVersionFile)).
 			WithHint("run fleet update %s to install version %s anyway", l.Machine, art.Manifest.Version)
 	}
 
-	if err := refuseSkipped(ctx, m.inst, l.Machine, art); err != nil {
+	if err := refuseSkippedVersion(ctx, m.inst, l.Machine, art); err != nil {
 		return doc, err
 	}
 	if art, err = e.withSamePlugins(ctx, m.inst); err != nil {
@@ -133,13 +133,13 @@ func (e *Env) UpdateOver(ctx context.Context, conn *ssh.Conn, l sshlink.Link, ru
 	return doc, m.recordVersion(ctx, art.ID)
 }
 
-// refuseSkipped returns an error if the stock version has failed or was rolled back on the machine, with whichever plugins.
-func refuseSkipped(ctx context.Context, inst *steps.Installation, machine string, stock *artifact.Artifact) error {
-	if inst.Found.Skipped == "" {
+// refuseSkippedVersion returns an error if the stock version has failed or was rolled back on the machine, with whichever plugins.
+func refuseSkippedVersion(ctx context.Context, inst *steps.Installation, machine string, stock *artifact.Artifact) error {
+	if inst.DiskState.SkippedVersion == "" {
 		return nil
 	}
-	skipped, err := inst.ReadStored(ctx, artifact.VersionDir(inst.Dirs.Data, inst.Found.Skipped))
-	if err != nil || (inst.Found.Skipped != stock.ID && skipped.Version != stock.Manifest.Version) {
+	skipped, err := inst.ReadStored(ctx, artifact.VersionDir(inst.Dirs.Data, inst.DiskState.SkippedVersion))
+	if err != nil || (inst.DiskState.SkippedVersion != stock.ID && skipped.Version != stock.Manifest.Version) {
 		return err
 	}
 	return fault.New(fault.Refused, "held", "version %s failed or was rolled back on this machine", stock.Manifest.Version).
@@ -152,7 +152,7 @@ func (e *Env) withSamePlugins(ctx context.Context, inst *steps.Installation) (*a
 	if err != nil {
 		return nil, err
 	}
-	recipe, err := e.Artifacts.WithExactly(inst.Facts.GOOS, inst.Facts.GOARCH, current.Plugins)
+	recipe, err := e.Artifacts.RecipeWithExactly(inst.Facts.GOOS, inst.Facts.GOARCH, current.Plugins)
 	if err != nil {
 		return nil, err
 	}

@@ -31,7 +31,7 @@ func stockOf(t *testing.T, host *hostshell.Facts, version string, plugins ...str
 		t.Fatal(err)
 	}
 
-	build := artifact.Build{OS: host.GOOS, Arch: host.GOARCH, Version: version, Out: t.TempDir(), Files: map[string][]byte{}}
+	build := artifact.Build{OS: host.GOOS, Arch: host.GOARCH, Version: version, OutDir: t.TempDir(), Files: map[string][]byte{}}
 	for _, name := range []string{artifact.Agent, artifact.Shim, artifact.Probes, artifact.Plugins, artifact.Lock} {
 		build.Files[name] = []byte("{}")
 	}
@@ -44,7 +44,7 @@ func stockOf(t *testing.T, host *hostshell.Facts, version string, plugins ...str
 		t.Fatal(err)
 	}
 
-	return &addplugins.Composer{Dirs: []string{build.Out}, Signers: artifact.Signers{key.PublicKey()}, Catalog: new(plugin.Catalog)}, id
+	return &addplugins.Composer{StockDirs: []string{build.OutDir}, Signers: artifact.Signers{key.PublicKey()}, Catalog: new(plugin.Catalog)}, id
 }
 
 func TestWhatStopsAutomaticUpdate(t *testing.T) { // R2, R4, R5
@@ -81,10 +81,10 @@ func TestWhatStopsAutomaticUpdate(t *testing.T) { // R2, R4, R5
 		agent.status = wire.AgentStatus{Version: cmp.Or(c.runs, "1.0.0"), Forwards: 1}
 		env := installerOf(t, toAgent{}).env
 		env.Artifacts = stock
-		env.Open = func(context.Context, *fleetssh.Conn, agentpath.Dirs) (steps.Agent, error) { return agent, nil }
+		env.OpenAgent = func(context.Context, *fleetssh.Conn, agentpath.Dirs) (steps.Agent, error) { return agent, nil }
 		conn.Pinned = !c.unpinned
 
-		_, err = env.UpdateOver(t.Context(), conn, sshlink.Link{Machine: "m_1", Scope: agentpath.ScopeUser, DataDir: data}, cmp.Or(c.knownAs, "1.0.0"))
+		_, err = env.AutoUpdateOver(t.Context(), conn, sshlink.Link{Machine: "m_1", Scope: agentpath.ScopeUser, DataDir: data}, cmp.Or(c.knownAs, "1.0.0"))
 		if err == nil || !strings.Contains(err.Error(), c.want) {
 			t.Errorf("%s: got %v, want %q", name, err, c.want)
 		}

@@ -115,7 +115,7 @@ func (w *world) begin() {
 	key, _ := w.newKey()
 	w.build = installenv.Build{Version: programVersion, ArtifactSigner: string(ssh.MarshalAuthorizedKey(key.PublicKey()))}
 	unused := []byte("no device runs this")
-	_, err := artifact.Build{OS: "linux", Arch: "amd64", Version: programVersion, Out: filepath.Join(w.dir, "artifacts"),
+	_, err := artifact.Build{OS: "linux", Arch: "amd64", Version: programVersion, OutDir: filepath.Join(w.dir, "artifacts"),
 		Links: map[string]string{artifact.Probes: artifact.Plugins},
 		Files: map[string][]byte{artifact.Agent: unused, artifact.Shim: unused, artifact.Plugins: unused}}.Write(key)
 	w.check(err)

@@ -162,7 +162,7 @@ func (p proxyCall) Supersede(ctx context.Context, ordered []batch.Target) {
 }
 
 func (p proxyCall) OverSSH(ctx context.Context, one *fanout.MachineCall) (fanout.Outcome, error) {
-	out, err := p.installer.Agentd(ctx, *one.Link, p.input, slices.Concat(p.args, []string{"--json"})...)
+	out, err := p.installer.RunAgentd(ctx, *one.Link, p.input, slices.Concat(p.args, []string{"--json"})...)
 	if err != nil {
 		return fanout.Outcome{}, err
 	}

@@ -16,17 +16,17 @@ import (
 func TestUpdateThatWaitsShowsEachStepOnce(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		var shown []string
-		in := &install.Env{Setup: steps.Setup{Report: func(s wire.Step) { shown = append(shown, s.Name+" "+s.Status) }}}
+		in := &install.Env{Setup: steps.Setup{OnStep: func(s wire.Step) { shown = append(shown, s.Name+" "+s.Status) }}}
 		attempts := 0
 
 		_, err := retryUntilIdle(t.Context(), in, time.Minute, func(context.Context) (*wire.Install, error) {
-			in.Report(wire.Step{Name: "connect", Status: wire.StepOK})
+			in.OnStep(wire.Step{Name: "connect", Status: wire.StepOK})
 			if attempts++; attempts < 4 {
-				in.Report(wire.Step{Name: "idle", Status: wire.StepFailed})
+				in.OnStep(wire.Step{Name: "idle", Status: wire.StepFailed})
 				return nil, fault.New(fault.NotYet, wire.CodeDeferred, "deferred while a session runs")
 			}
-			in.Report(wire.Step{Name: "idle", Status: wire.StepOK})
-			in.Report(wire.Step{Name: "upload", Status: wire.StepOK})
+			in.OnStep(wire.Step{Name: "idle", Status: wire.StepOK})
+			in.OnStep(wire.Step{Name: "upload", Status: wire.StepOK})
 			return nil, nil
 		})
 

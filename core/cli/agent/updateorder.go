@@ -96,7 +96,7 @@ func (p *updatePlan) completeOrder(order *agentmaint.Order, agent wire.MachineAg
 	}
 
 	manifest := strings.TrimSuffix(archive, ".tar.gz") + ".json"
-	args := []string{"--signed-by", string(p.artifacts.Signers.For(art).Format())}
+	args := []string{"--signed-by", string(p.artifacts.Signers.WithLocalKey(art).Format())}
 	if !step.downgrades() {
 		args = append(args, "--no-downgrade")
 	}
@@ -143,8 +143,8 @@ func (p *updatePlan) knownPlugins(agent wire.MachineAgent, art *artifact.Artifac
 
 // archiveOf returns the absolute path of an artifact's archive. It saves a composed artifact once.
 func (p *updatePlan) archiveOf(art *artifact.Artifact) (string, error) {
-	if art.Path != "" {
-		return filepath.Abs(art.Path)
+	if art.ArchivePath != "" {
+		return filepath.Abs(art.ArchivePath)
 	}
 	if archive, saved := p.archiveByHash[art.ID]; saved {
 		return archive, nil

@@ -65,7 +65,7 @@ func (p *updatePlan) Plan(ctx context.Context, agents map[string]wire.MachineAge
 // mayHavePlugin reports whether an agent has the plugin, or does not report its plugins.
 func mayHavePlugin(agents map[string]wire.MachineAgent, plugin string) bool {
 	for _, agent := range agents {
-		if !reportsPlugins(agent) || artifact.ContentsOf(agent).Has(plugin) {
+		if !reportsPlugins(agent) || artifact.ContentsOf(agent).HasPlugin(plugin) {
 			return true
 		}
 	}
@@ -78,13 +78,13 @@ func (p *updatePlan) versionStepFor(agent wire.MachineAgent) (versionStep, error
 		return versionStep{}, errNoPlatform
 	}
 
-	to, err := p.artifacts.WithAll(agent.OS, agent.Arch, p.opts.acceptedLosses.Remove...)
+	to, err := p.artifacts.RecipeWithAll(agent.OS, agent.Arch, p.opts.acceptedLosses.Remove...)
 	if err != nil {
 		return versionStep{}, err
 	}
 
 	from := artifact.ContentsOf(agent)
-	if err := from.CheckKept(to.Contents, agent.ServiceManager, p.opts.acceptedLosses); err != nil {
+	if err := from.CheckPluginsKept(to.Contents, agent.ServiceManager, p.opts.acceptedLosses); err != nil {
 		return versionStep{}, err
 	}
 

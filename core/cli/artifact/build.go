@@ -59,7 +59,7 @@ func buildCommand(b installenv.Build) *command.Command {
 
 func (opts *buildOptions) run(ctx context.Context, b installenv.Build, c *factory.Call) error {
 	if !artifact.SupportedPlatform(opts.goos, opts.goarch) {
-		return artifact.Unsupported(opts.goos + "/" + opts.goarch)
+		return artifact.UnsupportedError(opts.goos + "/" + opts.goarch)
 	}
 	if opts.server && len(opts.vendorPlugins) > 0 {
 		return fault.Usagef("cannot use --with with --server")
@@ -70,7 +70,7 @@ func (opts *buildOptions) run(ctx context.Context, b installenv.Build, c *factor
 		return err
 	}
 
-	build := artifact.Build{OS: opts.goos, Arch: opts.goarch, Version: opts.version, Out: opts.out}
+	build := artifact.Build{OS: opts.goos, Arch: opts.goarch, Version: opts.version, OutDir: opts.out}
 	if opts.server {
 		build.Kind = artifact.ForServer
 	}

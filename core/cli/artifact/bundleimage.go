@@ -48,10 +48,10 @@ func addImage(ctx context.Context, c *factory.Call, p *localstate.Plane, name st
 	key := join.NewImageKey()
 	switch {
 	case waiting.JoinTokens:
-		b.Gate, err = newJoinTokenFile(ctx, client, name, key)
+		b.GateFile, err = newJoinTokenFile(ctx, client, name, key)
 	case waiting.Gated:
 		c.Notef("the plane is too old for join tokens, so this image works only until the gate token is rotated")
-		b.Gate, err = fetchGateTokenFile(ctx, keyring.Admitter{Client: client, Call: c.Call, Plane: p})
+		b.GateFile, err = fetchGateTokenFile(ctx, keyring.Admitter{Client: client, Call: c.Call, Plane: p})
 	}
 	if err != nil {
 		return fmt.Errorf("cannot get a token for the image: %w", err)

@@ -20,7 +20,7 @@ func TestVerifyRequiresTrustedKeyAndIntactArchive(t *testing.T) { // R3
 		t.Fatal(err)
 	}
 
-	build := artifact.Build{Kind: artifact.ForServer, OS: "linux", Arch: "amd64", Version: "1", Out: dir, Files: map[string][]byte{}}
+	build := artifact.Build{Kind: artifact.ForServer, OS: "linux", Arch: "amd64", Version: "1", OutDir: dir, Files: map[string][]byte{}}
 	for _, name := range build.Kind.Programs() {
 		build.Files[name] = []byte(name)
 	}

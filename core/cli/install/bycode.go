@@ -43,8 +43,8 @@ func anonymousClient(c *factory.Call, was error) (*localstate.Plane, *planeclien
 	return p, client, err
 }
 
-// Introduce stores the machine's description of itself, which is shown to the approver.
-func (b *codeAdmitter) Introduce(r wire.EnrollReport) { b.report = r }
+// SetReport stores the machine's description of itself, which is shown to the approver.
+func (b *codeAdmitter) SetReport(r wire.EnrollReport) { b.report = r }
 
 // Admit prints an approval code and waits until a logged-in user approves it.
 func (b *codeAdmitter) Admit(ctx context.Context, r wire.AdmitRequest) (wire.AdmitAnswer, error) {

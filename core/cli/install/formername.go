@@ -22,7 +22,7 @@ func (opts *installOptions) findFormerName(
 	ctx context.Context, e *installenv.Env, p *localstate.Plane, client *planeclient.Client, o install.Options,
 ) (string, error) {
 	typedID := wire.IsMachineID(opts.host)
-	if !typedID && (!o.Replace || o.TypedName() != "") {
+	if !typedID && (!o.ReplacePlane || o.NameFromHost() != "") {
 		return "", nil
 	}
 
@@ -72,5 +72,5 @@ func formerMachine(ctx context.Context, e *installenv.Env, p *localstate.Plane, 
 	}
 
 	old, err = client.Machine(ctx, links[0].Machine)
-	return old, err == nil && !install.Running(old) && old.Name == links[0].Name
+	return old, err == nil && !install.IsAgentRunning(old) && old.Name == links[0].Name
 }

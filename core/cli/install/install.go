@@ -148,15 +148,15 @@ func (opts *installOptions) run(ctx context.Context, e *installenv.Env, c *facto
 // installerOptions translates the options for the installer. It reads the files that they name.
 func (opts *installOptions) installerOptions(c *command.Call) (install.Options, error) {
 	o := install.Options{
-		Host:    opts.host,
-		SSH:     opts.destination.SSH.WithAbsolutePaths(),
-		Name:    opts.identity.name,
-		Scope:   opts.scope,
-		Manager: opts.serviceManager,
-		Listen:  opts.listen,
-		Replace: opts.replace,
-		Sudo:    opts.sudo,
-		Relays:  opts.relays,
+		Host:         opts.host,
+		SSH:          opts.destination.SSH.WithAbsolutePaths(),
+		Name:         opts.identity.name,
+		Scope:        opts.scope,
+		Manager:      opts.serviceManager,
+		Listen:       opts.listen,
+		ReplacePlane: opts.replace,
+		Sudo:         opts.sudo,
+		Relays:       opts.relays,
 	}
 
 	var err error
@@ -291,8 +291,8 @@ func (opts *installOptions) installOne(ctx context.Context, e *installenv.Env, c
 			c.Notef("%s", line)
 		}
 	}
-	installer.Agree = newConfirmFunc(c.Call, opts.yes, progress.Done)
-	namesakes := newReplacer(c, plane, client, installer.Agree, &opts.catchUp)
+	installer.Confirm = newConfirmFunc(c.Call, opts.yes, progress.Done)
+	namesakes := newReplacer(c, plane, client, installer.Confirm, &opts.catchUp)
 	namesakes.movesToRoot = moves
 
 	doc, err := installer.Install(ctx, o)

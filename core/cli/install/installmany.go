@@ -123,7 +123,7 @@ func (r hostsRun) install(ctx context.Context, at *fanout.MachineCall, o install
 
 	m := doc.Machine
 	// If the hosts file renames m, --replace must not delete another machine that already has the new name.
-	o.Replace = o.Replace && (o.Name == "" || o.Name == m.Name)
+	o.ReplacePlane = o.ReplacePlane && (o.Name == "" || o.Name == m.Name)
 	what.Changes, err = r.applyNameAndLabels(ctx, at.Call, m, o)
 	what.Machine, what.Description = &lookup.Machine{ID: m.ID, Name: m.Name}, o.Host+"  "+m.Presence+describeChanges("; changed ", what.Changes)+describeKeptLabels(*m, o)
 	noteStaleGroups(at, *m, o)
@@ -217,7 +217,7 @@ func (r hostsRun) agentChanges(at *fanout.MachineCall, agent wire.MachineAgent) 
 	var offered addplugins.Recipe
 	artifacts, err := r.env.Artifacts()
 	if err == nil {
-		offered, err = artifacts.WithAll(agent.OS, agent.Arch)
+		offered, err = artifacts.RecipeWithAll(agent.OS, agent.Arch)
 	}
 	if err != nil {
 		at.Notef("cannot determine the versions: %s", fault.Of(err).Msg)
@@ -225,7 +225,7 @@ func (r hostsRun) agentChanges(at *fanout.MachineCall, agent wire.MachineAgent) 
 	}
 
 	has := artifact.ContentsOf(agent)
-	if why := install.WhyKept(has, offered.Contents); why != "" {
+	if why := install.ReasonToKeepAgent(has, offered.Contents); why != "" {
 		at.Notef("%s", why)
 		return nil
 	}

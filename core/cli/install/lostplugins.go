@@ -19,9 +19,9 @@ type pluginLoss struct {
 }
 
 func lostPlugins(old wire.MachineAgent, next artifact.Contents) (loss pluginLoss) {
-	missing := slices.DeleteFunc(artifact.ContentsOf(old).Plugins, func(p wire.MachinePlugin) bool { return next.Has(p.Name) })
+	missing := slices.DeleteFunc(artifact.ContentsOf(old).Plugins, func(p wire.MachinePlugin) bool { return next.HasPlugin(p.Name) })
 	loss.plugins = wire.PluginList(missing)
-	if (artifact.Contents{Plugins: missing}).Has("service-" + old.ServiceManager) {
+	if (artifact.Contents{Plugins: missing}).HasPlugin("service-" + old.ServiceManager) {
 		loss.serviceManager = old.ServiceManager
 	}
 	return loss
@@ -65,10 +65,10 @@ func warnOfLostPlugins(e *installenv.Env, newMachines []newMachine) {
 // artifactContentsFor returns what this workstation would install on the agent's platform. That is nothing if it cannot install there.
 func artifactContentsFor(e *installenv.Env, agent wire.MachineAgent) artifact.Contents {
 	artifacts, err := e.Artifacts()
-	if err != nil || !slices.Contains(artifact.Processors(agent.OS), agent.Arch) {
+	if err != nil || !slices.Contains(artifact.Architectures(agent.OS), agent.Arch) {
 		return artifact.Contents{}
 	}
-	recipe, _ := artifacts.WithAll(agent.OS, agent.Arch)
+	recipe, _ := artifacts.RecipeWithAll(agent.OS, agent.Arch)
 	return recipe.Contents
 }
 

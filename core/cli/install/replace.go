@@ -65,7 +65,7 @@ func newReplacer(c *factory.Call, p *localstate.Plane, client *planeclient.Clien
 func (r replacer) resolveNameClashes(ctx context.Context, m wire.Machine, o install.Options, notef func(string, ...any)) (err error) {
 	for _, old := range planeops.Namesakes(ctx, r.client, r.links, m.ID, m.Name) {
 		replace := r.isReinstall(old, m, o)
-		if !replace && o.Replace && o.Host != "" {
+		if !replace && o.ReplacePlane && o.Host != "" {
 			notef("%s", old.Advice())
 			r.explainMove(m, old.Machine, o, notef)
 			lostPlugins(old.Agent, artifact.ContentsOf(m.Agent)).warn(notef, m.ID)
@@ -76,7 +76,7 @@ func (r replacer) resolveNameClashes(ctx context.Context, m wire.Machine, o inst
 			if replace, err = r.confirm(ctx, old.String()+".", "Delete that machine at the plane and replace it with the new one"); err != nil {
 				return err
 			}
-		} else if replace && !o.Replace {
+		} else if replace && !o.ReplacePlane {
 			notef("%s", old.String())
 			if o.Host != "" {
 				notef("%s", remedy.Remove("to delete it, and give the new machine its name and labels",
@@ -127,7 +127,7 @@ func (r replacer) resolveNameClashes(ctx context.Context, m wire.Machine, o inst
 func (r replacer) isReinstall(old planeops.Namesake, m wire.Machine, o install.Options) bool {
 	isOwn := old.Owner == m.Owner
 	inTeam := r.plane.Team() != nil
-	takesIdleName := cmp.Or(o.Name, o.TypedName()) == m.Name && !install.Running(old.Machine)
+	takesIdleName := cmp.Or(o.Name, o.NameFromHost()) == m.Name && !install.IsAgentRunning(old.Machine)
 
 	l := old.Link
 	switch {

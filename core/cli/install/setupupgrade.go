@@ -76,7 +76,7 @@ func (s *setup) offerUpgrade(ctx context.Context) (bool, error) {
 }
 
 func (s *setup) upgradeServer(ctx context.Context, e *installenv.Env, installed planehost.Installation) error {
-	if installed.Runs(s.call.Version) {
+	if installed.RunsVersion(s.call.Version) {
 		s.notef("the server already runs %s", s.call.Version)
 		return nil
 	}
@@ -95,13 +95,13 @@ func (s *setup) upgradeServer(ctx context.Context, e *installenv.Env, installed 
 		return err
 	}
 
-	if installed.Runs(version) {
+	if installed.RunsVersion(version) {
 		s.notef("the server already runs %s, the version of this workstation's server artifact", version)
 		return nil
 	}
 
 	s.notef("uploading planed and depotd %s", version)
-	if _, err := s.host.Upload(ctx, programs); err != nil {
+	if _, err := s.host.UploadPrograms(ctx, programs); err != nil {
 		return err
 	}
 
@@ -111,7 +111,7 @@ func (s *setup) upgradeServer(ctx context.Context, e *installenv.Env, installed 
 
 	s.call.Notef("backed up the server to %s on the host", s.backupPath)
 	if err := s.host.Upgrade(ctx, installed, version); err != nil {
-		if now, _ := s.host.Installation(ctx, s.hostState); now.Runs(installed.PlanedVersion) { // without a response, fleet claims nothing
+		if now, _ := s.host.Installation(ctx, s.hostState); now.RunsVersion(installed.PlanedVersion) { // without a response, fleet claims nothing
 			s.call.Notef("the server is still running %s", installed.PlanedVersion)
 		}
 		return err

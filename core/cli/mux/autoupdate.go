@@ -57,7 +57,7 @@ func (u *autoUpdater) updateWhenIdle(ctx context.Context, m server.UpdateTarget)
 	if d := m.Hello.Artifacts; d != "" {
 		dirs = append([]string{d}, dirs...)
 	}
-	if !artifact.Offers(dirs, m.AgentVersion) {
+	if !artifact.HasNewer(dirs, m.AgentVersion) {
 		return
 	}
 
@@ -83,7 +83,7 @@ func (u *autoUpdater) updateWhenIdle(ctx context.Context, m server.UpdateTarget)
 		if doc != nil && doc.Artifact != nil {
 			up.To = doc.Artifact.Version
 		}
-		if errors.Is(err, install.ErrNothing) {
+		if errors.Is(err, install.ErrNoNewerVersion) {
 			return
 		}
 		if err != nil {
@@ -153,7 +153,7 @@ func (u *autoUpdater) openInstaller(m server.UpdateTarget) (*install.Env, locals
 // newComposer returns a new composer. The mux keeps none, because artifacts are large and change while it runs.
 func (u *autoUpdater) newComposer(in *install.Env, m server.UpdateTarget, dirs []string) *addplugins.Composer {
 	key := func() (ssh.Signer, func(), error) { return u.touchlessKey(m) }
-	return &addplugins.Composer{Dirs: dirs, Signers: in.Signers, Catalog: u.Catalog, Key: key, Notef: u.Notef}
+	return &addplugins.Composer{StockDirs: dirs, Signers: in.Signers, Catalog: u.Catalog, SigningKey: key, Notef: u.Notef}
 }
 
 // manualUpdateHint is the hint if an update needs the user.
@@ -197,7 +197,7 @@ func availableArtifact(ctx context.Context, artifacts *addplugins.Composer, m se
 	}
 	a, err := artifacts.Stock(facts.GOOS, facts.GOARCH)
 	if err == nil && !artifact.Newer(a.Manifest.Version, m.AgentVersion) {
-		err = install.ErrNothing
+		err = install.ErrNoNewerVersion
 	}
 	return a, err
 }
@@ -213,7 +213,7 @@ func (u *autoUpdater) tryUpdate(ctx context.Context, in *install.Env, m server.U
 	}
 	defer m.HoldOpen()()
 	m.Report(wire.MuxUpdate{From: m.AgentVersion, State: wire.UpdateRunning}, "")
-	return in.UpdateOver(ctx, m.Conn, link, m.AgentVersion)
+	return in.AutoUpdateOver(ctx, m.Conn, link, m.AgentVersion)
 }
 
 // awaitIdle waits until no session runs on the machine. It returns false if the connection

@@ -204,7 +204,7 @@ func (w *orderWorld) open(s wire.OrderSubmission) *wire.Order {
 		}
 	}
 
-	if _, err := w.signers.VerifyIn(namespace, message, signature); err != nil {
+	if _, err := w.signers.VerifyInNamespace(namespace, message, signature); err != nil {
 		w.t.Error(err)
 	}
 

@@ -131,7 +131,7 @@ func testOverSSH(ctx context.Context, e *installenv.Env, path string, o install.
 	return e.Catalog.Test(ctx, path, plugin.TestHost{
 		Name: o.Host, Host: t.Host(), StartJumpHosts: startJumpHosts, ProxyCommand: relayProxyCommand, TransportOptions: options,
 		PrepareService: func(ctx context.Context, m *plugin.Service) (env conformance.ServiceEnv, err error) {
-			if err := t.FitScope(ctx, m); err != nil {
+			if err := t.ChooseScopeFor(ctx, m); err != nil {
 				return env, err
 			}
 
@@ -149,7 +149,7 @@ func testOverSSH(ctx context.Context, e *installenv.Env, path string, o install.
 		},
 		CleanUp: t.Clean,
 		LogIn: func(ctx context.Context, d conformance.Dialer) error {
-			return t.Reach(ctx, d.Dial)
+			return t.TestTransport(ctx, d.Dial)
 		},
 	})
 }

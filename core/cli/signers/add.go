@@ -129,7 +129,7 @@ func (a signersAddition) add(ctx context.Context, link localstate.Link) error {
 		args = append(args, compat.RequireLimitsArg)
 	}
 
-	_, err := a.installer.Agentd(ctx, link, input, args...)
+	_, err := a.installer.RunAgentd(ctx, link, input, args...)
 	if a.needsReleases() && fault.CodeOf(err) == tooold.CodeAgent {
 		return agentmaint.AgentTooOld(link, "for --allow-files and --allow-release")
 	}

@@ -181,7 +181,7 @@ func (l signersLister) fromPlane(id string) (signersDoc, error) {
 
 // signersOverSSH returns the signers of a linked machine.
 func signersOverSSH(ctx context.Context, installer *install.Env, link localstate.Link) ([]wire.Signer, error) {
-	out, err := installer.Agentd(ctx, link, nil, "signers", "ls", "--json")
+	out, err := installer.RunAgentd(ctx, link, nil, "signers", "ls", "--json")
 	if err != nil {
 		return nil, err
 	}

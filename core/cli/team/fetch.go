@@ -124,7 +124,7 @@ func (f *listFetcher) fromMachines(ctx context.Context) error {
 		report := reports[link.Machine].Team
 		if asked < maxMachinesQueried && report != nil && report.Identity == string(f.inForce.Head.Identity()) && f.isMissingList(teamlist.Digest(report.List)) {
 			asked++
-			f.noteFailure(link.Name, f.keepNewLists(installer.Agentd(ctx, link, nil, "signers", "show")))
+			f.noteFailure(link.Name, f.keepNewLists(installer.RunAgentd(ctx, link, nil, "signers", "show")))
 		}
 	}
 

@@ -349,7 +349,7 @@ func (s *syncRun) syncOverLink(ctx context.Context, link localstate.Link) (fanou
 
 	var out []byte
 	for _, text := range s.Texts(known) {
-		if out, err = s.installer.Agentd(ctx, link, text, s.agentdArgs()...); err != nil {
+		if out, err = s.installer.RunAgentd(ctx, link, text, s.agentdArgs()...); err != nil {
 			break
 		}
 	}
@@ -367,7 +367,7 @@ func (s *syncRun) listOnMachine(ctx context.Context, link localstate.Link) (team
 	if !s.IsLong() {
 		return "", nil
 	}
-	out, err := s.installer.Agentd(ctx, link, nil, "signers", "pin")
+	out, err := s.installer.RunAgentd(ctx, link, nil, "signers", "pin")
 	if reported := s.reportedList(link.Machine); fault.CodeOf(err) == tooold.CodeAgent && s.InForce.Has(reported) {
 		if texts := s.Texts(reported); len(texts) == 1 && len(texts[0]) <= signerfile.MaxSize {
 			return reported, nil
@@ -406,7 +406,7 @@ func (s *syncRun) Finish(ctx context.Context, client *batch.Client, ordered []ba
 // error if that cannot express the whole member list.
 func (s *syncRun) overSSHWithOlderAgent(ctx context.Context, link localstate.Link) (fanout.Outcome, error) {
 	add := func(keys []byte) error {
-		_, err := s.installer.Agentd(ctx, link, keys, "signers", "add")
+		_, err := s.installer.RunAgentd(ctx, link, keys, "signers", "add")
 		return err
 	}
 

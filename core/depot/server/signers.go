@@ -144,7 +144,7 @@ func (s *Server) verifySignature(keys []wire.Signer, namespace string, signed de
 		return "", err
 	}
 
-	signer, err := artifact.Signers(public).VerifyIn(namespace, signed.Text, []byte(signed.Signature))
+	signer, err := artifact.Signers(public).VerifyInNamespace(namespace, signed.Text, []byte(signed.Signature))
 	if err := s.checkRestoreAccess(signer); err != nil {
 		return "", err
 	}

@@ -2,7 +2,7 @@
 // workstation.
 //
 // An update keeps a machine's plugins (R4). This could break wherever a machine changes its artifact, so each such place
-// calls artifact.Contents.CheckKept with the machine's own files, under the install lock: an install and an update over
+// calls artifact.Contents.CheckPluginsKept with the machine's own files, under the install lock: an install and an update over
 // SSH, agentd update, which also serves orders, and a bundle. What the plane says about plugins can only prevent an order.
 //
 // The user's key signs only what this workstation has verified: the stock artifact by its signature, and each plugin by
@@ -30,43 +30,43 @@ import (
 
 // Composer verifies, packs and signs each artifact once, for all machines of a command. It is safe for concurrent use.
 type Composer struct {
-	Dirs    []string // where the stock artifacts are
-	Signers artifact.Signers
-	Catalog *plugin.Catalog
-	// Key returns the person's key, and a function that releases it.
-	Key   func() (ssh.Signer, func(), error)
-	Notef func(format string, args ...any)
+	StockDirs []string // where the stock artifacts are
+	Signers   artifact.Signers
+	Catalog   *plugin.Catalog
+	// SigningKey returns the person's key, and a function that releases it.
+	SigningKey func() (ssh.Signer, func(), error)
+	Notef      func(format string, args ...any)
 
-	stocks, packed, signed results[*artifact.Artifact]
-	builds                 results[[]plugin.Build]
+	stockCache, packedCache, signedCache onceCache[*artifact.Artifact]
+	buildCache                           onceCache[[]plugin.Build]
 }
 
-// results remembers the first result for each key.
-type results[T any] struct{ byKey sync.Map }
+// onceCache remembers the first result for each key.
+type onceCache[T any] struct{ byKey sync.Map }
 
-func (r *results[T]) get(key string, compute func() (T, error)) (T, error) {
+func (r *onceCache[T]) get(key string, compute func() (T, error)) (T, error) {
 	first, _ := r.byKey.LoadOrStore(key, sync.OnceValues(compute))
 	return first.(func() (T, error))()
 }
 
 // Stock returns the artifact for a platform as it is on this computer.
 func (c *Composer) Stock(goos, goarch string) (*artifact.Artifact, error) {
-	return c.stocks.get(goos+"/"+goarch, func() (*artifact.Artifact, error) {
-		stock, err := artifact.Find(c.Dirs, goos, goarch, c.Signers)
+	return c.stockCache.get(goos+"/"+goarch, func() (*artifact.Artifact, error) {
+		stock, err := artifact.Find(c.StockDirs, goos, goarch, c.Signers)
 		if err != nil {
 			return nil, err
 		}
-		if newer := artifact.NewerIn(c.Dirs, goos, goarch, stock.Manifest.Version); newer != "" {
+		if newer := artifact.FindNewer(c.StockDirs, goos, goarch, stock.Manifest.Version); newer != "" {
 			c.Notef("warning: using agent %s from %s even though the newer %s is installed; to use the newer agent, "+
-				"move that directory out of the way and add your plugins with fleet plugin install", stock.Contents(), filepath.Dir(stock.Path), newer)
+				"move that directory out of the way and add your plugins with fleet plugin install", stock.Contents(), filepath.Dir(stock.ArchivePath), newer)
 		}
 		return stock, nil
 	})
 }
 
-// installed returns the builds for a platform of the plugins on this computer.
-func (c *Composer) installed(goos, goarch string) ([]plugin.Build, error) {
-	return c.builds.get(goos+"/"+goarch, func() ([]plugin.Build, error) {
+// installedBuilds returns the builds for a platform of the plugins on this computer.
+func (c *Composer) installedBuilds(goos, goarch string) ([]plugin.Build, error) {
+	return c.buildCache.get(goos+"/"+goarch, func() ([]plugin.Build, error) {
 		builds, leftOut, err := c.Catalog.BuildsFor(goos, goarch)
 		for _, why := range leftOut {
 			c.Notef("warning: %s", why)
@@ -90,12 +90,12 @@ func (c *Composer) newRecipe(goos, goarch string) (Recipe, error) {
 	}
 	r := Recipe{composer: c, stock: stock}
 	r.Version = stock.Manifest.Version
-	r.builds, err = c.installed(goos, goarch)
+	r.builds, err = c.installedBuilds(goos, goarch)
 	return r, err
 }
 
-// available lists the plugins that the stock artifact has from fleet artifact build --with, and then the installed plugins.
-func (r Recipe) available() []wire.MachinePlugin {
+// availablePlugins lists the plugins that the stock artifact has from fleet artifact build --with, and then the installed plugins.
+func (r Recipe) availablePlugins() []wire.MachinePlugin {
 	all := slices.Clone(r.stock.Plugins)
 	for _, b := range r.builds {
 		all = append(all, b.Plugin())
@@ -103,15 +103,15 @@ func (r Recipe) available() []wire.MachinePlugin {
 	return all
 }
 
-// WithAll returns the recipe with all plugins of this computer, except for the named ones.
-func (c *Composer) WithAll(goos, goarch string, except ...string) (Recipe, error) {
+// RecipeWithAll returns the recipe with all plugins of this computer, except for the named ones.
+func (c *Composer) RecipeWithAll(goos, goarch string, except ...string) (Recipe, error) {
 	r, err := c.newRecipe(goos, goarch)
 	if err != nil {
 		return r, err
 	}
 
 	newest := map[string]wire.MachinePlugin{}
-	for _, p := range r.available() {
+	for _, p := range r.availablePlugins() {
 		if !slices.Contains(except, p.Name) && !artifact.NewerPlugin(newest[p.Name].Version, p.Version) {
 			newest[p.Name] = p
 		}
@@ -129,18 +129,18 @@ func (c *Composer) WithAll(goos, goarch string, except ...string) (Recipe, error
 	return r, nil
 }
 
-// WithExactly returns the recipe with the given plugins and no others. It fails if this computer lacks one of these builds.
-func (c *Composer) WithExactly(goos, goarch string, plugins []wire.MachinePlugin) (Recipe, error) {
+// RecipeWithExactly returns the recipe with the given plugins and no others. It fails if this computer lacks one of these builds.
+func (c *Composer) RecipeWithExactly(goos, goarch string, plugins []wire.MachinePlugin) (Recipe, error) {
 	r, err := c.newRecipe(goos, goarch)
 	if err != nil {
 		return r, err
 	}
 
-	available := r.available()
+	available := r.availablePlugins()
 	for _, wanted := range plugins {
 		i := slices.IndexFunc(available, func(p wire.MachinePlugin) bool { return p.Name == wanted.Name && p.SHA256 == wanted.SHA256 })
 		if i < 0 {
-			return r, errLacks(wanted, artifact.Contents{Plugins: available}.Plugin(wanted.Name))
+			return r, errMissingPlugin(wanted, artifact.Contents{Plugins: available}.Plugin(wanted.Name))
 		}
 		r.Plugins = append(r.Plugins, available[i])
 	}
@@ -148,7 +148,7 @@ func (c *Composer) WithExactly(goos, goarch string, plugins []wire.MachinePlugin
 	return r, nil
 }
 
-func errLacks(wanted, other wire.MachinePlugin) error {
+func errMissingPlugin(wanted, other wire.MachinePlugin) error {
 	here := "does not have it"
 	if other.Name != "" {
 		here = "has a different build, version " + other.Version
@@ -168,22 +168,22 @@ func (r Recipe) Pack() (*artifact.Artifact, error) {
 	for _, p := range r.Plugins {
 		key += " " + p.Name + " " + p.SHA256
 	}
-	return r.composer.packed.get(key, r.pack)
+	return r.composer.packedCache.get(key, r.pack)
 }
 
 func (r Recipe) pack() (*artifact.Artifact, error) {
-	build, err := r.stock.Unpack()
+	build, err := r.stock.UnpackInMemory()
 	if err != nil {
 		return nil, err
 	}
 
 	locked, err := lock.Parse(build.Files[artifact.Lock])
 	if err != nil {
-		return nil, fmt.Errorf("cannot add plugins to %s: %w", r.stock.Path, err)
+		return nil, fmt.Errorf("cannot add plugins to %s: %w", r.stock.ArchivePath, err)
 	}
 
 	for _, p := range r.stock.Plugins {
-		if !r.Has(p.Name) {
+		if !r.HasPlugin(p.Name) {
 			delete(build.Files, artifact.PluginPrefix+p.Name)
 			locked = locked.Without(artifact.PluginPrefix + p.Name)
 		}
@@ -213,8 +213,8 @@ func (r Recipe) Signed() (*artifact.Artifact, error) {
 		return packed, err
 	}
 
-	return r.composer.signed.get(packed.ID, func() (*artifact.Artifact, error) {
-		key, release, err := r.composer.Key()
+	return r.composer.signedCache.get(packed.ID, func() (*artifact.Artifact, error) {
+		key, release, err := r.composer.SigningKey()
 		if f := fault.Of(err); f != nil {
 			return nil, fault.New(f.Exit, f.Code, "agent version %s must be signed with your key: %s", r.Contents, f.Msg).WithHint("%s", f.Hint)
 		}

@@ -32,7 +32,7 @@ func key(t testing.TB) ssh.Signer {
 }
 
 func sample(out string) Build {
-	return Build{OS: "linux", Arch: "amd64", Version: "1.0.0", Out: out,
+	return Build{OS: "linux", Arch: "amd64", Version: "1.0.0", OutDir: out,
 		Files: map[string][]byte{
 			Agent:   []byte("agent"),
 			Shim:    []byte("shim"),
@@ -85,7 +85,7 @@ func TestTarAndSha256sumAcceptArchive(t *testing.T) { // R3
 	}
 
 	cmd := exec.Command("sh", "-c", `gzip -dc < "$1" | tar -xf - -C "$2" && cd "$2" && `+check, "sh", filepath.Join(dir, "fleet-agent-linux-amd64.tar.gz"), un)
-	cmd.Stdin = strings.NewReader(man.Sums())
+	cmd.Stdin = strings.NewReader(man.ChecksumList())
 	if out, err := cmd.CombinedOutput(); err != nil {
 		t.Fatalf("sh failed: %v, output %s", err, out)
 	}

@@ -25,7 +25,7 @@ type Build struct {
 	Version  string
 	Files    map[string][]byte // name → content
 	Links    map[string]string // name of a symbolic link → name of a file
-	Out      string            // output directory for the archive, manifest and signature
+	OutDir   string            // output directory for the archive, manifest and signature
 }
 
 // epoch is the modification time of every file in the archive. A fixed time makes builds reproducible.
@@ -40,7 +40,7 @@ func (b Build) Write(signer ssh.Signer) (id string, err error) {
 	if a, err = a.SignedWith(signer); err != nil {
 		return "", err
 	}
-	return a.ID, a.WriteFiles(b.Out)
+	return a.ID, a.WriteFiles(b.OutDir)
 }
 
 // Pack returns the artifact in memory, without a signature.
@@ -63,7 +63,7 @@ func (b Build) Pack() (*Artifact, error) {
 	}
 	sort.Slice(m.Files, func(i, j int) bool { return m.Files[i].Path < m.Files[j].Path })
 
-	archive, err := b.archive(m)
+	archive, err := b.buildArchive(m)
 	if err != nil {
 		return nil, fmt.Errorf("cannot pack artifact: %w", err)
 	}
@@ -77,16 +77,16 @@ func (b Build) Pack() (*Artifact, error) {
 		return nil, fmt.Errorf("cannot build artifact: %w", err)
 	}
 	plugins := ParseContents(manifest, b.Files[Lock]).Plugins
-	return &Artifact{Manifest: m, Bytes: manifest, ID: ID(manifest), Plugins: plugins, kind: b.Kind, archive: archive}, nil
+	return &Artifact{Manifest: m, ManifestBytes: manifest, ID: ID(manifest), Plugins: plugins, kind: b.Kind, archive: archive}, nil
 }
 
 // SignedWith returns a copy of a packed artifact that has a signature.
 func (a Artifact) SignedWith(signer ssh.Signer) (_ *Artifact, err error) {
-	if a.Signature, err = Sign(a.Bytes, signer, wire.NamespaceArtifact); err != nil {
+	if a.Signature, err = Sign(a.ManifestBytes, signer, wire.NamespaceArtifact); err != nil {
 		return nil, err
 	}
-	a.ownKey = signer.PublicKey()
-	a.SignedBy = ssh.FingerprintSHA256(a.ownKey)
+	a.localSigningKey = signer.PublicKey()
+	a.SignedBy = ssh.FingerprintSHA256(a.localSigningKey)
 	return &a, nil
 }
 
@@ -102,7 +102,7 @@ func (a *Artifact) WriteFiles(dir string) error {
 	for _, f := range []struct {
 		path string
 		b    []byte
-	}{{base + ".tar.gz", a.archive}, {base + ".json.sig", a.Signature}, {base + ".json", a.Bytes}} {
+	}{{base + ".tar.gz", a.archive}, {base + ".json.sig", a.Signature}, {base + ".json", a.ManifestBytes}} {
 		if err := durable.WriteFile(f.path, f.b, 0o644); err != nil {
 			return fmt.Errorf("cannot write artifact: %w", err)
 		}
@@ -111,7 +111,7 @@ func (a *Artifact) WriteFiles(dir string) error {
 	return nil
 }
 
-func (b Build) archive(m *Manifest) ([]byte, error) {
+func (b Build) buildArchive(m *Manifest) ([]byte, error) {
 	var out bytes.Buffer
 	z, err := gzip.NewWriterLevel(&out, 7) // level 9 takes several times as long and saves little
 	if err != nil {

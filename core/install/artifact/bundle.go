@@ -25,17 +25,17 @@ import (
 // installed agent accept an untrusted artifact (R3).
 type Bundle struct {
 	Artifact *Artifact
-	// Others has the artifacts for further processors, with the same operating system. The script chooses one.
+	// OtherArtifacts has the artifacts for further processors, with the same operating system. The script chooses one.
 	// OpenBundle ignores them.
-	Others          []*Artifact
+	OtherArtifacts  []*Artifact
 	PlaneURL        string
 	Pin             string        // sha256:HEX of the plane's root key; "" if the plane has a public certificate
 	ArtifactSigners Signers       // the keys whose artifacts the machine accepts
 	Signers         []wire.Signer // the keys whose orders and statements the machine accepts
 	// Team is the list that the signers come from, or nil.
 	Team *signerfile.TeamList
-	// ImageKey and Gate are the files with the key of a disk image and with its join token or the gate token. They can be empty.
-	ImageKey, Gate []byte
+	// ImageKey and GateFile are the files with the key of a disk image and with its join token or the gate token. They can be empty.
+	ImageKey, GateFile []byte
 	// Admission is the admission file of the one machine that the bundle is for, or nil.
 	Admission []byte
 }
@@ -61,7 +61,7 @@ type bundleFile struct {
 // Platforms returns the platforms that the bundle has an agent for, such as linux/amd64.
 func (b Bundle) Platforms() []string {
 	var names []string
-	for _, a := range append([]*Artifact{b.Artifact}, b.Others...) {
+	for _, a := range append([]*Artifact{b.Artifact}, b.OtherArtifacts...) {
 		names = append(names, a.Manifest.OS+"/"+a.Manifest.Arch)
 	}
 	return names
@@ -80,7 +80,7 @@ func (b Bundle) Encode() ([]byte, error) {
 		shared = append(shared, f.name)
 	}
 
-	for _, other := range b.Others {
+	for _, other := range b.OtherArtifacts {
 		more, err := agentFiles(other.Manifest.Arch+".", other)
 		if err != nil {
 			return nil, err
@@ -94,8 +94,8 @@ func (b Bundle) Encode() ([]byte, error) {
 	}
 
 	script := strings.NewReplacer(
-		"@VERSION@", shellWord(b.Artifact.Manifest.Version), "@PLATFORMS@", shellWord(strings.Join(b.Platforms(), " ")),
-		"@PLANE@", shellWord(b.PlaneURL), "@PIN@", shellWord(b.Pin), "@SHARED@", shellWord(strings.Join(shared, " ")),
+		"@VERSION@", shellQuote(b.Artifact.Manifest.Version), "@PLATFORMS@", shellQuote(strings.Join(b.Platforms(), " ")),
+		"@PLANE@", shellQuote(b.PlaneURL), "@PIN@", shellQuote(b.Pin), "@SHARED@", shellQuote(strings.Join(shared, " ")),
 		"@LINES@", strconv.Itoa(strings.Count(joinScript, "\n")), "@SIZE@", strconv.Itoa(len(payload)),
 	).Replace(joinScript)
 
@@ -105,7 +105,7 @@ func (b Bundle) Encode() ([]byte, error) {
 // agentFiles returns an artifact's files in the order that readBundle needs.
 func agentFiles(prefix string, a *Artifact) ([]bundleFile, error) {
 	archive, err := a.ReadArchive()
-	return []bundleFile{{prefix + ManifestFile, a.Bytes}, {prefix + SignatureFile, a.Signature}, {prefix + bundleArchive, archive}}, err
+	return []bundleFile{{prefix + ManifestFile, a.ManifestBytes}, {prefix + SignatureFile, a.Signature}, {prefix + bundleArchive, archive}}, err
 }
 
 // sharedFiles returns the files that every platform needs.
@@ -117,7 +117,7 @@ func (b Bundle) sharedFiles() []bundleFile {
 
 	files := []bundleFile{
 		{"artifact-signers", b.ArtifactSigners.Format()}, {"signers", signers},
-		{"firstboot.sh", firstBootScript}, {"image-key", b.ImageKey}, {"gate-token", b.Gate},
+		{"firstboot.sh", firstBootScript}, {"image-key", b.ImageKey}, {"gate-token", b.GateFile},
 	}
 
 	if b.Admission != nil {
@@ -143,9 +143,9 @@ func packBundle(files []bundleFile) ([]byte, error) {
 	return payload.Bytes(), err
 }
 
-// shellWord quotes a value for sh. It replaces line breaks with spaces, because the script locates the
+// shellQuote quotes a value for sh. It replaces line breaks with spaces, because the script locates the
 // archive by counting lines.
-func shellWord(s string) string {
+func shellQuote(s string) string {
 	return "'" + strings.NewReplacer("'", `'\''`, "\n", " ").Replace(s) + "'"
 }
 
@@ -181,7 +181,7 @@ func readBundle(path string, r io.Reader, signers Signers) (*Artifact, error) {
 				return b, nil
 			}
 		}
-		return nil, refusal(path, "the bundle is incomplete or damaged: cannot read %s from it", name).WithHint("copy the file again, and compare its SHA-256")
+		return nil, refusedError(path, "the bundle is incomplete or damaged: cannot read %s from it", name).WithHint("copy the file again, and compare its SHA-256")
 	}
 
 	manifest, err := next(ManifestFile, maxManifest)
@@ -194,7 +194,7 @@ func readBundle(path string, r io.Reader, signers Signers) (*Artifact, error) {
 		return nil, err
 	}
 
-	a, err := ForMachine.verified(path, manifest, signature, signers)
+	a, err := ForMachine.verifyManifest(path, manifest, signature, signers)
 	if err != nil {
 		return nil, err
 	}

@@ -24,7 +24,7 @@ func sampleBundle(t testing.TB) (Bundle, []byte) {
 		t.Fatal(err)
 	}
 
-	a, err := Find([]string{build.Out}, "linux", "amd64", Signers{k.PublicKey()})
+	a, err := Find([]string{build.OutDir}, "linux", "amd64", Signers{k.PublicKey()})
 	if err != nil {
 		t.Fatal(err)
 	}
@@ -122,7 +122,7 @@ func TestJoinScriptWithAdmission(t *testing.T) {
 			t.Fatal(err)
 		}
 
-		a, err := Find([]string{build.Out}, "linux", goarch, Signers{k.PublicKey()})
+		a, err := Find([]string{build.OutDir}, "linux", goarch, Signers{k.PublicKey()})
 		if err != nil {
 			t.Fatal(err)
 		}
@@ -138,9 +138,9 @@ func TestJoinScriptWithAdmission(t *testing.T) {
 		command, words string
 		exit           int
 	}{
-		"first processor":      {[]*Artifact{arm64, arm}, run, "secret for amd64.\n" + string(b.Artifact.Bytes), 0},
-		"second processor":     {[]*Artifact{arm64, arm}, "MACHINE=aarch64 " + run, "secret for arm64.\n" + string(arm64.Bytes), 0},
-		"third processor":      {[]*Artifact{arm64, arm}, "MACHINE=armv7l " + run, "secret for arm.\n" + string(arm.Bytes), 0},
+		"first processor":      {[]*Artifact{arm64, arm}, run, "secret for amd64.\n" + string(b.Artifact.ManifestBytes), 0},
+		"second processor":     {[]*Artifact{arm64, arm}, "MACHINE=aarch64 " + run, "secret for arm64.\n" + string(arm64.ManifestBytes), 0},
+		"third processor":      {[]*Artifact{arm64, arm}, "MACHINE=armv7l " + run, "secret for arm.\n" + string(arm.ManifestBytes), 0},
 		"32 bits on 64":        {[]*Artifact{arm}, "MACHINE=aarch64 " + run, "secret for arm.", 0},
 		"missing processor":    {[]*Artifact{arm64}, "MACHINE=armv7l " + run, "--os linux --arch arm\n", 9},
 		"readable by others":   {nil, share + run, "warning: other accounts had access", 0},
@@ -149,7 +149,7 @@ func TestJoinScriptWithAdmission(t *testing.T) {
 		"help needs no secret": {nil, share + run + " --help", "Usage:", 0},
 	} {
 		t.Run(name, func(t *testing.T) {
-			b.Others = x.others
+			b.OtherArtifacts = x.others
 			content, err := b.Encode()
 			if err != nil {
 				t.Fatal(err)

@@ -15,8 +15,8 @@ import (
 // PluginPrefix and the name of a wire.MachinePlugin form the name of its file.
 const PluginPrefix = "fleet-"
 
-// MaxLock is the size limit for the file Lock, in bytes.
-const MaxLock = 4 << 20
+// MaxLockSize is the size limit for the file Lock, in bytes.
+const MaxLockSize = 4 << 20
 
 // Contents is what an update compares: the agent's version, and the plugins of vendors.
 type Contents struct {
@@ -39,10 +39,10 @@ func ContentsOf(agent wire.MachineAgent) Contents {
 	return c
 }
 
-// ContentsIn returns the contents of an unpacked artifact, which are empty if dir has none. It verifies nothing.
-func ContentsIn(dir string) Contents {
+// ReadContents returns the contents of an unpacked artifact, which are empty if dir has none. It verifies nothing.
+func ReadContents(dir string) Contents {
 	manifest, _ := ReadFile(filepath.Join(dir, ManifestFile), maxManifest)
-	lock, _ := ReadFile(filepath.Join(dir, Lock), MaxLock)
+	lock, _ := ReadFile(filepath.Join(dir, Lock), MaxLockSize)
 	return ParseContents(manifest, lock)
 }
 
@@ -75,7 +75,7 @@ func lockedPlugins(lock []byte) (plugins []wire.MachinePlugin) {
 			} `json:"description"`
 		} `json:"plugins"`
 	}
-	if len(lock) > MaxLock || json.Unmarshal(lock, &file) != nil || len(file.Plugins) > maxFiles {
+	if len(lock) > MaxLockSize || json.Unmarshal(lock, &file) != nil || len(file.Plugins) > maxFiles {
 		return nil
 	}
 
@@ -98,8 +98,8 @@ func (c Contents) Plugin(name string) wire.MachinePlugin {
 	return wire.MachinePlugin{}
 }
 
-// Has reports whether there is a plugin with this name.
-func (c Contents) Has(name string) bool { return c.Plugin(name).Name != "" }
+// HasPlugin reports whether there is a plugin with this name.
+func (c Contents) HasPlugin(name string) bool { return c.Plugin(name).Name != "" }
 
 // String returns a text such as "1.4.0 with probe-acme 1.0.0".
 func (c Contents) String() string {
@@ -134,19 +134,19 @@ func (c Contents) Changes(next Contents) (changes []wire.FieldChange) {
 // NewerPlugin is like Newer for the versions of a plugin, which can have any form. Other forms than MAJOR.MINOR.PATCH are
 // compared as text in which numbers count by their value.
 func NewerPlugin(a, b string) bool {
-	if versionText().MatchString(a) && versionText().MatchString(b) {
+	if versionPattern().MatchString(a) && versionPattern().MatchString(b) {
 		return Newer(a, b)
 	}
 	return nameset.Compare(strings.TrimPrefix(a, "v"), strings.TrimPrefix(b, "v")) > 0
 }
 
-// Losses has the names of the plugins that a person allows an update to remove or to downgrade.
-type Losses struct {
+// AllowedLosses has the names of the plugins that a person allows an update to remove or to downgrade.
+type AllowedLosses struct {
 	Remove, Downgrade []string
 }
 
 // Check rejects a malformed name.
-func (l Losses) Check() error {
+func (l AllowedLosses) Check() error {
 	for _, name := range slices.Concat(l.Remove, l.Downgrade) {
 		if !wire.IsMachinePluginName(name) {
 			return fault.Usagef("%q is not a valid name for a machine plugin", name).WithHint("use probe-NAME or service-NAME, as shown by fleet show")
@@ -156,7 +156,7 @@ func (l Losses) Check() error {
 }
 
 // Args returns the flags that pass the names to agentd update.
-func (l Losses) Args() (args []string) {
+func (l AllowedLosses) Args() (args []string) {
 	for _, name := range l.Remove {
 		args = append(args, "--remove-plugin", name)
 	}
@@ -169,9 +169,9 @@ func (l Losses) Args() (args []string) {
 // CodePluginKept is the code of an update that is refused because of a machine's plugin.
 const CodePluginKept = "plugin_kept"
 
-// CheckKept returns an error if a machine that goes from c to next loses a plugin, or gets an older version of a plugin,
+// CheckPluginsKept returns an error if a machine that goes from c to next loses a plugin, or gets an older version of a plugin,
 // without permission (R4). Nothing permits the removal of `manager`, the service manager that runs the agent.
-func (c Contents) CheckKept(next Contents, manager string, allowed Losses) error {
+func (c Contents) CheckPluginsKept(next Contents, manager string, allowed AllowedLosses) error {
 	for _, p := range c.Plugins {
 		to := next.Plugin(p.Name)
 		switch {

@@ -8,7 +8,7 @@ import (
 	"fleet.example/fleet/core/protocol/wire"
 )
 
-func TestCheckKept(t *testing.T) { // R4
+func TestCheckPluginsKept(t *testing.T) { // R4
 	with := func(version string) Contents {
 		if version == "" {
 			return Contents{}
@@ -16,11 +16,11 @@ func TestCheckKept(t *testing.T) { // R4
 		return Contents{Plugins: []wire.MachinePlugin{{Name: "service-a", Version: version}}}
 	}
 
-	remove := Losses{Remove: []string{"service-a"}}
-	downgrade := Losses{Downgrade: []string{"service-a"}}
+	remove := AllowedLosses{Remove: []string{"service-a"}}
+	downgrade := AllowedLosses{Downgrade: []string{"service-a"}}
 	for _, c := range []struct {
 		from, to, manager string
-		allowed           Losses
+		allowed           AllowedLosses
 		refused           bool
 	}{
 		{to: "1.0.0"},
@@ -31,11 +31,11 @@ func TestCheckKept(t *testing.T) { // R4
 		{from: "2.0.0", to: "1.0.0", allowed: remove, refused: true},
 		{from: "2.0.0", to: "1.0.0", allowed: downgrade},
 		{from: "1.0.0", allowed: downgrade, refused: true},
-		{from: "1.0.0", allowed: Losses{Remove: []string{"probe-a"}}, refused: true},
+		{from: "1.0.0", allowed: AllowedLosses{Remove: []string{"probe-a"}}, refused: true},
 		{from: "1.0.0", allowed: remove},
 		{from: "1.0.0", allowed: remove, manager: "a", refused: true},
 	} {
-		err := with(c.from).CheckKept(with(c.to), c.manager, c.allowed)
+		err := with(c.from).CheckPluginsKept(with(c.to), c.manager, c.allowed)
 		if (fault.CodeOf(err) == CodePluginKept) != c.refused {
 			t.Errorf("%+v: CheckKept: got %v, want a refusal only for a kept plugin", c, err)
 		}
@@ -51,13 +51,13 @@ func filesWithProbe(t testing.TB) (manifest, lock []byte) {
 	if err != nil {
 		t.Fatal(err)
 	}
-	return a.Bytes, lock
+	return a.ManifestBytes, lock
 }
 
 func TestOneDamagedFileHidesNoPlugin(t *testing.T) {
 	manifest, lock := filesWithProbe(t)
 	for _, c := range []Contents{ParseContents(manifest, lock), ParseContents(manifest[:20], lock), ParseContents(manifest, lock[:20])} {
-		if len(c.Plugins) != 1 || !c.Has("probe-a") {
+		if len(c.Plugins) != 1 || !c.HasPlugin("probe-a") {
 			t.Errorf("got %s", c)
 		}
 	}

@@ -132,8 +132,8 @@ func SupportedPlatform(goos, goarch string) bool {
 	return false
 }
 
-// Processors returns the GOARCH values that fleet supports on an operating system.
-func Processors(goos string) (found []string) {
+// Architectures returns the GOARCH values that fleet supports on an operating system.
+func Architectures(goos string) (found []string) {
 	for _, p := range platforms {
 		if goarch, ok := strings.CutPrefix(p, goos+"/"); ok {
 			found = append(found, goarch)
@@ -142,8 +142,8 @@ func Processors(goos string) (found []string) {
 	return found
 }
 
-// plainName matches a valid file name. It is compiled on first use to keep startup fast.
-var plainName = sync.OnceValue(func() *regexp.Regexp { return regexp.MustCompile(`^[A-Za-z0-9][A-Za-z0-9._-]{0,127}$`) })
+// fileNamePattern matches a valid file name. It is compiled on first use to keep startup fast.
+var fileNamePattern = sync.OnceValue(func() *regexp.Regexp { return regexp.MustCompile(`^[A-Za-z0-9][A-Za-z0-9._-]{0,127}$`) })
 
 // ParseManifest decodes and checks the manifest of an agent's artifact. In a valid manifest, no file name contains a directory, every
 // link points to a file in the manifest, and the required programs exist.
@@ -184,7 +184,7 @@ func (k Kind) parseManifest(b []byte) (*Manifest, error) {
 	seen := map[string]bool{}
 	for i, f := range m.Files {
 		switch {
-		case !plainName().MatchString(f.Path) || f.Path == ManifestFile || f.Path == SignatureFile:
+		case !fileNamePattern().MatchString(f.Path) || f.Path == ManifestFile || f.Path == SignatureFile:
 			return bad("invalid file name %q", f.Path)
 		case i > 0 && m.Files[i-1].Path >= f.Path:
 			return bad("the files are not sorted: %q is out of order", f.Path)
@@ -238,8 +238,8 @@ func ID(manifest []byte) string {
 // BaseName is Kind.BaseName for the agent's artifact.
 func BaseName(goos, goarch string) string { return ForMachine.BaseName(goos, goarch) }
 
-// Sums returns the manifest's file hashes in the format that `sha256sum -c` reads.
-func (m *Manifest) Sums() string {
+// ChecksumList returns the manifest's file hashes in the format that `sha256sum -c` reads.
+func (m *Manifest) ChecksumList() string {
 	var b strings.Builder
 	for _, f := range m.Files {
 		if f.Link == "" {
@@ -249,8 +249,8 @@ func (m *Manifest) Sums() string {
 	return b.String()
 }
 
-// Unsupported returns the error for a platform that fleet does not run on.
-func Unsupported(platform string) error {
+// UnsupportedError returns the error for a platform that fleet does not run on.
+func UnsupportedError(platform string) error {
 	return fault.New(fault.Refused, "unsupported_platform",
 		"unsupported platform %s: fleet runs on linux and darwin, amd64 and arm64, and on linux/arm", platform)
 }

@@ -8,17 +8,17 @@ import (
 	"sync"
 )
 
-// versionText matches MAJOR.MINOR.PATCH, optionally followed by a pre-release or by the commit count that `git
+// versionPattern matches MAJOR.MINOR.PATCH, optionally followed by a pre-release or by the commit count that `git
 // describe` appends. Build metadata after a plus sign is ignored in comparisons. The expression is compiled on
 // first use, because compiling it at startup would noticeably delay fleet-host.
-var versionText = sync.OnceValue(func() *regexp.Regexp {
+var versionPattern = sync.OnceValue(func() *regexp.Regexp {
 	return regexp.MustCompile(`^v?(\d{1,9})\.(\d{1,9})\.(\d{1,9})(?:-(\d{1,9})-g[0-9a-f]+|-([0-9A-Za-z.-]+))?(?:\+[0-9A-Za-z.-]*)?$`)
 })
 
 // Newer reports whether version a is newer than version b. It returns false if the versions cannot be compared. In
 // that case, fleet updates only on request.
 func Newer(a, b string) bool {
-	x, y := versionText().FindStringSubmatch(strings.TrimSuffix(a, "-dirty")), versionText().FindStringSubmatch(strings.TrimSuffix(b, "-dirty"))
+	x, y := versionPattern().FindStringSubmatch(strings.TrimSuffix(a, "-dirty")), versionPattern().FindStringSubmatch(strings.TrimSuffix(b, "-dirty"))
 	if x == nil || y == nil {
 		return false
 	}
@@ -30,17 +30,17 @@ func Newer(a, b string) bool {
 	}
 
 	// The order is: pre-release, release, commits after the release.
-	if c := rank(x) - rank(y); c != 0 {
+	if c := releaseRank(x) - releaseRank(y); c != 0 {
 		return c > 0
 	}
 	if x[4] != "" {
 		return compareNumbers(x[4], y[4]) > 0
 	}
 
-	return comparePre(x[5], y[5]) > 0
+	return comparePrerelease(x[5], y[5]) > 0
 }
 
-func rank(v []string) int {
+func releaseRank(v []string) int {
 	switch {
 	case v[4] != "":
 		return 2
@@ -55,8 +55,8 @@ func compareNumbers(a, b string) int {
 	return cmp.Or(len(a)-len(b), strings.Compare(a, b))
 }
 
-// comparePre compares pre-releases by the rules of Semantic Versioning 2.0.0, item 11.
-func comparePre(a, b string) int {
+// comparePrerelease compares pre-releases by the rules of Semantic Versioning 2.0.0, item 11.
+func comparePrerelease(a, b string) int {
 	x, y := strings.Split(a, "."), strings.Split(b, ".")
 	for i := 0; i < len(x) && i < len(y); i++ {
 		c := strings.Compare(x[i], y[i])
@@ -79,22 +79,22 @@ func comparePre(a, b string) int {
 
 func isNumber(s string) bool { return s != "" && strings.Trim(s, "0123456789") == "" }
 
-// Offers reports whether the directories contain an artifact, for any platform, that is newer than the given version.
+// HasNewer reports whether the directories contain an artifact, for any platform, that is newer than the given version.
 // It does not verify signatures. If it returns false, there is no update, and fleet does not have to ask the machine
 // for its version.
-func Offers(dirs []string, version string) bool {
+func HasNewer(dirs []string, version string) bool {
 	for _, p := range platforms {
 		goos, goarch, _ := strings.Cut(p, "/")
-		if NewerIn(dirs, goos, goarch, version) != "" {
+		if FindNewer(dirs, goos, goarch, version) != "" {
 			return true
 		}
 	}
 	return false
 }
 
-// NewerIn returns the first version for a platform in the directories that is newer than the given version, or "". It does
+// FindNewer returns the first version for a platform in the directories that is newer than the given version, or "". It does
 // not verify signatures.
-func NewerIn(dirs []string, goos, goarch, version string) string {
+func FindNewer(dirs []string, goos, goarch, version string) string {
 	for _, dir := range dirs {
 		b, err := ReadFile(filepath.Join(dir, BaseName(goos, goarch)+".json"), maxManifest)
 		if err != nil {

@@ -40,7 +40,7 @@ func TestOffersOnlyNewerArtifacts(t *testing.T) {
 		t.Fatal(err)
 	}
 	for version, want := range map[string]bool{"0.9.0": true, "1.0.0": false, "1.0.1": false, "unknown": false} {
-		if got := Offers([]string{"/nonexistent", dir}, version); got != want {
+		if got := HasNewer([]string{"/nonexistent", dir}, version); got != want {
 			t.Errorf("Offers(…, %q) = %v, want %v", version, got, want)
 		}
 	}

@@ -21,25 +21,25 @@ import (
 
 // Artifact holds a verified manifest and gives access to the archive that it describes.
 type Artifact struct {
-	Manifest  *Manifest
-	Bytes     []byte // the signed bytes of the manifest
-	Signature []byte // armored SSHSIG; nil if the artifact only stands for a version that a machine has
-	ID        string // the content hash
-	SignedBy  string // fingerprint of the key that signed the manifest
-	Path      string // the path of the archive; "" for an artifact that is unpacked or in memory
+	Manifest      *Manifest
+	ManifestBytes []byte // the signed bytes of the manifest
+	Signature     []byte // armored SSHSIG; nil if the artifact only stands for a version that a machine has
+	ID            string // the content hash
+	SignedBy      string // fingerprint of the key that signed the manifest
+	ArchivePath   string // the path of the archive; "" for an artifact that is unpacked or in memory
 	// Plugins has the plugins of vendors, sorted by name.
 	Plugins []wire.MachinePlugin
 
-	kind    Kind
-	archive []byte        // the verified archive, if it is in memory
-	ownKey  ssh.PublicKey // the key, if this process has signed the artifact
+	kind            Kind
+	archive         []byte        // the verified archive, if it is in memory
+	localSigningKey ssh.PublicKey // the key, if this process has signed the artifact
 }
 
 // Find searches dirs in order and opens the first artifact for the platform. If there is none, the error lists
 // the directories searched.
 func Find(dirs []string, goos, goarch string, signers Signers) (*Artifact, error) {
 	if !SupportedPlatform(goos, goarch) {
-		return nil, Unsupported(goos + "/" + goarch)
+		return nil, UnsupportedError(goos + "/" + goarch)
 	}
 
 	for _, dir := range dirs {
@@ -86,8 +86,8 @@ func (k Kind) Open(manifest string, signers Signers) (*Artifact, error) {
 		return nil, err
 	}
 
-	a.Path = strings.TrimSuffix(manifest, ".json") + ".tar.gz"
-	f, err := os.Open(a.Path)
+	a.ArchivePath = strings.TrimSuffix(manifest, ".json") + ".tar.gz"
+	f, err := os.Open(a.ArchivePath)
 	if err != nil {
 		// Use %v instead of %w: if Find saw fs.ErrNotExist, it would mistake a missing archive for a missing artifact.
 		return nil, fmt.Errorf("cannot open artifact: %v", err)
@@ -108,7 +108,7 @@ func OpenManifest(manifest string, signers Signers) (*Artifact, error) {
 	if err != nil {
 		return nil, err
 	}
-	a.Plugins = ContentsIn(filepath.Dir(manifest)).Plugins
+	a.Plugins = ReadContents(filepath.Dir(manifest)).Plugins
 	return a, nil
 }
 
@@ -120,27 +120,27 @@ func (k Kind) openSigned(manifest string, signers Signers) (*Artifact, error) {
 
 	sig, err := ReadFile(manifest+".sig", maxSignature)
 	if errors.Is(err, fs.ErrNotExist) {
-		return nil, refusal(manifest, "it is not signed")
+		return nil, refusedError(manifest, "it is not signed")
 	}
 	if err != nil {
 		return nil, fmt.Errorf("cannot open artifact: %w", err)
 	}
 
-	return k.verified(manifest, b, sig, signers)
+	return k.verifyManifest(manifest, b, sig, signers)
 }
 
-// verified checks the signature of a manifest, and then parses the manifest. `path` is used only in error
+// verifyManifest checks the signature of a manifest, and then parses the manifest. `path` is used only in error
 // messages.
-func (k Kind) verified(path string, manifest, signature []byte, signers Signers) (*Artifact, error) {
+func (k Kind) verifyManifest(path string, manifest, signature []byte, signers Signers) (*Artifact, error) {
 	by, err := signers.Verify(manifest, signature)
 	if err != nil {
-		return nil, refusal(path, "%w", err)
+		return nil, refusedError(path, "%w", err)
 	}
 	m, err := k.parseManifest(manifest)
 	if err != nil {
-		return nil, refusal(path, "%w", err)
+		return nil, refusedError(path, "%w", err)
 	}
-	return &Artifact{Manifest: m, Bytes: manifest, Signature: signature, ID: ID(manifest), SignedBy: by, kind: k}, nil
+	return &Artifact{Manifest: m, ManifestBytes: manifest, Signature: signature, ID: ID(manifest), SignedBy: by, kind: k}, nil
 }
 
 // checkArchive verifies that an archive has the hash given in the manifest. `path` is used only in error messages.
@@ -151,7 +151,7 @@ func (a *Artifact) checkArchive(path string, archive io.Reader) error {
 		return fmt.Errorf("cannot read artifact: %w", err)
 	}
 	if n != a.Manifest.Archive.Size || hex.EncodeToString(h.Sum(nil)) != a.Manifest.Archive.SHA256 {
-		return refusal(path, "the archive does not match the signed manifest")
+		return refusedError(path, "the archive does not match the signed manifest")
 	}
 	return nil
 }
@@ -161,11 +161,11 @@ func (a *Artifact) ReadArchive() ([]byte, error) {
 	if a.archive != nil {
 		return a.archive, nil
 	}
-	b, err := ReadFile(a.Path, maxArchive)
+	b, err := ReadFile(a.ArchivePath, maxArchive)
 	if err != nil {
 		return nil, fmt.Errorf("cannot read the archive of version %s: %w", a.Manifest.Version, err)
 	}
-	return b, a.checkArchive(a.Path, bytes.NewReader(b)) // the file may have changed since Open
+	return b, a.checkArchive(a.ArchivePath, bytes.NewReader(b)) // the file may have changed since Open
 }
 
 // OpenArchive returns the archive for an upload, after which the machine verifies it. The caller must call done().
@@ -174,14 +174,14 @@ func (a *Artifact) OpenArchive() (_ *io.SectionReader, done func(), _ error) {
 	if a.archive != nil {
 		return io.NewSectionReader(bytes.NewReader(a.archive), 0, size), func() {}, nil
 	}
-	f, err := os.Open(a.Path)
+	f, err := os.Open(a.ArchivePath)
 	if err != nil {
 		return nil, nil, fmt.Errorf("cannot open artifact: %w", err)
 	}
 	return io.NewSectionReader(f, 0, size), func() { f.Close() }, nil
 }
 
-func refusal(path, format string, args ...any) *fault.Error {
+func refusedError(path, format string, args ...any) *fault.Error {
 	return fault.New(fault.Refused, CodeRefused, "artifact refused: %s: "+format, append([]any{path}, args...)...)
 }
 

@@ -18,7 +18,7 @@ func TestServerArtifact(t *testing.T) {
 	}
 
 	dirs, trusted := []string{t.TempDir(), t.TempDir()}, Signers{key.PublicKey()}
-	build := Build{Kind: ForServer, OS: "linux", Arch: "arm64", Version: "1", Out: dirs[1], Files: map[string][]byte{Planed: []byte("plane")}}
+	build := Build{Kind: ForServer, OS: "linux", Arch: "arm64", Version: "1", OutDir: dirs[1], Files: map[string][]byte{Planed: []byte("plane")}}
 	if _, err := build.Write(key); err == nil {
 		t.Error("packed an artifact without depotd")
 	}
@@ -33,7 +33,7 @@ func TestServerArtifact(t *testing.T) {
 		t.Fatal(err)
 	}
 
-	if unpacked, err := found.Unpack(); string(unpacked.Files[Planed]) != "plane" {
+	if unpacked, err := found.UnpackInMemory(); string(unpacked.Files[Planed]) != "plane" {
 		t.Errorf("got %q, %v", unpacked.Files, err)
 	}
 	if _, err := FindServer(dirs, "linux", "arm64", nil); fault.CodeOf(err) != CodeRefused {

@@ -36,7 +36,7 @@ func (s Signers) String() string {
 	return strings.Join(all, ", ")
 }
 
-// Errors that Verify and VerifyIn return.
+// Errors that Verify and VerifyInNamespace return.
 var (
 	ErrUntrusted = errors.New("the signing key is not trusted for this purpose")
 	ErrSignature = errors.New("the signature does not match the content")
@@ -45,12 +45,12 @@ var (
 // Verify checks an artifact's signature over message and returns the signer's
 // fingerprint.
 func (s Signers) Verify(message, armored []byte) (fingerprint string, err error) {
-	return s.VerifyIn(wire.NamespaceArtifact, message, armored)
+	return s.VerifyInNamespace(wire.NamespaceArtifact, message, armored)
 }
 
-// VerifyIn is like Verify but uses the given namespace. It refuses a signature that was made for a different
+// VerifyInNamespace is like Verify but uses the given namespace. It refuses a signature that was made for a different
 // namespace (R37).
-func (s Signers) VerifyIn(namespace string, message, armored []byte) (fingerprint string, err error) {
+func (s Signers) VerifyInNamespace(namespace string, message, armored []byte) (fingerprint string, err error) {
 	sig, err := sshsig.Unarmor(armored)
 	if err != nil {
 		return "", fmt.Errorf("malformed signature: %w", err)
@@ -76,7 +76,7 @@ func SignerOf(namespace string, message, armored []byte) (fingerprint string, er
 	if err != nil {
 		return "", fmt.Errorf("malformed signature: %w", err)
 	}
-	return Signers{sig.PublicKey}.VerifyIn(namespace, message, armored)
+	return Signers{sig.PublicKey}.VerifyInNamespace(namespace, message, armored)
 }
 
 // ParseSigners reads public keys in the format of authorized_keys, one per line.
@@ -120,12 +120,12 @@ func (s Signers) Add(k ssh.PublicKey) Signers {
 	return append(s, k)
 }
 
-// For returns the keys that a machine needs for an artifact: s, and the person's key if this process has signed with it.
-func (s Signers) For(a *Artifact) Signers {
-	if a.ownKey == nil {
+// WithLocalKey returns the keys that a machine needs for an artifact: s, and the person's key if this process has signed with it.
+func (s Signers) WithLocalKey(a *Artifact) Signers {
+	if a.localSigningKey == nil {
 		return s
 	}
-	return slices.Clone(s).Add(a.ownKey)
+	return slices.Clone(s).Add(a.localSigningKey)
 }
 
 // LoadSigners reads signers from a file. A missing file is treated as empty.

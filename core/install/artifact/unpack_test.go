@@ -26,7 +26,7 @@ func TestUnpackComparesFilesWithManifest(t *testing.T) { // R3
 		"other content": {Path: Agent, Size: 5, SHA256: ID([]byte("other"))},
 	} {
 		a := &Artifact{Manifest: &Manifest{Files: []File{f}}, archive: archive.Bytes()}
-		if _, err := a.Unpack(); (err == nil) != (name == "valid") {
+		if _, err := a.UnpackInMemory(); (err == nil) != (name == "valid") {
 			t.Errorf("%s: got %v", name, err)
 		}
 	}

@@ -40,12 +40,12 @@ var Script []byte
 const (
 	startedLink = "guard.started" // exists from a start until the end of that run
 	crashesLink = "guard.crashes"
-	// ReturnLink describes the last return to the previous version.
-	ReturnLink = "guard.return"
+	// RollbackLink describes the last rollback to the previous version.
+	RollbackLink = "guard.return"
 )
 
-// Repair writes the script unless the file already has this content.
-func Repair(data string) error {
+// RepairScript writes the script unless the file already has this content.
+func RepairScript(data string) error {
 	file := filepath.Join(data, agentpath.GuardFile)
 	if have, err := durable.ReadPrivate(file, int64(len(Script))); err == nil && bytes.Equal(have, Script) {
 		return nil
@@ -53,28 +53,28 @@ func Repair(data string) error {
 	return durable.WriteFile(file, Script, 0o600)
 }
 
-// NoteExit records that the agent ends on purpose, for service managers that do not tell the script how a run ended.
+// RecordCleanExit records that the agent ends on purpose, for service managers that do not tell the script how a run ended.
 // If it fails, the script counts one crash too many.
-func NoteExit(data string) { os.Remove(filepath.Join(data, startedLink)) }
+func RecordCleanExit(data string) { os.Remove(filepath.Join(data, startedLink)) }
 
-// ForgetCrashes starts the count again. The agent calls it before it hands over to a version on trial, because the
+// ResetCrashCount starts the count again. The agent calls it before it hands over to a version on trial, because the
 // script takes the crash of that version for one of the current version.
-func ForgetCrashes(data string) { os.Remove(filepath.Join(data, crashesLink)) }
+func ResetCrashCount(data string) { os.Remove(filepath.Join(data, crashesLink)) }
 
-// Return is a change to the previous version that the script or an update has made.
-type Return struct {
-	Damaged  bool   // the program was damaged
-	Ended    bool   // the version ended during its update; if neither is true, it kept crashing
-	From, To string // the first digits of the content hashes of the versions
+// Rollback is a change to the previous version that the script or an update has made.
+type Rollback struct {
+	Damaged        bool   // the program was damaged
+	ExitedInUpdate bool   // the version ended during its update; if neither is true, it kept crashing
+	From, To       string // the first digits of the content hashes of the versions
 }
 
-// EndedReturn returns the content of ReturnLink after an update has left a version that did not keep running.
-func EndedReturn(from, to string) string { return fmt.Sprintf("ended %.12s %.12s", from, to) }
+// FormatExitRollback returns the content of RollbackLink after an update has left a version that did not keep running.
+func FormatExitRollback(from, to string) string { return fmt.Sprintf("ended %.12s %.12s", from, to) }
 
-// LastReturn returns the change that led to the current version, or nil. It removes the record of a change that a
+// LastRollback returns the change that led to the current version, or nil. It removes the record of a change that a
 // later update or rollback has outdated.
-func LastReturn(data string) *Return {
-	link := filepath.Join(data, ReturnLink)
+func LastRollback(data string) *Rollback {
+	link := filepath.Join(data, RollbackLink)
 	text, _ := os.Readlink(link)
 	words := strings.Fields(text)
 
@@ -88,5 +88,5 @@ func LastReturn(data string) *Return {
 		return nil
 	}
 
-	return &Return{Damaged: words[0] == "damaged", Ended: words[0] == "ended", From: words[1], To: words[2]}
+	return &Rollback{Damaged: words[0] == "damaged", ExitedInUpdate: words[0] == "ended", From: words[1], To: words[2]}
 }

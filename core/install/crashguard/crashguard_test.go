@@ -24,7 +24,7 @@ type machine struct {
 func newMachine(t *testing.T) *machine {
 	m := &machine{t: t, data: t.TempDir()}
 	m.check(os.Chmod(m.data, 0o700))
-	m.check(Repair(m.data))
+	m.check(RepairScript(m.data))
 	m.older = m.addVersion(agentpath.PreviousLink, "#!/bin/sh\necho older\n")
 	m.newer = m.addVersion(agentpath.CurrentLink, "#!/bin/sh\necho newer\n")
 	return m
@@ -107,8 +107,8 @@ func TestFifthCrashReturnsToPreviousVersion(t *testing.T) { // R29
 			t.Errorf("%v: automatic updates skip %q, want the version that crashed", how, m.held())
 		}
 
-		want := Return{From: m.newer[:12], To: m.older[:12]}
-		if got := LastReturn(m.data); got == nil || *got != want {
+		want := Rollback{From: m.newer[:12], To: m.older[:12]}
+		if got := LastRollback(m.data); got == nil || *got != want {
 			t.Errorf("%v: got %+v, want %+v", how, got, want)
 		}
 	}
@@ -136,7 +136,7 @@ func TestSeriesOfCrashesEnds(t *testing.T) {
 		"with a boot":          func(m *machine) { rewrite(m, 0, "00000000-"+m.newer[:12]) },
 		"after a long time":    func(m *machine) { rewrite(m, 2, "1000") },
 		"with a damaged count": func(m *machine) { rewrite(m, 1, "4x") },
-		"with a trial":         func(m *machine) { ForgetCrashes(m.data) },
+		"with a trial":         func(m *machine) { ResetCrashCount(m.data) },
 	} {
 		t.Run(name, func(t *testing.T) {
 			m := newMachine(t)
@@ -153,7 +153,7 @@ func TestStartsWithoutCleanExitCount(t *testing.T) {
 	m := newMachine(t)
 	for range 6 {
 		m.guard("starting")
-		NoteExit(m.data)
+		RecordCleanExit(m.data)
 	}
 
 	for range 5 {
@@ -181,7 +181,7 @@ func TestDamagedProgramIsLeftAtOnce(t *testing.T) { // R29
 			damage(m)
 			m.guard("starting")
 			m.wantCurrent(m.older)
-			if r := LastReturn(m.data); r == nil || !r.Damaged || m.held() != "" {
+			if r := LastRollback(m.data); r == nil || !r.Damaged || m.held() != "" {
 				t.Errorf("got %+v and the hold %q, want a damaged version that an update may repair", r, m.held())
 			}
 		})
@@ -230,7 +230,7 @@ func TestUpdateOutdatesReturn(t *testing.T) {
 	m.ends(5, "2")
 	for _, id := range []string{m.newer, m.older} {
 		m.link(agentpath.CurrentLink, "versions/"+id)
-		if r := LastReturn(m.data); r != nil {
+		if r := LastRollback(m.data); r != nil {
 			t.Errorf("got %+v", r)
 		}
 	}

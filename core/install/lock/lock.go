@@ -101,9 +101,9 @@ for try in 1 2 3 4 5 6 7 8 9; do
 done
 exit 91`
 
-// Outcome converts the exit status and the standard error of Script to an error. It returns nil if the lock was
+// ScriptError converts the exit status and the standard error of Script to an error. It returns nil if the lock was
 // taken.
-func Outcome(exit int, stderr string) error {
+func ScriptError(exit int, stderr string) error {
 	switch {
 	case exit == 0:
 		return nil
@@ -145,7 +145,7 @@ func Try(ctx context.Context, data string) error {
 	case err == nil:
 		return nil
 	case ctx.Err() == nil && errors.As(err, &exit):
-		return Outcome(exit.ExitCode(), stderr.String())
+		return ScriptError(exit.ExitCode(), stderr.String())
 	}
 
 	return fmt.Errorf("cannot lock the data directory on the machine: %w", cmp.Or(ctx.Err(), err))
@@ -157,9 +157,9 @@ func Release(data string) error { return os.Remove(filepath.Join(data, File)) }
 // waitTimeout is how long Wait waits for the holder to release the lock.
 const waitTimeout = 2 * time.Minute
 
-// Wait calls try() every second while another process holds the lock, for up to two minutes. It calls waiting()
+// Wait calls try() every second while another process holds the lock, for up to two minutes. It calls onWait()
 // once, before the first delay.
-func Wait(ctx context.Context, try func() error, waiting func()) error {
+func Wait(ctx context.Context, try func() error, onWait func()) error {
 	end := time.Now().Add(waitTimeout)
 	for attempt := 1; ; attempt++ {
 		err := try()
@@ -167,7 +167,7 @@ func Wait(ctx context.Context, try func() error, waiting func()) error {
 			return err
 		}
 		if attempt == 1 {
-			waiting()
+			onWait()
 		}
 
 		select {

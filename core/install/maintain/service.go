@@ -31,8 +31,8 @@ const (
 	// stepLockFile excludes other runs of the service step. The install lock cannot, because the step outlives an
 	// installer that loses its connection.
 	stepLockFile = "service.lock"
-	// stepLimit limits one run, including its waits for locks.
-	stepLimit = 30 * time.Minute
+	// stepTimeout limits one run, including its waits for locks.
+	stepTimeout = 30 * time.Minute
 )
 
 // ServiceMain runs the service step (see steps.ServiceVerb), prints a steps.ServiceOutcome, and returns the exit code.
@@ -54,13 +54,13 @@ func ServiceMain(args []string, version string, openLog func(data string) io.Wri
 	f.StringVar(&req.Manager, "manager", "", "switch to the service manager with this `name`")
 	f.BoolVar(&req.Unattended, "unattended", false, "change nothing without a recovery service")
 	f.BoolVar(&req.Overwrite, "overwrite", false, "replace edited files, and keep backups")
-	f.BoolVar(&step.Retry, "retry", false, "catch up even if an earlier attempt failed")
+	f.BoolVar(&step.RetryFailed, "retry", false, "catch up even if an earlier attempt failed")
 	if f.Parse(args) != nil || !filepath.IsAbs(step.Dirs.Data) || !filepath.IsAbs(step.Dirs.Runtime) {
 		return fault.Usage
 	}
 
 	if f.Arg(0) == "watch" {
-		return watch(step, stderr)
+		return recoverAfterStep(step, stderr)
 	}
 
 	req.Version = f.Arg(1)
@@ -73,11 +73,11 @@ func ServiceMain(args []string, version string, openLog func(data string) io.Wri
 
 	step.LaunchFrom = func(ctx context.Context, id, name string) (osservice.Manager, error) {
 		plugins := osservice.PluginsIn(artifact.VersionDir(step.Dirs.Data, id), step.Dirs.Data, version, logTo)
-		return osservice.Launch(plugins)(ctx, name)
+		return osservice.LaunchFunc(plugins)(ctx, name)
 	}
-	defer os.Remove(osservice.RunBase(step.Dirs.Data))
+	defer os.Remove(osservice.PluginSocketDir(step.Dirs.Data))
 
-	ctx, cancel := context.WithTimeout(context.Background(), stepLimit)
+	ctx, cancel := context.WithTimeout(context.Background(), stepTimeout)
 	defer cancel()
 
 	outcome, err := runStep(ctx, step, f.Arg(0), req)
@@ -97,7 +97,7 @@ func ServiceMain(args []string, version string, openLog func(data string) io.Wri
 
 func runStep(ctx context.Context, step steps.ServiceStep, action string, req steps.ServiceRequest) (steps.ServiceOutcome, error) {
 	if action == "catch-up" {
-		if pending, err := step.AwaitTurn(ctx); !pending {
+		if pending, err := step.LockIfPending(ctx); !pending {
 			return steps.ServiceOutcome{}, err
 		}
 	}
@@ -114,7 +114,7 @@ func runStep(ctx context.Context, step steps.ServiceStep, action string, req ste
 	case "undo-overwrite":
 		return steps.ServiceOutcome{}, step.UndoOverwrite(ctx)
 	case "catch-up":
-		return step.CatchUp(ctx)
+		return step.ApplyPending(ctx)
 	case "recover":
 		return steps.ServiceOutcome{}, step.Recover(ctx)
 	}
@@ -146,9 +146,9 @@ func dropFleetVariables() {
 	}
 }
 
-// watch waits for the step to exit, and then starts the action "recover". A step that finishes stops this process first.
+// recoverAfterStep waits for the step to exit, and then starts the action "recover". A step that finishes stops this process first.
 // The action runs in a process of its own, because it removes this service.
-func watch(step steps.ServiceStep, stderr io.Writer) int {
+func recoverAfterStep(step steps.ServiceStep, stderr io.Writer) int {
 	if socket := os.Getenv("NOTIFY_SOCKET"); socket != "" { // see sd_notify(3)
 		if conn, err := net.Dial("unixgram", socket); err == nil {
 			io.WriteString(conn, "READY=1")
@@ -156,7 +156,7 @@ func watch(step steps.ServiceStep, stderr io.Writer) int {
 		}
 	}
 
-	if err := os.WriteFile(filepath.Join(step.Dirs.Data, steps.WatchingFile), nil, 0o600); err != nil {
+	if err := os.WriteFile(filepath.Join(step.Dirs.Data, steps.RecoveryStartedFile), nil, 0o600); err != nil {
 		fmt.Fprintln(stderr, err)
 	}
 
@@ -164,7 +164,7 @@ func watch(step steps.ServiceStep, stderr io.Writer) int {
 	ctx, stop := signal.NotifyContext(context.Background(), syscall.SIGTERM, syscall.SIGINT)
 	defer stop()
 
-	ctx, cancel := context.WithTimeout(ctx, stepLimit)
+	ctx, cancel := context.WithTimeout(ctx, stepTimeout)
 	defer cancel()
 
 	held, err := lockStep(ctx, step.Dirs.Data)

@@ -65,9 +65,9 @@ func TestDisabledNeedsMoreThanAtBoot(t *testing.T) { // R29
 		"crontab line removed":  {manager: "plain", state: sdk.StateStopped, wasAtBoot: true, disabled: true, down: true},
 	} {
 		host := &oneFileHost{exit: c.crontabExit}
-		s := &Service{Host: host, Write: host.write, Spec: sdk.Spec{DataDir: "/data"}}
+		s := &Service{Host: host, WriteFile: host.write, Spec: sdk.Spec{DataDir: "/data"}}
 		s.Manager = reportingManager{name: c.manager, status: sdk.Status{AtBoot: c.wasAtBoot}}
-		s.NoteBootSupport(t.Context())
+		s.RecordBootSupport(t.Context())
 		s.Manager = reportingManager{name: c.manager, status: sdk.Status{State: c.state, AtBoot: c.atBoot}}
 		s.State.Unproven = c.unproven
 		if disabled, down := s.Disabled(t.Context()); disabled != c.disabled || down != c.down {

@@ -76,13 +76,13 @@ func (s *Service) writeFiles(ctx context.Context, files []sdk.File, registered b
 				return changed, kept, err
 			}
 			differs := len(have) > 0 && !bytes.Equal(have, f.Content)
-			if differs && (registered || s.State.Edited(f.Path, have)) {
+			if differs && (registered || s.State.IsEdited(f.Path, have)) {
 				kept = append(kept, f.Path)
 				continue
 			}
 		}
 
-		wrote, err := s.Write(ctx, f)
+		wrote, err := s.WriteFile(ctx, f)
 		if err != nil {
 			return changed, kept, err
 		}
@@ -107,14 +107,14 @@ func (s *Service) WriteRecord(ctx context.Context, rec wire.ServiceRecord) error
 }
 
 func (s *Service) writePrivate(ctx context.Context, name string, content []byte) error {
-	_, err := s.Write(ctx, sdk.File{Path: path.Join(s.Spec.DataDir, name), Mode: 0o600, Content: content})
+	_, err := s.WriteFile(ctx, sdk.File{Path: path.Join(s.Spec.DataDir, name), Mode: 0o600, Content: content})
 	return err
 }
 
 // Hashes returns the entries for servicestate.State.Written.
-func Hashes(files []sdk.File) (all []servicestate.Written) {
+func Hashes(files []sdk.File) (all []servicestate.FileHash) {
 	for _, f := range files {
-		all = append(all, servicestate.Of(f.Path, f.Content))
+		all = append(all, servicestate.HashFile(f.Path, f.Content))
 	}
 	return all
 }

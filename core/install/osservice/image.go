@@ -54,7 +54,7 @@ func writeSystemFiles(ctx context.Context, m sdk.ServiceManager) error {
 		if strings.HasPrefix(f.Path, dirs.Data+"/") {
 			continue
 		}
-		if _, err := write(ctx, f); err != nil {
+		if _, err := replaceFile(ctx, f); err != nil {
 			return err
 		}
 	}
@@ -72,16 +72,16 @@ func JoinMain(args []string, version string, stderr io.Writer) int {
 		return fault.Usage
 	}
 
-	ctx, cancel := context.WithTimeout(context.Background(), deadline)
+	ctx, cancel := context.WithTimeout(context.Background(), registerTimeout)
 	defer cancel()
 
 	home := args[3]
-	defer os.Remove(RunBase(home))
+	defer os.Remove(PluginSocketDir(home))
 
-	m, err := Launch(PluginsIn(args[2], home, version, stderr))(ctx, args[1])
+	m, err := LaunchFunc(PluginsIn(args[2], home, version, stderr))(ctx, args[1])
 	if err == nil {
 		defer m.Close()
-		err = manageJoin(ctx, m, args[0], home)
+		err = manageJoinService(ctx, m, args[0], home)
 	}
 	if err != nil {
 		fmt.Fprintln(stderr, printable.Line(err.Error()))
@@ -91,7 +91,7 @@ func JoinMain(args []string, version string, stderr io.Writer) int {
 	return fault.OK
 }
 
-func manageJoin(ctx context.Context, m Manager, action, home string) error {
+func manageJoinService(ctx context.Context, m Manager, action, home string) error {
 	facts, err := localhost.GatherFacts()
 	if err != nil {
 		return err
@@ -99,7 +99,7 @@ func manageJoin(ctx context.Context, m Manager, action, home string) error {
 
 	facts.Phase = sdk.PhaseChange
 	facts.Scope = sdk.ScopeSystem
-	s := &Service{Manager: m, Host: &localhost.Host{HostFacts: facts}, Write: write}
+	s := &Service{Manager: m, Host: &localhost.Host{HostFacts: facts}, WriteFile: replaceFile}
 	found, err := m.Detect(ctx, s.Host)
 	if err != nil {
 		return err
@@ -144,7 +144,7 @@ func manageJoin(ctx context.Context, m Manager, action, home string) error {
 // checkRemovable fails on a read-only /etc.
 func checkRemovable(files []sdk.File) error {
 	for _, f := range files {
-		if err := unix.Access(nearest(filepath.Dir(f.Path)), unix.W_OK); err != nil {
+		if err := unix.Access(nearestExisting(filepath.Dir(f.Path)), unix.W_OK); err != nil {
 			return fmt.Errorf("cannot remove %s: %w", f.Path, err)
 		}
 	}

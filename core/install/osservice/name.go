@@ -30,15 +30,15 @@ func RecordedName(data string, rec *wire.ServiceRecord) string {
 	return serviceName
 }
 
-// othersScript lists the other installations whose data directories are siblings of $1. $2 is the home
-// directory. The script exits with status unitTaken if an installation under a different XDG_DATA_HOME already
+// listSiblingsScript lists the other installations whose data directories are siblings of $1. $2 is the home
+// directory. The script exits with status exitUnitTaken if an installation under a different XDG_DATA_HOME already
 // uses the default unit name.
-const othersScript = agentpath.UnitDataFunc + `
+const listSiblingsScript = agentpath.UnitDataFunc + `
 d=$(unit_data "$2/.config/systemd/user/` + serviceName + `.service")
 [ "${d%/*}" = "${1%/*}" ] || [ ! -O "$d/installation" ] || [ "$(cat "$d/installation")" = "$(cat "$1/installation")" ] || exit 90
 for d in "${1%/*}"/*; do [ "$d" = "$1" ] || [ ! -e "$d/installation" ] || echo "${d##*/}"; done`
 
-const unitTaken = 90
+const exitUnitTaken = 90
 
 // ResolveName sets Spec.Name to a name that no other installation uses. Call it before the service
 // files are written or removed. h gives unrestricted access to the machine, and rec can be nil.
@@ -54,12 +54,12 @@ func (s *Service) ResolveName(ctx context.Context, h sdk.Host, rec *wire.Service
 		return err
 	}
 
-	others, err := h.Run(ctx, sdk.Command{Argv: []string{"/bin/sh", "-c", othersScript, "sh", data, facts.Home}})
+	others, err := h.Run(ctx, sdk.Command{Argv: []string{"/bin/sh", "-c", listSiblingsScript, "sh", data, facts.Home}})
 	if err != nil {
 		return fmt.Errorf("cannot look for other installations in the home directory: %w", err)
 	}
 
-	if others.Exit == unitTaken && s.Manager.Description().Name == Systemd {
+	if others.Exit == exitUnitTaken && s.Manager.Description().Name == Systemd {
 		s.Spec.Name = hostServiceName(data)
 		return nil
 	}
@@ -88,7 +88,7 @@ func (s *Service) ownsFiles(ctx context.Context) (bool, error) {
 	if err != nil || len(rendered.Files) == 0 {
 		return err == nil, err
 	}
-	return s.anyMentionsData(ctx, rendered.Files)
+	return s.anyMentionsDataDir(ctx, rendered.Files)
 }
 
 // RegisteredUnit returns the name of the service if its files exist and refer to this installation, and otherwise "".
@@ -97,31 +97,31 @@ func (s *Service) RegisteredUnit(ctx context.Context) (string, error) {
 	if err != nil {
 		return "", err
 	}
-	if found, err := s.anyMentionsData(ctx, rendered.Files); !found {
+	if found, err := s.anyMentionsDataDir(ctx, rendered.Files); !found {
 		return "", err
 	}
 	return rendered.Unit, nil
 }
 
-func (s *Service) anyMentionsData(ctx context.Context, files []sdk.File) (bool, error) {
+func (s *Service) anyMentionsDataDir(ctx context.Context, files []sdk.File) (bool, error) {
 	for _, f := range files {
 		have, err := ReadFile(ctx, s.Host, f)
 		if err != nil {
 			return false, err
 		}
-		if mentions(have, s.Spec.DataDir) {
+		if mentionsDataDir(have, s.Spec.DataDir) {
 			return true, nil
 		}
 	}
 	return false, nil
 }
 
-// mentions searches only for the end of the data directory's path, because a file may contain the rest in escaped form.
-func mentions(file []byte, data string) bool {
+// mentionsDataDir searches only for the end of the data directory's path, because a file may contain the rest in escaped form.
+func mentionsDataDir(file []byte, data string) bool {
 	return bytes.Contains(file, []byte("fleet-agent/"+path.Base(data)+"/"))
 }
 
 // NamesOtherInstallation reports whether a service file in a home directory starts another agent than the one in `data`.
 func NamesOtherInstallation(file []byte, data string) bool {
-	return agentpath.IsPerHostDir(data) && bytes.Contains(file, []byte("fleet-agent/")) && !mentions(file, data)
+	return agentpath.IsPerHostDir(data) && bytes.Contains(file, []byte("fleet-agent/")) && !mentionsDataDir(file, data)
 }

@@ -45,13 +45,13 @@ import (
 // Verb is the argument that makes fleet-plugins register the agent.
 const Verb = "register"
 
-// deadline is the time limit for the whole registration.
-const deadline = 3 * time.Minute
+// registerTimeout is the time limit for the whole registration.
+const registerTimeout = 3 * time.Minute
 
 type options struct {
 	dirs           agentpath.Dirs
 	scope, manager string
-	check          bool
+	checkOnly      bool
 }
 
 // Main runs the program and returns its exit code. It prints one
@@ -65,7 +65,7 @@ func Main(args []string, version string, stdout, stderr io.Writer) int {
 	f.StringVar(&o.dirs.Runtime, "runtime", "", "absolute path of the `directory` for the agent's sockets")
 	f.StringVar(&o.scope, "scope", "", "`scope` of the service: user or system")
 	f.StringVar(&o.manager, "manager", "auto", "the `name` of the service manager plugin")
-	f.BoolVar(&o.check, "check", false, "only check whether a service manager can run the agent")
+	f.BoolVar(&o.checkOnly, "check", false, "only check whether a service manager can run the agent")
 	if err := f.Parse(args); err != nil {
 		return 2
 	}
@@ -79,7 +79,7 @@ func Main(args []string, version string, stdout, stderr io.Writer) int {
 	ctx, stop := signal.NotifyContext(context.Background(), os.Interrupt, syscall.SIGTERM)
 	defer stop()
 
-	ctx, cancel := context.WithTimeout(ctx, deadline)
+	ctx, cancel := context.WithTimeout(ctx, registerTimeout)
 	defer cancel()
 
 	doc, err := run(ctx, o, version, stderr)
@@ -107,7 +107,7 @@ func run(ctx context.Context, o options, version string, stderr io.Writer) (wire
 	facts.Scope = sdk.Scope(o.scope)
 	facts.DataDir = o.dirs.Data
 
-	c, done, err := OwnPlugins(o.dirs.Data, version, stderr)
+	c, done, err := BundledPlugins(o.dirs.Data, version, stderr)
 	if err != nil {
 		return wire.Registered{}, err
 	}
@@ -122,7 +122,7 @@ func run(ctx context.Context, o options, version string, stderr io.Writer) (wire
 		o.manager = ""
 	}
 
-	switches := o.check && o.manager != "" // agentd enroll switches the service manager after this registration
+	switches := o.checkOnly && o.manager != "" // agentd enroll switches the service manager after this registration
 	if record != nil && record.Scope == o.scope && !switches {
 		o.manager = record.Manager
 	}
@@ -137,27 +137,27 @@ func run(ctx context.Context, o options, version string, stderr io.Writer) (wire
 	}
 
 	var warnings []string
-	l := Launcher{Host: func(sdk.Description) sdk.Host { return h }, Notef: func(string, ...any) {}, Launch: Launch(c),
+	l := Launcher{HostFor: func(sdk.Description) sdk.Host { return h }, Notef: func(string, ...any) {}, Launch: LaunchFunc(c),
 		Warnf: func(format string, args ...any) {
 			warnings = append(warnings, "warning: "+fmt.Sprintf(format, args...))
 		},
 		// `agentd enroll` runs this program and has no --scope flag: the account determines the scope. The hint
 		// therefore suggests using another account.
-		Otherwise: "run the bundle or agentd enroll as a non-root account, so that the agent does not need a service manager"}
+		NoManagerHint: "run the bundle or agentd enroll as a non-root account, so that the agent does not need a service manager"}
 
-	m, found, err := l.Best(ctx, managers, o.scope)
+	m, found, err := l.LaunchBest(ctx, managers, o.scope)
 	if err != nil {
 		return wire.Registered{}, err
 	}
 	defer m.Close()
 
 	h.HostFacts.ServiceManager = m.Description().Name
-	s := &Service{Manager: m, Found: &found, Host: h, Spec: Spec(o.dirs, o.scope, h.HostFacts.User), Write: write, State: servicestate.Read(o.dirs.Data)}
+	s := &Service{Manager: m, Detection: &found, Host: h, Spec: Spec(o.dirs, o.scope, h.HostFacts.User), WriteFile: replaceFile, State: servicestate.Read(o.dirs.Data)}
 	s.Spec.Details = found.Details
 	if s.State.Details != nil && !switches {
 		s.Spec.Details = s.State.Details
 	}
-	if o.check {
+	if o.checkOnly {
 		return wire.Registered{Schema: wire.SchemaRegistered, Manager: m.Description().Name}, checkWritable(ctx, m, h.HostFacts, s.Spec)
 	}
 
@@ -171,32 +171,32 @@ func run(ctx context.Context, o options, version string, stderr io.Writer) (wire
 	return doc, cmp.Or(err, flushErr)
 }
 
-// OwnPlugins returns a catalog of the plugins in this program's directory, for the installation in `data`. Call
+// BundledPlugins returns a catalog of the plugins in this program's directory, for the installation in `data`. Call
 // done() after the plugins have ended.
-func OwnPlugins(data, version string, stderr io.Writer) (_ *plugin.Catalog, done func(), _ error) {
+func BundledPlugins(data, version string, stderr io.Writer) (_ *plugin.Catalog, done func(), _ error) {
 	exe, err := os.Executable()
 	if err != nil {
 		return nil, nil, fmt.Errorf("cannot find the plugins: %w", err)
 	}
 	// If another process still has files in the directory, Remove fails and the directory stays.
-	return catalog(exe, data, version, hclog.Error, stderr), func() { os.Remove(RunBase(data)) }, nil
+	return newCatalog(exe, data, version, hclog.Error, stderr), func() { os.Remove(PluginSocketDir(data)) }, nil
 }
 
 // PluginsIn returns a catalog of the plugins in a directory, for the installation in `data`. Their log lines and panics go to log.
 func PluginsIn(dir, data, version string, log io.Writer) *plugin.Catalog {
-	return catalog(filepath.Join(dir, artifact.Plugins), data, version, hclog.Info, log)
+	return newCatalog(filepath.Join(dir, artifact.Plugins), data, version, hclog.Info, log)
 }
 
-func catalog(program, data, version string, level hclog.Level, log io.Writer) *plugin.Catalog {
-	c := plugin.ForMachine(program, RunBase(data))
+func newCatalog(program, data, version string, level hclog.Level, log io.Writer) *plugin.Catalog {
+	c := plugin.ForMachine(program, PluginSocketDir(data))
 	c.Version = version
 	c.Log = hclog.New(&hclog.LoggerOptions{Name: "service", Level: level, Output: log})
 	c.Stderr = plugin.StderrLog{DataDir: data}
 	return c
 }
 
-// RunBase returns the directory for the sockets of plugins. Remove it after they have exited.
-func RunBase(data string) string {
+// PluginSocketDir returns the directory for the sockets of plugins. Remove it after they have exited.
+func PluginSocketDir(data string) string {
 	if dir := filepath.Join(data, "plugin"); plugin.FitsSocketBase(dir) {
 		return dir
 	}
@@ -211,22 +211,22 @@ func register(ctx context.Context, s *Service, version string, before *wire.Serv
 		return doc, err
 	}
 
-	if doc.Stopped, err = latched(s.Spec.Latch); err != nil || doc.Stopped {
+	if doc.Stopped, err = latchExists(s.Spec.Latch); err != nil || doc.Stopped {
 		return doc, err
 	}
 
 	switch {
-	case r.Before.State != sdk.StateRunning:
+	case r.PreviousStatus.State != sdk.StateRunning:
 		s.Start(ctx)
 	case r.Changed:
-		s.attempt(ctx, s.Manager.Restart) // a failure is reported only if the service is not running afterwards
+		s.runCapturingOutput(ctx, s.Manager.Restart) // a failure is reported only if the service is not running afterwards
 	}
 
 	return doc, s.AwaitRunning(ctx)
 }
 
-// latched reports whether a person has stopped the agent, that is, whether the latch file exists.
-func latched(latch string) (bool, error) {
+// latchExists reports whether a person has stopped the agent, that is, whether the latch file exists.
+func latchExists(latch string) (bool, error) {
 	_, err := os.Lstat(latch)
 	if errors.Is(err, fs.ErrNotExist) {
 		return false, nil
@@ -237,8 +237,8 @@ func latched(latch string) (bool, error) {
 	return true, nil
 }
 
-// write replaces a file atomically.
-func write(_ context.Context, f sdk.File) (changed bool, err error) {
+// replaceFile replaces a file atomically.
+func replaceFile(_ context.Context, f sdk.File) (changed bool, err error) {
 	if f.Owner == "root" && os.Geteuid() != 0 {
 		return false, fmt.Errorf("only root can write %s; run this command as root", f.Path)
 	}

@@ -16,7 +16,7 @@ import (
 func TestNoManagerSaysWhy(t *testing.T) {
 	const refusal = "launchd: other accounts can write to /opt/lib"
 	for want, managers := range map[string]plugin.ServiceManagerList{refusal: {Refused: []string{refusal}}, "fleet has no plugin for this system": {}} {
-		_, _, err := Launcher{}.Best(t.Context(), managers, agentpath.ScopeUser)
+		_, _, err := Launcher{}.LaunchBest(t.Context(), managers, agentpath.ScopeUser)
 		if err == nil || !strings.HasSuffix(err.Error(), want) {
 			t.Errorf("got %v, want %q", err, want)
 		}
@@ -29,7 +29,7 @@ func TestInterruptIsNotReportedAsMissingManager(t *testing.T) {
 		interrupt()
 		return nil, errors.New("the plugin exited")
 	}}
-	_, _, err := launcher.Best(ctx, plugin.ServiceManagerList{Names: []string{"systemd", "plain"}}, agentpath.ScopeUser)
+	_, _, err := launcher.LaunchBest(ctx, plugin.ServiceManagerList{Names: []string{"systemd", "plain"}}, agentpath.ScopeUser)
 	if err == nil || fault.Of(err).Exit != fault.Interrupted {
 		t.Errorf("got %v, want an interrupt", err)
 	}
@@ -51,22 +51,22 @@ func TestFailedDetectIsNamed(t *testing.T) {
 	var warning string
 	managers := map[string]Manager{"acme": detecting{err: errors.New("panic: a bug")}, "plain": detecting{}}
 	launcher := Launcher{
-		Launch: func(_ context.Context, name string) (Manager, error) { return managers[name], nil },
-		Host:   func(sdk.Description) sdk.Host { return nil },
-		Notef:  t.Logf,
-		Warnf:  func(format string, args ...any) { warning = fmt.Sprintf(format, args...) },
+		Launch:  func(_ context.Context, name string) (Manager, error) { return managers[name], nil },
+		HostFor: func(sdk.Description) sdk.Host { return nil },
+		Notef:   t.Logf,
+		Warnf:   func(format string, args ...any) { warning = fmt.Sprintf(format, args...) },
 	}
 
-	_, _, err := launcher.Best(t.Context(), plugin.ServiceManagerList{Names: []string{"acme", "plain"}}, agentpath.ScopeUser)
+	_, _, err := launcher.LaunchBest(t.Context(), plugin.ServiceManagerList{Names: []string{"acme", "plain"}}, agentpath.ScopeUser)
 	if err != nil || !strings.Contains(warning, "acme failed: panic: a bug") {
 		t.Errorf("got %v, and the warning %q", err, warning)
 	}
 }
 
 func TestSystemOnlyManagerSuggestsSystemScope(t *testing.T) {
-	systemOnly := Unusable(sdk.Detection{Score: 10, Scopes: []sdk.Scope{sdk.ScopeSystem}}, agentpath.ScopeUser)
+	systemOnly := UnusableReason(sdk.Detection{Score: 10, Scopes: []sdk.Scope{sdk.ScopeSystem}}, agentpath.ScopeUser)
 	for reason, want := range map[string]bool{systemOnly: true, "s6 is not running": false} {
-		hint := fault.Of(NoManager(agentpath.ScopeUser, []string{"s6: " + reason}, "")).Hint
+		hint := fault.Of(NoManagerError(agentpath.ScopeUser, []string{"s6: " + reason}, "")).Hint
 		if strings.Contains(hint, "--scope system") != want {
 			t.Errorf("%s: got the hint %q, want --scope system in it: %t", reason, hint, want)
 		}

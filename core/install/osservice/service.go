@@ -26,8 +26,8 @@ type Manager interface {
 	Close() error
 }
 
-// Launch returns a function that starts the named service manager plugin from the catalog.
-func Launch(c *plugin.Catalog) func(ctx context.Context, name string) (Manager, error) {
+// LaunchFunc returns a function that starts the named service manager plugin from the catalog.
+func LaunchFunc(c *plugin.Catalog) func(ctx context.Context, name string) (Manager, error) {
 	return func(ctx context.Context, name string) (Manager, error) {
 		s, err := c.LaunchService(ctx, name)
 		if err != nil {
@@ -39,22 +39,22 @@ func Launch(c *plugin.Catalog) func(ctx context.Context, name string) (Manager, 
 
 // Launcher starts service manager plugins for one machine.
 type Launcher struct {
-	Launch func(ctx context.Context, name string) (Manager, error)
-	Host   func(sdk.Description) sdk.Host // returns the Host through which the described plugin accesses the machine
-	Notef  func(format string, args ...any)
-	Warnf  func(format string, args ...any) // reports a plugin that failed, when Best chooses another one
-	// Otherwise is the hint to show if no service manager can run the agent in system scope.
-	Otherwise string
+	Launch  func(ctx context.Context, name string) (Manager, error)
+	HostFor func(sdk.Description) sdk.Host // returns the Host through which the described plugin accesses the machine
+	Notef   func(format string, args ...any)
+	Warnf   func(format string, args ...any) // reports a plugin that failed, when LaunchBest chooses another one
+	// NoManagerHint is the hint to show if no service manager can run the agent in system scope.
+	NoManagerHint string
 }
 
-// Best starts the plugins in parallel and returns the highest-scoring one that supports the scope. It
+// LaunchBest starts the plugins in parallel and returns the highest-scoring one that supports the scope. It
 // stops the others. Parallel starts save time, because starting a plugin is mostly waiting.
-func (l Launcher) Best(ctx context.Context, managers plugin.ServiceManagerList, scope string) (Manager, sdk.Detection, error) {
+func (l Launcher) LaunchBest(ctx context.Context, managers plugin.ServiceManagerList, scope string) (Manager, sdk.Detection, error) {
 	names := managers.Names
 	type candidate struct {
-		manager Manager
-		found   sdk.Detection
-		err     error
+		manager   Manager
+		detection sdk.Detection
+		err       error
 	}
 
 	all := make([]candidate, len(names))
@@ -64,7 +64,7 @@ func (l Launcher) Best(ctx context.Context, managers plugin.ServiceManagerList, 
 			c := &all[i]
 			c.manager, c.err = l.Launch(ctx, name)
 			if c.err == nil {
-				c.found, c.err = c.manager.Detect(ctx, l.Host(c.manager.Description()))
+				c.detection, c.err = c.manager.Detect(ctx, l.HostFor(c.manager.Description()))
 			}
 		})
 	}
@@ -80,9 +80,9 @@ func (l Launcher) Best(ctx context.Context, managers plugin.ServiceManagerList, 
 		case interrupted != nil:
 		case c.err != nil:
 			why = append(why, names[i]+": "+c.err.Error())
-		case Unusable(c.found, scope) != "":
-			why = append(why, names[i]+": "+Unusable(c.found, scope))
-		case best < 0 || c.found.Score > all[best].found.Score:
+		case UnusableReason(c.detection, scope) != "":
+			why = append(why, names[i]+": "+UnusableReason(c.detection, scope))
+		case best < 0 || c.detection.Score > all[best].detection.Score:
 			best = i
 		}
 	}
@@ -104,7 +104,7 @@ func (l Launcher) Best(ctx context.Context, managers plugin.ServiceManagerList, 
 		if len(why) == 1 && len(all) == 1 && all[0].err != nil {
 			return nil, sdk.Detection{}, all[0].err
 		}
-		return nil, sdk.Detection{}, NoManager(scope, why, l.Otherwise)
+		return nil, sdk.Detection{}, NoManagerError(scope, why, l.NoManagerHint)
 	}
 
 	for _, w := range why {
@@ -118,26 +118,28 @@ func (l Launcher) Best(ctx context.Context, managers plugin.ServiceManagerList, 
 		}
 	}
 
-	return all[best].manager, all[best].found, nil
+	return all[best].manager, all[best].detection, nil
 }
 
-// Unusable says why a service manager cannot run the agent in a scope. It returns "" if the
+// UnusableReason says why a service manager cannot run the agent in a scope. It returns "" if the
 // service manager can run the agent.
-func Unusable(d sdk.Detection, scope string) string {
+func UnusableReason(d sdk.Detection, scope string) string {
 	switch {
 	case d.Score == 0 || len(d.Scopes) == 0:
 		return cmp.Or(d.Reason, "the plugin gave no reason")
 	case !slices.Contains(d.Scopes, sdk.Scope(scope)):
-		return onlyScope(d.Scopes[0])
+		return describeOnlyScope(d.Scopes[0])
 	}
 	return ""
 }
 
-func onlyScope(scope sdk.Scope) string { return fmt.Sprintf("it supports only %s scope", scope) }
+func describeOnlyScope(scope sdk.Scope) string {
+	return fmt.Sprintf("it supports only %s scope", scope)
+}
 
-// NoManager returns the error for a machine on which no service manager can run the agent. `why` has one
-// reason for each service manager. In system scope, `otherwise` becomes the hint (see Launcher.Otherwise).
-func NoManager(scope string, why []string, otherwise string) error {
+// NoManagerError returns the error for a machine on which no service manager can run the agent. `why` has one
+// reason for each service manager. In system scope, systemHint becomes the hint (see Launcher.NoManagerHint).
+func NoManagerError(scope string, why []string, systemHint string) error {
 	if len(why) == 0 {
 		return fault.New(fault.Refused, "service_manager", "no service manager can run the agent in %s scope: fleet has no plugin for this system", scope).
 			WithHint("fleet plugin ls shows where fleet looks for plugins")
@@ -145,9 +147,9 @@ func NoManager(scope string, why []string, otherwise string) error {
 
 	f := fault.New(fault.Refused, "service_manager", "no service manager can run the agent in %s scope: %s", scope, strings.Join(why, "; "))
 	if scope == agentpath.ScopeSystem {
-		return f.WithHint("%s", otherwise)
+		return f.WithHint("%s", systemHint)
 	}
-	if slices.ContainsFunc(why, func(reason string) bool { return strings.HasSuffix(reason, onlyScope(sdk.ScopeSystem)) }) {
+	if slices.ContainsFunc(why, func(reason string) bool { return strings.HasSuffix(reason, describeOnlyScope(sdk.ScopeSystem)) }) {
 		return f.WithHint("install with --scope system, which needs root or sudo; with a bundle, run it as root")
 	}
 
@@ -156,29 +158,29 @@ func NoManager(scope string, why []string, otherwise string) error {
 
 // Service is the agent's service on one machine.
 type Service struct {
-	Manager Manager
-	Found   *sdk.Detection // the result of Manager.Detect; if it is nil, Register calls Detect
-	Host    sdk.Host       // gives Manager access to the machine
-	Spec    sdk.Spec
-	State   servicestate.State // what fleet recorded about the files; zero if there is no record
-	// Write replaces a file atomically.
-	Write func(ctx context.Context, f sdk.File) (changed bool, err error)
-	// Sudo checks whether the account can use sudo, and if so enables sudo for commands that run through Host.
-	// Register calls Sudo only if lingering cannot be enabled without sudo. If Sudo is nil, Register does not use
+	Manager   Manager
+	Detection *sdk.Detection // the result of Manager.Detect; if it is nil, Register calls Detect
+	Host      sdk.Host       // gives Manager access to the machine
+	Spec      sdk.Spec
+	State     servicestate.State // what fleet recorded about the files; zero if there is no record
+	// WriteFile replaces a file atomically.
+	WriteFile func(ctx context.Context, f sdk.File) (changed bool, err error)
+	// TrySudo checks whether the account can use sudo, and if so enables sudo for commands that run through Host.
+	// Register calls TrySudo only if lingering cannot be enabled without sudo. If TrySudo is nil, Register does not use
 	// sudo.
-	Sudo func(ctx context.Context) (bool, error)
+	TrySudo func(ctx context.Context) (bool, error)
 	// LingerAsRoot is the last resort for lingering. It may prompt for the sudo password, and can be nil.
 	LingerAsRoot func(ctx context.Context)
 
-	said string // the error and output from the last start attempt, which Failure reports
+	startOutput string // the error and output from the last start attempt, which FailureWithLog reports
 }
 
 // Registration is the result of Register.
 type Registration struct {
-	Record  wire.ServiceRecord
-	Changed bool       // a service file has changed
-	Before  sdk.Status // the service's status before Register enabled it
-	Caveats []string   // limitations of the service, to show to the person
+	Record         wire.ServiceRecord
+	Changed        bool       // a service file has changed
+	PreviousStatus sdk.Status // the service's status before Register enabled it
+	Caveats        []string   // limitations of the service, to show to the person
 	// StopsAtLogout is set if the service needs lingering, and it is still disabled.
 	StopsAtLogout *wire.Blocker
 }
@@ -186,16 +188,16 @@ type Registration struct {
 // Register writes the service files and the service record for a version of the agent, and enables the service. It
 // does not start the service. `before` is the existing record, or nil.
 func (s *Service) Register(ctx context.Context, version string, before *wire.ServiceRecord) (r Registration, err error) {
-	if s.Found == nil {
+	if s.Detection == nil {
 		found, err := s.Manager.Detect(ctx, s.Host)
 		if err != nil {
 			return r, err
 		}
-		s.Found = &found
+		s.Detection = &found
 	}
 
 	if s.Spec.Details == nil {
-		s.Spec.Details = s.Found.Details
+		s.Spec.Details = s.Detection.Details
 	}
 
 	rendered, err := s.Render(ctx)
@@ -224,7 +226,7 @@ func (s *Service) Register(ctx context.Context, version string, before *wire.Ser
 		return r, err
 	}
 
-	r.Record = NewRecord(s.Spec, s.Manager.Description(), *s.Found, rendered)
+	r.Record = NewRecord(s.Spec, s.Manager.Description(), *s.Detection, rendered)
 	if registered && len(kept) > 0 {
 		r.Record = *before
 	}
@@ -246,7 +248,7 @@ func (s *Service) Register(ctx context.Context, version string, before *wire.Ser
 		}
 	}
 
-	if r.Before, err = s.Manager.Status(ctx, s.Host, s.Spec); err != nil {
+	if r.PreviousStatus, err = s.Manager.Status(ctx, s.Host, s.Spec); err != nil {
 		return r, err
 	}
 
@@ -255,7 +257,7 @@ func (s *Service) Register(ctx context.Context, version string, before *wire.Ser
 		r.Caveats = append(r.Caveats, "left "+file+" unchanged; to replace it, run fleet update with --overwrite-service-files")
 	}
 
-	if r.Changed || !r.Before.AtBoot {
+	if r.Changed || !r.PreviousStatus.AtBoot {
 		err := s.Manager.Enable(ctx, s.Host, s.Spec)
 		switch {
 		case errors.Is(err, sdk.ErrUnsupported):
@@ -265,21 +267,21 @@ func (s *Service) Register(ctx context.Context, version string, before *wire.Ser
 		}
 	}
 
-	s.NoteBootSupport(ctx)
+	s.RecordBootSupport(ctx)
 	if s.Spec.Scope == sdk.ScopeUser {
-		s.linger(ctx, &r)
+		s.enableLinger(ctx, &r)
 	}
 
 	return r, nil
 }
 
-// linger enables systemd lingering if the service needs it to keep running after logout. On failure, it adds
+// enableLinger enables systemd lingering if the service needs it to keep running after logout. On failure, it adds
 // a warning to r.
-func (s *Service) linger(ctx context.Context, r *Registration) {
+func (s *Service) enableLinger(ctx context.Context, r *Registration) {
 	l, err := s.Manager.Linger(ctx, s.Host, s.Spec, true)
-	if err == nil && !l.Enabled && s.Sudo != nil {
+	if err == nil && !l.Enabled && s.TrySudo != nil {
 		var can bool
-		can, err = s.Sudo(ctx)
+		can, err = s.TrySudo(ctx)
 		if can {
 			l, err = s.Manager.Linger(ctx, s.Host, s.Spec, true)
 		}
@@ -318,11 +320,11 @@ func (s *Service) AwaitRunning(ctx context.Context) error {
 
 		switch {
 		case err != nil && ctx.Err() == nil:
-			return s.explain(ctx, "cannot read the status of the agent's service", err)
+			return s.wrapManagerError(ctx, "cannot read the status of the agent's service", err)
 		case st.State == sdk.StateRunning:
 			return nil
 		case st.State == sdk.StateFailed || ctx.Err() != nil:
-			return s.Failure(ctx, fmt.Sprintf("the agent is not running: its service has state %q, details %q", st.State, st.Detail))
+			return s.FailureWithLog(ctx, fmt.Sprintf("the agent is not running: its service has state %q, details %q", st.State, st.Detail))
 		}
 
 		delays.Wait(ctx) // if the context ends, the next round reports the last status

@@ -16,12 +16,12 @@ import (
 )
 
 const (
-	// maxQuoted is how many bytes of a command's output or a log are quoted in an error.
-	maxQuoted = 2 << 10
+	// maxQuotedBytes is how many bytes of a command's output or a log are quoted in an error.
+	maxQuotedBytes = 2 << 10
 	// logLines is how many lines of the service's log an error shows. systemd adds about seven after a script's own error.
 	logLines = 12
-	// managerLines is how many lines are read from a service manager's log, before its noise is removed.
-	managerLines = 200
+	// managerLogLines is how many lines are read from a service manager's log, before its noise is removed.
+	managerLogLines = 200
 	// logTimeout is the timeout for reading the service's log.
 	logTimeout = 10 * time.Second
 )
@@ -40,64 +40,64 @@ func MakeLogDir(ctx context.Context, h sdk.Host, s sdk.Spec) error {
 }
 
 // Start asks the service manager to start the service. Call AwaitRunning to learn whether it started. Start
-// saves any error and output, so that Failure can report them.
-func (s *Service) Start(ctx context.Context) { s.attempt(ctx, s.Manager.Start) }
+// saves any error and output, so that FailureWithLog can report them.
+func (s *Service) Start(ctx context.Context) { s.runCapturingOutput(ctx, s.Manager.Start) }
 
 // Restart restarts the service. Unlike Start, it returns any error at once, because AwaitRunning could mistake
 // the old process for a restarted one.
 func (s *Service) Restart(ctx context.Context) error {
-	return s.explain(ctx, "cannot restart the agent", s.attempt(ctx, s.Manager.Restart))
+	return s.wrapManagerError(ctx, "cannot restart the agent", s.runCapturingOutput(ctx, s.Manager.Restart))
 }
 
-// explain turns a service manager error into a Failure. Other errors, such as a lost connection or a crashed
+// wrapManagerError turns a service manager error into the result of FailureWithLog. Other errors, such as a lost connection or a crashed
 // plugin, are returned unchanged.
-func (s *Service) explain(ctx context.Context, problem string, err error) error {
+func (s *Service) wrapManagerError(ctx context.Context, problem string, err error) error {
 	if err == nil || ctx.Err() != nil || errors.Is(err, sdk.ErrUnreachable) || errors.As(err, new(*fault.Error)) {
 		return err
 	}
-	if !strings.Contains(s.said, err.Error()) {
+	if !strings.Contains(s.startOutput, err.Error()) {
 		problem += ": " + err.Error()
 	}
-	f := s.Failure(ctx, problem)
+	f := s.FailureWithLog(ctx, problem)
 	f.Err = err
 	return f
 }
 
-func (s *Service) attempt(ctx context.Context, do func(context.Context, sdk.Host, sdk.Spec) error) error {
-	h := &overheard{Host: s.Host}
+func (s *Service) runCapturingOutput(ctx context.Context, do func(context.Context, sdk.Host, sdk.Spec) error) error {
+	h := &recordingHost{Host: s.Host}
 	err := do(ctx, h, s.Spec)
-	if s.said = ""; err != nil {
-		s.said = "\nthe start failed: " + err.Error()
+	if s.startOutput = ""; err != nil {
+		s.startOutput = "\nthe start failed: " + err.Error()
 	}
 	h.mu.Lock()
 	defer h.mu.Unlock()
-	if !strings.Contains(s.said, h.printed) {
-		s.said += "\nthe service manager printed: " + h.printed
+	if !strings.Contains(s.startOutput, h.lastOutput) {
+		s.startOutput += "\nthe service manager printed: " + h.lastOutput
 	}
 	return err
 }
 
-// overheard is a Host that records the most recent non-empty command output, because a plugin's error may not
+// recordingHost is a Host that records the most recent non-empty command output, because a plugin's error may not
 // include that text.
-type overheard struct {
+type recordingHost struct {
 	sdk.Host
-	mu      sync.Mutex
-	printed string
+	mu         sync.Mutex
+	lastOutput string
 }
 
-func (h *overheard) Run(ctx context.Context, c sdk.Command) (sdk.Result, error) {
+func (h *recordingHost) Run(ctx context.Context, c sdk.Command) (sdk.Result, error) {
 	r, err := h.Host.Run(ctx, c)
 	if text := strings.TrimSpace(lastBytes(r.Stdout) + "\n" + lastBytes(r.Stderr)); text != "" {
 		h.mu.Lock()
 		defer h.mu.Unlock()
-		h.printed = text
+		h.lastOutput = text
 	}
 	return r, err
 }
 
-// Failure returns the error for a service that does not work. The error includes the output from the last
-// start attempt, the log's location and the last log lines. Failure works even if ctx is already canceled.
-func (s *Service) Failure(ctx context.Context, problem string) *fault.Error {
+// FailureWithLog returns the error for a service that does not work. The error includes the output from the last
+// start attempt, the log's location and the last log lines. It works even if ctx is already canceled.
+func (s *Service) FailureWithLog(ctx context.Context, problem string) *fault.Error {
 	ctx, cancel := context.WithTimeout(context.WithoutCancel(ctx), logTimeout)
 	defer cancel()
 
@@ -109,20 +109,20 @@ func (s *Service) Failure(ctx context.Context, problem string) *fault.Error {
 	}
 
 	// A start script's error is in one log or the other, depending on whether it had redirected its output yet.
-	all, err := s.Manager.Logs(ctx, s.Host, s.Spec, managerLines)
-	if own := excerpt(all); err == nil && own != "" && own != log {
+	all, err := s.Manager.Logs(ctx, s.Host, s.Spec, managerLogLines)
+	if own := logExcerpt(all); err == nil && own != "" && own != log {
 		excerpts += fmt.Sprintf("\nthe service's log (kept by %s for %s) ends with:\n%s", s.Manager.Description().Name, s.Spec.Name, own)
 	}
 	if excerpts == "" {
 		excerpts = fmt.Sprintf("\nthe service's log (%s on the machine) is empty or cannot be read", s.Spec.LogFile)
 	}
 
-	return fault.New(fault.Failure, "service_failed", "%s%s%s", problem, s.said, excerpts)
+	return fault.New(fault.Failure, "service_failed", "%s%s%s", problem, s.startOutput, excerpts)
 }
 
-// excerpt returns the end of a service manager's log. It omits what systemd logs about each process of a session that
+// logExcerpt returns the end of a service manager's log. It omits what systemd logs about each process of a session that
 // outlives the agent, because those lines would displace the cause of a failure.
-func excerpt(log []byte) string {
+func logExcerpt(log []byte) string {
 	lines := slices.DeleteFunc(slices.Collect(bytes.Lines(log)), func(line []byte) bool {
 		return bytes.Contains(line, []byte("remains running after unit stopped")) ||
 			bytes.Contains(line, []byte("Found left-over process")) ||
@@ -131,4 +131,4 @@ func excerpt(log []byte) string {
 	return lastBytes(bytes.Join(lines[max(0, len(lines)-logLines):], nil))
 }
 
-func lastBytes(b []byte) string { return strings.TrimSpace(string(b[max(0, len(b)-maxQuoted):])) }
+func lastBytes(b []byte) string { return strings.TrimSpace(string(b[max(0, len(b)-maxQuotedBytes):])) }

@@ -23,7 +23,7 @@ func checkWritable(ctx context.Context, m Manager, f sdk.Facts, s sdk.Spec) erro
 	}
 
 	for _, file := range rendered.Files {
-		dir := nearest(file.Path)
+		dir := nearestExisting(file.Path)
 		if dir == file.Path {
 			continue
 		}
@@ -45,10 +45,10 @@ func checkWritable(ctx context.Context, m Manager, f sdk.Facts, s sdk.Spec) erro
 	return nil
 }
 
-// nearest returns the path if it exists, and otherwise its nearest parent that exists.
-func nearest(path string) string {
+// nearestExisting returns the path if it exists, and otherwise its nearest parent that exists.
+func nearestExisting(path string) string {
 	if _, err := os.Lstat(path); err == nil || path == filepath.Dir(path) {
 		return path
 	}
-	return nearest(filepath.Dir(path))
+	return nearestExisting(filepath.Dir(path))
 }

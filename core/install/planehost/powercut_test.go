@@ -10,10 +10,10 @@ import (
 func TestKeysAndRecordAreFlushed(t *testing.T) { // R6
 	flushtest.Run(t, func(disk *flushtest.Disk) {
 		dir := disk.Watch(t.TempDir())
-		if err := storeKey(dir+"/keys/plane", rootKey, []byte("key")); err != nil {
+		if err := storeKey(dir+"/keys/plane", rootKeyFile, []byte("key")); err != nil {
 			t.Fatal(err)
 		}
-		disk.Require(filepath.Join(dir, "keys/plane", rootKey))
+		disk.Require(filepath.Join(dir, "keys/plane", rootKeyFile))
 
 		if err := (&Record{ID: "plane"}).Save(dir); err != nil {
 			t.Fatal(err)

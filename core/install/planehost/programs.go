@@ -11,16 +11,16 @@ import (
 )
 
 // uploadScript unpacks its input as the program $1. gzip verifies the length and the checksum.
-const uploadScript = prelude + `enter
+const uploadScript = scriptPrelude + `enter
 (umask 022; mkdir -p "$programs")
 cd "$programs"
 rm -f "$1"
 gzip -dc >"$1" || { rm -f "$1"; exit 1; }
 chmod 755 "$1"`
 
-// Upload sends the programs of a server artifact straight to a directory of root, and returns the path of planed there.
-func (h Host) Upload(ctx context.Context, server *artifact.Artifact) (string, error) {
-	unpacked, err := server.Unpack()
+// UploadPrograms sends the programs of a server artifact straight to a directory of root, and returns the path of planed there.
+func (h Host) UploadPrograms(ctx context.Context, server *artifact.Artifact) (string, error) {
+	unpacked, err := server.UnpackInMemory()
 	if err != nil {
 		return "", err
 	}
@@ -31,7 +31,7 @@ func (h Host) Upload(ctx context.Context, server *artifact.Artifact) (string, er
 		packer.Write(unpacked.Files[name])
 		packer.Close()
 		script := hostshell.Script{Body: uploadScript, Args: []string{name}, Stdin: &packed, StdinSize: int64(packed.Len()), Timeout: stepTimeout}
-		if _, err := hostshell.OutputOf(h.Root.Run(ctx, script)); err != nil {
+		if _, err := hostshell.OutputOf(h.RootShell.Run(ctx, script)); err != nil {
 			return "", fmt.Errorf("cannot upload %s: %w", name, err)
 		}
 	}

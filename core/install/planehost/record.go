@@ -33,8 +33,8 @@ type Record struct {
 // OpenRecord returns the record of the host's plane, or a new one if the host has no plane. It refuses the plane of somebody else.
 func OpenRecord(stateDir string, s State) (*Record, error) {
 	r := new(Record)
-	if wire.CheckName(s.ID) == nil {
-		if err := durable.ReadJSON(filepath.Join(stateDir, recordsDir, s.ID+".json"), r); err != nil {
+	if wire.CheckName(s.SetupID) == nil {
+		if err := durable.ReadJSON(filepath.Join(stateDir, recordsDir, s.SetupID+".json"), r); err != nil {
 			return nil, err
 		}
 	}
@@ -44,7 +44,7 @@ func OpenRecord(stateDir string, s State) (*Record, error) {
 		return &Record{ID: rand.Text()}, nil
 	}
 
-	if s.HasPlane && !r.owns(s) {
+	if s.HasPlane && !r.matchesHost(s) {
 		return nil, fault.New(fault.Refused, wire.CodeConflict,
 			"the host already has a plane or depot that was not set up from this workstation; nothing was changed").
 			WithHint("to use it, log in with an invitation: fleet login --invite-file FILE\nto add another workstation of your own, see: fleet help team add-key\nto upgrade the server, add --upgrade")
@@ -53,14 +53,14 @@ func OpenRecord(stateDir string, s State) (*Record, error) {
 	return r, nil
 }
 
-func (r *Record) owns(s State) bool {
+func (r *Record) matchesHost(s State) bool {
 	switch {
 	case r.ID == "":
 		return false
 	case r.LoggedIn: // the root may have been rotated since, and no step changes the plane any more
 		return true
 	case r.Pin == "": // somebody may have run planed setup by hand meanwhile
-		return !s.KeyHasLeft
+		return !s.RecoveryKeyMoved
 	}
 	return r.Pin == s.Pin
 }
@@ -144,12 +144,12 @@ func (r *Record) KeyChoice(stateDir string) (string, error) {
 
 // HasKeysDir reports whether a key has moved to KeysDir, so that the other one must follow it there.
 func (r *Record) HasKeysDir(s State) bool {
-	_, err := os.Stat(filepath.Join(r.KeysDir, rootKey))
-	return r.KeysDir != "" && (s.KeyHasLeft || err == nil)
+	_, err := os.Stat(filepath.Join(r.KeysDir, rootKeyFile))
+	return r.KeysDir != "" && (s.RecoveryKeyMoved || err == nil)
 }
 
-// KeysName returns a name for the directory of the plane's keys. A later plane on the same host gets another one.
-func (r *Record) KeysName() string {
+// KeysDirName returns a name for the directory of the plane's keys. A later plane on the same host gets another one.
+func (r *Record) KeysDirName() string {
 	host, _ := SplitURL(r.URL)
 	return host + "-" + strings.TrimPrefix(r.Pin, "sha256:")[:8]
 }

@@ -55,8 +55,8 @@ func TestURLsGetFreePorts(t *testing.T) {
 func TestStoredKeyIsNeverReplaced(t *testing.T) {
 	dir := t.TempDir() + "/keys"
 	for _, key := range []string{"first", "first", "second"} {
-		err := storeKey(dir, rootKey, []byte(key))
-		if stored, _ := os.ReadFile(dir + "/" + rootKey); string(stored) != "first" || (err == nil) != (key == "first") {
+		err := storeKey(dir, rootKeyFile, []byte(key))
+		if stored, _ := os.ReadFile(dir + "/" + rootKeyFile); string(stored) != "first" || (err == nil) != (key == "first") {
 			t.Errorf("%s: has %q, %v", key, stored, err)
 		}
 	}

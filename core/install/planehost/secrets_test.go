@@ -32,16 +32,16 @@ func TestKeyLeavesHostOnlyAfterItIsSaved(t *testing.T) { // R6
 		"other local key": {"key", "other", false},
 		"empty download":  {"", "", false},
 	} {
-		file := filepath.Join(t.TempDir(), rootKey)
+		file := filepath.Join(t.TempDir(), rootKeyFile)
 		if c.local != "" {
 			if err := os.WriteFile(file, []byte(c.local), 0o600); err != nil {
 				t.Fatal(err)
 			}
 		}
 
-		root := &cannedShell{output: rootKey}
-		h := Host{Root: root, Account: &cannedShell{output: c.onHost}, Facts: new(hostshell.Facts)}
-		_, err := h.MoveKeys(t.Context(), filepath.Dir(file))
+		root := &cannedShell{output: rootKeyFile}
+		h := Host{RootShell: root, UserShell: &cannedShell{output: c.onHost}, Facts: new(hostshell.Facts)}
+		_, err := h.MoveKeysToWorkstation(t.Context(), filepath.Dir(file))
 		saved, _ := os.ReadFile(file)
 
 		deleted := root.scripts > 1 // the first script offers the keys

@@ -16,11 +16,11 @@ type Installation struct {
 	PlanedVersion, DepotdVersion string
 	DepotURL                     string
 
-	planed   string // its path
-	source   string // what installed the programs: "setup", a package manager, or "" if unknown; "replica" on a joined replica
-	stopped  bool   // a service is not running, as after a power cut during an upgrade
-	disabled bool   // an administrator has stopped and disabled a service, as on the old host after a move
-	exposed  string // a part of the upload directory's path that another account can change
+	planedPath  string // its path
+	installedBy string // what installed the programs: "setup", a package manager, or "" if unknown; "replica" on a joined replica
+	stopped     bool   // a service is not running, as after a power cut during an upgrade
+	disabled    bool   // an administrator has stopped and disabled a service, as on the old host after a move
+	unsafePath  string // a part of the upload directory's path that another account can change
 }
 
 // installationScript prints lines of a name and a value. $1 is the path of planed.
@@ -46,12 +46,12 @@ refuse_exposed "$programs"`
 
 // Installation examines the programs of a host that has a plane.
 func (h Host) Installation(ctx context.Context, s State) (Installation, error) {
-	in := Installation{planed: s.Planed}
-	if s.Planed == "" {
+	in := Installation{planedPath: s.PlanedPath}
+	if s.PlanedPath == "" {
 		return in, in.CheckReplaceable()
 	}
 
-	out, err := hostshell.OutputOf(h.asRoot(ctx, installationScript, s.Planed))
+	out, err := hostshell.OutputOf(h.asRoot(ctx, installationScript, s.PlanedPath))
 	if err != nil {
 		return in, fmt.Errorf("cannot read the server's version: %w", err)
 	}
@@ -65,13 +65,13 @@ func (h Host) Installation(ctx context.Context, s State) (Installation, error) {
 		case "depot-url":
 			in.DepotURL, _ = wire.PlaneURL(strings.Trim(value, `"'`)) // planed setup replaces an invalid one
 		case "source":
-			in.source = value
+			in.installedBy = value
 		case "stopped":
 			in.stopped = true
 		case "disabled":
 			in.disabled = true
 		case "exposed":
-			in.exposed = value
+			in.unsafePath = value
 		}
 	}
 
@@ -80,10 +80,10 @@ func (h Host) Installation(ctx context.Context, s State) (Installation, error) {
 
 // CheckReplaceable returns an error unless fleet may replace the programs. Its hint says what to do instead.
 func (in Installation) CheckReplaceable() error {
-	switch in.source {
+	switch in.installedBy {
 	case "setup":
-		if in.exposed != "" {
-			return errExposed(in.exposed)
+		if in.unsafePath != "" {
+			return errExposed(in.unsafePath)
 		}
 		if in.disabled {
 			return fault.New(fault.Refused, wire.CodeConflict, "the server's plane or depot is stopped and disabled, and an upgrade would start it").
@@ -94,9 +94,9 @@ func (in Installation) CheckReplaceable() error {
 		return fault.New(fault.Refused, wire.CodeConflict, "the server is a replica that has no depot, so fleet cannot back it up or upgrade it").
 			WithHint("upgrade the first server; then install the new planed on this replica, and run there: sudo planed setup")
 	case "apt":
-		return errPackaged(in.source, "fleet-plane_*.deb")
+		return errPackaged(in.installedBy, "fleet-plane_*.deb")
 	case "dnf", "zypper":
-		return errPackaged(in.source, "fleet-plane-*.rpm")
+		return errPackaged(in.installedBy, "fleet-plane-*.rpm")
 	}
 
 	return fault.New(fault.Refused, wire.CodeConflict, "the server's programs were not installed by setup, so fleet will not replace them").
@@ -108,8 +108,8 @@ func errPackaged(manager, file string) error {
 		WithHint("copy the new package to the server, and run there: sudo planed backup --server && sudo %s install ./%s && sudo planed setup", manager, file)
 }
 
-// Runs reports whether both services are running with this version.
-func (in Installation) Runs(version string) bool {
+// RunsVersion reports whether both services are running with this version.
+func (in Installation) RunsVersion(version string) bool {
 	return in.PlanedVersion == version && in.DepotdVersion == version && !in.stopped
 }
 
@@ -132,7 +132,7 @@ func (in Installation) CheckUpgrade(version string) error {
 
 // BackUp writes a backup with the installed programs, and returns its path on the host.
 func (h Host) BackUp(ctx context.Context, in Installation) (string, error) {
-	path, err := hostshell.OutputOf(h.asRoot(ctx, `enter; "$1" backup --server`, in.planed))
+	path, err := hostshell.OutputOf(h.asRoot(ctx, `enter; "$1" backup --server`, in.planedPath))
 	if err != nil {
 		return "", fmt.Errorf("cannot back up the server, so it was not upgraded: %w", err)
 	}
@@ -148,9 +148,9 @@ fi
 trap 'rm -f "$programs/planed" "$programs/depotd"; rmdir "$programs" 2>/dev/null || :' EXIT
 "$programs/planed" setup --json`
 
-// Upgrade installs the version that Upload has sent. If its services do not start, planed setup restores the previous programs.
+// Upgrade installs the version that UploadPrograms has sent. If its services do not start, planed setup restores the previous programs.
 func (h Host) Upgrade(ctx context.Context, in Installation, version string) error {
-	result, err := h.asRoot(ctx, upgradeScript, in.planed, in.PlanedVersion, version)
+	result, err := h.asRoot(ctx, upgradeScript, in.planedPath, in.PlanedVersion, version)
 	if err == nil && result.ExitCode != 0 {
 		return startFailure(result)
 	}

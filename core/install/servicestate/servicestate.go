@@ -32,7 +32,7 @@ const MaxSize = 64 << 10
 type State struct {
 	// Version is the content hash of the version whose files were last applied, or last tried if Outdated is set.
 	Version string            `json:"version"`
-	Written []Written         `json:"written"`
+	Written []FileHash        `json:"written"`
 	Details map[string]string `json:"details,omitempty"` // see sdk.Detection.Details
 	// Unproven means that files may have been written under which the agent has not checked in yet.
 	Unproven bool `json:"unproven,omitempty"`
@@ -40,28 +40,28 @@ type State struct {
 	Outdated *wire.Blocker `json:"outdated,omitempty"`
 }
 
-// Written identifies the content of one service file.
-type Written struct {
+// FileHash identifies the content of one service file.
+type FileHash struct {
 	Path   string `json:"path"`
 	SHA256 string `json:"sha256"`
 }
 
-// Of returns the entry for a file's content.
-func Of(path string, content []byte) Written {
-	return Written{Path: path, SHA256: fmt.Sprintf("%x", sha256.Sum256(content))}
+// HashFile returns the entry for a file's content.
+func HashFile(path string, content []byte) FileHash {
+	return FileHash{Path: path, SHA256: fmt.Sprintf("%x", sha256.Sum256(content))}
 }
 
-// Edited reports whether fleet wrote this file with other content.
-func (s State) Edited(path string, content []byte) bool {
-	known := slices.ContainsFunc(s.Written, func(w Written) bool { return w.Path == path })
-	return known && !slices.Contains(s.Written, Of(path, content))
+// IsEdited reports whether fleet wrote this file with other content.
+func (s State) IsEdited(path string, content []byte) bool {
+	known := slices.ContainsFunc(s.Written, func(w FileHash) bool { return w.Path == path })
+	return known && !slices.Contains(s.Written, HashFile(path, content))
 }
 
 // OverwriteHint returns the hint for an agent that does not start under an edited file, or "" if no file is edited. It
 // names the machine with the placeholder of fault.FillMachineName.
 func (s State) OverwriteHint(read func(path string) ([]byte, error)) string {
 	for _, w := range s.Written {
-		if content, _ := read(w.Path); len(content) > 0 && s.Edited(w.Path, content) {
+		if content, _ := read(w.Path); len(content) > 0 && s.IsEdited(w.Path, content) {
 			return "to replace the edited " + w.Path + " and keep a backup, run: fleet update MACHINE --overwrite-service-files"
 		}
 	}
@@ -89,9 +89,9 @@ func Read(data string) State {
 	return Parse(b)
 }
 
-// Pending reports whether the machine should try by itself to apply the files of a version. Unless `retry` is set, it
+// NeedsApply reports whether the machine should try by itself to apply the files of a version. Unless `retry` is set, it
 // tries only once for each version, because a failed attempt restarts the agent.
-func Pending(data, version string, retry bool) bool {
+func NeedsApply(data, version string, retry bool) bool {
 	if _, err := os.Lstat(filepath.Join(data, JournalFile)); err == nil {
 		return true
 	}

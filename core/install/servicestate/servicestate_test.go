@@ -27,14 +27,14 @@ func TestMachineTriesEachVersionOnce(t *testing.T) {
 		if err := os.WriteFile(filepath.Join(data, c.file), c.state.Encode(), 0o600); err != nil {
 			t.Fatal(err)
 		}
-		if got := Pending(data, "a", c.retry); got != c.want {
+		if got := NeedsApply(data, "a", c.retry); got != c.want {
 			t.Errorf("%s: got %t", c.name, got)
 		}
 	}
 }
 
 func FuzzStateSurvivesRewrite(f *testing.F) {
-	f.Add(State{Version: "a", Written: []Written{Of("/unit", nil)}}.Encode())
+	f.Add(State{Version: "a", Written: []FileHash{HashFile("/unit", nil)}}.Encode())
 	f.Add([]byte(`{"written":[null],"outdated":7}`))
 	f.Fuzz(func(t *testing.T, b []byte) {
 		once := Parse(b).Encode()

@@ -11,21 +11,21 @@ import (
 
 // Admission describes which plane has admitted an installation, according to the files on the machine.
 type Admission struct {
-	Machine string // "" if there is no credential
-	Plane   string // the plane's URL
-	Proven  bool   // the credential has worked before and is not known to be revoked
+	Machine          string // "" if there is no credential
+	Plane            string // the plane's URL
+	CredentialWorked bool   // the credential has worked before and is not known to be revoked
 }
 
 // admissionScript prints the values for the admission struct, one per line.
 const admissionScript = `
-m=$(` + MachineIn + ` "$1/credential" "$1/credential.next" 2>/dev/null | head -n 1)
+m=$(` + PrintMachineIDCommand + ` "$1/credential" "$1/credential.next" 2>/dev/null | head -n 1)
 u=$(sed -n 's/.*"url": *"\([^"]*\)".*/\1/p' "$1/plane.json" 2>/dev/null | head -n 1)
 printf '%s\n' "$m" "$u"
 [ ! -e "$1/row.json" ] || [ -e "$1/revoked" ] || echo proven`
 
 // ReadAdmission reads for which machine and plane the installation has a credential.
 func (inst *Installation) ReadAdmission(ctx context.Context) (Admission, error) {
-	if !inst.Found.Credential {
+	if !inst.DiskState.HasCredential {
 		return Admission{}, nil
 	}
 	b, err := inst.Remote.RunChecked(ctx, false, hostshell.Script{Args: []string{inst.Dirs.Data}, Body: admissionScript, MaxStdout: 4 << 10})
@@ -36,6 +36,6 @@ func (inst *Installation) ReadAdmission(ctx context.Context) (Admission, error) 
 	return Admission{lines[0], printable.Line(lines[1]), lines[2] == "proven"}, nil
 }
 
-// MachineIn is a shell command that prints the machine ID from credential files. The caller appends the file
+// PrintMachineIDCommand is a shell command that prints the machine ID from credential files. The caller appends the file
 // names.
-const MachineIn = `sed -n 's/.*"machine": *"\([A-Za-z0-9_]*\)".*/\1/p'`
+const PrintMachineIDCommand = `sed -n 's/.*"machine": *"\([A-Za-z0-9_]*\)".*/\1/p'`

@@ -21,11 +21,11 @@ type Agent interface {
 	Identity(ctx context.Context) (wire.Identity, error)
 	Status(ctx context.Context) (wire.AgentStatus, error)
 	Sessions(ctx context.Context) (*wire.Sessions, error)
-	// Probe makes agentd run its readiness probes now, and returns the updated status.
-	Probe(ctx context.Context) (*wire.AgentStatus, error)
+	// RunProbes makes agentd run its readiness probes now, and returns the updated status.
+	RunProbes(ctx context.Context) (*wire.AgentStatus, error)
 	Restart(ctx context.Context, reason string) error
-	// Announce tells agentd why the service manager is about to stop it.
-	Announce(ctx context.Context, reason string) error
+	// AnnounceStop tells agentd why the service manager is about to stop it.
+	AnnounceStop(ctx context.Context, reason string) error
 	// Update makes agentd restart as the version with the given content hash. That version becomes current
 	// once it completes a check-in. The error code is CodeNotFound if agentd is too old for this call, and
 	// CodeDeferred if running sessions prevent the update.
@@ -76,8 +76,8 @@ func (inst *Installation) RunsVersion(ctx context.Context, id string) bool {
 // checkInTimeout limits the wait for the first check-in.
 const checkInTimeout = 45 * time.Second
 
-// lostAfter is how long agentd may keep reporting that it has no working credential before the install fails.
-const lostAfter = 3 * time.Second
+// credentialLostTimeout is how long agentd may keep reporting that it has no working credential before the install fails.
+const credentialLostTimeout = 3 * time.Second
 
 // agentPollDelays returns the delays between polls of an agent that is starting.
 func agentPollDelays() backoff.Delays {
@@ -95,13 +95,13 @@ func (inst *Installation) AwaitCheckIn(ctx context.Context, after time.Time) (wi
 
 	delays := agentPollDelays()
 	for {
-		id, why, err := inst.AskAgent(ctx)
+		id, why, err := inst.CheckIdentity(ctx)
 		answered = answered || err == nil
 
 		// If this install has just written a credential, agentd needs a moment to read it. So a
 		// missing credential is an error only if this install wrote none.
 		none := id.Credential == wire.CredentialMissing || id.Credential == wire.CredentialBehind
-		if err != nil || !none || inst.NewCredential {
+		if err != nil || !none || inst.HasNewCredential {
 			lost = time.Time{}
 		} else if lost.IsZero() {
 			lost = time.Now()
@@ -110,8 +110,8 @@ func (inst *Installation) AwaitCheckIn(ctx context.Context, after time.Time) (wi
 		switch {
 		case err != nil:
 			last = err
-		case !lost.IsZero() && time.Since(lost) > lostAfter:
-			return id, inst.CredentialLost()
+		case !lost.IsZero() && time.Since(lost) > credentialLostTimeout:
+			return id, inst.CredentialLostError()
 		case id.Credential == wire.CredentialRevoked:
 			return id, fault.New(fault.Refused, wire.CodeRevoked, "the machine was deleted from the plane").
 				WithHint("to admit it again, run: %s", inst.InstallCommand())
@@ -131,7 +131,7 @@ func (inst *Installation) AwaitCheckIn(ctx context.Context, after time.Time) (wi
 		// If the agent never answered, report a service failure. The agent may be in a crash loop even though the
 		// service manager reports "running".
 		case !answered && inst.Manager != nil:
-			return id, fault.New(fault.NotYet, "no_check", "%s", inst.AgentService().Failure(ctx, "the agent is not responding: "+last.Error()))
+			return id, fault.New(fault.NotYet, "no_check", "%s", inst.AgentService().FailureWithLog(ctx, "the agent is not responding: "+last.Error()))
 		default:
 			return id, fault.New(fault.NotYet, "no_check", "the agent is running, but cannot check in with the plane: %w", last).
 				WithHint("make sure that the machine can connect to %s, and then run this again; if the machine needs a proxy, use fleet install --proxy URL",
@@ -140,8 +140,8 @@ func (inst *Installation) AwaitCheckIn(ctx context.Context, after time.Time) (wi
 	}
 }
 
-// AskAgent returns agentd's identity. If the plane has not confirmed it, `why` gives the reason.
-func (inst *Installation) AskAgent(ctx context.Context) (id wire.Identity, why string, err error) {
+// CheckIdentity returns agentd's identity. If the plane has not confirmed it, `why` gives the reason.
+func (inst *Installation) CheckIdentity(ctx context.Context) (id wire.Identity, why string, err error) {
 	a, err := inst.openAgent(ctx)
 	if err != nil {
 		return id, "", err
@@ -166,9 +166,9 @@ func (inst *Installation) AskAgent(ctx context.Context) (id wire.Identity, why s
 	return id, why, nil
 }
 
-// CredentialLost returns the error for an admitted machine that no longer has a working credential. The
+// CredentialLostError returns the error for an admitted machine that no longer has a working credential. The
 // installer does not repair this automatically.
-func (inst *Installation) CredentialLost() error {
+func (inst *Installation) CredentialLostError() error {
 	return fault.New(fault.Refused, "credential_lost",
 		"%s is admitted as %s, but it no longer has a working credential", inst.Conn.Destination().Host, inst.Machine).
 		WithHint("if the credential is lost, delete the machine and install again:\nfleet delete %s", inst.Machine)
@@ -180,19 +180,19 @@ const restartTimeout = 15 * time.Second
 // RestartAgent restarts agentd as the current version. If agentd cannot do that itself,
 // the service manager restarts it.
 func (inst *Installation) RestartAgent(ctx context.Context, s *osservice.Service) error {
-	err := inst.restartInto(ctx, restart)
+	err := inst.restartAndWait(ctx, restart)
 	if err == nil || ctx.Err() != nil {
 		return err
 	}
-	inst.env.Verbosef("the agent cannot restart itself (%v), so the service manager will restart it", err)
+	inst.setup.Verbosef("the agent cannot restart itself (%v), so the service manager will restart it", err)
 	return s.Restart(ctx)
 }
 
 func restart(ctx context.Context, a Agent) error { return a.Restart(ctx, wire.ReasonUpdate) }
 
-// restartInto calls request() to restart agentd, and waits until the new process answers. It ignores a lost
+// restartAndWait calls request() to restart agentd, and waits until the new process answers. It ignores a lost
 // connection during request(), because agentd may restart before its response arrives.
-func (inst *Installation) restartInto(ctx context.Context, request func(context.Context, Agent) error) error {
+func (inst *Installation) restartAndWait(ctx context.Context, request func(context.Context, Agent) error) error {
 	ctx, cancel := context.WithTimeout(ctx, restartTimeout)
 	defer cancel()
 
@@ -220,10 +220,10 @@ func (inst *Installation) restartInto(ctx context.Context, request func(context.
 // probeTimeout limits the wait for the agent's probes.
 const probeTimeout = 15 * time.Second
 
-// BlockersBeforeLogout returns a note that lists the agent's blockers. It returns "" unless the agent was started in
+// DescribeLogoutBlockers returns a note that lists the agent's blockers. It returns "" unless the agent was started in
 // the background from the installer's SSH login. Logging out may kill such an agent before it can report its blockers
 // to the plane.
-func (inst *Installation) BlockersBeforeLogout(ctx context.Context) (note string) {
+func (inst *Installation) DescribeLogoutBlockers(ctx context.Context) (note string) {
 	if inst.Record == nil || !slices.Contains(inst.Record.Needs, sdk.NeedBackground) {
 		return ""
 	}
@@ -233,11 +233,11 @@ func (inst *Installation) BlockersBeforeLogout(ctx context.Context) (note string
 
 	var st *wire.AgentStatus
 	_, err := inst.statusThen(ctx, func(a Agent) (err error) {
-		st, err = a.Probe(ctx)
+		st, err = a.RunProbes(ctx)
 		return err
 	})
 	if err != nil {
-		inst.env.Verbosef("cannot ask the agent for its blockers: %v", err)
+		inst.setup.Verbosef("cannot ask the agent for its blockers: %v", err)
 		return ""
 	}
 

@@ -31,42 +31,42 @@ func (inst *Installation) checkMayChange(ctx context.Context, agentDown bool) er
 	if agentDown {
 		return inst.refuseDisabled(ctx)
 	}
-	return inst.refuseLostChange(ctx)
+	return inst.refuseVolatileDisk(ctx)
 }
 
-// restart runs the steps "restart" and "first-check". If agentd answers, become() restarts it as the other version.
-func (c VersionChange) restart(ctx context.Context, become func(context.Context) error) error {
-	begin := c.Inst.justNow()
+// restart runs the steps "restart" and "first-check". If agentd answers, restartAgent() restarts it as the other version.
+func (c VersionChange) restart(ctx context.Context, restartAgent func(context.Context) error) error {
+	begin := c.Inst.recentMachineTime()
 	if c.AgentDown && c.To != "" { // the service files may be the reason; a failure shows again below
 		c.applyService(ctx, c.To, c.From)
 	}
 
-	err := c.Progress.Step(ctx, stepRestart, func(ctx context.Context) (bool, string, error) {
+	err := c.Progress.RunStep(ctx, stepRestart, func(ctx context.Context) (bool, string, error) {
 		if c.AgentDown {
 			return false, "by the service manager", c.Inst.restartService(ctx)
 		}
-		return false, "", become(ctx)
+		return false, "", restartAgent(ctx)
 	})
 	if err != nil {
 		return err
 	}
 
-	return c.Progress.Require(ctx, stepFirstCheckIn, func(ctx context.Context) error {
+	return c.Progress.RunRequired(ctx, stepFirstCheckIn, func(ctx context.Context) error {
 		if _, err := c.Inst.AwaitCheckIn(ctx, begin); err != nil {
 			return err
 		}
 		if c.To != "" && !c.Inst.RunsVersion(ctx, c.To) { // it has crashed, and the check-in came from the former version
-			return errVersionEnded(c.To)
+			return errVersionExited(c.To)
 		}
 		return nil
 	})
 }
 
-// finish makes the new version current if restart has succeeded, and otherwise undoes the change. restartErr is
+// commitOrUndo makes the new version current if restart has succeeded, and otherwise undoes the change. restartErr is
 // the result of restart.
-func (c VersionChange) finish(ctx context.Context, restartErr error) error {
+func (c VersionChange) commitOrUndo(ctx context.Context, restartErr error) error {
 	if restartErr != nil && fault.Of(restartErr).Code == wire.CodeConflict { // agentd has refused, so nothing has changed
-		c.Inst.SetSkipped(ctx, c.Inst.Found.Skipped)
+		c.Inst.SetSkippedVersion(ctx, c.Inst.DiskState.SkippedVersion)
 		return fault.New(fault.Refused, wire.CodeConflict, "%w", restartErr).
 			WithHint("try again when the order has finished; to find it, run fleet order ls --state running")
 	}
@@ -74,7 +74,7 @@ func (c VersionChange) finish(ctx context.Context, restartErr error) error {
 	if restartErr != nil {
 		return c.Undo(ctx, restartErr)
 	}
-	if err := c.Inst.MakeCurrent(ctx, c.To); err != nil {
+	if err := c.Inst.CommitTrial(ctx, c.To); err != nil {
 		return c.Undo(ctx, err)
 	}
 
@@ -93,20 +93,20 @@ func (c VersionChange) Undo(ctx context.Context, why error) error {
 		return why
 	}
 
-	begin := c.Inst.justNow()
-	err := c.Progress.Step(ctx, "rollback", func(ctx context.Context) (bool, string, error) {
+	begin := c.Inst.recentMachineTime()
+	err := c.Progress.RunStep(ctx, "rollback", func(ctx context.Context) (bool, string, error) {
 		// Record the failed version first, so that no automatic update installs it again.
-		c.Inst.SetSkipped(ctx, c.To)
+		c.Inst.SetSkippedVersion(ctx, c.To)
 		if err := c.Inst.SetCurrent(ctx, c.From); err != nil {
 			return false, "", err
 		}
 		if c.checkedIn || HasCode(why, codeVersionEnded) {
-			c.Inst.noteReturn(ctx, c.To, c.From)
+			c.Inst.recordRollback(ctx, c.To, c.From)
 		}
 
 		// setCurrent may have pointed the "previous" symlink at the failed version. Restore its old target, so that a
 		// later rollback does not return to the failed version. If that target is now current, there is no previous version.
-		previous := c.Inst.Found.previous
+		previous := c.Inst.DiskState.previousVersion
 		if previous == c.From {
 			previous = ""
 		}
@@ -117,7 +117,7 @@ func (c VersionChange) Undo(ctx context.Context, why error) error {
 
 		c.restoreEdits(ctx)
 		if _, err := c.Inst.ApplyService(ctx, ServiceRequest{Version: c.From}, c.To); err != nil {
-			c.Inst.env.warn("%v", err)
+			c.Inst.setup.warn("%v", err)
 		}
 
 		st, err := c.Inst.Status(ctx)
@@ -131,7 +131,7 @@ func (c VersionChange) Undo(ctx context.Context, why error) error {
 		if HasCode(err, "no_check") {
 			// The former version cannot complete a check-in either, so the new version may not be at fault. Allow
 			// automatic updates to try the new version again.
-			c.Inst.SetSkipped(ctx, c.Inst.Found.Skipped)
+			c.Inst.SetSkippedVersion(ctx, c.Inst.DiskState.SkippedVersion)
 		}
 
 		return false, c.From, nil
@@ -143,7 +143,7 @@ func (c VersionChange) Undo(ctx context.Context, why error) error {
 	return fault.New(fault.Failure, "rolled_back", "the new version failed, so the machine was rolled back to the previous version: %w", why)
 }
 
-// justNow returns a moment shortly before the present on the machine's clock, whose offset is known only roughly.
-func (inst *Installation) justNow() time.Time {
+// recentMachineTime returns a moment shortly before the present on the machine's clock, whose offset is known only roughly.
+func (inst *Installation) recentMachineTime() time.Time {
 	return time.Now().Add(inst.Facts.ClockOffset).Add(-2 * time.Second)
 }

@@ -7,12 +7,12 @@ import (
 	"fleet.example/fleet/core/protocol/wire"
 )
 
-// AgentOf adapts a client to the Agent interface.
-func AgentOf(c *agentclient.Client) Agent { return agentOf{c} }
+// NewClientAgent adapts a client to the Agent interface.
+func NewClientAgent(c *agentclient.Client) Agent { return clientAgent{c} }
 
-type agentOf struct{ c *agentclient.Client }
+type clientAgent struct{ c *agentclient.Client }
 
-func (a agentOf) Identity(ctx context.Context) (wire.Identity, error) {
+func (a clientAgent) Identity(ctx context.Context) (wire.Identity, error) {
 	id, err := a.c.Identity(ctx)
 	if err != nil {
 		return wire.Identity{}, err
@@ -20,7 +20,7 @@ func (a agentOf) Identity(ctx context.Context) (wire.Identity, error) {
 	return *id, nil
 }
 
-func (a agentOf) Status(ctx context.Context) (wire.AgentStatus, error) {
+func (a clientAgent) Status(ctx context.Context) (wire.AgentStatus, error) {
 	st, err := a.c.Status(ctx)
 	if err != nil {
 		return wire.AgentStatus{}, err
@@ -28,29 +28,29 @@ func (a agentOf) Status(ctx context.Context) (wire.AgentStatus, error) {
 	return *st, nil
 }
 
-func (a agentOf) Sessions(ctx context.Context) (*wire.Sessions, error) { return a.c.Sessions(ctx) }
+func (a clientAgent) Sessions(ctx context.Context) (*wire.Sessions, error) { return a.c.Sessions(ctx) }
 
-func (a agentOf) Probe(ctx context.Context) (*wire.AgentStatus, error) { return a.c.Probe(ctx) }
+func (a clientAgent) RunProbes(ctx context.Context) (*wire.AgentStatus, error) { return a.c.Probe(ctx) }
 
-func (a agentOf) Announce(ctx context.Context, reason string) error {
+func (a clientAgent) AnnounceStop(ctx context.Context, reason string) error {
 	_, err := a.c.Stop(ctx, reason)
 	return err
 }
 
-func (a agentOf) Restart(ctx context.Context, reason string) error {
-	if err := a.Announce(ctx, reason); err != nil {
+func (a clientAgent) Restart(ctx context.Context, reason string) error {
+	if err := a.AnnounceStop(ctx, reason); err != nil {
 		return err
 	}
 	_, err := a.c.Restart(ctx)
 	return err
 }
 
-func (a agentOf) Update(ctx context.Context, id string, besideSessions bool) error {
+func (a clientAgent) Update(ctx context.Context, id string, besideSessions bool) error {
 	_, err := a.c.Update(ctx, wire.UpdateRequest{Artifact: id, BesideSessions: besideSessions})
 	return err
 }
 
-func (a agentOf) Close() error {
+func (a clientAgent) Close() error {
 	a.c.Close()
 	return nil
 }

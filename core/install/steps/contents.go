@@ -12,16 +12,16 @@ import (
 	"fleet.example/fleet/core/system/hostshell"
 )
 
-// Stored is a version on a machine, as the machine's own files describe it. It is empty if there is no such version.
-type Stored struct {
+// StoredVersion is a version on a machine, as the machine's own files describe it. It is empty if there is no such version.
+type StoredVersion struct {
 	artifact.Contents
 	ID       string // the name of its directory
 	manifest []byte
 }
 
-// storedScript prints the real path, the manifest and the lock file of the version directory $1, one on each line. It
+// readVersionScript prints the real path, the manifest and the lock file of the version directory $1, one on each line. It
 // replaces the line ends in the files with the byte 1, which valid JSON does not contain.
-const storedScript = `
+const readVersionScript = `
 cd "$1" 2>/dev/null || exit 0
 pwd -P
 for f in manifest.json plugins.lock; do
@@ -30,34 +30,34 @@ for f in manifest.json plugins.lock; do
 done`
 
 // ReadCurrent reads the current version.
-func (inst *Installation) ReadCurrent(ctx context.Context) (Stored, error) {
+func (inst *Installation) ReadCurrent(ctx context.Context) (StoredVersion, error) {
 	return inst.ReadStored(ctx, path.Join(inst.Dirs.Data, agentpath.CurrentLink))
 }
 
 // ReadStored reads the version in a directory. Missing and damaged files are not errors, because an install repairs them.
-func (inst *Installation) ReadStored(ctx context.Context, dir string) (Stored, error) {
-	out, err := inst.Remote.RunChecked(ctx, false, hostshell.Script{Args: []string{dir}, Body: storedScript, MaxStdout: 2 * artifact.MaxLock})
+func (inst *Installation) ReadStored(ctx context.Context, dir string) (StoredVersion, error) {
+	out, err := inst.Remote.RunChecked(ctx, false, hostshell.Script{Args: []string{dir}, Body: readVersionScript, MaxStdout: 2 * artifact.MaxLockSize})
 	if err != nil {
-		return Stored{}, fmt.Errorf("cannot read the agent's version and plugins on the machine: %w", err)
+		return StoredVersion{}, fmt.Errorf("cannot read the agent's version and plugins on the machine: %w", err)
 	}
 	lines := bytes.SplitN(out, []byte("\n"), 3)
 	if len(lines) < 3 {
-		return Stored{}, nil
+		return StoredVersion{}, nil
 	}
 	manifest := bytes.ReplaceAll(lines[1], []byte{1}, []byte("\n"))
 	lock := bytes.ReplaceAll(lines[2], []byte{1}, []byte("\n"))
-	return Stored{Contents: artifact.ParseContents(manifest, lock), ID: path.Base(string(lines[0])), manifest: manifest}, nil
+	return StoredVersion{Contents: artifact.ParseContents(manifest, lock), ID: path.Base(string(lines[0])), manifest: manifest}, nil
 }
 
 // IntactArtifact returns a stored version as an artifact without archive and signature, or nil if its files have changed.
 // The signature was verified when the version was installed.
-func (inst *Installation) IntactArtifact(ctx context.Context, s Stored) (*artifact.Artifact, error) {
+func (inst *Installation) IntactArtifact(ctx context.Context, s StoredVersion) (*artifact.Artifact, error) {
 	m, err := artifact.ParseManifest(s.manifest)
 	if err != nil || artifact.ID(s.manifest) != s.ID {
 		return nil, nil
 	}
-	art := &artifact.Artifact{Manifest: m, Bytes: s.manifest, ID: s.ID, Plugins: s.Plugins}
-	if intact, err := Intact(ctx, inst.Remote, inst.Dirs.Data, art); !intact {
+	art := &artifact.Artifact{Manifest: m, ManifestBytes: s.manifest, ID: s.ID, Plugins: s.Plugins}
+	if intact, err := IsIntact(ctx, inst.Remote, inst.Dirs.Data, art); !intact {
 		return nil, err
 	}
 	return art, nil
@@ -65,15 +65,15 @@ func (inst *Installation) IntactArtifact(ctx context.Context, s Stored) (*artifa
 
 // CheckPluginsKept returns an error if a change to next would remove or downgrade a plugin without permission (R4). The
 // caller holds the lock.
-func (inst *Installation) CheckPluginsKept(ctx context.Context, next artifact.Contents, allowed artifact.Losses) error {
+func (inst *Installation) CheckPluginsKept(ctx context.Context, next artifact.Contents, allowed artifact.AllowedLosses) error {
 	current, err := inst.ReadCurrent(ctx)
 	if err != nil {
 		return err
 	}
-	return current.CheckKept(next, inst.ManagerName(), allowed)
+	return current.CheckPluginsKept(next, inst.ManagerName(), allowed)
 }
 
-// describe returns an artifact's part of the result document.
-func describe(art *artifact.Artifact) *wire.InstallArtifact {
+// describeArtifact returns an artifact's part of the result document.
+func describeArtifact(art *artifact.Artifact) *wire.InstallArtifact {
 	return &wire.InstallArtifact{Version: art.Manifest.Version, SHA256: art.ID, Plugins: art.Plugins}
 }

@@ -43,7 +43,7 @@ func (inst *Installation) refuseDisabled(ctx context.Context) error {
 // here, because it also reports a unit as masked if a power cut has emptied its file.
 func (inst *Installation) maskedFile(ctx context.Context) string {
 	script := hostshell.Script{Body: `for f; do [ ! -c "$f" ] || { printf %s "$f"; break; }; done`}
-	for _, w := range inst.state.Written {
+	for _, w := range inst.serviceState.Written {
 		script.Args = append(script.Args, w.Path)
 	}
 	out, _ := inst.Remote.RunChecked(ctx, false, script)
@@ -56,26 +56,26 @@ func (inst *Installation) hasJournal(ctx context.Context) bool {
 	return err == nil
 }
 
-// noteBootSupport adds the marker of osservice.Service.NoteBootSupport, which released installs do not have.
-func (c *serviceChange) noteBootSupport(ctx context.Context) {
+// recordBootSupport adds the marker of osservice.Service.RecordBootSupport, which released installs do not have.
+func (c *serviceChange) recordBootSupport(ctx context.Context) {
 	if osservice.AlwaysSupportsBoot(c.next.Record.Manager) {
 		return
 	}
-	if s, err := c.open(ctx, c.next); err == nil {
-		s.NoteBootSupport(ctx)
-		c.inst.env.CloseManager(s.Manager)
+	if s, err := c.openService(ctx, c.next); err == nil {
+		s.RecordBootSupport(ctx)
+		c.inst.setup.CloseManager(s.Manager)
 	}
 }
 
-// keepDisabled marks the layouts, so that neither the change nor its undo enables a disabled service. Switching to
+// preserveDisabled marks the layouts, so that neither the change nor its undo enables a disabled service. Switching to
 // another manager is an install, which does enable it.
-func (c *serviceChange) keepDisabled(ctx context.Context) {
-	s, err := c.open(ctx, c.old)
+func (c *serviceChange) preserveDisabled(ctx context.Context) {
+	s, err := c.openService(ctx, c.old)
 	if err != nil {
 		return
 	}
-	defer c.inst.env.CloseManager(s.Manager)
+	defer c.inst.setup.CloseManager(s.Manager)
 	s.State = c.state
 	c.old.Disabled, _ = s.Disabled(ctx)
-	c.next.Disabled = c.old.Disabled && !c.switches()
+	c.next.Disabled = c.old.Disabled && !c.switchesManager()
 }

@@ -26,7 +26,7 @@ func (s stoppedService) Status(context.Context, sdk.Host, sdk.Spec) (sdk.Status,
 
 func TestDisabledServiceIsNotRepaired(t *testing.T) { // R4, R29
 	for _, enabled := range []bool{true, false} {
-		env := &Setup{Report: func(wire.Step) {}, Notice: t.Logf, Verbosef: t.Logf}
+		env := &Setup{OnStep: func(wire.Step) {}, Noticef: t.Logf, Verbosef: t.Logf}
 		inst := withTwoVersions(t, env)
 		inst.Record = &wire.ServiceRecord{Manager: "systemd"}
 		inst.Manager = stoppedService{enabled: enabled}
@@ -51,7 +51,7 @@ func TestNewServiceFilesKeepServiceDisabled(t *testing.T) { // R29
 			return stoppedService{enabled: enabled}, nil
 		}
 
-		c.keepDisabled(t.Context())
+		c.preserveDisabled(t.Context())
 		if c.next.Disabled == enabled || c.old.Disabled == enabled {
 			t.Errorf("enabled %t: disabled is %t after the change, and %t after its undo", enabled, c.next.Disabled, c.old.Disabled)
 		}

@@ -9,9 +9,9 @@ import (
 	"fleet.example/fleet/core/system/volatile"
 )
 
-// diskForgets returns the agent's warning that a boot undoes the changes to its directory. It returns nil if there is
+// volatileDiskWarning returns the agent's warning that a boot undoes the changes to its directory. It returns nil if there is
 // none, or if the agent does not answer.
-func (inst *Installation) diskForgets(ctx context.Context) *wire.Blocker {
+func (inst *Installation) volatileDiskWarning(ctx context.Context) *wire.Blocker {
 	st, err := inst.Status(ctx)
 	if err != nil {
 		return nil
@@ -21,16 +21,16 @@ func (inst *Installation) diskForgets(ctx context.Context) *wire.Blocker {
 
 // DiskWarning returns a note for the last line of an install that the next boot will undo, or "".
 func (inst *Installation) DiskWarning(ctx context.Context) string {
-	b := inst.diskForgets(ctx)
+	b := inst.volatileDiskWarning(ctx)
 	if b == nil {
 		return ""
 	}
 	return fmt.Sprintf("; warning: this installation will be lost at the next reboot: %s; %s", b.Detail, volatile.Remedy(inst.Dirs.Data))
 }
 
-// refuseLostChange returns an error if the next boot would bring the present version back.
-func (inst *Installation) refuseLostChange(ctx context.Context) error {
-	b := inst.diskForgets(ctx)
+// refuseVolatileDisk returns an error if the next boot would bring the present version back.
+func (inst *Installation) refuseVolatileDisk(ctx context.Context) error {
+	b := inst.volatileDiskWarning(ctx)
 	if b == nil {
 		return nil
 	}

@@ -17,7 +17,7 @@ func (inst *Installation) RequireIdle(ctx context.Context) error {
 	if err != nil {
 		return err
 	}
-	return inst.deferForWork(st)
+	return inst.deferIfBusy(st)
 }
 
 // requireUnused is stricter than requireIdle: forwards and copies also count. It does not wait for session hosts
@@ -28,7 +28,7 @@ func (inst *Installation) requireUnused(ctx context.Context) error {
 		return err
 	}
 
-	if err := inst.deferForWork(st); err != nil {
+	if err := inst.deferIfBusy(st); err != nil {
 		return err
 	}
 
@@ -74,14 +74,14 @@ func isRunning(s wire.Session) bool {
 }
 
 const (
-	// workWait limits awaitOnlySessions. It leaves half of an update order's hour for the update.
-	workWait         = 30 * time.Minute
+	// workTimeout limits awaitOnlySessions. It leaves half of an update order's hour for the update.
+	workTimeout      = 30 * time.Minute
 	workPollInterval = 3 * time.Second
 )
 
 // awaitOnlySessions waits while requireOnlySessions would defer an update. The update's own steps report all errors.
 func (inst *Installation) awaitOnlySessions(ctx context.Context, report func(wire.Step)) {
-	ctx, cancel := context.WithTimeout(ctx, workWait)
+	ctx, cancel := context.WithTimeout(ctx, workTimeout)
 	defer cancel()
 
 	err := inst.requireOnlySessions(ctx)
@@ -93,10 +93,10 @@ func (inst *Installation) awaitOnlySessions(ctx context.Context, report func(wir
 	}
 }
 
-func (inst *Installation) deferForWork(st wire.AgentStatus) error {
+func (inst *Installation) deferIfBusy(st wire.AgentStatus) error {
 	switch {
 	case st.Sessions > 0:
-		return fault.New(fault.NotYet, wire.CodeDeferred, "deferred while %s", sessionsRun(st.Sessions)).
+		return fault.New(fault.NotYet, wire.CodeDeferred, "deferred while %s", describeRunningSessions(st.Sessions)).
 			WithHint("fleet sessions %[1]s lists the sessions; to update once they have exited, run: fleet update %[1]s --wait\nto update while they keep running, run: fleet update %[1]s --now", inst.Machine)
 	case st.Workspaces > 0:
 		return fault.New(fault.NotYet, wire.CodeDeferred, "deferred while a workspace is being created, prepared or removed").
@@ -120,7 +120,7 @@ func (inst *Installation) awaitStableStatus(ctx context.Context) (wire.AgentStat
 
 	for end := time.Now().Add(sessionExitTimeout); ; {
 		st, err := a.Status(ctx)
-		if err != nil || st.Sessions == 0 || time.Now().After(end) || !allEnded(ctx, a) {
+		if err != nil || st.Sessions == 0 || time.Now().After(end) || !allSessionsEnded(ctx, a) {
 			return st, err
 		}
 		select {
@@ -131,14 +131,14 @@ func (inst *Installation) awaitStableStatus(ctx context.Context) (wire.AgentStat
 	}
 }
 
-// allEnded reports whether the commands of all sessions are known to have ended.
-func allEnded(ctx context.Context, a Agent) bool {
+// allSessionsEnded reports whether the commands of all sessions are known to have ended.
+func allSessionsEnded(ctx context.Context, a Agent) bool {
 	list, err := a.Sessions(ctx)
 	return err == nil && !slices.ContainsFunc(list.Sessions, isRunning)
 }
 
-// sessionsRun returns a sentence with the number of running sessions.
-func sessionsRun(n int) string {
+// describeRunningSessions returns a sentence with the number of running sessions.
+func describeRunningSessions(n int) string {
 	if n == 1 {
 		return "1 session is running on the machine"
 	}

@@ -91,14 +91,14 @@ func TestUpdateNowWaitsOnlyForOrdersAndWorkspaces(t *testing.T) { // R4
 		{name: "a relayed connection", session: wire.Session{Order: "relay", Person: "dana"}},
 		{name: "the update's own order", session: wire.Session{ID: "own", Order: "update"}},
 		{name: "another order", session: wire.Session{Order: "backup"}, want: time.Minute},
-		{name: "a workspace script that hangs", workspaces: 1, want: workWait},
+		{name: "a workspace script that hangs", workspaces: 1, want: workTimeout},
 	} {
 		t.Run(c.name, func(t *testing.T) {
 			synctest.Test(t, func(t *testing.T) {
 				began := time.Now()
 				a := working{session: c.session, until: began.Add(time.Minute)}
 				a.status = wire.AgentStatus{Sessions: 2, Workspaces: c.workspaces}
-				inst := &Installation{Conn: toAgent{agent: fromSession{a, "own"}}}
+				inst := &Installation{Conn: toAgent{agent: inSessionAgent{a, "own"}}}
 
 				inst.awaitOnlySessions(t.Context(), func(wire.Step) {})
 				if got := time.Since(began); got != c.want {

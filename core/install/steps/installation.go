@@ -24,26 +24,26 @@ import (
 // Installation is one data directory on a machine, with its versions, its service and its agent. Its methods read
 // and change these. It does not know which operation calls them.
 type Installation struct {
-	env    *Setup
+	setup  *Setup
 	Conn   Connection
 	Facts  *hostshell.Facts
 	Remote *hostshell.Remote // runs scripts over conn, also as root, and serves the plugins
 	Scope  string
 	Dirs   agentpath.Dirs
 
-	Id     secret.Text         // the installation ID
-	Found  found               // the state when the installation was read
-	Record *wire.ServiceRecord // the service record on the machine, or nil
+	InstallationID secret.Text         // the installation ID
+	DiskState      diskState           // the state when the installation was read
+	Record         *wire.ServiceRecord // the service record on the machine, or nil
 
-	Manager  osservice.Manager  // nil until a plugin is needed
-	detected *sdk.Detection     // the result of manager.Detect; nil until Detect has run
-	state    servicestate.State // read together with the start of Manager
+	Manager      osservice.Manager  // nil until a plugin is needed
+	detection    *sdk.Detection     // the result of manager.Detect; nil until Detect has run
+	serviceState servicestate.State // read together with the start of Manager
 	// undoOverwrite returns to the edited service files that this operation replaced. It is nil if there are none.
 	undoOverwrite func(context.Context) error
 
-	Machine       string // the machine ID; "" until the plane or the agent has named it
-	planeURL      string // for hints
-	NewCredential bool   // a credential has just been written, so agentd may not have read it yet
+	Machine          string // the machine ID; "" until the plane or the agent has named it
+	planeURL         string // for hints
+	HasNewCredential bool   // a credential has just been written, so agentd may not have read it yet
 }
 
 // NewInstallation describes the installation in dirs. It reads nothing, and the directories need not exist.
@@ -52,15 +52,15 @@ func (e *Setup) NewInstallation(conn Connection, facts *hostshell.Facts, scope s
 	remote.Phase = sdk.PhaseChange
 	remote.Scope = sdk.Scope(scope)
 	remote.DataDir = dirs.Data
-	remote.OnProgress = func(m string) { e.Notice("%s", m) }
-	return &Installation{env: e, Conn: conn, Facts: facts, Remote: remote, Scope: scope, Dirs: dirs, planeURL: e.PlaneURL}
+	remote.OnProgress = func(m string) { e.Noticef("%s", m) }
+	return &Installation{setup: e, Conn: conn, Facts: facts, Remote: remote, Scope: scope, Dirs: dirs, planeURL: e.PlaneURL}
 }
 
 // waitForLock takes the lock, and waits for another install to finish if necessary. The following steps then see
 // that install's changes.
 func (inst *Installation) waitForLock(ctx context.Context) error {
 	try := func() error { return inst.Conn.TryLock(ctx, inst.Dirs.Data) }
-	waiting := func() { inst.env.Notice("connect: waiting for another install for this account on the machine") }
+	waiting := func() { inst.setup.Noticef("connect: waiting for another install for this account on the machine") }
 	return lock.Wait(ctx, try, waiting)
 }
 
@@ -82,19 +82,19 @@ func (inst *Installation) LockAndRead(ctx context.Context) error {
 	return inst.Read(ctx)
 }
 
-// found describes the state of an existing installation.
-type found struct {
-	Credential bool
-	Exposed    bool // other accounts can access the credential file, so agentd refuses to use it
-	Latched    bool
-	Current    string // content hash of the current version, or ""
-	previous   string // content hash of the previous version, or ""
-	Skipped    string // content hash of a version that automatic updates must skip, `unreadable`, or ""
+// diskState describes the state of an existing installation.
+type diskState struct {
+	HasCredential     bool
+	CredentialExposed bool // other accounts can access the credential file, so agentd refuses to use it
+	HasStopLatch      bool
+	CurrentVersion    string // content hash of the current version, or ""
+	previousVersion   string // content hash of the previous version, or ""
+	SkippedVersion    string // content hash of a version that automatic updates must skip, `unreadable`, or ""
 }
 
-// Unreadable is the value of Found.Skipped if agentpath.SkippedVersionFile exists but does not contain a valid version.
+// SkippedUnreadable is the value of DiskState.Skipped if agentpath.SkippedVersionFile exists but does not contain a valid version.
 // Automatic updates then skip every version.
-const Unreadable = "unreadable"
+const SkippedUnreadable = "unreadable"
 
 // installationScript prints the installation ID and the state of the installation. If there is no ID, it
 // creates one: it writes and syncs a temporary file with mode 0600, and hard-links the file to its final
@@ -116,7 +116,7 @@ cat "$f" || exit 1
 [ -e "$1/latch" ] && echo latched
 [ -L "$1/current" ] && printf 'current %s\n' "$(readlink "$1/current")"
 [ -L "$1/previous" ] && printf 'previous %s\n' "$(readlink "$1/previous")"
-[ -e "$1/held" ] && { h=$(cat "$1/held") && [ ${#h} = 64 ] || h=` + Unreadable + `; printf 'held %s\n' "$h"; }
+[ -e "$1/held" ] && { h=$(cat "$1/held") && [ ${#h} = 64 ] || h=` + SkippedUnreadable + `; printf 'held %s\n' "$h"; }
 true`
 
 // ReadState reads the installation ID and the state of the installation, and creates the ID
@@ -143,27 +143,27 @@ func (inst *Installation) ReadState(ctx context.Context) error {
 			WithHint("delete the machine with fleet delete, remove the file, and install again")
 	}
 
-	inst.Id = secret.FromString(words[0])
-	inst.Found = parseFound(words)
+	inst.InstallationID = secret.FromString(words[0])
+	inst.DiskState = parseDiskState(words)
 	return nil
 }
 
-// parseFound reads the output of installationScript, split into words.
-func parseFound(words []string) (f found) {
+// parseDiskState reads the output of installationScript, split into words.
+func parseDiskState(words []string) (f diskState) {
 	for i, w := range words[1:] {
 		switch {
 		case w == "credential":
-			f.Credential = true
+			f.HasCredential = true
 		case w == "exposed":
-			f.Exposed = true
+			f.CredentialExposed = true
 		case w == "latched":
-			f.Latched = true
+			f.HasStopLatch = true
 		case w == "current" && i+2 < len(words):
-			f.Current = path.Base(words[i+2])
+			f.CurrentVersion = path.Base(words[i+2])
 		case w == "previous" && i+2 < len(words):
-			f.previous = path.Base(words[i+2])
+			f.previousVersion = path.Base(words[i+2])
 		case w == "held" && i+2 < len(words):
-			f.Skipped = words[i+2]
+			f.SkippedVersion = words[i+2]
 		}
 	}
 
@@ -192,8 +192,8 @@ chmod go+x "$p"
 	return nil
 }
 
-// AskSudo checks whether sudo works, but only if the scope requires root.
-func AskSudo(ctx context.Context, conn Connection, facts *hostshell.Facts, scope string) (err error) {
+// CheckSudo checks whether sudo works, but only if the scope requires root.
+func CheckSudo(ctx context.Context, conn Connection, facts *hostshell.Facts, scope string) (err error) {
 	if scope == agentpath.ScopeSystem && facts.UID != 0 {
 		facts.CanSudo, err = conn.HasPasswordlessSudo(ctx)
 	}

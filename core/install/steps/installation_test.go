@@ -12,7 +12,7 @@ import (
 // the version automatically.
 func TestUnreadableHeldVersionIsNotIgnored(t *testing.T) { // R4
 	id := strings.Repeat("0a", 32)
-	for content, want := range map[string]string{"-": "", id + "\n": id, "": Unreadable, id[:30]: Unreadable, "/": Unreadable} {
+	for content, want := range map[string]string{"-": "", id + "\n": id, "": SkippedUnreadable, id[:30]: SkippedUnreadable, "/": SkippedUnreadable} {
 		dir := t.TempDir()
 		skipped := filepath.Join(dir, "held")
 		var err error
@@ -35,8 +35,8 @@ func TestUnreadableHeldVersionIsNotIgnored(t *testing.T) { // R4
 		}
 
 		words := strings.Fields(string(out))
-		if f := parseFound(words); words[0] != id[:32] || f.Skipped != want {
-			t.Errorf("%q: the held version is %q, want %q", content, f.Skipped, want)
+		if f := parseDiskState(words); words[0] != id[:32] || f.SkippedVersion != want {
+			t.Errorf("%q: the held version is %q, want %q", content, f.SkippedVersion, want)
 		}
 	}
 }

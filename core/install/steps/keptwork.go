@@ -43,7 +43,7 @@ func (inst *Installation) SaveKeptWork(ctx context.Context, p *Progress) error {
 	}
 
 	paths := strings.ReplaceAll(strings.TrimSpace(string(out)), "\n", ", ")
-	return p.Step(ctx, StepKeptWork, func(context.Context) (bool, string, error) {
+	return p.RunStep(ctx, StepKeptWork, func(context.Context) (bool, string, error) {
 		return false, "unsaved work from removed workspaces is kept until you delete it: " + paths, nil
 	})
 }

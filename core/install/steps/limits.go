@@ -51,7 +51,7 @@ func (inst *Installation) RaiseLimits(ctx context.Context, s *osservice.Service)
 	}
 
 	if !strings.Contains(string(out), "DefaultLimit") {
-		inst.env.Verbosef("cannot read the resource limits of the SSH login or systemd; leaving the service's limits unchanged")
+		inst.setup.Verbosef("cannot read the resource limits of the SSH login or systemd; leaving the service's limits unchanged")
 		return false, nil
 	}
 

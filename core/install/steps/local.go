@@ -20,37 +20,37 @@ import (
 //   - The program can itself run in a session, for example as an order. That session neither defers an update
 //     nor prevents an uninstall.
 type Local struct {
-	Dirs    agentpath.Dirs
-	Session string // the ID of the session in which this program runs, or ""
+	Dirs      agentpath.Dirs
+	SessionID string // the ID of the session in which this program runs, or ""
 	// NoDowngrade makes Update refuse a version that is older than the one that runs.
 	NoDowngrade bool
-	// Losses has the plugins that Update may remove or downgrade.
-	Losses artifact.Losses
+	// AllowedLosses has the plugins that Update may remove or downgrade.
+	AllowedLosses artifact.AllowedLosses
 	// The other fields have the same meaning as in Env.
 	StayUp                time.Duration
 	BesideSessions        bool
 	OverwriteServiceFiles bool
-	Launch                func(ctx context.Context, name string) (osservice.Manager, error)
-	Report                func(wire.Step)
+	LaunchManager         func(ctx context.Context, name string) (osservice.Manager, error)
+	OnStep                func(wire.Step)
 	Notef                 func(format string, args ...any)
 }
 
-// open runs the step "lock": it finds the installation, and calls lockAndRead() on it. If the step succeeds, the
+// openInstallation runs the step "lock": it finds the installation, and calls lockAndRead() on it. If the step succeeds, the
 // caller must call stopManager.
-func (l Local) open(ctx context.Context, p *Progress, lockAndRead func(*Installation, context.Context) error) (inst *Installation, err error) {
-	err = p.Require(ctx, "lock", func(ctx context.Context) (err error) {
-		if inst, err = l.find(ctx, p.env); err != nil {
+func (l Local) openInstallation(ctx context.Context, p *Progress, lockAndRead func(*Installation, context.Context) error) (inst *Installation, err error) {
+	err = p.RunRequired(ctx, "lock", func(ctx context.Context) (err error) {
+		if inst, err = l.findInstallation(ctx, p.setup); err != nil {
 			return err
 		}
-		p.Doc.Host = inst.Facts.HostName
+		p.Result.Host = inst.Facts.HostName
 		return lockAndRead(inst, ctx)
 	})
 	return inst, err
 }
 
-// find returns the installation in l.Dirs, neither locked nor read.
-func (l Local) find(ctx context.Context, env *Setup) (*Installation, error) {
-	conn := localConnection{session: l.Session}
+// findInstallation returns the installation in l.Dirs, neither locked nor read.
+func (l Local) findInstallation(ctx context.Context, env *Setup) (*Installation, error) {
+	conn := localConnection{sessionID: l.SessionID}
 	facts, err := conn.Facts(ctx)
 	if err != nil {
 		return nil, err
@@ -62,7 +62,7 @@ func (l Local) find(ctx context.Context, env *Setup) (*Installation, error) {
 	}
 
 	if rival := all.ConflictingHost(HostOf(facts), l.Dirs.Data); rival != "" {
-		return nil, errRival(rival, l.Dirs.Data)
+		return nil, errHostConflict(rival, l.Dirs.Data)
 	}
 
 	record, err := osservice.ReadRecord(ctx, hostshell.NewRemote(conn, facts), l.Dirs.Data)
@@ -75,7 +75,7 @@ func (l Local) find(ctx context.Context, env *Setup) (*Installation, error) {
 		scope = record.Scope
 	}
 
-	if err := AskSudo(ctx, conn, facts, scope); err != nil {
+	if err := CheckSudo(ctx, conn, facts, scope); err != nil {
 		return nil, err
 	}
 
@@ -83,7 +83,7 @@ func (l Local) find(ctx context.Context, env *Setup) (*Installation, error) {
 }
 
 func (l Local) newProgress() *Progress {
-	env := &Setup{StayUp: l.StayUp, OverwriteServiceFiles: l.OverwriteServiceFiles, Launch: l.Launch, Report: l.Report, Notice: func(string, ...any) {}}
+	env := &Setup{StayUp: l.StayUp, OverwriteServiceFiles: l.OverwriteServiceFiles, LaunchManager: l.LaunchManager, OnStep: l.OnStep, Noticef: func(string, ...any) {}}
 	env.BesideSessions = l.BesideSessions
 	env.Verbosef = l.Notef
 	env.Warnf = l.Notef
@@ -115,20 +115,20 @@ func withLocalHint(err error) error {
 // unless the plane answers a check-in from the new version.
 func (l Local) Update(ctx context.Context, a *artifact.Artifact) (*wire.Install, error) {
 	p := l.newProgress()
-	return p.Doc, withLocalHint(l.update(ctx, p, a))
+	return p.Result, withLocalHint(l.update(ctx, p, a))
 }
 
 func (l Local) update(ctx context.Context, p *Progress, art *artifact.Artifact) error {
 	// The plane cannot hold the order of such an update for a workspace script, so wait here, before taking the lock.
 	if l.BesideSessions {
-		unlocked, err := l.find(ctx, p.env)
+		unlocked, err := l.findInstallation(ctx, p.setup)
 		if err != nil {
 			return err
 		}
-		unlocked.awaitOnlySessions(ctx, l.Report)
+		unlocked.awaitOnlySessions(ctx, l.OnStep)
 	}
 
-	inst, err := l.open(ctx, p, (*Installation).LockAndRead)
+	inst, err := l.openInstallation(ctx, p, (*Installation).LockAndRead)
 	if err != nil {
 		return err
 	}
@@ -144,7 +144,7 @@ func (l Local) updateLocked(ctx context.Context, p *Progress, inst *Installation
 		return fault.New(fault.Refused, "artifact_refused", "the artifact is for %s, but this machine is %s", platform, inst.Facts)
 	}
 
-	if err := inst.CheckPluginsKept(ctx, art.Contents(), l.Losses); err != nil {
+	if err := inst.CheckPluginsKept(ctx, art.Contents(), l.AllowedLosses); err != nil {
 		return err
 	}
 
@@ -166,7 +166,7 @@ func (l Local) updateLocked(ctx context.Context, p *Progress, inst *Installation
 // agentd is down.
 func (inst *Installation) prepareSwitch(ctx context.Context) (*wire.AgentStatus, error) {
 	switch {
-	case inst.Found.Latched:
+	case inst.DiskState.HasStopLatch:
 		return nil, fault.New(fault.Refused, "stopped", "cannot update the agent because a user stopped it").
 			WithHint("%s", inst.AgentdCommand("start"))
 	case inst.Record == nil:
@@ -192,11 +192,11 @@ func (inst *Installation) prepareSwitch(ctx context.Context) (*wire.AgentStatus,
 // Rollback returns to the version before the last update, like Env.Rollback.
 func (l Local) Rollback(ctx context.Context) (*wire.Install, error) {
 	p := l.newProgress()
-	return p.Doc, withLocalHint(l.rollback(ctx, p))
+	return p.Result, withLocalHint(l.rollback(ctx, p))
 }
 
 func (l Local) rollback(ctx context.Context, p *Progress) error {
-	inst, err := l.open(ctx, p, (*Installation).LockAndRead)
+	inst, err := l.openInstallation(ctx, p, (*Installation).LockAndRead)
 	if err != nil {
 		return err
 	}
@@ -209,7 +209,7 @@ func (l Local) rollback(ctx context.Context, p *Progress) error {
 
 	change := VersionChange{Progress: p, Inst: inst, AgentDown: st == nil}
 	if inst.IsOnTrial(ctx) {
-		return EndTrial(ctx, change)
+		return AbortTrial(ctx, change)
 	}
 
 	_, err = ReturnToPrevious(ctx, change)
@@ -219,35 +219,35 @@ func (l Local) rollback(ctx context.Context, p *Progress) error {
 // CheckUninstall is a dry run: it returns an error if Uninstall would refuse to proceed.
 func (l Local) CheckUninstall(ctx context.Context, acceptLostWork bool) (*wire.Install, error) {
 	p := l.newProgress()
-	inst, err := l.open(ctx, p, (*Installation).LockAndReadToRemove)
+	inst, err := l.openInstallation(ctx, p, (*Installation).LockAndReadToRemove)
 	if err != nil {
-		return p.Doc, withLocalHint(err)
+		return p.Result, withLocalHint(err)
 	}
 	defer inst.StopManager()
-	return p.Doc, withLocalHint(l.mayUninstall(ctx, p, inst, acceptLostWork))
+	return p.Result, withLocalHint(l.checkMayUninstall(ctx, p, inst, acceptLostWork))
 }
 
 // Uninstall stops agentd, and removes the service and the files, like Env.Uninstall.
 func (l Local) Uninstall(ctx context.Context, acceptLostWork bool) (*wire.Install, error) {
 	p := l.newProgress()
-	return p.Doc, withLocalHint(l.uninstall(ctx, p, acceptLostWork))
+	return p.Result, withLocalHint(l.uninstall(ctx, p, acceptLostWork))
 }
 
 func (l Local) uninstall(ctx context.Context, p *Progress, acceptLostWork bool) error {
-	inst, err := l.open(ctx, p, (*Installation).LockAndReadToRemove)
+	inst, err := l.openInstallation(ctx, p, (*Installation).LockAndReadToRemove)
 	if err != nil {
 		return err
 	}
 	defer inst.StopManager()
 
-	if err := l.mayUninstall(ctx, p, inst, acceptLostWork); err != nil {
+	if err := l.checkMayUninstall(ctx, p, inst, acceptLostWork); err != nil {
 		return err
 	}
 
 	// An agent that does not answer is removed all the same. The plane then cannot tell this from a shutdown, and
 	// `fleet uninstall --or-order` keeps the machine's record.
-	inst.statusThen(ctx, func(a Agent) error { return a.Announce(ctx, wire.ReasonUninstall) })
-	if err := p.Step(ctx, "service", inst.Unregister); err != nil {
+	inst.statusThen(ctx, func(a Agent) error { return a.AnnounceStop(ctx, wire.ReasonUninstall) })
+	if err := p.RunStep(ctx, "service", inst.Unregister); err != nil {
 		return err
 	}
 
@@ -258,10 +258,10 @@ func (l Local) uninstall(ctx context.Context, p *Progress, acceptLostWork bool) 
 	}
 
 	inst.StopManager() // stop the plugin first, because it has files in the data directory
-	return p.Step(ctx, "files", inst.removeOwnFiles)
+	return p.RunStep(ctx, "files", inst.removeOwnFiles)
 }
 
-func (l Local) mayUninstall(ctx context.Context, p *Progress, inst *Installation, acceptLostWork bool) error {
+func (l Local) checkMayUninstall(ctx context.Context, p *Progress, inst *Installation, acceptLostWork bool) error {
 	if inst.Scope == agentpath.ScopeSystem && inst.Facts.UID != 0 && !inst.Facts.CanSudo {
 		return fault.New(fault.Refused, "no_root", "the agent is a system service, and %s is not root", inst.Facts.User).
 			WithHint("allow the account to use sudo without a password")
@@ -280,5 +280,5 @@ func (l Local) mayUninstall(ctx context.Context, p *Progress, inst *Installation
 		return nil
 	}
 
-	return p.Require(ctx, "work", func(ctx context.Context) error { return inst.RequireNoWork(ctx, "", l.Session) })
+	return p.RunRequired(ctx, "work", func(ctx context.Context) error { return inst.RequireNoWork(ctx, "", l.SessionID) })
 }

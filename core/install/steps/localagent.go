@@ -21,33 +21,33 @@ func (l localConnection) OpenAgent(ctx context.Context, d agentpath.Dirs) (Agent
 	if err := c.PrefetchToken(ctx); err != nil {
 		return nil, err
 	}
-	if l.session != "" {
-		// Verify l.session: the session may have ended, or may belong to another installation.
-		if s, err := c.Session(ctx, l.session); err == nil && s.State == wire.SessionRunning {
-			return fromSession{AgentOf(c), s.ID}, nil
+	if l.sessionID != "" {
+		// Verify l.sessionID: the session may have ended, or may belong to another installation.
+		if s, err := c.Session(ctx, l.sessionID); err == nil && s.State == wire.SessionRunning {
+			return inSessionAgent{NewClientAgent(c), s.ID}, nil
 		}
 	}
-	return AgentOf(c), nil
+	return NewClientAgent(c), nil
 }
 
-// fromSession wraps an Agent when this program itself runs in an agentd session. It excludes the program's own
+// inSessionAgent wraps an Agent when this program itself runs in an agentd session. It excludes the program's own
 // session from the running sessions.
-type fromSession struct {
+type inSessionAgent struct {
 	Agent
-	own string // the session's ID
+	sessionID string // the session's ID
 }
 
-func (a fromSession) Sessions(ctx context.Context) (*wire.Sessions, error) {
+func (a inSessionAgent) Sessions(ctx context.Context) (*wire.Sessions, error) {
 	list, err := a.Agent.Sessions(ctx)
 	if err != nil {
 		return nil, err
 	}
 
-	list.Sessions = slices.DeleteFunc(list.Sessions, func(s wire.Session) bool { return s.ID == a.own })
+	list.Sessions = slices.DeleteFunc(list.Sessions, func(s wire.Session) bool { return s.ID == a.sessionID })
 	return list, nil
 }
 
-func (a fromSession) Status(ctx context.Context) (wire.AgentStatus, error) {
+func (a inSessionAgent) Status(ctx context.Context) (wire.AgentStatus, error) {
 	st, err := a.Agent.Status(ctx)
 	st.Sessions = max(0, st.Sessions-1)
 	return st, err
@@ -55,7 +55,7 @@ func (a fromSession) Status(ctx context.Context) (wire.AgentStatus, error) {
 
 // Update defers the update only if other sessions are running. It cannot leave that decision to agentd, which would
 // also count this program's own session. A session that starts just after the decision survives the update (R34).
-func (a fromSession) Update(ctx context.Context, id string, besideSessions bool) error {
+func (a inSessionAgent) Update(ctx context.Context, id string, besideSessions bool) error {
 	st, err := a.Status(ctx)
 	if err != nil {
 		return err

@@ -13,7 +13,7 @@ import (
 // localConnection reaches the machine on which this program runs.
 type localConnection struct {
 	hostshell.Local
-	session string // the ID of the session in which this program runs, or ""
+	sessionID string // the ID of the session in which this program runs, or ""
 }
 
 func (c localConnection) HasPasswordlessSudo(ctx context.Context) (bool, error) {

@@ -8,8 +8,8 @@ import (
 	"fleet.example/fleet/plugins/sdk"
 )
 
-// UseUserScope is the hint for a machine without a usable service manager.
-const UseUserScope = "use --scope user, which needs no service manager"
+// UserScopeHint is the hint for a machine without a usable service manager.
+const UserScopeHint = "use --scope user, which needs no service manager"
 
 // ChooseManager selects and starts a service-manager plugin. It uses the plugin named by `want`. If that is ""
 // or "auto", it uses the plugin in the service record, or else the one with the best score on this machine.
@@ -20,41 +20,41 @@ func (inst *Installation) ChooseManager(ctx context.Context, want string) (err e
 
 	record := inst.Record
 	if record != nil {
-		if inst.state, err = osservice.ReadState(ctx, inst.Remote, inst.Dirs.Data); err != nil {
+		if inst.serviceState, err = osservice.ReadState(ctx, inst.Remote, inst.Dirs.Data); err != nil {
 			return err
 		}
 	}
 
 	if want == "" && record != nil && record.Scope == inst.Scope {
-		if inst.Manager, err = inst.env.Launch(ctx, record.Manager); err == nil && inst.state.Version == "" {
-			inst.detect(ctx)
+		if inst.Manager, err = inst.setup.LaunchManager(ctx, record.Manager); err == nil && inst.serviceState.Version == "" {
+			inst.redetectManager(ctx)
 		}
 		return err
 	}
 
 	managers := plugin.ServiceManagerList{Names: []string{want}}
 	if want == "" {
-		managers = inst.env.Managers(inst.Facts.GOOS, inst.Facts.GOARCH)
+		managers = inst.setup.Managers(inst.Facts.GOOS, inst.Facts.GOARCH)
 	}
 
 	launcher := osservice.Launcher{
-		Launch:    inst.env.Launch,
-		Notef:     inst.env.Verbosef,
-		Warnf:     inst.env.warn,
-		Host:      func(d sdk.Description) sdk.Host { return inst.Remote.ForPlugin(d) },
-		Otherwise: UseUserScope,
+		Launch:        inst.setup.LaunchManager,
+		Notef:         inst.setup.Verbosef,
+		Warnf:         inst.setup.warn,
+		HostFor:       func(d sdk.Description) sdk.Host { return inst.Remote.ForPlugin(d) },
+		NoManagerHint: UserScopeHint,
 	}
 
-	manager, detected, err := launcher.Best(ctx, managers, inst.Scope)
+	manager, detected, err := launcher.LaunchBest(ctx, managers, inst.Scope)
 	inst.Manager = manager
-	inst.detected = &detected
+	inst.detection = &detected
 	return err
 }
 
-// detect asks the plugin again for the details that the machine has no record of. Most plugins work without them.
-func (inst *Installation) detect(ctx context.Context) {
+// redetectManager asks the plugin again for the details that the machine has no record of. Most plugins work without them.
+func (inst *Installation) redetectManager(ctx context.Context) {
 	if found, err := inst.Manager.Detect(ctx, inst.Remote.ForPlugin(inst.Manager.Description())); err == nil {
-		inst.detected = &found
+		inst.detection = &found
 	}
 }
 
@@ -69,10 +69,10 @@ func (inst *Installation) startManager(ctx context.Context) error {
 // StopManager stops the plugin, if one runs. Every operation that may have started one must call it.
 func (inst *Installation) StopManager() {
 	if inst.Manager != nil {
-		inst.env.CloseManager(inst.Manager)
+		inst.setup.CloseManager(inst.Manager)
 	}
 	inst.Manager = nil
-	inst.detected = nil
+	inst.detection = nil
 }
 
 // CloseManager stops the plugin of a service manager.
@@ -95,12 +95,12 @@ func (inst *Installation) ManagerName() string {
 
 // AgentService describes the agentd service to be managed through inst.Manager.
 func (inst *Installation) AgentService() *osservice.Service {
-	s := inst.serviceOf(inst.Manager)
-	s.Found = inst.detected
-	s.State = inst.state
-	s.Spec.Details = inst.state.Details
-	if s.Spec.Details == nil && s.Found != nil {
-		s.Spec.Details = s.Found.Details
+	s := inst.serviceFor(inst.Manager)
+	s.Detection = inst.detection
+	s.State = inst.serviceState
+	s.Spec.Details = inst.serviceState.Details
+	if s.Spec.Details == nil && s.Detection != nil {
+		s.Spec.Details = s.Detection.Details
 	}
 	return s
 }
@@ -115,10 +115,10 @@ func (inst *Installation) writeFile(ctx context.Context, f sdk.File) (changed bo
 	return inst.Remote.WriteFile(ctx, f.Path, f.Content, f.Mode, f.Owner == "root")
 }
 
-func (inst *Installation) serviceOf(m osservice.Manager) *osservice.Service {
-	s := &osservice.Service{Manager: m, Host: inst.Remote.ForPlugin(m.Description()), Spec: inst.spec(), Write: inst.writeFile}
+func (inst *Installation) serviceFor(m osservice.Manager) *osservice.Service {
+	s := &osservice.Service{Manager: m, Host: inst.Remote.ForPlugin(m.Description()), Spec: inst.spec(), WriteFile: inst.writeFile}
 	if inst.Facts.UID != 0 {
-		s.Sudo = func(ctx context.Context) (_ bool, err error) {
+		s.TrySudo = func(ctx context.Context) (_ bool, err error) {
 			inst.Facts.CanSudo, err = inst.Conn.HasPasswordlessSudo(ctx)
 			return inst.Facts.CanSudo, err
 		}

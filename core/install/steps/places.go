@@ -19,20 +19,20 @@ func HostOf(f *hostshell.Facts) agentpath.Host {
 
 // Sites describes where the account's installations are on a host, or where they would be created.
 type Sites struct {
-	Dirs   map[string]agentpath.Dirs // by scope
-	Others agentpath.Survey          // other hosts' installations; set only if this host has no user-scope installation
-	Rival  string                    // the name of another host that is using the same directory (see agentpath.Survey.ConflictingHost)
+	DirsByScope     map[string]agentpath.Dirs // by scope
+	OtherHosts      agentpath.Survey          // other hosts' installations; set only if this host has no user-scope installation
+	ConflictingHost string                    // the name of another host that is using the same directory (see agentpath.Survey.ConflictingHost)
 }
 
 // in() returns the installation directories for a scope. It fails if another host is using them.
-func (s Sites) In(scope string) (agentpath.Dirs, error) {
-	if scope == agentpath.ScopeUser && s.Rival != "" {
-		return s.Dirs[scope], errRival(s.Rival, s.Dirs[scope].Data)
+func (s Sites) DirsFor(scope string) (agentpath.Dirs, error) {
+	if scope == agentpath.ScopeUser && s.ConflictingHost != "" {
+		return s.DirsByScope[scope], errHostConflict(s.ConflictingHost, s.DirsByScope[scope].Data)
 	}
-	return s.Dirs[scope], nil
+	return s.DirsByScope[scope], nil
 }
 
-func errRival(host, data string) error {
+func errHostConflict(host, data string) error {
 	return fault.New(fault.Refused, "other_host",
 		"the agent in %s is running on another host, %s, that shares this home directory", data, printable.Line(host)).
 		WithHint("give each host its own /etc/machine-id, or install with --scope system")
@@ -59,9 +59,9 @@ func DefaultScope(f *hostshell.Facts) string {
 	return agentpath.ScopeUser
 }
 
-// Claim marks the installation as belonging to this host if the OS machine ID has changed since the install.
+// ClaimForHost marks the installation as belonging to this host if the OS machine ID has changed since the install.
 // Otherwise agentd would refuse to run here.
-func (inst *Installation) Claim(ctx context.Context) error {
+func (inst *Installation) ClaimForHost(ctx context.Context) error {
 	h := HostOf(inst.Facts)
 	if !agentpath.IsPerHostDir(inst.Dirs.Data) || path.Base(inst.Dirs.Data) == h.MachineDigest {
 		return nil
@@ -70,9 +70,9 @@ func (inst *Installation) Claim(ctx context.Context) error {
 	return err
 }
 
-// JoinHome records that this host shares its home directory with other hosts. It returns a note for the step's
+// RecordSharedHome records that this host shares its home directory with other hosts. It returns a note for the step's
 // progress line.
-func (inst *Installation) JoinHome(ctx context.Context, others agentpath.Survey) (note string, err error) {
+func (inst *Installation) RecordSharedHome(ctx context.Context, others agentpath.Survey) (note string, err error) {
 	if agentpath.IsPerHostDir(inst.Dirs.Data) && path.Base(inst.Dirs.Data) != HostOf(inst.Facts).MachineDigest {
 		return "; the host's OS machine ID has changed, but the host still uses its existing installation in " + inst.Dirs.Data, nil
 	}

@@ -24,9 +24,9 @@ type probeBaseline struct {
 	status   wire.AgentStatus // zero if the agent was down
 }
 
-// noteProbes records the baseline, if the new version will be watched.
-func (op *updater) noteProbes(ctx context.Context) error {
-	if op.progress.env.StayUp == 0 {
+// recordProbeBaseline records the baseline, if the new version will be watched.
+func (op *updater) recordProbeBaseline(ctx context.Context) error {
+	if op.progress.setup.StayUp == 0 {
 		return nil
 	}
 
@@ -40,26 +40,26 @@ func (op *updater) noteProbes(ctx context.Context) error {
 		status = op.inst.rerunProbes(ctx, status)
 	}
 
-	op.probes = &probeBaseline{contents: current.Contents, status: status}
+	op.probeBaseline = &probeBaseline{contents: current.Contents, status: status}
 	return nil
 }
 
 // checkProbes returns an error if the update has broken a probe.
 func (op *updater) checkProbes(ctx context.Context) error {
-	if op.probes == nil {
+	if op.probeBaseline == nil {
 		return nil
 	}
 	next := op.art.Contents()
 
 	status, err := op.inst.Status(ctx)
-	if err == nil && status.Probed && len(op.probes.brokenBy(next, status)) == 0 {
+	if err == nil && status.Probed && len(op.probeBaseline.brokenBy(next, status)) == 0 {
 		return nil
 	}
 
 	// The last run may be half a minute old, and a probe can miss its deadline on a busy machine.
 	status = op.inst.rerunProbes(ctx, status)
 
-	broken := op.probes.brokenBy(next, status)
+	broken := op.probeBaseline.brokenBy(next, status)
 	blocker := wire.FindBlocker(status.Blockers, wire.CodeProbeFailed)
 	if len(broken) == 0 || blocker == nil {
 		return ctx.Err()
@@ -79,7 +79,7 @@ func (inst *Installation) rerunProbes(ctx context.Context, last wire.AgentStatus
 	}
 	defer a.Close()
 
-	fresh, err := a.Probe(ctx)
+	fresh, err := a.RunProbes(ctx)
 	if err != nil {
 		return last
 	}
@@ -90,8 +90,8 @@ func (inst *Installation) rerunProbes(ctx context.Context, last wire.AgentStatus
 func (b *probeBaseline) brokenBy(next artifact.Contents, after wire.AgentStatus) (broken []string) {
 	for _, probe := range after.FailedProbes {
 		plugin := "probe-" + probe
-		isAdded := next.Has(plugin) && !b.contents.Has(plugin)
-		isChanged := buildOf(next, plugin) != buildOf(b.contents, plugin)
+		isAdded := next.HasPlugin(plugin) && !b.contents.HasPlugin(plugin)
+		isChanged := pluginBuildID(next, plugin) != pluginBuildID(b.contents, plugin)
 		if isAdded || (isChanged && !b.mayHaveFailed(probe)) {
 			broken = append(broken, plugin)
 		}
@@ -107,8 +107,8 @@ func (b *probeBaseline) mayHaveFailed(probe string) bool {
 	return !b.status.Probed || wire.FindBlocker(b.status.Blockers, wire.CodeProbeFailed) != nil
 }
 
-// buildOf identifies a plugin's program. A built-in plugin changes with the agent's version.
-func buildOf(c artifact.Contents, plugin string) string {
+// pluginBuildID identifies a plugin's program. A built-in plugin changes with the agent's version.
+func pluginBuildID(c artifact.Contents, plugin string) string {
 	for _, p := range c.Plugins {
 		if p.Name == plugin {
 			return p.SHA256

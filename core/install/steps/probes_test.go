@@ -14,7 +14,7 @@ type probing struct {
 	rerun wire.AgentStatus
 }
 
-func (p probing) Probe(context.Context) (*wire.AgentStatus, error) { return &p.rerun, nil }
+func (p probing) RunProbes(context.Context) (*wire.AgentStatus, error) { return &p.rerun, nil }
 
 func TestUpdateFailsOnlyForProbeThatItBroke(t *testing.T) { // R4
 	with := func(version, hash string) artifact.Contents {
@@ -48,9 +48,9 @@ func TestUpdateFailsOnlyForProbeThatItBroke(t *testing.T) { // R4
 	} {
 		t.Run(c.name, func(t *testing.T) {
 			op := updater{
-				inst:   &Installation{Conn: toAgent{agent: probing{busy{status: c.after}, c.rerun}}},
-				art:    &artifact.Artifact{Manifest: &artifact.Manifest{Version: "2"}, Plugins: with("2", "new").Plugins},
-				probes: &probeBaseline{contents: c.from, status: c.before},
+				inst:          &Installation{Conn: toAgent{agent: probing{busy{status: c.after}, c.rerun}}},
+				art:           &artifact.Artifact{Manifest: &artifact.Manifest{Version: "2"}, Plugins: with("2", "new").Plugins},
+				probeBaseline: &probeBaseline{contents: c.from, status: c.before},
 			}
 			if err := op.checkProbes(t.Context()); (err != nil) != c.want {
 				t.Errorf("got %v, want a failure: %t", err, c.want)

@@ -26,17 +26,17 @@ type NamedStep struct {
 
 // Progress runs the steps of one operation. It reports each step, and collects them in the result document.
 type Progress struct {
-	env *Setup
-	Doc *wire.Install
+	setup  *Setup
+	Result *wire.Install
 }
 
 // NewProgress returns the progress of an operation that has not run a step yet.
 func (e *Setup) NewProgress(host string) *Progress {
-	return &Progress{env: e, Doc: &wire.Install{Schema: wire.SchemaInstall, Host: host, Steps: []wire.Step{}}}
+	return &Progress{setup: e, Result: &wire.Install{Schema: wire.SchemaInstall, Host: host, Steps: []wire.Step{}}}
 }
 
-// Step runs do() as one step, and records the result.
-func (p *Progress) Step(ctx context.Context, name string, do stepFunc) error {
+// RunStep runs do() as one step, and records the result.
+func (p *Progress) RunStep(ctx context.Context, name string, do stepFunc) error {
 	limit := StepTimeout
 	if name == "admit" {
 		limit = admitTimeout
@@ -46,7 +46,7 @@ func (p *Progress) Step(ctx context.Context, name string, do stepFunc) error {
 	defer cancel()
 
 	begin := time.Now()
-	p.env.Notice("%s", name)
+	p.setup.Noticef("%s", name)
 	skipped, detail, err := do(ctx)
 	s := wire.Step{Name: name, Status: wire.StepOK, MS: time.Since(begin).Milliseconds(), Detail: detail}
 	switch {
@@ -62,19 +62,19 @@ func (p *Progress) Step(ctx context.Context, name string, do stepFunc) error {
 }
 
 func (p *Progress) add(s wire.Step) {
-	p.Doc.Steps = append(p.Doc.Steps, s)
-	p.env.Report(s)
+	p.Result.Steps = append(p.Result.Steps, s)
+	p.setup.OnStep(s)
 }
 
-// Require runs a step that is never skipped and has no detail.
-func (p *Progress) Require(ctx context.Context, name string, do func(context.Context) error) error {
-	return p.Step(ctx, name, func(ctx context.Context) (bool, string, error) { return false, "", do(ctx) })
+// RunRequired runs a step that is never skipped and has no detail.
+func (p *Progress) RunRequired(ctx context.Context, name string, do func(context.Context) error) error {
+	return p.RunStep(ctx, name, func(ctx context.Context) (bool, string, error) { return false, "", do(ctx) })
 }
 
-// Steps runs a table of steps, and stops at the first one that fails.
-func (p *Progress) Steps(ctx context.Context, table []NamedStep) error {
+// RunSteps runs a table of steps, and stops at the first one that fails.
+func (p *Progress) RunSteps(ctx context.Context, table []NamedStep) error {
 	for _, s := range table {
-		if err := p.Step(ctx, s.Name, s.Do); err != nil {
+		if err := p.RunStep(ctx, s.Name, s.Do); err != nil {
 			return err
 		}
 	}

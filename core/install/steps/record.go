@@ -34,9 +34,9 @@ func (inst *Installation) UseRecord(record *wire.ServiceRecord) {
 	}
 }
 
-// serviceScript prints the service manager and the service file for the installation in $1. $2 is the
+// findServiceScript prints the service manager and the service file for the installation in $1. $2 is the
 // directory of systemd's units.
-const serviceScript = agentpath.UnitDataFunc + `
+const findServiceScript = agentpath.UnitDataFunc + `
 for f in "$2"/fleet-agent*.service; do
   [ "$(unit_data "$f")" != "$1" ] || { printf 'systemd %s' "${f##*/}"; exit; }
 done
@@ -52,35 +52,35 @@ func (inst *Installation) RecoverRecord(ctx context.Context) (*wire.ServiceRecor
 		units = "/etc/systemd/system"
 	}
 
-	out, err := inst.Remote.RunChecked(ctx, false, hostshell.Script{Args: []string{inst.Dirs.Data, units}, Body: serviceScript, MaxStdout: 4 << 10})
+	out, err := inst.Remote.RunChecked(ctx, false, hostshell.Script{Args: []string{inst.Dirs.Data, units}, Body: findServiceScript, MaxStdout: 4 << 10})
 	manager, unit, found := strings.Cut(string(out), " ")
 	if err != nil {
 		return nil, err
 	}
 	if !found {
-		return inst.askPlugins(ctx), nil
+		return inst.recordFromPlugins(ctx), nil
 	}
 
 	return &wire.ServiceRecord{Scope: inst.Scope, Manager: manager, Unit: unit}, nil
 }
 
-// askPlugins returns a partial record for the first plugin whose files exist and refer to this installation, or nil.
-func (inst *Installation) askPlugins(ctx context.Context) *wire.ServiceRecord {
-	if inst.env.Managers == nil {
+// recordFromPlugins returns a partial record for the first plugin whose files exist and refer to this installation, or nil.
+func (inst *Installation) recordFromPlugins(ctx context.Context) *wire.ServiceRecord {
+	if inst.setup.Managers == nil {
 		return nil
 	}
 
-	for _, name := range inst.env.Managers(inst.Facts.GOOS, inst.Facts.GOARCH).Names {
-		m, err := inst.env.Launch(ctx, name)
+	for _, name := range inst.setup.Managers(inst.Facts.GOOS, inst.Facts.GOARCH).Names {
+		m, err := inst.setup.LaunchManager(ctx, name)
 		if err != nil {
 			continue
 		}
 
-		s := inst.serviceOf(m)
+		s := inst.serviceFor(m)
 		found, _ := m.Detect(ctx, s.Host) // the files can exist even if the service manager is not running
 		s.Spec.Details = found.Details
 		unit, _ := s.RegisteredUnit(ctx) // a plugin fails for a scope that it does not support
-		inst.env.CloseManager(m)
+		inst.setup.CloseManager(m)
 		if unit != "" {
 			return &wire.ServiceRecord{Scope: inst.Scope, Manager: name, Unit: unit}
 		}

@@ -36,20 +36,20 @@ func (inst *Installation) LockAndReadToRemove(ctx context.Context) error {
 	return err
 }
 
-// ownFallback is the start of a script. $1 is the data directory, and $3 is the directory from agentpath.Dirs.FallbackDir.
+// checkFallbackScript is the start of a script. $1 is the data directory, and $3 is the directory from agentpath.Dirs.FallbackDir.
 // Another account may have created that directory, so the script sets $3 to "" unless both directories have the same
 // owner.
-const ownFallback = `
+const checkFallbackScript = `
 owner() { ls -ldn -- "$1" 2>/dev/null | { read -r _ _ uid _; echo "$uid"; }; }
 [ -n "$3" ] && [ "$(owner "$3")" = "$(owner "$1/.")" ] || set -- "$1" "$2" ''`
 
-// workScript prints two numbers for the installation in $1: its workspaces and its running sessions, excluding
+// countWorkScript prints two numbers for the installation in $1: its workspaces and its running sessions, excluding
 // the session with the ID $2. It reads the disk, because agentd may be down. A session is running if it has no
 // exit record and its session host is alive. Because PIDs are reused, the script also checks the process name.
 // The exit record is written shortly after the client sees the session end, so the script waits up to five
 // seconds for that record. An unreadable directory is an error. A session with an unreadable lock file is
 // assumed to be running. The session that holds a relay is no work, unlike the sessions that were started over it.
-const workScript = ownFallback + `
+const countWorkScript = checkFallbackScript + `
 lives() {
   grep -qs agentd-shim "/proc/$1/cmdline" || ps -o args= -p "$1" 2>/dev/null | grep -q agentd-shim
 }
@@ -76,7 +76,7 @@ echo "$w $s"`
 // RequireNoWork returns an error if an uninstall would delete somebody's work. `machine` is for the hint.
 // The session with the ID ownSession does not count.
 func (inst *Installation) RequireNoWork(ctx context.Context, machine, ownSession string) error {
-	b, err := inst.Remote.RunChecked(ctx, false, hostshell.Script{Args: []string{inst.Dirs.Data, ownSession, inst.Dirs.FallbackDir(inst.Facts.GOOS)}, Body: workScript})
+	b, err := inst.Remote.RunChecked(ctx, false, hostshell.Script{Args: []string{inst.Dirs.Data, ownSession, inst.Dirs.FallbackDir(inst.Facts.GOOS)}, Body: countWorkScript})
 	if err != nil {
 		return fmt.Errorf("cannot check for workspaces and sessions: %w", err)
 	}
@@ -97,7 +97,7 @@ func (inst *Installation) RequireNoWork(ctx context.Context, machine, ownSession
 	}
 
 	if sessions > 0 {
-		work = append(work, sessionsRun(sessions))
+		work = append(work, describeRunningSessions(sessions))
 		hints = append(hints, fmt.Sprintf("fleet sessions %s lists the sessions, and fleet kill stops one", machine))
 	}
 
@@ -115,7 +115,7 @@ func (inst *Installation) Unregister(ctx context.Context) (bool, string, error) 
 		return true, "no service is registered", nil
 	}
 	if err := inst.undoInterruptedChange(ctx); err != nil {
-		inst.env.warn("%v", err)
+		inst.setup.warn("%v", err)
 	}
 	if err := inst.startManager(ctx); err != nil {
 		return false, "", err
@@ -137,7 +137,7 @@ func (inst *Installation) Unregister(ctx context.Context) (bool, string, error) 
 	if err := inst.removeLimits(ctx); err != nil {
 		return false, "", err
 	}
-	if err := inst.removeRootCopies(ctx); err != nil {
+	if err := inst.removeSavedLayouts(ctx); err != nil {
 		return false, "", err
 	}
 
@@ -161,7 +161,7 @@ func (inst *Installation) UnregisterOverSSH(ctx context.Context, acceptLostWork 
 	if !HasCode(err, plugin.CodeMissing) {
 		return skipped, detail, err
 	}
-	if inst.lacksRoot() || inst.Found.Current == "" {
+	if inst.lacksRoot() || inst.DiskState.CurrentVersion == "" {
 		return false, "", fault.Of(err).WithHint("get the plugin from its vendor, and run: fleet plugin install fleet-service-%s", inst.Record.Manager)
 	}
 
@@ -189,7 +189,7 @@ func (inst *Installation) RemoveFiles(ctx context.Context) (bool, string, error)
 		inst.Dirs.Runtime = inst.Dirs.Data
 	}
 
-	s := hostshell.Script{Args: []string{inst.Dirs.Data, inst.Dirs.Runtime, fallback}, Body: ownFallback + flushing + rmtree.ShellFunc + `
+	s := hostshell.Script{Args: []string{inst.Dirs.Data, inst.Dirs.Runtime, fallback}, Body: checkFallbackScript + flushFunction + rmtree.ShellFunc + `
 case $1 in */fleet-agent/?*) ;; *) echo "refusing to remove $1" >&2; exit 1;; esac
 # The data directory may be a mount point itself. Its contents are the agent's all the same.
 [ -L "$1" ] || remove_tree "$1"/* "$1"/.[!.]* 2>/dev/null

@@ -16,17 +16,17 @@ import (
 // IsOnTrial reports whether agentd still runs a new version on trial, as it can after an interrupted update.
 func (inst *Installation) IsOnTrial(ctx context.Context) bool {
 	st, err := inst.Status(ctx)
-	return err == nil && st.Artifact != "" && st.Artifact != inst.Found.Current && st.Artifact != inst.Found.previous
+	return err == nil && st.Artifact != "" && st.Artifact != inst.DiskState.CurrentVersion && st.Artifact != inst.DiskState.previousVersion
 }
 
-// EndTrial returns from a version on trial. The target is the version marked "current", not "previous".
-func EndTrial(ctx context.Context, change VersionChange) error {
+// AbortTrial returns from a version on trial. The target is the version marked "current", not "previous".
+func AbortTrial(ctx context.Context, change VersionChange) error {
 	inst := change.Inst
-	change.Progress.Doc.Artifact = &wire.InstallArtifact{SHA256: inst.Found.Current}
+	change.Progress.Result.Artifact = &wire.InstallArtifact{SHA256: inst.DiskState.CurrentVersion}
 	if err := change.restart(ctx, inst.restartService); err != nil {
 		return err
 	}
-	return inst.MakeCurrent(ctx, inst.Found.Current)
+	return inst.CommitTrial(ctx, inst.DiskState.CurrentVersion)
 }
 
 // ReturnToPrevious verifies the version marked "previous" and switches to it. It returns the version's content hash.
@@ -37,7 +37,7 @@ func ReturnToPrevious(ctx context.Context, change VersionChange) (id string, err
 	}
 
 	var previous wire.InstallArtifact
-	err = change.Progress.Step(ctx, "verify", func(ctx context.Context) (_ bool, _ string, err error) {
+	err = change.Progress.RunStep(ctx, "verify", func(ctx context.Context) (_ bool, _ string, err error) {
 		if previous, err = inst.verifyPrevious(ctx); err != nil {
 			return false, "", err
 		}
@@ -51,18 +51,18 @@ func ReturnToPrevious(ctx context.Context, change VersionChange) (id string, err
 	}
 
 	// A rollback is often an emergency, so a version that cannot be read only goes without the warning.
-	left, leftErr := inst.ReadStored(ctx, path.Join(inst.Dirs.Data, agentpath.VersionsDir, inst.Found.Current))
+	left, leftErr := inst.ReadStored(ctx, path.Join(inst.Dirs.Data, agentpath.VersionsDir, inst.DiskState.CurrentVersion))
 	restored, restoredErr := inst.ReadStored(ctx, path.Join(inst.Dirs.Data, agentpath.VersionsDir, previous.SHA256))
 
-	change.Progress.Doc.Artifact = &previous
-	change.From = inst.Found.Current
+	change.Progress.Result.Artifact = &previous
+	change.From = inst.DiskState.CurrentVersion
 	change.To = previous.SHA256
 
 	// Exclude the current version from automatic updates before switching, because the machine completes the
 	// rollback even if this process dies.
-	inst.SetSkipped(ctx, change.From)
-	err = change.restart(ctx, func(ctx context.Context) error { return inst.tryBesideSessions(ctx, change.To) })
-	if err := change.finish(ctx, err); err != nil {
+	inst.SetSkippedVersion(ctx, change.From)
+	err = change.restart(ctx, func(ctx context.Context) error { return inst.startTrialBesideSessions(ctx, change.To) })
+	if err := change.commitOrUndo(ctx, err); err != nil {
 		return change.To, err
 	}
 
@@ -72,7 +72,7 @@ func ReturnToPrevious(ctx context.Context, change VersionChange) (id string, err
 
 	// The user wants to leave the current version, so a failure here does not return to it.
 	if _, err := change.applyService(ctx, change.To, change.From); err != nil {
-		inst.env.warn("%v", err)
+		inst.setup.warn("%v", err)
 	}
 
 	return change.To, nil
@@ -92,7 +92,7 @@ func (inst *Installation) warnOfPluginChanges(left, restored artifact.Contents) 
 		}
 	}
 	for _, p := range restored.Plugins {
-		if !left.Has(p.Name) {
+		if !left.HasPlugin(p.Name) {
 			changes = append(changes, "added "+p.String())
 		}
 	}
@@ -104,19 +104,19 @@ func (inst *Installation) warnOfPluginChanges(left, restored artifact.Contents) 
 	if wire.IsMachineID(inst.Machine) {
 		undo = "fleet rollback " + inst.Machine
 	}
-	inst.env.warn("the rollback changed plugins: %s; to undo it, run: %s", strings.Join(changes, "; "), undo)
+	inst.setup.warn("the rollback changed plugins: %s; to undo it, run: %s", strings.Join(changes, "; "), undo)
 }
 
-// previousScript prints the content hash of the previous version in the data directory $1.
-const previousScript = `
+// previousVersionScript prints the content hash of the previous version in the data directory $1.
+const previousVersionScript = `
 p=$(readlink "$1/previous") || { echo "the machine has no former version" >&2; exit 1; }
 [ -x "$1/$p/agentd" ] || { echo "the former version was removed" >&2; exit 1; }
 cd "$1/$p" && printf '%s' "${p##*/}"`
 
-// unalteredScript checks the version directory $1 against its content hash $2, and prints the manifest. The
+// verifyVersionScript checks the version directory $1 against its content hash $2, and prints the manifest. The
 // manifest's signature was verified when this version was installed. The directory is named after the manifest's
 // hash, so the machine can check that nothing has changed since.
-const unalteredScript = Hashing + `
+const verifyVersionScript = HashFunctions + `
 cd "$1" || exit 1
 printf '%s  manifest.json\n' "$2" | check_sums || { echo "the former version was altered" >&2; exit 1; }
 n=
@@ -129,13 +129,13 @@ cat manifest.json`
 
 // verifyPrevious returns the previous version if it exists and is unaltered.
 func (inst *Installation) verifyPrevious(ctx context.Context) (wire.InstallArtifact, error) {
-	b, err := inst.Remote.RunChecked(ctx, false, hostshell.Script{Args: []string{inst.Dirs.Data}, Body: previousScript})
+	b, err := inst.Remote.RunChecked(ctx, false, hostshell.Script{Args: []string{inst.Dirs.Data}, Body: previousVersionScript})
 	if err != nil {
 		return wire.InstallArtifact{}, fault.New(fault.Refused, "no_former_version", "%w", err)
 	}
 
 	id := string(b)
-	res, err := inst.Remote.RunScript(ctx, hostshell.Script{Args: []string{inst.Dirs.Data + "/versions/" + id, id}, Body: unalteredScript})
+	res, err := inst.Remote.RunScript(ctx, hostshell.Script{Args: []string{inst.Dirs.Data + "/versions/" + id, id}, Body: verifyVersionScript})
 	if err != nil {
 		return wire.InstallArtifact{}, err
 	}

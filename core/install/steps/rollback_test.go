@@ -25,7 +25,7 @@ func TestRollbackNamesChangedPlugins(t *testing.T) { // R4
 	} {
 		said := ""
 		env := &Setup{Warnf: func(format string, args ...any) { said += fmt.Sprintf(format, args...) }}
-		inst := &Installation{env: env, Machine: machine, Record: &wire.ServiceRecord{Manager: "acme"}}
+		inst := &Installation{setup: env, Machine: machine, Record: &wire.ServiceRecord{Manager: "acme"}}
 		inst.warnOfPluginChanges(c.left, c.restored)
 		if !strings.Contains(said, c.want) || (said == "") != (c.want == "") {
 			t.Errorf("got %q, want %q", said, c.want)

@@ -39,7 +39,7 @@ import (
 //     step runs on the workstation instead, with the workstation's plugin and through sudo. It keeps a root-owned
 //     copy of the old files, for a rollback and for the update that follows an interruption.
 //
-// If the old files stay and differ in their essence, the agent reports the warning wire.CodeServiceOutdated.
+// If the old files stay and differ significantly, the agent reports the warning wire.CodeServiceOutdated.
 
 // ServiceVerb is the argument that makes fleet-plugins run the step.
 const ServiceVerb = "service"
@@ -65,10 +65,10 @@ type ServiceOutcome struct {
 	Outdated *wire.Blocker `json:"outdated,omitempty"` // why the old files stay
 	Backups  []string      `json:"backups,omitempty"`  // the copies of the edited files that were overwritten
 	// NeedsWorkstation means that the machine may not or cannot run the plugin for this change.
-	NeedsWorkstation bool                   `json:"needs_workstation,omitempty"`
-	Wanted           []servicestate.Written `json:"wanted,omitempty"` // the version's files, if the machine has the plugin
-	Ours             []servicestate.Written `json:"ours,omitempty"`   // what the machine's plugins render
-	Error            string                 `json:"error,omitempty"`
+	NeedsWorkstation bool                    `json:"needs_workstation,omitempty"`
+	Wanted           []servicestate.FileHash `json:"wanted,omitempty"` // the version's files, if the machine has the plugin
+	Ours             []servicestate.FileHash `json:"ours,omitempty"`   // what the machine's plugins render
+	Error            string                  `json:"error,omitempty"`
 }
 
 // serviceStepScript runs the step with the first of the versions in $3 that has it. Released versions do not: they exit
@@ -109,12 +109,12 @@ func (inst *Installation) runServiceStep(ctx context.Context, programs string, a
 // ones. If that version is too old to run the step, the version `fallback` runs it. The caller holds the lock.
 func (inst *Installation) ApplyService(ctx context.Context, req ServiceRequest, fallback string) (ServiceOutcome, error) {
 	lostRecord := inst.Record == nil || inst.Record.DataDir == ""
-	if lostRecord || inst.Found.Latched { // a stopped agent applies its files when it is started
+	if lostRecord || inst.DiskState.HasStopLatch { // a stopped agent applies its files when it is started
 		return ServiceOutcome{}, nil
 	}
 
 	local, isLocal := inst.Conn.(localConnection)
-	args := []string{fmt.Sprintf("--unattended=%t", local.session != ""), "--manager", req.Manager}
+	args := []string{fmt.Sprintf("--unattended=%t", local.sessionID != ""), "--manager", req.Manager}
 	var before servicestate.State
 	if req.Overwrite { // older versions reject the flag
 		args = append(args, "--overwrite")
@@ -133,7 +133,7 @@ func (inst *Installation) ApplyService(ctx context.Context, req ServiceRequest, 
 	}
 
 	if b := outcome.Outdated; b != nil {
-		inst.env.warn("%s; %s", b.Detail, fault.FillMachineName(b.Remedy, cmp.Or(inst.Machine, "MACHINE")))
+		inst.setup.warn("%s; %s", b.Detail, fault.FillMachineName(b.Remedy, cmp.Or(inst.Machine, "MACHINE")))
 	}
 	if err != nil || !outcome.Applied {
 		return outcome, err
@@ -160,9 +160,9 @@ func (inst *Installation) applyFromWorkstation(
 	}
 
 	launch := func(ctx context.Context, _, name string) (osservice.Manager, error) {
-		return inst.env.Launch(ctx, name)
+		return inst.setup.LaunchManager(ctx, name)
 	}
-	change := &serviceChange{inst: inst, req: req, launch: launch, versions: []string{req.Version}, remote: true, ours: onMachine.Ours}
+	change := &serviceChange{inst: inst, req: req, launch: launch, candidateVersions: []string{req.Version}, onWorkstation: true, knownHashes: onMachine.Ours}
 	if err := change.render(ctx); err != nil {
 		if pluginUnavailable(err) {
 			return onMachine, nil
@@ -175,12 +175,12 @@ func (inst *Installation) applyFromWorkstation(
 	}
 
 	var err error
-	if change.copies, err = inst.readRootCopies(ctx); err != nil {
+	if change.savedLayouts, err = inst.readSavedLayouts(ctx); err != nil {
 		return ServiceOutcome{}, err
 	}
 
-	otherPlugin := onMachine.Wanted != nil && !slices.Equal(onMachine.Wanted, change.rendered)
-	if otherPlugin && !change.useRootCopy(onMachine.Wanted) {
+	otherPlugin := onMachine.Wanted != nil && !slices.Equal(onMachine.Wanted, change.renderedHashes)
+	if otherPlugin && !change.useSavedLayout(onMachine.Wanted) {
 		return onMachine, nil
 	}
 
@@ -189,7 +189,7 @@ func (inst *Installation) applyFromWorkstation(
 		inst.logFailure(ctx, err)
 	}
 	if len(outcome.Backups) > 0 { // from memory, because the account can write the backups
-		inst.undoOverwrite = change.restore
+		inst.undoOverwrite = change.restoreOldLayout
 	}
 
 	return outcome, err
@@ -202,14 +202,14 @@ func (inst *Installation) logFailure(ctx context.Context, failure error) {
 	log.Error("cannot update the service files", "error", failure)
 	script := hostshell.Script{Body: `umask 077; cat >>"$1"`, Args: []string{path.Join(inst.Dirs.Data, agentpath.LogFile)}, Input: entry.Bytes()}
 	if _, err := inst.Remote.RunChecked(ctx, false, script); err != nil {
-		inst.env.Verbosef("cannot write the agent's log: %v", err)
+		inst.setup.Verbosef("cannot write the agent's log: %v", err)
 	}
 }
 
 // applyService runs ApplyService as a step. It lists the step only if there was something to do.
 func (c VersionChange) applyService(ctx context.Context, version, fallback string) (applied bool, err error) {
 	begin := time.Now()
-	outcome, err := c.Inst.ApplyService(ctx, ServiceRequest{Version: version, Overwrite: c.Inst.env.OverwriteServiceFiles}, fallback)
+	outcome, err := c.Inst.ApplyService(ctx, ServiceRequest{Version: version, Overwrite: c.Inst.setup.OverwriteServiceFiles}, fallback)
 	step := wire.Step{Name: StepService, Status: wire.StepOK, MS: time.Since(begin).Milliseconds()}
 	switch {
 	case err != nil:
@@ -236,11 +236,11 @@ func (c VersionChange) restoreEdits(ctx context.Context) {
 	if c.Inst.undoOverwrite == nil || c.AgentDown {
 		return
 	}
-	err := c.Progress.Step(ctx, StepService, func(ctx context.Context) (bool, string, error) {
+	err := c.Progress.RunStep(ctx, StepService, func(ctx context.Context) (bool, string, error) {
 		return false, "restored the edited service files", errors.Join(c.Inst.undoOverwrite(ctx), c.Inst.rereadService(ctx))
 	})
 	if err != nil {
-		c.Inst.env.warn("cannot restore the edited service files from %s: %v", path.Join(c.Inst.Dirs.Data, backupDir), err)
+		c.Inst.setup.warn("cannot restore the edited service files from %s: %v", path.Join(c.Inst.Dirs.Data, backupDir), err)
 	}
 }
 
@@ -249,7 +249,7 @@ func (inst *Installation) SuggestOverwrite(ctx context.Context, p *Progress, fai
 	isFailedStart := func(s wire.Step) bool {
 		return s.Status == wire.StepFailed && (s.Name == stepRestart || s.Name == stepFirstCheckIn)
 	}
-	if inst.env.OverwriteServiceFiles || !slices.ContainsFunc(p.Doc.Steps, isFailedStart) {
+	if inst.setup.OverwriteServiceFiles || !slices.ContainsFunc(p.Result.Steps, isFailedStart) {
 		return failure
 	}
 
@@ -271,6 +271,6 @@ func (inst *Installation) undoInterruptedChange(ctx context.Context) error {
 	if !inst.hasJournal(ctx) {
 		return nil
 	}
-	_, err := inst.runServiceStep(ctx, inst.Found.Current+" "+inst.Found.previous, "recover")
+	_, err := inst.runServiceStep(ctx, inst.DiskState.CurrentVersion+" "+inst.DiskState.previousVersion, "recover")
 	return err
 }

@@ -23,29 +23,29 @@ const changeTimeout = 3 * time.Minute
 
 // run applies the layout that render has computed.
 func (c *serviceChange) run(ctx context.Context) (ServiceOutcome, error) {
-	applied := servicestate.State{Version: c.req.Version, Written: c.rendered, Details: c.next.Spec.Details}
-	if err := c.compare(ctx); err != nil {
+	applied := servicestate.State{Version: c.req.Version, Written: c.renderedHashes, Details: c.next.Spec.Details}
+	if err := c.compareFiles(ctx); err != nil {
 		return ServiceOutcome{}, err
 	}
 
-	c.noteBootSupport(ctx)
-	if !c.differs {
+	c.recordBootSupport(ctx)
+	if !c.filesDiffer {
 		if err := c.inst.writeServiceState(ctx, applied); err != nil { // for example, on a full disk
-			c.inst.env.Verbosef("%v", err)
+			c.inst.setup.Verbosef("%v", err)
 		}
 		return ServiceOutcome{}, nil
 	}
 
 	st, _ := c.inst.Status(ctx)
-	why := c.limit(st.Sessions)
-	if c.remote || !c.inst.lacksRoot() {
-		why = cmp.Or(c.unwritable(ctx), why)
+	why := c.refusalReason(st.Sessions)
+	if c.onWorkstation || !c.inst.lacksRoot() {
+		why = cmp.Or(c.unwritableWarning(ctx), why)
 	}
 
 	if why != nil {
-		why = c.unlessMinor(why)
-		outcome := ServiceOutcome{Outdated: why, NeedsWorkstation: c.inst.lacksRoot(), Wanted: applied.Written, Ours: c.ours}
-		return outcome, c.keep(ctx, why)
+		why = c.warningUnlessMinor(why)
+		outcome := ServiceOutcome{Outdated: why, NeedsWorkstation: c.inst.lacksRoot(), Wanted: applied.Written, Ours: c.knownHashes}
+		return outcome, c.keepOldFiles(ctx, why)
 	}
 
 	backups, err := c.backUpEdits(ctx)
@@ -54,24 +54,24 @@ func (c *serviceChange) run(ctx context.Context) (ServiceOutcome, error) {
 	}
 
 	var j *journal
-	if c.remote {
-		if err := c.secureOldFiles(ctx); err != nil {
+	if c.onWorkstation {
+		if err := c.saveOldLayout(ctx); err != nil {
 			return ServiceOutcome{}, err
 		}
 	}
 
-	c.keepDisabled(ctx)
-	if !c.remote {
+	c.preserveDisabled(ctx)
+	if !c.onWorkstation {
 		if j, err = c.startRecovery(ctx); err != nil {
 			return ServiceOutcome{}, err
 		}
-		if j.unprotected != nil && c.req.Unattended {
-			why := c.unlessMinor(outdated("nothing could restore them after a power cut: "+j.unprotected.Error(), updateOverSSH))
-			return ServiceOutcome{Outdated: why}, errors.Join(c.keep(ctx, why), c.closeJournal(ctx, j))
+		if j.recoveryErr != nil && c.req.Unattended {
+			why := c.warningUnlessMinor(outdatedWarning("nothing could restore them after a power cut: "+j.recoveryErr.Error(), updateOverSSH))
+			return ServiceOutcome{Outdated: why}, errors.Join(c.keepOldFiles(ctx, why), c.closeJournal(ctx, j))
 		}
 	}
 
-	failure := c.try(ctx, applied)
+	failure := c.tryNewLayout(ctx, applied)
 	if failure == nil {
 		return ServiceOutcome{Applied: true, Backups: backups}, c.closeJournal(ctx, j)
 	}
@@ -81,7 +81,7 @@ func (c *serviceChange) run(ctx context.Context) (ServiceOutcome, error) {
 		failure = fmt.Errorf("%w\nthe start script prints: %s", failure, printed)
 	}
 
-	if err := c.restore(ctx); err != nil { // the journal stays, so the recovery service tries again
+	if err := c.restoreOldLayout(ctx); err != nil { // the journal stays, so the recovery service tries again
 		return ServiceOutcome{}, fmt.Errorf("the new service files do not work: %w\ncannot restore the old ones: %w", failure, err)
 	}
 
@@ -112,19 +112,19 @@ func (c *serviceChange) startScriptError(ctx context.Context) string {
 	return ""
 }
 
-// unlessMinor returns the warning, or nil if the machine loses nothing essential by keeping its old files.
-func (c *serviceChange) unlessMinor(why *wire.Blocker) *wire.Blocker {
-	if c.minor {
+// warningUnlessMinor returns the warning, or nil if the machine loses nothing essential by keeping its old files.
+func (c *serviceChange) warningUnlessMinor(why *wire.Blocker) *wire.Blocker {
+	if c.isMinor {
 		return nil
 	}
 	return why
 }
 
-// keep records why the old files stay. It puts back any that were moved away, so that the agent starts at the next boot.
-func (c *serviceChange) keep(ctx context.Context, why *wire.Blocker) error {
-	if c.remote || !c.inst.lacksRoot() {
-		if err := c.writeFiles(ctx, c.missing); err != nil {
-			c.inst.env.warn("%v", err)
+// keepOldFiles records why the old files stay. It puts back any that were moved away, so that the agent starts at the next boot.
+func (c *serviceChange) keepOldFiles(ctx context.Context, why *wire.Blocker) error {
+	if c.onWorkstation || !c.inst.lacksRoot() {
+		if err := c.writeFiles(ctx, c.missingFiles); err != nil {
+			c.inst.setup.warn("%v", err)
 		}
 	}
 
@@ -132,7 +132,7 @@ func (c *serviceChange) keep(ctx context.Context, why *wire.Blocker) error {
 	state.Version = c.req.Version
 	state.Outdated = why
 	if len(state.Written) == 0 { // the plugin of a released install will be pruned
-		state.Written = osservice.Hashes(c.base)
+		state.Written = osservice.Hashes(c.oldRendered)
 	}
 
 	return c.inst.writeServiceState(ctx, state)
@@ -143,8 +143,8 @@ func (inst *Installation) writeServiceState(ctx context.Context, state servicest
 	return err
 }
 
-// try switches to the new layout, and returns nil once the agent has restarted and checked in.
-func (c *serviceChange) try(ctx context.Context, applied servicestate.State) error {
+// tryNewLayout switches to the new layout, and returns nil once the agent has restarted and checked in.
+func (c *serviceChange) tryNewLayout(ctx context.Context, applied servicestate.State) error {
 	ctx, cancel := context.WithTimeout(ctx, changeTimeout)
 	defer cancel()
 
@@ -159,81 +159,81 @@ func (c *serviceChange) try(ctx context.Context, applied servicestate.State) err
 
 	before, _ := c.inst.Status(ctx)
 	startedAtBoot := c.startsAtBoot(ctx, c.old)
-	if err := c.leave(ctx, c.old, c.next); err != nil {
+	if err := c.unregisterIfReplaced(ctx, c.old, c.next); err != nil {
 		return err
 	}
 
-	s, err := c.open(ctx, c.next)
+	s, err := c.openService(ctx, c.next)
 	if err != nil {
 		return err
 	}
-	defer c.inst.env.CloseManager(s.Manager)
+	defer c.inst.setup.CloseManager(s.Manager)
 
-	if err := c.place(ctx, c.next, c.old); err != nil {
+	if err := c.writeLayout(ctx, c.next, c.old); err != nil {
 		return err
 	}
 	if err := c.activate(ctx, s, c.next); err != nil {
 		return err
 	}
 	if err := c.inst.awaitRestart(ctx, before); err != nil {
-		return s.Failure(ctx, err.Error())
+		return s.FailureWithLog(ctx, err.Error())
 	}
 
 	if st, err := s.Manager.Status(ctx, s.Host, s.Spec); err == nil && startedAtBoot && !st.AtBoot {
 		return errors.New("the service would no longer start at boot")
 	}
 
-	if c.switches() {
+	if c.switchesManager() {
 		if err := c.inst.removeLimits(ctx); err != nil {
-			c.inst.env.Verbosef("%v", err)
+			c.inst.setup.Verbosef("%v", err)
 		}
 	}
 
 	return c.inst.writeServiceState(ctx, applied)
 }
 
-// restore returns to the old layout. It fails only if the files cannot be written, because the new plugin may be too
+// restoreOldLayout returns to the old layout. It fails only if the files cannot be written, because the new plugin may be too
 // broken to stop its service, and the old service may not have worked either.
-func (c *serviceChange) restore(ctx context.Context) error {
+func (c *serviceChange) restoreOldLayout(ctx context.Context) error {
 	ctx, cancel := context.WithTimeout(ctx, changeTimeout)
 	defer cancel()
 
 	before, _ := c.inst.Status(ctx)
-	if err := c.leave(ctx, c.next, c.old); err != nil {
-		c.inst.env.Verbosef("cannot remove the new service: %v", err)
+	if err := c.unregisterIfReplaced(ctx, c.next, c.old); err != nil {
+		c.inst.setup.Verbosef("cannot remove the new service: %v", err)
 	}
 
-	if err := errors.Join(c.place(ctx, c.old, c.next), c.inst.writeServiceState(ctx, c.state)); err != nil {
+	if err := errors.Join(c.writeLayout(ctx, c.old, c.next), c.inst.writeServiceState(ctx, c.state)); err != nil {
 		return err
 	}
 
-	s, err := c.open(ctx, c.old)
+	s, err := c.openService(ctx, c.old)
 	if err == nil {
-		defer c.inst.env.CloseManager(s.Manager)
+		defer c.inst.setup.CloseManager(s.Manager)
 		err = c.activate(ctx, s, c.old)
 	}
 	if err == nil {
 		err = c.inst.awaitRestart(ctx, before)
 	}
 	if err != nil {
-		c.inst.env.warn("the agent has not checked in under the old service files either: %v", err)
+		c.inst.setup.warn("the agent has not checked in under the old service files either: %v", err)
 	}
 
 	return nil
 }
 
 func (c *serviceChange) startsAtBoot(ctx context.Context, l layout) bool {
-	s, err := c.open(ctx, l)
+	s, err := c.openService(ctx, l)
 	if err != nil {
 		return false
 	}
-	defer c.inst.env.CloseManager(s.Manager)
+	defer c.inst.setup.CloseManager(s.Manager)
 	st, err := s.Manager.Status(ctx, s.Host, s.Spec)
 	return err == nil && st.AtBoot
 }
 
-// leave unregisters the service `from`, unless `to` is the same service with other files.
-func (c *serviceChange) leave(ctx context.Context, from, to layout) error {
+// unregisterIfReplaced unregisters the service `from`, unless `to` is the same service with other files.
+func (c *serviceChange) unregisterIfReplaced(ctx context.Context, from, to layout) error {
 	sameUnit := from.Record.Manager == to.Record.Manager && from.Record.Unit == to.Record.Unit
 	if sameUnit && maps.Equal(from.Spec.Details, to.Spec.Details) {
 		return nil
@@ -242,11 +242,11 @@ func (c *serviceChange) leave(ctx context.Context, from, to layout) error {
 }
 
 func (c *serviceChange) unregister(ctx context.Context, l layout) error {
-	s, err := c.open(ctx, l)
+	s, err := c.openService(ctx, l)
 	if err != nil {
 		return err
 	}
-	defer c.inst.env.CloseManager(s.Manager)
+	defer c.inst.setup.CloseManager(s.Manager)
 
 	if err := s.Manager.Disable(ctx, s.Host, s.Spec); err != nil {
 		return err
@@ -282,9 +282,9 @@ func (c *serviceChange) writeFiles(ctx context.Context, files []sdk.File) error 
 	return nil
 }
 
-// place writes the files and the record of a layout, and removes the files that only `replaced` has.
-func (c *serviceChange) place(ctx context.Context, l, replaced layout) error {
-	s := &osservice.Service{Spec: l.Spec, Write: c.inst.writeFile}
+// writeLayout writes the files and the record of a layout, and removes the files that only `replaced` has.
+func (c *serviceChange) writeLayout(ctx context.Context, l, replaced layout) error {
+	s := &osservice.Service{Spec: l.Spec, WriteFile: c.inst.writeFile}
 	if err := errors.Join(s.WriteGuard(ctx), c.writeFiles(ctx, l.Files), s.WriteRecord(ctx, l.Record)); err != nil {
 		return err
 	}

@@ -23,14 +23,14 @@ const overwriteFile = backupDir + "/last-overwrite.json"
 // backUpEdits copies the edited files that the change will overwrite, and returns the paths of the copies.
 func (c *serviceChange) backUpEdits(ctx context.Context) (backups []string, err error) {
 	for i, f := range c.old.Files {
-		if !slices.Contains(c.edited, f.Path) {
+		if !slices.Contains(c.editedPaths, f.Path) {
 			continue
 		}
 		if info, err := c.inst.Remote.Stat(ctx, f.Path); err == nil { // an edit can add a password, which a restore must not expose
 			c.old.Files[i].Mode = f.Mode & info.Mode.Perm()
 		}
 
-		name := path.Base(f.Path) + "." + servicestate.Of(f.Path, f.Content).SHA256[:8]
+		name := path.Base(f.Path) + "." + servicestate.HashFile(f.Path, f.Content).SHA256[:8]
 		backup := path.Join(c.inst.Dirs.Data, backupDir, name)
 		if _, err := c.inst.Remote.WriteFile(ctx, backup, f.Content, 0o600, false); err != nil {
 			return nil, fmt.Errorf("cannot back up %s: %w", f.Path, err)
@@ -38,7 +38,7 @@ func (c *serviceChange) backUpEdits(ctx context.Context) (backups []string, err 
 		backups = append(backups, backup)
 	}
 
-	if len(backups) == 0 || c.remote {
+	if len(backups) == 0 || c.onWorkstation {
 		return backups, nil
 	}
 
@@ -73,98 +73,102 @@ func (s ServiceStep) UndoOverwrite(ctx context.Context) error {
 	c.old = j.Old
 	c.next = j.Next
 	c.state = j.State
-	return c.restore(ctx)
+	return c.restoreOldLayout(ctx)
 }
 
-// rootCopyDir holds a file for each non-root account whose system service was changed. It lists the last two layouts
+// savedLayoutDir holds a file for each non-root account whose system service was changed. It lists the last two layouts
 // that were replaced, the newest first. Only root can write it, so root may install its contents. What the account
 // reports only chooses among them.
-const rootCopyDir = "/var/lib/fleet-agent-service"
+const savedLayoutDir = "/var/lib/fleet-agent-service"
 
-// rootCopy is a layout that was in use, and the state that described it.
-type rootCopy struct {
+// savedLayout is a layout that was in use, and the state that described it.
+type savedLayout struct {
 	Layout layout             `json:"Layout"`
 	State  servicestate.State `json:"State"`
 }
 
-func (inst *Installation) rootCopyFile() string {
-	return fmt.Sprintf("%s/%d.json", rootCopyDir, inst.Facts.UID)
+func (inst *Installation) savedLayoutFile() string {
+	return fmt.Sprintf("%s/%d.json", savedLayoutDir, inst.Facts.UID)
 }
 
-// readRootCopies returns the copies that belong to the registered service. A damaged file counts as empty.
-func (inst *Installation) readRootCopies(ctx context.Context) ([]rootCopy, error) {
+// readSavedLayouts returns the copies that belong to the registered service. A damaged file counts as empty.
+func (inst *Installation) readSavedLayouts(ctx context.Context) ([]savedLayout, error) {
 	if !inst.lacksRoot() {
 		return nil, nil
 	}
 
-	script := hostshell.Script{Body: `[ ! -e "$1" ] || cat "$1"`, Args: []string{inst.rootCopyFile()}, MaxStdout: maxJournal}
+	script := hostshell.Script{Body: `[ ! -e "$1" ] || cat "$1"`, Args: []string{inst.savedLayoutFile()}, MaxStdout: maxJournal}
 	b, err := inst.Remote.RunChecked(ctx, true, script)
 	if err != nil {
 		return nil, fmt.Errorf("cannot read the previous service files: %w", err)
 	}
 
-	var copies []rootCopy
+	var copies []savedLayout
 	if json.Unmarshal(b, &copies) != nil {
 		return nil, nil
 	}
 
-	return slices.DeleteFunc(copies, func(r rootCopy) bool {
+	return slices.DeleteFunc(copies, func(r savedLayout) bool {
 		return r.Layout.Record.Manager != inst.Record.Manager || r.Layout.Record.Unit != inst.Record.Unit
 	}), nil
 }
 
-func (inst *Installation) removeRootCopies(ctx context.Context) error {
+func (inst *Installation) removeSavedLayouts(ctx context.Context) error {
 	if !inst.lacksRoot() {
 		return nil
 	}
-	return inst.removeAsRoot(ctx, inst.rootCopyFile())
+	return inst.removeAsRoot(ctx, inst.savedLayoutFile())
 }
 
-// secureOldFiles stands in for the journal when the step runs on the workstation. It saves the old layout. If an
+// saveOldLayout stands in for the journal when the step runs on the workstation. It saves the old layout. If an
 // interruption left unproven files on the disk, it instead makes the last saved layout the one to restore.
-func (c *serviceChange) secureOldFiles(ctx context.Context) error {
+func (c *serviceChange) saveOldLayout(ctx context.Context) error {
 	if !c.inst.lacksRoot() {
 		return nil
 	}
 
 	if c.state.Unproven {
-		if len(c.copies) > 0 && containsAll(c.state.Written, osservice.Hashes(c.copies[0].Layout.Files)) {
-			c.old = c.copies[0].Layout
-			c.state = c.copies[0].State
+		if len(c.savedLayouts) > 0 && containsAll(c.state.Written, osservice.Hashes(c.savedLayouts[0].Layout.Files)) {
+			c.old = c.savedLayouts[0].Layout
+			c.state = c.savedLayouts[0].State
 		}
 		return nil
 	}
 
-	others := slices.DeleteFunc(c.copies, func(r rootCopy) bool { return r.has(osservice.Hashes(c.old.Files)) || r.startedAs(c.state.Written) })
-	b, err := json.Marshal(append([]rootCopy{{c.old, c.state}}, others[:min(len(others), 1)]...))
+	others := slices.DeleteFunc(c.savedLayouts, func(r savedLayout) bool {
+		return r.hasFiles(osservice.Hashes(c.old.Files)) || r.hasFilesBeforeEdits(c.state.Written)
+	})
+	b, err := json.Marshal(append([]savedLayout{{c.old, c.state}}, others[:min(len(others), 1)]...))
 	if err == nil {
-		_, err = c.inst.Remote.WriteFile(ctx, c.inst.rootCopyFile(), b, 0o600, true)
+		_, err = c.inst.Remote.WriteFile(ctx, c.inst.savedLayoutFile(), b, 0o600, true)
 	}
 
 	return err
 }
 
-func (r rootCopy) has(files []servicestate.Written) bool {
+func (r savedLayout) hasFiles(files []servicestate.FileHash) bool {
 	return slices.Equal(osservice.Hashes(r.Layout.Files), files)
 }
 
-// startedAs reports whether the copy has the given files, apart from an administrator's edits.
-func (r rootCopy) startedAs(files []servicestate.Written) bool {
+// hasFilesBeforeEdits reports whether the copy has the given files, apart from an administrator's edits.
+func (r savedLayout) hasFilesBeforeEdits(files []servicestate.FileHash) bool {
 	return len(files) > 0 && slices.Equal(r.State.Written, files)
 }
 
-func containsAll(all, some []servicestate.Written) bool {
-	return !slices.ContainsFunc(some, func(w servicestate.Written) bool { return !slices.Contains(all, w) })
+func containsAll(all, some []servicestate.FileHash) bool {
+	return !slices.ContainsFunc(some, func(w servicestate.FileHash) bool { return !slices.Contains(all, w) })
 }
 
-// useRootCopy makes the saved layout with the given files the new one, and reports whether there is one. The
+// useSavedLayout makes the saved layout with the given files the new one, and reports whether there is one. The
 // layout can contain edits, unless the user asked to overwrite them.
-func (c *serviceChange) useRootCopy(files []servicestate.Written) bool {
-	i := slices.IndexFunc(c.copies, func(r rootCopy) bool { return r.has(files) || (r.startedAs(files) && !c.req.Overwrite) })
-	if i < 0 || c.switches() {
+func (c *serviceChange) useSavedLayout(files []servicestate.FileHash) bool {
+	i := slices.IndexFunc(c.savedLayouts, func(r savedLayout) bool {
+		return r.hasFiles(files) || (r.hasFilesBeforeEdits(files) && !c.req.Overwrite)
+	})
+	if i < 0 || c.switchesManager() {
 		return false
 	}
-	c.next = c.copies[i].Layout
-	c.rendered = files
+	c.next = c.savedLayouts[i].Layout
+	c.renderedHashes = files
 	return true
 }

@@ -21,20 +21,20 @@ type ServiceStep struct {
 	Local
 	// LaunchFrom starts a service manager plugin of an installed version.
 	LaunchFrom func(ctx context.Context, version, name string) (osservice.Manager, error)
-	// Retry is the argument of servicestate.Pending.
-	Retry bool
+	// RetryFailed is the argument of servicestate.NeedsApply.
+	RetryFailed bool
 }
 
-func (s ServiceStep) link(name string) string {
+func (s ServiceStep) readVersionLink(name string) string {
 	to, _ := os.Readlink(filepath.Join(s.Dirs.Data, name))
 	return filepath.Base(to)
 }
 
-// Current returns the content hash of the current version.
-func (s ServiceStep) Current() string { return s.link(agentpath.CurrentLink) }
+// CurrentVersion returns the content hash of the current version.
+func (s ServiceStep) CurrentVersion() string { return s.readVersionLink(agentpath.CurrentLink) }
 
 func (s ServiceStep) newChange(ctx context.Context, req ServiceRequest) (*serviceChange, error) {
-	inst, err := s.find(ctx, s.newProgress().env)
+	inst, err := s.findInstallation(ctx, s.newProgress().setup)
 	if err != nil {
 		return nil, err
 	}
@@ -49,9 +49,9 @@ func (s ServiceStep) newChange(ctx context.Context, req ServiceRequest) (*servic
 
 	inst.UseRecord(record)
 	// The version that is being applied comes last, because it is the least likely to have written the old files.
-	versions := []string{s.Current(), s.link(agentpath.PreviousLink)}
+	versions := []string{s.CurrentVersion(), s.readVersionLink(agentpath.PreviousLink)}
 	versions = slices.DeleteFunc(versions, func(v string) bool { return v == req.Version || v == "." })
-	return &serviceChange{inst: inst, req: req, launch: s.LaunchFrom, versions: append(versions, req.Version)}, nil
+	return &serviceChange{inst: inst, req: req, launch: s.LaunchFrom, candidateVersions: append(versions, req.Version)}, nil
 }
 
 // Apply undoes an interrupted change, and then applies the files of a version.
@@ -74,8 +74,8 @@ func (s ServiceStep) Apply(ctx context.Context, req ServiceRequest) (ServiceOutc
 	case fault.CodeOf(err) == plugin.CodeMissing: // a released install left the plugin on the workstation
 		return ServiceOutcome{NeedsWorkstation: true}, nil
 	case pluginUnavailable(err):
-		why := outdated("the machine cannot run the plugin: "+err.Error(), updateOverSSH)
-		return ServiceOutcome{NeedsWorkstation: true, Outdated: why}, c.keep(ctx, why)
+		why := outdatedWarning("the machine cannot run the plugin: "+err.Error(), updateOverSSH)
+		return ServiceOutcome{NeedsWorkstation: true, Outdated: why}, c.keepOldFiles(ctx, why)
 	}
 
 	return outcome, err
@@ -90,11 +90,11 @@ func (s ServiceStep) Recover(ctx context.Context) error {
 	return c.recover(ctx)
 }
 
-// AwaitTurn takes the install lock if the current version's files remain to be applied, and reports whether they do. That
+// LockIfPending takes the install lock if the current version's files remain to be applied, and reports whether they do. That
 // is so if a released installer or the guard changed the version. It takes the lock only then, because an install
 // that finds it taken fails.
-func (s ServiceStep) AwaitTurn(ctx context.Context) (bool, error) {
-	c, err := s.newChange(ctx, ServiceRequest{Version: s.Current()})
+func (s ServiceStep) LockIfPending(ctx context.Context) (bool, error) {
+	c, err := s.newChange(ctx, ServiceRequest{Version: s.CurrentVersion()})
 	if err != nil {
 		return false, err
 	}
@@ -107,7 +107,7 @@ func (s ServiceStep) AwaitTurn(ctx context.Context) (bool, error) {
 	}
 
 	try := func() error {
-		if !s.pending() {
+		if !s.isPending() {
 			return nil
 		}
 		return lock.Try(ctx, s.Dirs.Data)
@@ -117,10 +117,12 @@ func (s ServiceStep) AwaitTurn(ctx context.Context) (bool, error) {
 		err = lock.Wait(ctx, try, func() {})
 	}
 
-	return err == nil && s.pending(), err
+	return err == nil && s.isPending(), err
 }
 
-func (s ServiceStep) pending() bool { return servicestate.Pending(s.Dirs.Data, s.Current(), s.Retry) }
+func (s ServiceStep) isPending() bool {
+	return servicestate.NeedsApply(s.Dirs.Data, s.CurrentVersion(), s.RetryFailed)
+}
 
 // worthTrying reports whether the step would change the files or the warning. It needs no lock.
 func (c *serviceChange) worthTrying(ctx context.Context) bool {
@@ -130,25 +132,25 @@ func (c *serviceChange) worthTrying(ctx context.Context) bool {
 
 	err := c.render(ctx)
 	if err == nil {
-		err = c.compare(ctx)
+		err = c.compareFiles(ctx)
 	}
 
 	warns := c.state.Outdated != nil && c.state.Version == c.req.Version
 	switch {
 	case err != nil:
 		return fault.CodeOf(err) != plugin.CodeMissing
-	case !c.differs:
+	case !c.filesDiffer:
 		return warns
 	}
 
-	return !warns || c.limit(0) == nil
+	return !warns || c.refusalReason(0) == nil
 }
 
-// CatchUp applies the current version's files after AwaitTurn. It records a failure, so that the restarted agent
+// ApplyPending applies the current version's files after LockIfPending. It records a failure, so that the restarted agent
 // does not try again.
-func (s ServiceStep) CatchUp(ctx context.Context) (ServiceOutcome, error) {
-	req := ServiceRequest{Version: s.Current(), Unattended: true}
-	if err := s.Recover(ctx); err != nil || !s.pending() {
+func (s ServiceStep) ApplyPending(ctx context.Context) (ServiceOutcome, error) {
+	req := ServiceRequest{Version: s.CurrentVersion(), Unattended: true}
+	if err := s.Recover(ctx); err != nil || !s.isPending() {
 		return ServiceOutcome{}, err
 	}
 
@@ -160,7 +162,7 @@ func (s ServiceStep) CatchUp(ctx context.Context) (ServiceOutcome, error) {
 	c, err := s.newChange(ctx, req)
 	if err == nil {
 		c.state = servicestate.Read(s.Dirs.Data)
-		err = c.keep(ctx, outdated("the new ones do not work", updateWhenFixed))
+		err = c.keepOldFiles(ctx, outdatedWarning("the new ones do not work", updateWhenFixed))
 	}
 
 	return outcome, errors.Join(failure, err)
@@ -168,11 +170,11 @@ func (s ServiceStep) CatchUp(ctx context.Context) (ServiceOutcome, error) {
 
 // SwitchManager moves the agent to another service manager.
 func (l Local) SwitchManager(ctx context.Context, name string) error {
-	inst, err := l.open(ctx, l.newProgress(), (*Installation).LockAndRead)
+	inst, err := l.openInstallation(ctx, l.newProgress(), (*Installation).LockAndRead)
 	if err != nil {
 		return err
 	}
-	return inst.SwitchManager(ctx, inst.Found.Current, name)
+	return inst.SwitchManager(ctx, inst.DiskState.CurrentVersion, name)
 }
 
 // SwitchManager moves the agent to another service manager, whose plugin is in the given version.
@@ -182,7 +184,7 @@ func (inst *Installation) SwitchManager(ctx context.Context, version, name strin
 		return err
 	}
 	why := "the machine's version of the agent is too old or does not have that plugin; update it first"
-	if inst.Found.Latched {
+	if inst.DiskState.HasStopLatch {
 		why = "a user stopped the agent; start it first"
 	} else if outcome.Outdated != nil {
 		why = outcome.Outdated.Detail

@@ -32,28 +32,28 @@ type layout struct {
 
 // serviceChange is one run of the service step.
 type serviceChange struct {
-	inst     *Installation
-	req      ServiceRequest
-	launch   func(ctx context.Context, version, name string) (osservice.Manager, error)
-	versions []string // the versions that may have written the old files; the last one is req.Version
-	remote   bool     // the step runs on the workstation, and must not trust the data directory
-	ours     []servicestate.Written
-	copies   []rootCopy // only if remote
+	inst              *Installation
+	req               ServiceRequest
+	launch            func(ctx context.Context, version, name string) (osservice.Manager, error)
+	candidateVersions []string // the versions that may have written the old files; the last one is req.Version
+	onWorkstation     bool     // the step runs on the workstation, and must not trust the data directory
+	knownHashes       []servicestate.FileHash
+	savedLayouts      []savedLayout // only if remote
 
 	// Set by render.
 	state          servicestate.State
 	next           layout
-	rendered       []servicestate.Written // the files of next without any edits, so that those still count as edits
-	sparesSessions bool
+	renderedHashes []servicestate.FileHash // the files of next without any edits, so that those still count as edits
+	keepsSessions  bool
 
-	// Set by compare.
-	old     layout
-	base    []sdk.File // what the old plugin renders, if that is known
-	minor   bool       // the files differ, but not in their essence
-	edited  []string   // files that differ between the versions, and that an administrator changed
-	foreign bool       // one of them belongs to another installation in a shared home
-	missing []sdk.File // old files that are not on the disk
-	differs bool
+	// Set by compareFiles.
+	old            layout
+	oldRendered    []sdk.File // what the old plugin renders, if that is known
+	isMinor        bool       // the files differ, but not significantly
+	editedPaths    []string   // files that differ between the versions, and that an administrator changed
+	hasForeignFile bool       // one of them belongs to another installation in a shared home
+	missingFiles   []sdk.File // old files that are not on the disk
+	filesDiffer    bool
 }
 
 func (inst *Installation) lacksRoot() bool {
@@ -65,23 +65,23 @@ func pluginUnavailable(err error) bool {
 	return slices.Contains([]string{plugin.CodeMissing, plugin.CodeNotTaken, plugin.CodeNotStarted}, fault.CodeOf(err))
 }
 
-func (c *serviceChange) switches() bool {
+func (c *serviceChange) switchesManager() bool {
 	return c.req.Manager != "" && c.req.Manager != c.inst.Record.Manager
 }
 
-// open starts the plugin of a layout. The caller must close the service's Manager.
-func (c *serviceChange) open(ctx context.Context, l layout) (*osservice.Service, error) {
+// openService starts the plugin of a layout. The caller must close the service's Manager.
+func (c *serviceChange) openService(ctx context.Context, l layout) (*osservice.Service, error) {
 	m, err := c.launch(ctx, l.Version, l.Record.Manager)
 	if err != nil {
 		return nil, err
 	}
-	s := c.inst.serviceOf(m)
+	s := c.inst.serviceFor(m)
 	s.Spec = l.Spec
 	return s, nil
 }
 
-// recorded returns the registered service's layout for the plugin of a version, without its files.
-func (c *serviceChange) recorded(version string) layout {
+// recordedLayout returns the registered service's layout for the plugin of a version, without its files.
+func (c *serviceChange) recordedLayout(version string) layout {
 	spec := c.inst.spec()
 	spec.Details = c.state.Details
 	return layout{Version: version, Spec: spec, Record: *c.inst.Record}
@@ -93,22 +93,22 @@ func (c *serviceChange) render(ctx context.Context) (err error) {
 		return err
 	}
 
-	c.next = c.recorded(c.req.Version)
+	c.next = c.recordedLayout(c.req.Version)
 	c.next.Record.Manager = cmp.Or(c.req.Manager, c.next.Record.Manager)
-	s, err := c.open(ctx, c.next)
+	s, err := c.openService(ctx, c.next)
 	if err != nil {
 		return err
 	}
-	defer c.inst.env.CloseManager(s.Manager)
+	defer c.inst.setup.CloseManager(s.Manager)
 
 	found, err := s.Manager.Detect(ctx, s.Host)
 	if err != nil {
 		return err
 	}
 
-	if why := osservice.Unusable(found, c.inst.Scope); why != "" {
-		if c.switches() {
-			return osservice.NoManager(c.inst.Scope, []string{c.req.Manager + ": " + why}, UseUserScope)
+	if why := osservice.UnusableReason(found, c.inst.Scope); why != "" {
+		if c.switchesManager() {
+			return osservice.NoManagerError(c.inst.Scope, []string{c.req.Manager + ": " + why}, UserScopeHint)
 		}
 		// Detect can fail to see the running service manager, for example without sudo. Keep what the install found.
 		found = sdk.Detection{SparesSessions: true, LatchAware: !c.inst.Record.StayWhenStopped, Details: c.state.Details}
@@ -116,24 +116,24 @@ func (c *serviceChange) render(ctx context.Context) (err error) {
 
 	// Sessions have their sockets in the runtime directory, so it stays, and /run/user needs lingering with any manager.
 	needsLinger := slices.Contains(c.inst.Record.Needs, sdk.NeedLinger)
-	found.Linger = found.Linger || (needsLinger && (!c.switches() || strings.HasPrefix(s.Spec.RuntimeDir, "/run/user/")))
+	found.Linger = found.Linger || (needsLinger && (!c.switchesManager() || strings.HasPrefix(s.Spec.RuntimeDir, "/run/user/")))
 	s.Spec.Details = found.Details
 	rendered, err := s.Render(ctx)
 	c.next = layout{Version: c.req.Version, Spec: s.Spec, Record: osservice.NewRecord(s.Spec, s.Manager.Description(), found, rendered), Files: rendered.Files}
-	c.rendered = osservice.Hashes(rendered.Files)
-	c.sparesSessions = found.SparesSessions
+	c.renderedHashes = osservice.Hashes(rendered.Files)
+	c.keepsSessions = found.SparesSessions
 	return err
 }
 
-// findOld returns the layout of the plugin that wrote the old files. If that one is gone, it prefers the new plugin, because
+// findOldLayout returns the layout of the plugin that wrote the old files. If that one is gone, it prefers the new plugin, because
 // any other may have been left for being broken.
-// It adds what each plugin renders to c.ours, because released installs recorded no hashes.
-func (c *serviceChange) findOld(ctx context.Context) (layout, error) {
+// It adds what each plugin renders to c.knownHashes, because released installs recorded no hashes.
+func (c *serviceChange) findOldLayout(ctx context.Context) (layout, error) {
 	var best *layout
 	var failure error
-	for _, version := range c.versions {
-		l := c.recorded(version)
-		s, err := c.open(ctx, l)
+	for _, version := range c.candidateVersions {
+		l := c.recordedLayout(version)
+		s, err := c.openService(ctx, l)
 		if err != nil {
 			failure = err
 			continue
@@ -141,17 +141,17 @@ func (c *serviceChange) findOld(ctx context.Context) (layout, error) {
 
 		rendered, err := s.Render(ctx)
 		differ, _ := s.FilesDiffer(ctx)
-		c.inst.env.CloseManager(s.Manager)
+		c.inst.setup.CloseManager(s.Manager)
 		if err != nil {
 			failure = err
 			continue
 		}
 
 		l.Files = rendered.Files
-		c.ours = append(c.ours, osservice.Hashes(l.Files)...)
+		c.knownHashes = append(c.knownHashes, osservice.Hashes(l.Files)...)
 		wroteFiles := !differ || slices.Equal(osservice.Hashes(l.Files), c.state.Written)
-		if wroteFiles || (c.base == nil && len(c.state.Written) == 0) {
-			c.base = l.Files
+		if wroteFiles || (c.oldRendered == nil && len(c.state.Written) == 0) {
+			c.oldRendered = l.Files
 		}
 		if wroteFiles {
 			return l, nil
@@ -167,13 +167,13 @@ func (c *serviceChange) findOld(ctx context.Context) (layout, error) {
 	return *best, nil
 }
 
-// compare finds out whether the files differ. If so, it sets the old layout to what is on the disk.
-func (c *serviceChange) compare(ctx context.Context) (err error) {
+// compareFiles finds out whether the files differ. If so, it sets the old layout to what is on the disk.
+func (c *serviceChange) compareFiles(ctx context.Context) (err error) {
 	onDisk := map[string][]byte{}
 	read := func(files []sdk.File) error {
 		for _, f := range files {
 			if onDisk[f.Path], err = osservice.ReadFile(ctx, c.inst.Remote, f); errors.Is(err, sdk.ErrDenied) {
-				onDisk[f.Path] = c.presumed(f)
+				onDisk[f.Path] = c.presumedContent(f)
 			} else if err != nil {
 				return err
 			}
@@ -185,8 +185,8 @@ func (c *serviceChange) compare(ctx context.Context) (err error) {
 		return err
 	}
 
-	dropsFile := slices.ContainsFunc(c.state.Written, func(w servicestate.Written) bool { return !hasPath(c.next.Files, w.Path) })
-	movesService := c.switches() || c.next.Record.Unit != c.inst.Record.Unit || c.movesDetails()
+	dropsFile := slices.ContainsFunc(c.state.Written, func(w servicestate.FileHash) bool { return !hasPath(c.next.Files, w.Path) })
+	movesService := c.switchesManager() || c.next.Record.Unit != c.inst.Record.Unit || c.detailsChanged()
 	mustRestart := c.state.Unproven || movesService || dropsFile
 
 	isStale := func(f sdk.File) bool { return !bytes.Equal(onDisk[f.Path], f.Content) }
@@ -194,33 +194,33 @@ func (c *serviceChange) compare(ctx context.Context) (err error) {
 		return nil
 	}
 
-	if c.old, err = c.findOld(ctx); err != nil {
+	if c.old, err = c.findOldLayout(ctx); err != nil {
 		return err
 	}
 	if err := read(c.old.Files); err != nil {
 		return err
 	}
 
-	history := fileHistory{written: c.state.Written, ours: c.ours, base: c.base}
+	history := fileHistory{lastWritten: c.state.Written, knownHashes: c.knownHashes, oldRendered: c.oldRendered}
 	plan := planFiles(c.old.Files, c.next.Files, onDisk, history, c.req.Overwrite)
 	c.old.Files = plan.old
 	c.next.Files = plan.next
-	c.edited = plan.edited
-	c.foreign = slices.ContainsFunc(c.edited, func(path string) bool { return osservice.NamesOtherInstallation(onDisk[path], c.inst.Dirs.Data) })
-	c.missing = slices.DeleteFunc(slices.Clone(plan.old), func(f sdk.File) bool { return len(onDisk[f.Path]) > 0 })
-	c.differs = mustRestart || plan.differs
-	c.minor = !mustRestart && !plan.matters
+	c.editedPaths = plan.editedPaths
+	c.hasForeignFile = slices.ContainsFunc(c.editedPaths, func(path string) bool { return osservice.NamesOtherInstallation(onDisk[path], c.inst.Dirs.Data) })
+	c.missingFiles = slices.DeleteFunc(slices.Clone(plan.old), func(f sdk.File) bool { return len(onDisk[f.Path]) > 0 })
+	c.filesDiffer = mustRestart || plan.differs
+	c.isMinor = !mustRestart && !plan.isSignificant
 	return nil
 }
 
-// movesDetails reports whether Detect now finds something else, such as another service directory.
-func (c *serviceChange) movesDetails() bool {
+// detailsChanged reports whether Detect now finds something else, such as another service directory.
+func (c *serviceChange) detailsChanged() bool {
 	return len(c.state.Details) > 0 && !maps.Equal(c.state.Details, c.next.Spec.Details)
 }
 
-// presumed stands in for a file that only root can read.
-func (c *serviceChange) presumed(f sdk.File) []byte {
-	if c.state.Edited(f.Path, f.Content) { // fleet wrote something else
+// presumedContent stands in for a file that only root can read.
+func (c *serviceChange) presumedContent(f sdk.File) []byte {
+	if c.state.IsEdited(f.Path, f.Content) { // fleet wrote something else
 		return nil
 	}
 	return f.Content
@@ -232,28 +232,30 @@ func hasPath(files []sdk.File, path string) bool {
 
 // filePlan is the result of planFiles.
 type filePlan struct {
-	old, next []sdk.File // an edited file that the new version does not change has no Content in either
-	edited    []string   // the edited files that the change would overwrite or remove
-	differs   bool
-	matters   bool // a file differs in its essence
+	old, next     []sdk.File // an edited file that the new version does not change has no Content in either
+	editedPaths   []string   // the edited files that the change would overwrite or remove
+	differs       bool
+	isSignificant bool // a file differs significantly
 }
 
 // fileHistory is what is known about the origin of the files on the disk.
 type fileHistory struct {
-	written []servicestate.Written // what fleet last wrote
-	ours    []servicestate.Written // what else it may have written
-	base    []sdk.File             // what the old plugin renders
+	lastWritten []servicestate.FileHash // what fleet last wrote
+	knownHashes []servicestate.FileHash // what else it may have written
+	oldRendered []sdk.File              // what the old plugin renders
 }
 
-// unchanged reports whether f is, in its essence, the file that an administrator's edit started from.
-func (h fileHistory) unchanged(f sdk.File) bool {
-	isSame := func(b sdk.File) bool { return b.Path == f.Path && essence(b.Content) == essence(f.Content) }
-	return slices.Contains(h.written, servicestate.Of(f.Path, f.Content)) || slices.ContainsFunc(h.base, isSame)
+// matchesEditBase reports whether f is, in its significant content, the file that an administrator's edit started from.
+func (h fileHistory) matchesEditBase(f sdk.File) bool {
+	isSame := func(b sdk.File) bool {
+		return b.Path == f.Path && significantContent(b.Content) == significantContent(f.Content)
+	}
+	return slices.Contains(h.lastWritten, servicestate.HashFile(f.Path, f.Content)) || slices.ContainsFunc(h.oldRendered, isSame)
 }
 
-// essence returns a service file without fleet's header and the task limit. The agent works without either, so a
+// significantContent returns a service file without fleet's header and the task limit. The agent works without either, so a
 // machine that cannot get a change to them does not warn.
-func essence(content []byte) string {
+func significantContent(content []byte) string {
 	var b strings.Builder
 	for line := range strings.Lines(string(content)) {
 		if !strings.HasPrefix(line, "# Written by fleet.") && !strings.HasPrefix(line, "TasksMax=") {
@@ -267,8 +269,8 @@ func essence(content []byte) string {
 // edited file is replaced even if the version does not change it.
 func planFiles(old, next []sdk.File, onDisk map[string][]byte, h fileHistory, overwrite bool) (p filePlan) {
 	isEdited := func(path string) bool {
-		have := servicestate.Of(path, onDisk[path])
-		return len(onDisk[path]) > 0 && !slices.Contains(h.written, have) && !slices.Contains(h.ours, have)
+		have := servicestate.HashFile(path, onDisk[path])
+		return len(onDisk[path]) > 0 && !slices.Contains(h.lastWritten, have) && !slices.Contains(h.knownHashes, have)
 	}
 
 	untouched := map[string]bool{}
@@ -279,14 +281,14 @@ func planFiles(old, next []sdk.File, onDisk map[string][]byte, h fileHistory, ov
 			untouched[f.Path] = true
 		case !isEdited(f.Path):
 			p.differs = true
-			p.matters = p.matters || essence(onDisk[f.Path]) != essence(f.Content)
-		case h.unchanged(f) && !overwrite:
+			p.isSignificant = p.isSignificant || significantContent(onDisk[f.Path]) != significantContent(f.Content)
+		case h.matchesEditBase(f) && !overwrite:
 			untouched[f.Path] = true
 			f.Content = nil
 		default:
 			p.differs = true
-			p.matters = true
-			p.edited = append(p.edited, f.Path)
+			p.isSignificant = true
+			p.editedPaths = append(p.editedPaths, f.Path)
 		}
 
 		p.next = append(p.next, f)
@@ -295,9 +297,9 @@ func planFiles(old, next []sdk.File, onDisk map[string][]byte, h fileHistory, ov
 	for _, f := range old {
 		if !hasPath(next, f.Path) {
 			p.differs = true
-			p.matters = true
+			p.isSignificant = true
 			if isEdited(f.Path) {
-				p.edited = append(p.edited, f.Path)
+				p.editedPaths = append(p.editedPaths, f.Path)
 			}
 		}
 
@@ -312,8 +314,8 @@ func planFiles(old, next []sdk.File, onDisk map[string][]byte, h fileHistory, ov
 	return p
 }
 
-// outdated returns the warning for a machine that keeps its old files.
-func outdated(why, remedy string) *wire.Blocker {
+// outdatedWarning returns the warning for a machine that keeps its old files.
+func outdatedWarning(why, remedy string) *wire.Blocker {
 	return &wire.Blocker{
 		Code:     wire.CodeServiceOutdated,
 		Severity: wire.SeverityWarn,
@@ -330,27 +332,27 @@ const (
 	updateWhenFixed = "read the cause with fleet logs MACHINE, then run fleet update MACHINE with a version that works"
 )
 
-// limit returns the reason why the files must not be changed, or nil.
-func (c *serviceChange) limit(sessions int) *wire.Blocker {
+// refusalReason returns the reason why the files must not be changed, or nil.
+func (c *serviceChange) refusalReason(sessions int) *wire.Blocker {
 	needsRoot := slices.ContainsFunc(c.next.Files, func(f sdk.File) bool { return f.Owner == "root" && c.inst.Facts.UID != 0 })
 	switch {
-	case !c.remote && (needsRoot || c.inst.lacksRoot()):
-		return outdated("only root can change them", fmt.Sprintf(updateWithSudo, c.inst.Facts.User))
-	case c.remote && !c.switches() && c.old.Record.Unit != c.next.Record.Unit: // only the old plugin can stop the old service
-		return outdated("the plugin renames a system service", "to apply the new ones, run fleet uninstall MACHINE, and install again")
-	case !c.sparesSessions && sessions > 0:
-		return outdated("a restart by "+c.next.Record.Manager+" would kill the running sessions", "when they have exited, "+updateOverSSH)
-	case c.foreign:
-		return outdated("another host that shares the home directory wrote "+c.edited[0], "to give this host its own service, run fleet install for it again")
-	case len(c.edited) > 0 && !c.req.Overwrite: // this comes last, because the flag overcomes none of the others
-		return outdated(c.describeEdits(), overwriteEdits)
+	case !c.onWorkstation && (needsRoot || c.inst.lacksRoot()):
+		return outdatedWarning("only root can change them", fmt.Sprintf(updateWithSudo, c.inst.Facts.User))
+	case c.onWorkstation && !c.switchesManager() && c.old.Record.Unit != c.next.Record.Unit: // only the old plugin can stop the old service
+		return outdatedWarning("the plugin renames a system service", "to apply the new ones, run fleet uninstall MACHINE, and install again")
+	case !c.keepsSessions && sessions > 0:
+		return outdatedWarning("a restart by "+c.next.Record.Manager+" would kill the running sessions", "when they have exited, "+updateOverSSH)
+	case c.hasForeignFile:
+		return outdatedWarning("another host that shares the home directory wrote "+c.editedPaths[0], "to give this host its own service, run fleet install for it again")
+	case len(c.editedPaths) > 0 && !c.req.Overwrite: // this comes last, because the flag overcomes none of the others
+		return outdatedWarning(c.describeEdits(), overwriteEdits)
 	}
 
 	return nil
 }
 
 func (c *serviceChange) describeEdits() string {
-	return strings.Join(c.edited, " and ") + " was edited, or written by a version that is no longer installed"
+	return strings.Join(c.editedPaths, " and ") + " was edited, or written by a version that is no longer installed"
 }
 
 // unwritableScript prints something if the nearest existing directory above $1 cannot be written.
@@ -358,12 +360,12 @@ const unwritableScript = `d=${1%/*}
 while [ -n "$d" ] && [ ! -e "$d" ]; do d=${d%/*}; done
 [ -w "${d:-/}" ] || echo unwritable`
 
-// unwritable returns a warning if the new files cannot be written, as with a read-only /etc.
-func (c *serviceChange) unwritable(ctx context.Context) *wire.Blocker {
+// unwritableWarning returns a warning if the new files cannot be written, as with a read-only /etc.
+func (c *serviceChange) unwritableWarning(ctx context.Context) *wire.Blocker {
 	for _, f := range c.next.Files {
-		out, _ := c.inst.Remote.RunChecked(ctx, f.Owner == "root" && c.remote, hostshell.Script{Body: unwritableScript, Args: []string{f.Path}})
+		out, _ := c.inst.Remote.RunChecked(ctx, f.Owner == "root" && c.onWorkstation, hostshell.Script{Body: unwritableScript, Args: []string{f.Path}})
 		if len(out) > 0 {
-			return outdated(f.Path+" cannot be written", "make its directory writable; then, "+updateOverSSH)
+			return outdatedWarning(f.Path+" cannot be written", "make its directory writable; then, "+updateOverSSH)
 		}
 	}
 	return nil

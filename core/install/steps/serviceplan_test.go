@@ -19,8 +19,8 @@ func unit(content string) []sdk.File {
 	return []sdk.File{{Path: "/unit", Content: []byte(content)}}
 }
 
-func hashOf(content string) []servicestate.Written {
-	return []servicestate.Written{servicestate.Of("/unit", []byte(content))}
+func hashOf(content string) []servicestate.FileHash {
+	return []servicestate.FileHash{servicestate.HashFile("/unit", []byte(content))}
 }
 
 func TestEditedServiceFileIsNeverReplaced(t *testing.T) { // R4
@@ -43,8 +43,8 @@ func TestEditedServiceFileIsNeverReplaced(t *testing.T) { // R4
 		{"edited and dropped", "mine", "v1", "", true, true, "mine"},
 	} {
 		p := planFiles(unit("v1"), unit(c.next), map[string][]byte{"/unit": []byte(c.onDisk)},
-			fileHistory{written: hashOf(c.written), ours: hashOf("v1")}, false)
-		if p.differs != c.differs || slices.Contains(p.edited, "/unit") != c.edited || string(p.old[0].Content) != c.restores {
+			fileHistory{lastWritten: hashOf(c.written), knownHashes: hashOf("v1")}, false)
+		if p.differs != c.differs || slices.Contains(p.editedPaths, "/unit") != c.edited || string(p.old[0].Content) != c.restores {
 			t.Errorf("%s: got %+v", c.name, p)
 		}
 	}
@@ -65,9 +65,9 @@ func TestOnlyEssentialChangesMatter(t *testing.T) { // R4
 		{name: "overwritten", onDisk: "mine", next: v1, overwrite: true, differs: true, matters: true, edited: true},
 		{name: "nothing to overwrite", onDisk: v1, next: v1, overwrite: true},
 	} {
-		history := fileHistory{ours: hashOf(v1), base: unit(v1)}
+		history := fileHistory{knownHashes: hashOf(v1), oldRendered: unit(v1)}
 		p := planFiles(unit(v1), unit(c.next), map[string][]byte{"/unit": []byte(c.onDisk)}, history, c.overwrite)
-		if p.differs != c.differs || p.matters != c.matters || (len(p.edited) > 0) != c.edited {
+		if p.differs != c.differs || p.isSignificant != c.matters || (len(p.editedPaths) > 0) != c.edited {
 			t.Errorf("got %+v, want %+v", p, c)
 		}
 	}
@@ -93,10 +93,10 @@ func TestLimitsOfServiceStep(t *testing.T) { // R4, R40
 		{name: "edited file", scope: agentpath.ScopeUser, uid: 7, edited: []string{"/unit"}, keeps: true},
 		{name: "--overwrite-service-files", scope: agentpath.ScopeUser, uid: 7, edited: []string{"/unit"}, overwrite: true},
 	} {
-		change := &serviceChange{inst: &Installation{Scope: c.scope, Facts: &hostshell.Facts{UID: c.uid}}, remote: c.remote, sparesSessions: !c.kills,
+		change := &serviceChange{inst: &Installation{Scope: c.scope, Facts: &hostshell.Facts{UID: c.uid}}, onWorkstation: c.remote, keepsSessions: !c.kills,
 			next: layout{Files: []sdk.File{{Owner: c.owner}}, Record: wire.ServiceRecord{Unit: c.unit}}}
-		change.edited, change.req.Overwrite = c.edited, c.overwrite
-		if why := change.limit(c.sessions); (why != nil) != c.keeps {
+		change.editedPaths, change.req.Overwrite = c.edited, c.overwrite
+		if why := change.refusalReason(c.sessions); (why != nil) != c.keeps {
 			t.Errorf("%s: got %+v", c.name, why)
 		}
 	}
@@ -112,12 +112,12 @@ func TestRootCopyIsChosenByItsOriginalFiles(t *testing.T) { // R4
 		{name: "edited, and the user wants no edits", saved: "mine", wanted: "v1", overwrite: true},
 		{name: "another version", saved: "mine", wanted: "v0"},
 	} {
-		saved := rootCopy{layout{Files: unit(c.saved)}, servicestate.State{Written: hashOf("v1")}}
-		change := &serviceChange{req: ServiceRequest{Overwrite: c.overwrite}, copies: []rootCopy{saved}}
-		if used := change.useRootCopy(hashOf(c.wanted)); used != c.used {
+		saved := savedLayout{layout{Files: unit(c.saved)}, servicestate.State{Written: hashOf("v1")}}
+		change := &serviceChange{req: ServiceRequest{Overwrite: c.overwrite}, savedLayouts: []savedLayout{saved}}
+		if used := change.useSavedLayout(hashOf(c.wanted)); used != c.used {
 			t.Errorf("%s: the copy is used: %v", c.name, used)
-		} else if used && !slices.Equal(change.rendered, hashOf("v1")) {
-			t.Errorf("%s: want the hash of the original file, got %v", c.name, change.rendered)
+		} else if used && !slices.Equal(change.renderedHashes, hashOf("v1")) {
+			t.Errorf("%s: want the hash of the original file, got %v", c.name, change.renderedHashes)
 		}
 	}
 }

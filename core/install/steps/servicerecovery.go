@@ -18,8 +18,8 @@ import (
 	"fleet.example/fleet/plugins/sdk"
 )
 
-// WatchingFile is the file in the data directory that the recovery service creates when it starts.
-const WatchingFile = "service.watching"
+// RecoveryStartedFile is the file in the data directory that the recovery service creates when it starts.
+const RecoveryStartedFile = "service.watching"
 
 // maxJournal limits the journal, in bytes.
 const maxJournal = 8 << 20
@@ -33,7 +33,7 @@ type journal struct {
 	Recovery *layout            `json:"Recovery"` // nil if there is no recovery service
 	Changing bool               `json:"Changing"` // the agent's service may be neither the old one nor a proven new one
 
-	unprotected error // why no recovery service is running, or nil
+	recoveryErr error // why no recovery service is running, or nil
 }
 
 func (c *serviceChange) journalFile() string {
@@ -52,8 +52,8 @@ func (c *serviceChange) writeJournal(j *journal) error {
 // proves that it works, and covers a step that is killed.
 func (c *serviceChange) startRecovery(ctx context.Context) (*journal, error) {
 	j := &journal{Old: c.old, Next: c.next, State: c.state}
-	j.unprotected = c.registerRecovery(ctx, j)
-	j.Changing = j.unprotected == nil || !c.req.Unattended
+	j.recoveryErr = c.registerRecovery(ctx, j)
+	j.Changing = j.recoveryErr == nil || !c.req.Unattended
 	return j, c.writeJournal(j)
 }
 
@@ -70,11 +70,11 @@ func (c *serviceChange) registerRecovery(ctx context.Context, j *journal) error 
 
 	// The guard is next to the latch. It must not run, because it would count these starts as crashes of the agent.
 	l.Spec.Latch = path.Join(l.Spec.DataDir, agentpath.ServiceDir, agentpath.LatchFile)
-	s, err := c.open(ctx, l)
+	s, err := c.openService(ctx, l)
 	if err != nil {
 		return err
 	}
-	defer c.inst.env.CloseManager(s.Manager)
+	defer c.inst.setup.CloseManager(s.Manager)
 
 	rendered, err := s.Render(ctx)
 	if err != nil {
@@ -96,12 +96,12 @@ func (c *serviceChange) registerRecovery(ctx context.Context, j *journal) error 
 		return err
 	}
 
-	watching := path.Join(l.Spec.DataDir, WatchingFile)
+	watching := path.Join(l.Spec.DataDir, RecoveryStartedFile)
 	os.Remove(watching)
 	if err := c.activate(ctx, s, l); err != nil {
 		return err
 	}
-	if !appears(ctx, watching) { // a service that exits at once can look as if it were running
+	if !awaitFile(ctx, watching) { // a service that exits at once can look as if it were running
 		return fmt.Errorf("the service %s does not start", rendered.Unit)
 	}
 
@@ -113,8 +113,8 @@ func (c *serviceChange) registerRecovery(ctx context.Context, j *journal) error 
 	return err
 }
 
-// appears waits for a file to be created.
-func appears(ctx context.Context, file string) bool {
+// awaitFile waits for a file to be created.
+func awaitFile(ctx context.Context, file string) bool {
 	ctx, cancel := context.WithTimeout(ctx, restartTimeout)
 	defer cancel()
 	for delays := agentPollDelays(); ; {
@@ -140,14 +140,14 @@ func (c *serviceChange) closeJournal(ctx context.Context, j *journal) error {
 
 	if j.Recovery != nil {
 		if err := c.unregister(ctx, *j.Recovery); err != nil {
-			c.inst.env.warn("cannot stop the service %s: %v", j.Recovery.Spec.Name, err)
+			c.inst.setup.warn("cannot stop the service %s: %v", j.Recovery.Spec.Name, err)
 		}
 		if err := errors.Join(c.removeFiles(ctx, j.Recovery.Files), osservice.Flush(ctx, c.inst.Remote)); err != nil {
 			return err
 		}
 	}
 
-	os.Remove(path.Join(c.inst.Dirs.Data, WatchingFile))
+	os.Remove(path.Join(c.inst.Dirs.Data, RecoveryStartedFile))
 	return durable.Remove(c.journalFile())
 }
 
@@ -170,9 +170,9 @@ func (c *serviceChange) recover(ctx context.Context) error {
 		undo := &serviceChange{inst: c.inst, launch: c.launch, old: j.Old, next: j.Next, state: j.State}
 		// Files that cut the power or killed the step must not be tried in a loop.
 		undo.state.Version = j.Next.Version
-		undo.state.Outdated = outdated("their replacement was interrupted", "to try again, run: fleet restart MACHINE --or-order")
-		c.inst.env.warn("restoring the old service files, because their replacement was interrupted")
-		if err := undo.restore(ctx); err != nil {
+		undo.state.Outdated = outdatedWarning("their replacement was interrupted", "to try again, run: fleet restart MACHINE --or-order")
+		c.inst.setup.warn("restoring the old service files, because their replacement was interrupted")
+		if err := undo.restoreOldLayout(ctx); err != nil {
 			return err
 		}
 		c.inst.UseRecord(&j.Old.Record)

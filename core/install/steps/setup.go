@@ -14,21 +14,21 @@ import (
 type Setup struct {
 	// PlaneURL is the URL of the plane, for hints. It can be empty.
 	PlaneURL string
-	// Managers returns the service-manager plugins for a platform. Launch starts such
+	// Managers returns the service-manager plugins for a platform. LaunchManager starts such
 	// a plugin, and can be called from several goroutines.
-	Managers func(goos, goarch string) plugin.ServiceManagerList
-	Launch   func(ctx context.Context, name string) (osservice.Manager, error)
-	Signers  artifact.Signers
+	Managers      func(goos, goarch string) plugin.ServiceManagerList
+	LaunchManager func(ctx context.Context, name string) (osservice.Manager, error)
+	Signers       artifact.Signers
 	// StayUp is how long a new version must run without a restart before its update has succeeded. It can be 0.
 	StayUp time.Duration
 	// BesideSessions lets a requested update start while sessions run. Orders and workspace scripts still defer it.
 	BesideSessions bool
 	// OverwriteServiceFiles lets an update replace service files that an administrator edited.
 	OverwriteServiceFiles bool
-	// Report is called after every step. Notice is called with a message when the install
+	// OnStep is called after every step. Noticef is called with a message when the install
 	// starts to wait for something.
-	Report func(wire.Step)
-	Notice func(format string, args ...any)
+	OnStep  func(wire.Step)
+	Noticef func(format string, args ...any)
 	// Verbosef prints a detail for -v.
 	Verbosef func(format string, args ...any)
 	// Warnf prints a warning. It can be nil.

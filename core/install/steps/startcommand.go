@@ -5,7 +5,7 @@ import "context"
 // StartCommand asks the service manager's plugin for the command that starts the service. agentd needs it if the
 // service record has none, as with a system service that an older version has registered.
 func (l Local) StartCommand(ctx context.Context) ([]string, error) {
-	inst, err := l.find(ctx, l.newProgress().env)
+	inst, err := l.findInstallation(ctx, l.newProgress().setup)
 	if err != nil {
 		return nil, err
 	}

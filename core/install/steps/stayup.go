@@ -15,28 +15,28 @@ const (
 	MaxStayUp = 4 * time.Minute
 	// stayUpPollInterval is how often the agent is asked whether it still runs.
 	stayUpPollInterval = time.Second
-	// unansweredFor is how long the agent may fail to answer, for example on a busy machine.
-	unansweredFor = 15 * time.Second
+	// noResponseTimeout is how long the agent may fail to answer, for example on a busy machine.
+	noResponseTimeout = 15 * time.Second
 
 	codeVersionEnded = "version_ended"
 )
 
-func errVersionEnded(id string) error {
+func errVersionExited(id string) error {
 	return fault.New(fault.Failure, codeVersionEnded, "version %.12s started but did not keep running", id)
 }
 
-// stayUp runs the step "stay-up", unless Setup.StayUp is 0. If the version ran before this update, the time since its
+// watchUptime runs the step "stay-up", unless Setup.StayUp is 0. If the version ran before this update, the time since its
 // start counts.
-func (op *updater) stayUp(ctx context.Context, ranBefore bool) error {
-	period := op.progress.env.StayUp
+func (op *updater) watchUptime(ctx context.Context, ranBefore bool) error {
+	period := op.progress.setup.StayUp
 	if period == 0 {
 		return nil
 	}
 
-	return op.progress.Step(ctx, StepStayUp, func(ctx context.Context) (bool, string, error) {
-		watch := uptimeWatch{status: op.inst.Status, artifact: op.art.ID}
+	return op.progress.RunStep(ctx, StepStayUp, func(ctx context.Context) (bool, string, error) {
+		watch := uptimeWatch{status: op.inst.Status, versionID: op.art.ID}
 		if ranBefore {
-			watch.machineTime = op.inst.justNow
+			watch.machineTime = op.inst.recentMachineTime
 		}
 		if err := watch.run(ctx, period); err != nil {
 			return false, period.String(), err
@@ -47,8 +47,8 @@ func (op *updater) stayUp(ctx context.Context, ranBefore bool) error {
 
 // uptimeWatch finds out whether one run of agentd lasts.
 type uptimeWatch struct {
-	status   func(context.Context) (wire.AgentStatus, error)
-	artifact string
+	status    func(context.Context) (wire.AgentStatus, error)
+	versionID string
 	// machineTime, unless it is nil, makes the time count for which the agent has run already.
 	machineTime func() time.Time
 }
@@ -60,23 +60,23 @@ func (w uptimeWatch) run(ctx context.Context, period time.Duration) error {
 	var end time.Time
 	answered := time.Now()
 	for {
-		statusCtx, cancel := context.WithTimeout(ctx, unansweredFor)
+		statusCtx, cancel := context.WithTimeout(ctx, noResponseTimeout)
 		st, err := w.status(statusCtx)
 		cancel()
 
 		switch {
 		case ctx.Err() != nil:
 			return ctx.Err()
-		case err != nil && time.Since(answered) >= unansweredFor:
-			return fault.New(fault.Failure, "no_answer", "version %.12s stopped responding: %w", w.artifact, err)
+		case err != nil && time.Since(answered) >= noResponseTimeout:
+			return fault.New(fault.Failure, "no_answer", "version %.12s stopped responding: %w", w.versionID, err)
 		case err != nil:
-		case st.Artifact != "" && st.Artifact != w.artifact, first != nil && st.RestartedSince(first):
-			return errVersionEnded(w.artifact)
+		case st.Artifact != "" && st.Artifact != w.versionID, first != nil && st.RestartedSince(first):
+			return errVersionExited(w.versionID)
 		default:
 			answered = time.Now()
 			if first == nil {
 				first = &st
-				end = answered.Add(period - w.ranFor(st))
+				end = answered.Add(period - w.priorUptime(st))
 			}
 			if !answered.Before(end) {
 				return nil
@@ -91,7 +91,7 @@ func (w uptimeWatch) run(ctx context.Context, period time.Duration) error {
 	}
 }
 
-func (w uptimeWatch) ranFor(st wire.AgentStatus) time.Duration {
+func (w uptimeWatch) priorUptime(st wire.AgentStatus) time.Duration {
 	if w.machineTime == nil || st.StartedAt == nil {
 		return 0
 	}

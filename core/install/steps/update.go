@@ -19,23 +19,23 @@ type updater struct {
 	// says nothing about the version, and must neither skip it nor return to the previous one.
 	sameVersion    bool
 	besideSessions bool           // see Setup.BesideSessions
-	probes         *probeBaseline // nil unless the update watches its probes
+	probeBaseline  *probeBaseline // nil unless the update watches its probes
 
 	// requireIdle returns an error if the update must be deferred (R4).
 	requireIdle func(context.Context) error
-	// hold excludes a version from automatic updates. An error ends the update.
-	hold func(ctx context.Context, id string) error
+	// skipVersion excludes a version from automatic updates. An error ends the update.
+	skipVersion func(ctx context.Context, id string) error
 }
 
 // RequestedUpdate returns an update that a person has asked for.
 func RequestedUpdate(p *Progress, inst *Installation, art *artifact.Artifact) *updater {
 	holdIfPossible := func(ctx context.Context, id string) error {
-		inst.SetSkipped(ctx, id)
+		inst.SetSkippedVersion(ctx, id)
 		return nil
 	}
 
-	op := &updater{progress: p, inst: inst, art: art, requireIdle: inst.RequireIdle, hold: holdIfPossible}
-	if p.env.BesideSessions {
+	op := &updater{progress: p, inst: inst, art: art, requireIdle: inst.RequireIdle, skipVersion: holdIfPossible}
+	if p.setup.BesideSessions {
 		op.besideSessions = true
 		op.requireIdle = inst.requireOnlySessions
 	}
@@ -45,7 +45,7 @@ func RequestedUpdate(p *Progress, inst *Installation, art *artifact.Artifact) *u
 // AutomaticUpdate returns an update that nobody has asked for. It must not disturb or delay other commands, and it
 // must not be repeated if the version fails.
 func AutomaticUpdate(p *Progress, inst *Installation, art *artifact.Artifact) *updater {
-	return &updater{progress: p, inst: inst, art: art, requireIdle: inst.requireUnused, hold: inst.SetSkipped}
+	return &updater{progress: p, inst: inst, art: art, requireIdle: inst.requireUnused, skipVersion: inst.SetSkippedVersion}
 }
 
 // RepairingUpdate returns a requested update of an agent that does not answer. It is never deferred, because
@@ -60,14 +60,14 @@ func RepairingUpdate(p *Progress, inst *Installation, art *artifact.Artifact) *u
 // Run installs the artifact. `changed` is true only if the machine has switched to it.
 func (op *updater) Run(ctx context.Context) (changed bool, err error) {
 	op.sameVersion = op.hasVersion(ctx)
-	if op.isDone(ctx) {
+	if op.isUpToDate(ctx) {
 		// The machine has the version that is wanted, so a return to it needs no more attention.
-		if err := op.inst.Remote.Remove(ctx, false, path.Join(op.inst.Dirs.Data, crashguard.ReturnLink)); err != nil {
+		if err := op.inst.Remote.Remove(ctx, false, path.Join(op.inst.Dirs.Data, crashguard.RollbackLink)); err != nil {
 			return false, err
 		}
 
-		op.progress.Doc.Artifact = describe(op.art)
-		err := op.progress.Step(ctx, "verify", func(context.Context) (bool, string, error) { return true, "already runs this version", nil })
+		op.progress.Result.Artifact = describeArtifact(op.art)
+		err := op.progress.RunStep(ctx, "verify", func(context.Context) (bool, string, error) { return true, "already runs this version", nil })
 		if err != nil {
 			return false, err
 		}
@@ -77,7 +77,7 @@ func (op *updater) Run(ctx context.Context) (changed bool, err error) {
 			return false, err
 		}
 
-		if err := op.stayUp(ctx, true); err != nil {
+		if err := op.watchUptime(ctx, true); err != nil {
 			return false, change.Undo(ctx, err)
 		}
 
@@ -87,48 +87,48 @@ func (op *updater) Run(ctx context.Context) (changed bool, err error) {
 	if err := op.inst.checkMayChange(ctx, op.agentDown); err != nil {
 		return false, err
 	}
-	if err := op.noteProbes(ctx); err != nil {
+	if err := op.recordProbeBaseline(ctx); err != nil {
 		return false, err
 	}
-	if err := op.placeVersion(ctx); err != nil {
+	if err := op.installFiles(ctx); err != nil {
 		return false, err
 	}
 
 	if err := op.switchVersion(ctx); err != nil {
 		return false, err
 	}
-	if skipped := op.inst.Found.Skipped; op.sameVersion && skipped != op.art.ID && skipped != Unreadable {
+	if skipped := op.inst.DiskState.SkippedVersion; op.sameVersion && skipped != op.art.ID && skipped != SkippedUnreadable {
 		return true, nil // another version may have failed, and it stays skipped
 	}
 
-	op.inst.SetSkipped(ctx, "")
-	op.inst.Prune(ctx)
+	op.inst.SetSkippedVersion(ctx, "")
+	op.inst.PruneVersions(ctx)
 	return true, nil
 }
 
 // hasVersion reports whether the machine already uses the artifact's version. An interrupted repair leaves a version
 // both current and skipped. That version has never checked in, so a failure must still lead back to the previous one.
 func (op *updater) hasVersion(ctx context.Context) bool {
-	found := op.inst.Found
-	unproven := op.agentDown && found.Skipped == op.art.ID
-	return found.Current == op.art.ID && !unproven && op.inst.RunsVersion(ctx, op.art.ID)
+	found := op.inst.DiskState
+	unproven := op.agentDown && found.SkippedVersion == op.art.ID
+	return found.CurrentVersion == op.art.ID && !unproven && op.inst.RunsVersion(ctx, op.art.ID)
 }
 
-// isDone reports whether the artifact is current, intact and running.
-func (op *updater) isDone(ctx context.Context) bool {
+// isUpToDate reports whether the artifact is current, intact and running.
+func (op *updater) isUpToDate(ctx context.Context) bool {
 	if !op.sameVersion || op.agentDown {
 		return false
 	}
-	ok, err := Intact(ctx, op.inst.Remote, op.inst.Dirs.Data, op.art)
+	ok, err := IsIntact(ctx, op.inst.Remote, op.inst.Dirs.Data, op.art)
 	return err == nil && ok
 }
 
-// placeVersion runs the steps "idle", "upload" and "verify". Afterwards the version directory is complete.
-func (op *updater) placeVersion(ctx context.Context) error {
-	if err := op.progress.Require(ctx, "idle", op.requireIdle); err != nil {
+// installFiles runs the steps "idle", "upload" and "verify". Afterwards the version directory is complete.
+func (op *updater) installFiles(ctx context.Context) error {
+	if err := op.progress.RunRequired(ctx, "idle", op.requireIdle); err != nil {
 		return err
 	}
-	if err := op.progress.Step(ctx, "upload", op.upload); err != nil {
+	if err := op.progress.RunStep(ctx, "upload", op.upload); err != nil {
 		return err
 	}
 
@@ -140,13 +140,13 @@ func (op *updater) placeVersion(ctx context.Context) error {
 	// Exclude the new version from automatic updates until it has completed a check-in. If this process dies before
 	// then, automatic updates will not retry the version.
 	if !op.sameVersion {
-		if err := op.hold(ctx, op.art.ID); err != nil {
+		if err := op.skipVersion(ctx, op.art.ID); err != nil {
 			return err
 		}
 	}
 
-	if err := op.progress.Step(ctx, "verify", op.verify); err != nil {
-		op.inst.SetSkipped(ctx, op.inst.Found.Skipped)
+	if err := op.progress.RunStep(ctx, "verify", op.verify); err != nil {
+		op.inst.SetSkippedVersion(ctx, op.inst.DiskState.SkippedVersion)
 		return err
 	}
 
@@ -154,14 +154,14 @@ func (op *updater) placeVersion(ctx context.Context) error {
 }
 
 func (op *updater) upload(ctx context.Context) (bool, string, error) {
-	return op.inst.Upload(ctx, op.art, op.progress.Doc)
+	return op.inst.Upload(ctx, op.art, op.progress.Result)
 }
 
 func (op *updater) verify(ctx context.Context) (bool, string, error) {
 	if op.art.Signature == nil {
 		return true, "already verified", nil
 	}
-	if !op.progress.Doc.Artifact.Sent {
+	if !op.progress.Result.Artifact.Sent {
 		return true, "already verified, signed by " + op.art.SignedBy, nil
 	}
 	return false, "signed by " + op.art.SignedBy, op.inst.Unpack(ctx, op.art)
@@ -171,12 +171,12 @@ func (op *updater) verify(ctx context.Context) (bool, string, error) {
 // it does not stay up.
 func (op *updater) switchVersion(ctx context.Context) error {
 	inst := op.inst
-	change := VersionChange{Progress: op.progress, Inst: inst, From: inst.Found.Current, To: op.art.ID, AgentDown: op.agentDown}
+	change := VersionChange{Progress: op.progress, Inst: inst, From: inst.DiskState.CurrentVersion, To: op.art.ID, AgentDown: op.agentDown}
 	switch {
 	case op.sameVersion:
 		change.From = ""
 	case change.From == change.To: // an interrupted update has already pointed "current" at the new version
-		change.From = inst.Found.previous
+		change.From = inst.DiskState.previousVersion
 	}
 
 	if op.agentDown { // a trial needs a running agentd, so the version becomes current at once
@@ -185,14 +185,14 @@ func (op *updater) switchVersion(ctx context.Context) error {
 		}
 	}
 
-	err := change.restart(ctx, op.try)
+	err := change.restart(ctx, op.startTrial)
 	if HasCode(err, wire.CodeDeferred) { // a session has just started
-		inst.SetSkipped(ctx, inst.Found.Skipped)
+		inst.SetSkippedVersion(ctx, inst.DiskState.SkippedVersion)
 		return err
 	}
 
 	change.checkedIn = err == nil || op.passedTrial(ctx)
-	if err := change.finish(ctx, err); err != nil {
+	if err := change.commitOrUndo(ctx, err); err != nil {
 		return err
 	}
 
@@ -201,27 +201,27 @@ func (op *updater) switchVersion(ctx context.Context) error {
 		return change.Undo(ctx, err)
 	}
 
-	if err := op.stayUp(ctx, false); err != nil {
+	if err := op.watchUptime(ctx, false); err != nil {
 		return change.Undo(ctx, err)
 	}
 
 	return nil
 }
 
-// try restarts agentd as the new version, unless work has started that defers the update.
-func (op *updater) try(ctx context.Context) error {
+// startTrial restarts agentd as the new version, unless work has started that defers the update.
+func (op *updater) startTrial(ctx context.Context) error {
 	if !op.besideSessions {
-		return op.inst.Try(ctx, op.art.ID, op.requireIdle)
+		return op.inst.StartTrial(ctx, op.art.ID, op.requireIdle)
 	}
 
 	if err := op.requireIdle(ctx); err != nil {
 		return err
 	}
-	return op.inst.tryBesideSessions(ctx, op.art.ID)
+	return op.inst.startTrialBesideSessions(ctx, op.art.ID)
 }
 
 // passedTrial reports whether the machine has made the new version current by itself. It does so after that version's
 // first check-in, which this process misses if the version hangs right afterwards.
 func (op *updater) passedTrial(ctx context.Context) bool {
-	return !op.agentDown && op.inst.Found.Current != op.art.ID && op.inst.isCurrent(ctx, op.art.ID)
+	return !op.agentDown && op.inst.DiskState.CurrentVersion != op.art.ID && op.inst.isCurrent(ctx, op.art.ID)
 }

@@ -59,14 +59,14 @@ func withTwoVersions(t *testing.T, env *Setup) *Installation {
 		t.Fatal(err)
 	}
 
-	inst.Found.Current = "old"
+	inst.DiskState.CurrentVersion = "old"
 	return inst
 }
 
 func TestOnlyVersionThatPassedItsTrialLeavesWarning(t *testing.T) { // R4
 	for _, passes := range []bool{true, false} {
 		synctest.Test(t, func(t *testing.T) {
-			env := &Setup{Report: func(wire.Step) {}, Notice: func(string, ...any) {}, Verbosef: t.Logf}
+			env := &Setup{OnStep: func(wire.Step) {}, Noticef: func(string, ...any) {}, Verbosef: t.Logf}
 			inst := withTwoVersions(t, env)
 			trial := func() error {
 				if passes {
@@ -81,7 +81,7 @@ func TestOnlyVersionThatPassedItsTrialLeavesWarning(t *testing.T) { // R4
 				t.Fatalf("passes=%v: got %v, want a rollback", passes, err)
 			}
 
-			if got := crashguard.LastReturn(inst.Dirs.Data); (got != nil) != passes {
+			if got := crashguard.LastRollback(inst.Dirs.Data); (got != nil) != passes {
 				t.Errorf("passes=%v: the record of the return is %+v", passes, got)
 			}
 		})
@@ -95,13 +95,13 @@ func TestRepairReturnsOnlyFromUnprovenVersion(t *testing.T) { // R4
 	} {
 		synctest.Test(t, func(t *testing.T) {
 			noManagers := func(_, _ string) plugin.ServiceManagerList { return plugin.ServiceManagerList{} } // so every restart fails
-			env := &Setup{Report: func(wire.Step) {}, Notice: func(string, ...any) {}, Verbosef: t.Logf, Managers: noManagers}
+			env := &Setup{OnStep: func(wire.Step) {}, Noticef: func(string, ...any) {}, Verbosef: t.Logf, Managers: noManagers}
 			inst := withTwoVersions(t, env)
 			if err := inst.SetCurrent(t.Context(), "new"); err != nil {
 				t.Fatal(err)
 			}
 
-			inst.Found.Current, inst.Found.previous, inst.Found.Skipped = "new", "old", c.skipped
+			inst.DiskState.CurrentVersion, inst.DiskState.previousVersion, inst.DiskState.SkippedVersion = "new", "old", c.skipped
 			inst.Conn = toAgent{Connection: inst.Conn, agent: agentWithoutCheckIn{data: inst.Dirs.Data}}
 			op := RepairingUpdate(env.NewProgress(""), inst, &artifact.Artifact{ID: "new"})
 			op.sameVersion = op.hasVersion(t.Context())
@@ -130,17 +130,17 @@ func TestOverwriteHintFollowsOnlyFailedStart(t *testing.T) {
 		{stepFirstCheckIn, "edited", true},
 		{stepRestart, "written", false},
 	} {
-		env := &Setup{Report: func(wire.Step) {}, Notice: func(string, ...any) {}, Verbosef: t.Logf}
+		env := &Setup{OnStep: func(wire.Step) {}, Noticef: func(string, ...any) {}, Verbosef: t.Logf}
 		inst := withTwoVersions(t, env)
 		inst.Conn = toAgent{Connection: inst.Conn, agent: agentWithoutCheckIn{}} // it never responds
 		file := filepath.Join(inst.Dirs.Data, "unit")
-		state := servicestate.State{Written: []servicestate.Written{servicestate.Of(file, []byte("written"))}}
+		state := servicestate.State{Written: []servicestate.FileHash{servicestate.HashFile(file, []byte("written"))}}
 		if err := errors.Join(os.WriteFile(file, []byte(c.onDisk), 0o600), inst.writeServiceState(t.Context(), state)); err != nil {
 			t.Fatal(err)
 		}
 
 		p := env.NewProgress("")
-		failure := p.Require(t.Context(), c.failedStep, func(context.Context) error {
+		failure := p.RunRequired(t.Context(), c.failedStep, func(context.Context) error {
 			return fault.New(fault.Failure, fault.CodeFailure, "failed").WithHint("the real remedy")
 		})
 		hint := fault.Of(inst.SuggestOverwrite(t.Context(), p, failure)).Hint
@@ -161,9 +161,9 @@ func TestLateUpdateOrderDoesNotDowngrade(t *testing.T) { // R4
 		{"3.0.0", false, wire.CodeDeferred}, // the last check before the upload
 		{"1.0.0", true, wire.CodeDeferred},
 	} {
-		l := Local{NoDowngrade: c.noDowngrade, Report: func(wire.Step) {}, Notef: t.Logf}
+		l := Local{NoDowngrade: c.noDowngrade, OnStep: func(wire.Step) {}, Notef: t.Logf}
 		p := l.newProgress()
-		inst := p.env.NewInstallation(localConnection{}, &hostshell.Facts{}, agentpath.ScopeUser, agentpath.Dirs{Data: t.TempDir()})
+		inst := p.setup.NewInstallation(localConnection{}, &hostshell.Facts{}, agentpath.ScopeUser, agentpath.Dirs{Data: t.TempDir()})
 		inst.Record = new(wire.ServiceRecord)
 		inst.Conn = toAgent{Connection: inst.Conn, agent: busy{status: wire.AgentStatus{Version: c.runs, Sessions: 1}}}
 
@@ -199,7 +199,7 @@ func TestPruneKeepsVersionsThatMayBeNeeded(t *testing.T) { // R4
 			t.Fatal(err)
 		}
 
-		inst.Prune(t.Context())
+		inst.PruneVersions(t.Context())
 		for id, kept := range map[string]bool{"new": true, "old": true, "older": keepsOlder} {
 			if _, err := os.Stat(filepath.Join(versions, id)); (err == nil) != kept {
 				t.Errorf("%d sessions, version %q: got error %v, want kept = %t", sessions, id, err, kept)

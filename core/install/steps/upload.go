@@ -14,16 +14,16 @@ import (
 	"fleet.example/fleet/core/system/rmtree"
 )
 
-// flushing defines the shell function flush, which syncs files and directories. If the
+// flushFunction defines the shell function flush, which syncs files and directories. If the
 // machine's sync command takes no arguments, flush syncs everything.
-const flushing = `
+const flushFunction = `
 flush() { sync -- "$@" 2>/dev/null || sync; }
 `
 
-// Hashing defines two shell functions that verify the current directory. check_sums reads `HASH  NAME` lines
+// HashFunctions defines two shell functions that verify the current directory. check_sums reads `HASH  NAME` lines
 // from standard input and verifies each file, using the first hash program that is available. check_links
 // takes LINK TARGET pairs as arguments and verifies each symbolic link.
-const Hashing = flushing + `
+const HashFunctions = flushFunction + `
 check_sums() {
   if command -v sha256sum >/dev/null 2>&1; then sha256sum -c - >/dev/null 2>&1
   elif command -v shasum >/dev/null 2>&1; then shasum -a 256 -c - >/dev/null 2>&1
@@ -36,7 +36,7 @@ check_sums() {
 check_links() { while [ $# -ge 2 ]; do [ "$(readlink "$1")" = "$2" ] || return 1; shift 2; done; }
 `
 
-func links(m *artifact.Manifest) []string {
+func linkArgs(m *artifact.Manifest) []string {
 	var out []string
 	for _, f := range m.Files {
 		if f.Link != "" {
@@ -46,13 +46,13 @@ func links(m *artifact.Manifest) []string {
 	return out
 }
 
-// Intact reports whether the version directory exists and all its files match the signed manifest. The hashes
+// IsIntact reports whether the version directory exists and all its files match the signed manifest. The hashes
 // are computed on the machine (R3).
-func Intact(ctx context.Context, h *hostshell.Remote, dataDir string, a *artifact.Artifact) (bool, error) {
+func IsIntact(ctx context.Context, h *hostshell.Remote, dataDir string, a *artifact.Artifact) (bool, error) {
 	res, err := h.RunScript(ctx, hostshell.Script{
-		Args:  append([]string{artifact.VersionDir(dataDir, a.ID), artifact.ID(a.Bytes)}, links(a.Manifest)...),
-		Input: []byte(a.Manifest.Sums() + a.ID + "  " + artifact.ManifestFile + "\n"),
-		Body: Hashing + `
+		Args:  append([]string{artifact.VersionDir(dataDir, a.ID), artifact.ID(a.ManifestBytes)}, linkArgs(a.Manifest)...),
+		Input: []byte(a.Manifest.ChecksumList() + a.ID + "  " + artifact.ManifestFile + "\n"),
+		Body: HashFunctions + `
 cd "$1" 2>/dev/null || exit 92
 shift 2
 check_links "$@" && check_sums || exit 92`})
@@ -65,8 +65,8 @@ check_links "$@" && check_sums || exit 92`})
 // Upload sends the artifact's archive unless the version is on the machine already. It is the step "upload", and
 // describes the artifact in the result document.
 func (inst *Installation) Upload(ctx context.Context, art *artifact.Artifact, doc *wire.Install) (bool, string, error) {
-	doc.Artifact = describe(art)
-	ok, err := Intact(ctx, inst.Remote, inst.Dirs.Data, art)
+	doc.Artifact = describeArtifact(art)
+	ok, err := IsIntact(ctx, inst.Remote, inst.Dirs.Data, art)
 	if err != nil {
 		return false, "", err
 	}
@@ -78,7 +78,7 @@ func (inst *Installation) Upload(ctx context.Context, art *artifact.Artifact, do
 			WithHint("run the command again")
 	}
 
-	how, err := inst.Send(ctx, art)
+	how, err := inst.SendArchive(ctx, art)
 	if err != nil {
 		return false, "", err
 	}
@@ -92,8 +92,8 @@ func ArchivePath(data string, art *artifact.Artifact) string {
 	return path.Join(data, "versions", ".incoming-"+art.ID[:16]+".tar.gz")
 }
 
-// Send removes what earlier uploads have left, and sends the archive.
-func (inst *Installation) Send(ctx context.Context, art *artifact.Artifact) (how string, err error) {
+// SendArchive removes what earlier uploads have left, and sends the archive.
+func (inst *Installation) SendArchive(ctx context.Context, art *artifact.Artifact) (how string, err error) {
 	_, err = inst.Remote.RunChecked(ctx, false, hostshell.Script{Args: []string{path.Join(inst.Dirs.Data, "versions")},
 		Body: rmtree.ShellFunc + `umask 077; mkdir -p "$1" && remove_tree "$1"/.incoming-* "$1"/.unpack-*`})
 	if err != nil {
@@ -109,9 +109,9 @@ func (inst *Installation) Unpack(ctx context.Context, art *artifact.Artifact) er
 	res, err := inst.Remote.RunScript(ctx, hostshell.Script{
 		Args: append([]string{path.Join(inst.Dirs.Data, "versions"), art.ID,
 			ArchivePath(inst.Dirs.Data, art), hex.EncodeToString(nonce[:]), art.Manifest.Archive.SHA256},
-			links(art.Manifest)...),
-		Input: []byte(art.Manifest.Sums()),
-		Body: Hashing + rmtree.ShellFunc + `
+			linkArgs(art.Manifest)...),
+		Input: []byte(art.Manifest.ChecksumList()),
+		Body: HashFunctions + rmtree.ShellFunc + `
 umask 022
 u=$1/.unpack-$4
 v=$1/$2
@@ -147,7 +147,7 @@ flush "$d"`})
 	}
 
 	dir := artifact.VersionDir(inst.Dirs.Data, art.ID)
-	for name, b := range map[string][]byte{artifact.SignatureFile: art.Signature, artifact.ManifestFile: art.Bytes} {
+	for name, b := range map[string][]byte{artifact.SignatureFile: art.Signature, artifact.ManifestFile: art.ManifestBytes} {
 		if _, err := inst.Remote.WriteFile(ctx, path.Join(dir, name), b, 0o644, false); err != nil {
 			return err
 		}
@@ -158,9 +158,9 @@ flush "$d"`})
 
 // StoreArtifactSigners gives the machine the keys with which it verifies this artifact, and an update from a bundle.
 func (inst *Installation) StoreArtifactSigners(ctx context.Context, art *artifact.Artifact) error {
-	if len(inst.env.Signers) == 0 {
+	if len(inst.setup.Signers) == 0 {
 		return nil
 	}
-	_, err := inst.Remote.WriteFile(ctx, path.Join(inst.Dirs.Data, "artifact-signers"), inst.env.Signers.For(art).Format(), 0o600, false)
+	_, err := inst.Remote.WriteFile(ctx, path.Join(inst.Dirs.Data, "artifact-signers"), inst.setup.Signers.WithLocalKey(art).Format(), 0o600, false)
 	return err
 }

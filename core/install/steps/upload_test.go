@@ -53,7 +53,7 @@ func TestMachineComparesUnpackedFilesWithManifest(t *testing.T) { // R3
 			if err := os.WriteFile(filepath.Join(dir, artifact.Agent), []byte(content), 0o755); err != nil {
 				t.Fatal(err)
 			}
-			if got, err := Intact(t.Context(), inst.Remote, data, signed); got != want || err != nil {
+			if got, err := IsIntact(t.Context(), inst.Remote, data, signed); got != want || err != nil {
 				t.Errorf("installed program %q: got intact %t, error %v", content, got, err)
 			}
 		}

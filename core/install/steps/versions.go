@@ -12,15 +12,15 @@ import (
 	"fleet.example/fleet/core/system/rmtree"
 )
 
-// swapping defines the shell function swap, which atomically replaces a symlink in the working directory.
-const swapping = flushing + `
+// swapFunction defines the shell function swap, which atomically replaces a symlink in the working directory.
+const swapFunction = flushFunction + `
 swap() { rm -f "$2.fleet-tmp"; ln -s "$1" "$2.fleet-tmp"; mv -fT "$2.fleet-tmp" "$2" 2>/dev/null || mv -fh "$2.fleet-tmp" "$2"; }
 `
 
 // SetCurrent atomically points the `current` symlink at the given version. The `previous` symlink gets the old
 // target.
 func (inst *Installation) SetCurrent(ctx context.Context, id string) error {
-	_, err := inst.Remote.RunChecked(ctx, false, hostshell.Script{Args: []string{inst.Dirs.Data, id}, Body: swapping + `
+	_, err := inst.Remote.RunChecked(ctx, false, hostshell.Script{Args: []string{inst.Dirs.Data, id}, Body: swapFunction + `
 set -e
 cd "$1"
 [ -x "versions/$2/agentd" ]
@@ -46,7 +46,7 @@ func (inst *Installation) isCurrent(ctx context.Context, id string) bool {
 
 // setPrevious points the `previous` symlink at the given version. If id is "", it removes the symlink.
 func (inst *Installation) setPrevious(ctx context.Context, id string) error {
-	_, err := inst.Remote.RunChecked(ctx, false, hostshell.Script{Args: []string{inst.Dirs.Data, id}, Body: swapping + `
+	_, err := inst.Remote.RunChecked(ctx, false, hostshell.Script{Args: []string{inst.Dirs.Data, id}, Body: swapFunction + `
 set -e
 cd "$1"
 if [ -n "$2" ]; then swap "versions/$2" previous; else rm -f previous; fi
@@ -57,17 +57,17 @@ flush .`})
 	return nil
 }
 
-// noteReturn makes the agent warn that the machine has left a version which did not keep running (see crashguard.LastReturn).
-func (inst *Installation) noteReturn(ctx context.Context, left, runs string) {
-	args := []string{inst.Dirs.Data, crashguard.EndedReturn(left, runs), crashguard.ReturnLink}
+// recordRollback makes the agent warn that the machine has left a version which did not keep running (see crashguard.LastRollback).
+func (inst *Installation) recordRollback(ctx context.Context, left, runs string) {
+	args := []string{inst.Dirs.Data, crashguard.FormatExitRollback(left, runs), crashguard.RollbackLink}
 	if _, err := inst.Remote.RunChecked(ctx, false, hostshell.Script{Args: args, Body: `cd "$1" && ln -sf "$2" "$3"`}); err != nil {
-		inst.env.Verbosef("cannot record that the version failed: %v", err)
+		inst.setup.Verbosef("cannot record that the version failed: %v", err)
 	}
 }
 
-// SetSkipped records on the machine that a version must not be installed automatically. The
+// SetSkippedVersion records on the machine that a version must not be installed automatically. The
 // record applies to every person who updates the machine. An empty id removes the record.
-func (inst *Installation) SetSkipped(ctx context.Context, id string) error {
+func (inst *Installation) SetSkippedVersion(ctx context.Context, id string) error {
 	file := path.Join(inst.Dirs.Data, agentpath.SkippedVersionFile)
 	var err error
 	if id == "" {
@@ -76,18 +76,18 @@ func (inst *Installation) SetSkipped(ctx context.Context, id string) error {
 		_, err = inst.Remote.WriteFile(ctx, file, []byte(id+"\n"), 0o600, false)
 	}
 	if err != nil {
-		inst.env.Verbosef("cannot record which version automatic updates must skip: %v", err)
+		inst.setup.Verbosef("cannot record which version automatic updates must skip: %v", err)
 	}
 	return err
 }
 
-// Try makes agentd restart as another version for a trial run. It fails while sessions run. agentd keeps the
+// StartTrial makes agentd restart as another version for a trial run. It fails while sessions run. agentd keeps the
 // `current` symlink on the former version until the new one completes a check-in. After a crash, a power failure or a
 // lost connection, the machine therefore runs a version that is known to work.
 //
-// If agentd is too old for trial runs, try asks requireIdle() and then switches without a trial.
-func (inst *Installation) Try(ctx context.Context, id string, requireIdle func(context.Context) error) error {
-	err := inst.restartInto(ctx, func(ctx context.Context, a Agent) error { return a.Update(ctx, id, false) })
+// If agentd is too old for trial runs, StartTrial calls requireIdle() and then switches without a trial.
+func (inst *Installation) StartTrial(ctx context.Context, id string, requireIdle func(context.Context) error) error {
+	err := inst.restartAndWait(ctx, func(ctx context.Context, a Agent) error { return a.Update(ctx, id, false) })
 	if !HasCode(err, wire.CodeNotFound) {
 		return err
 	}
@@ -97,9 +97,9 @@ func (inst *Installation) Try(ctx context.Context, id string, requireIdle func(c
 	return inst.switchWithoutTrial(ctx, id)
 }
 
-// tryBesideSessions is like try, but sessions do not prevent it.
-func (inst *Installation) tryBesideSessions(ctx context.Context, id string) error {
-	err := inst.restartInto(ctx, func(ctx context.Context, a Agent) error { return a.Update(ctx, id, true) })
+// startTrialBesideSessions is like StartTrial, but sessions do not prevent it.
+func (inst *Installation) startTrialBesideSessions(ctx context.Context, id string) error {
+	err := inst.restartAndWait(ctx, func(ctx context.Context, a Agent) error { return a.Update(ctx, id, true) })
 	// agentd may be too old for trial runs, or too old to start one while sessions are running.
 	if HasCode(err, wire.CodeNotFound) || HasCode(err, wire.CodeDeferred) {
 		return inst.switchWithoutTrial(ctx, id)
@@ -111,21 +111,21 @@ func (inst *Installation) switchWithoutTrial(ctx context.Context, id string) err
 	if err := inst.SetCurrent(ctx, id); err != nil {
 		return err
 	}
-	return inst.restartInto(ctx, restart)
+	return inst.restartAndWait(ctx, restart)
 }
 
-// MakeCurrent makes the new version current after a successful check-in. It first verifies that the new version is still
+// CommitTrial makes the new version current after a successful check-in. It first verifies that the new version is still
 // running, because after a crash the former version takes over and may have sent that check-in.
-func (inst *Installation) MakeCurrent(ctx context.Context, id string) error {
+func (inst *Installation) CommitTrial(ctx context.Context, id string) error {
 	if !inst.RunsVersion(ctx, id) {
-		return errVersionEnded(id)
+		return errVersionExited(id)
 	}
 	return inst.SetCurrent(ctx, id)
 }
 
-// Prune removes all versions except the current and the previous one. It removes
+// PruneVersions removes all versions except the current and the previous one. It removes
 // nothing while sessions run, because a session host needs its version directory.
-func (inst *Installation) Prune(ctx context.Context) {
+func (inst *Installation) PruneVersions(ctx context.Context) {
 	if st, err := inst.Status(ctx); err != nil || st.Sessions > 0 {
 		return
 	}
@@ -138,6 +138,6 @@ for v in *; do
   [ "versions/$v" = "$c" ] || [ "versions/$v" = "$p" ] || remove_tree "$v" || exit 1
 done`})
 	if err != nil {
-		inst.env.Verbosef("cannot remove old versions on the machine: %v", err)
+		inst.setup.Verbosef("cannot remove old versions on the machine: %v", err)
 	}
 }

@@ -65,7 +65,7 @@ func TestWorkScriptCountsWorkspacesAndSessions(t *testing.T) {
 				}
 			}
 
-			out, err := exec.Command("sh", "-c", workScript, "sh", dir).Output()
+			out, err := exec.Command("sh", "-c", countWorkScript, "sh", dir).Output()
 			if (err != nil) != (x.want == "") || string(out) != x.want {
 				t.Errorf("the script printed %q (%v), want %q", out, err, x.want)
 			}
@@ -89,7 +89,7 @@ func TestFallbackDirectoryOfAnotherAccountIsIgnored(t *testing.T) {
 		if err := os.Chown(fallback, owner, -1); err != nil {
 			t.Fatal(err)
 		}
-		if out, err := exec.Command("sh", "-c", workScript, "sh", data, "", fallback).Output(); err != nil || string(out) != want {
+		if out, err := exec.Command("sh", "-c", countWorkScript, "sh", data, "", fallback).Output(); err != nil || string(out) != want {
 			t.Errorf("with the owner %d, the script printed %q (%v), want %q", owner, out, err, want)
 		}
 	}

@@ -13,7 +13,7 @@ func (e *Env) Artifacts() (*addplugins.Composer, error) {
 	if err != nil {
 		return nil, err
 	}
-	e.artifacts.CompareAndSwap(nil, &addplugins.Composer{Dirs: e.ArtifactDirs(), Signers: signers, Catalog: e.Catalog, Key: e.artifactKey, Notef: e.Call.Notef})
+	e.artifacts.CompareAndSwap(nil, &addplugins.Composer{StockDirs: e.ArtifactDirs(), Signers: signers, Catalog: e.Catalog, SigningKey: e.artifactKey, Notef: e.Call.Notef})
 	return e.artifacts.Load(), nil
 }
 

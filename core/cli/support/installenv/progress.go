@@ -173,9 +173,9 @@ func (p *progress) AskHostKey(c *command.Call) func(context.Context, hostkey.See
 // ShowProgress makes the installer report its steps on standard error. The caller must call Done on the result.
 func ShowProgress(c *command.Call, installer *install.Env) *progress {
 	p := newProgress(c)
-	installer.Report = p.printStep
-	installer.Notice = p.showStatus
-	installer.Sent = p.showUpload
+	installer.OnStep = p.printStep
+	installer.Noticef = p.showStatus
+	installer.OnUploadProgress = p.showUpload
 	withPassword := installer.SudoWithPassword
 	installer.SudoWithPassword = func(ctx context.Context, conn *ssh.Conn) error {
 		p.Done()
