@@ -93,28 +93,28 @@ func (c *checkInLoop) stopAndReport(log hclog.Logger, reason string) {
 
 // checkInBody returns the content of a check-in. It reads only memory, never the disk (R17).
 func (a *Agent) checkInBody() wire.CheckBody {
-	b := wire.CheckBody{Boot: hostshutdown.BootID(), Boots: a.bootCount, Name: a.hostname, Version: a.Version, OS: runtime.GOOS, Arch: runtime.GOARCH,
+	b := wire.CheckBody{BootID: hostshutdown.BootID(), Boots: a.bootCount, Name: a.hostname, Version: a.Version, OS: runtime.GOOS, Arch: runtime.GOARCH,
 		Scope: a.serviceRecord.Scope, ServiceManager: a.serviceRecord.Manager, Answers: wire.AgentFeatures, Proxy: a.usesProxy()}
 
 	// Read the acknowledgements (Echo) before the probe results. Otherwise a check-in could acknowledge a probe
 	// request but carry results from before that request.
-	b.Echo.Probe, b.Echo.Logs = a.probeRequests.lastAnswered.Load(), a.logRequests.lastAnswered.Load()
+	b.EchoedRequests.Probe, b.EchoedRequests.Logs = a.probeRequests.lastAnswered.Load(), a.logRequests.lastAnswered.Load()
 	b.Capacity = a.capacity.Last()
 	b.Facts = a.facts.Last() // after the capacity: to the plane, a capacity without facts means that there are none
 	b.Releases = ReportReleases(a.releases, a.health)
 	b.FormerReleases = a.releases.FormerReleases()
 	b.FormerID = a.releases.FormerID()
 	b.Plugins = a.plugins[:min(len(a.plugins), wire.MaxPlugins)]
-	b.Readiness, b.Own = a.probes.Snapshot()
+	b.Readiness, b.OwnBlockerCodes = a.probes.Snapshot()
 	signers := a.signerReport.Load()
 	b.Signers, b.SignerKinds = signers.fingerprints, signers.kinds
 
 	st := a.credentials.Status()
-	if b.Have = st.AppliedVersions; st.GateVersion > 0 {
-		if b.Have == nil {
-			b.Have = map[string]int64{}
+	if b.HaveMaterial = st.AppliedVersions; st.GateVersion > 0 {
+		if b.HaveMaterial == nil {
+			b.HaveMaterial = map[string]int64{}
 		}
-		b.Have[wire.MaterialGate] = st.GateVersion
+		b.HaveMaterial[wire.MaterialGate] = st.GateVersion
 	}
 
 	return b

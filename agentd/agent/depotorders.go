@@ -60,5 +60,5 @@ func (u depotUse) failedToReachDepot(outcome session.Outcome) bool {
 	if u.isRelay {
 		return outcome.Exit == wire.ExitRelayNoDepot || outcome.Exit == wire.ExitRelayPin
 	}
-	return outcome.Download.Stuck != "" && outcome.Download.Stuck != wire.StuckFailing
+	return outcome.Download.StuckReason != "" && outcome.Download.StuckReason != wire.StuckFailing
 }

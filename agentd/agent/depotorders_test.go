@@ -16,7 +16,7 @@ func TestFailedRelaysAndDownloadsRaiseDepotWarning(t *testing.T) {
 	relay, command := &wire.Order{Relay: &wire.OrderRelay{}}, &wire.Order{Depot: &wire.OrderDepot{}}
 	exited := func(code int) session.Outcome { return session.Outcome{State: wire.SessionExited, Exit: code} }
 	stuck := func(why string) session.Outcome {
-		return session.Outcome{State: wire.SessionRunning, Download: wire.OrderDownload{Stuck: why}}
+		return session.Outcome{State: wire.SessionRunning, Download: wire.OrderDownload{StuckReason: why}}
 	}
 
 	for name, c := range map[string]struct {

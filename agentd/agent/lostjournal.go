@@ -93,7 +93,7 @@ func (a *Agent) journalBlocker() *wire.Blocker {
 
 	b := &wire.Blocker{Code: wire.OrderJournalLost, Severity: wire.SeverityBlock,
 		Detail: "the machine lost its order journal, and rejects orders from any workstation that does not have its new encryption key" +
-			r.Gate.AudienceKey.SignedNote(a.signingKey(), a.credentials.Machine()),
+			r.Gate.AudienceKey.SignatureSuffix(a.signingKey(), a.credentials.Machine()),
 		Remedy: "run fleet host audience MACHINE " + r.Gate.AudienceKey.Announcement() + " and submit an order"}
 
 	if r.Journal.IsUnused() {

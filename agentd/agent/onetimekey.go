@@ -56,7 +56,7 @@ func PublicKeys(data string, own orderformat.AudienceKey) (join.Keys, error) {
 	if err != nil {
 		return join.Keys{}, err
 	}
-	return join.Keys{AudienceKey: own, Signing: signing.Public()}, nil
+	return join.Keys{AudienceKey: own, SigningKey: signing.Public()}, nil
 }
 
 // readOneTimeKey returns the public and the private part of the one-time key, or a nil key. It removes a key that has expired.

@@ -195,7 +195,7 @@ func (a *Agent) orderBlockerCode() string {
 	}
 
 	for _, b := range blockers {
-		if b.Severity != wire.SeverityBlock || !wire.HoldsOrders(b.Code) {
+		if b.Severity != wire.SeverityBlock || !wire.BlocksOrders(b.Code) {
 			continue
 		}
 		if !wire.YieldsToRepair(b.Code) {

@@ -99,7 +99,7 @@ func (s *orderSessions) startSession(ctx context.Context, o *wire.Order, id stri
 	if r := o.Release; r != nil {
 		req.Env["FLEET_RELEASE"] = r.Name
 		req.Env["FLEET_VERSION"] = r.Version
-		req.Env[wire.AuthorVariable] = authorOf(o, order.SignerOf(ctx))
+		req.Env[wire.AuthorEnvVar] = authorOf(o, order.SignerOf(ctx))
 	}
 
 	timeout := time.Duration(min(o.TimeoutS, int64(math.MaxInt64/time.Second))) * time.Second
@@ -176,10 +176,10 @@ func (s *orderSessions) explainConflict(name string, err error) error {
 	case err != nil:
 		return err
 	case ws.Removing:
-		return wire.Refuse(wire.CodeWorkspaceMissing, "%s", refusal)
+		return wire.NewRefusal(wire.CodeWorkspaceMissing, "%s", refusal)
 	}
 
-	return wire.Refuse(wire.CodeWorkspaceFailed, "%s", refusal)
+	return wire.NewRefusal(wire.CodeWorkspaceFailed, "%s", refusal)
 }
 
 // toNotStartedError translates a workspace or session error into one that package order understands.
@@ -198,7 +198,7 @@ func toNotStartedError(err error) error {
 		return waits(wire.CodeOrderAlone)
 	case errors.Is(err, session.ErrTooMany):
 		return waits(wire.CodeBusy)
-	case wire.DiskFull(err):
+	case wire.IsDiskFull(err):
 		return waits(wire.CodeDiskFull)
 	case errors.As(err, &ws): // keep only the code: the text may contain script output, which must not be logged (R39)
 		return &order.NotStarted{State: wire.OrderRefused, Code: ws.Code}

@@ -97,7 +97,7 @@ func contextSignedBy(t *testing.T, by wire.Signer) (ctx context.Context) {
 		o.SignedAt.Time = time.Now()
 		o.ExpiresAt.Time = time.Now().Add(time.Hour)
 
-		text, err := o.Text()
+		text, err := o.SignedText()
 		if err != nil {
 			t.Fatal(err)
 		}
@@ -125,7 +125,7 @@ type carriedFetch struct {
 }
 
 func TestFetchOfLimitedKeyStartsInsideFence(t *testing.T) { // R37
-	limited := &wire.SignerLimits{Fetch: []string{"/var/log"}, Scripts: []wire.AllowedScript{{Name: "job", SHA256: wire.ScriptDigest([]byte("true"))}}}
+	limited := &wire.SignerLimits{FetchDirs: []string{"/var/log"}, Scripts: []wire.AllowedScript{{Name: "job", SHA256: wire.ScriptDigest([]byte("true"))}}}
 	for _, limits := range []*wire.SignerLimits{nil, limited} {
 		s, id := sessionsWithoutHost(t), wire.NewSessionID()
 		// As a repair, it does not wait for a shutdown that is scheduled on this computer.
@@ -138,7 +138,7 @@ func TestFetchOfLimitedKeyStartsInsideFence(t *testing.T) { // R37
 
 		want := carriedFetch{Fetch: []string{"/var/log/app"}}
 		if limits != nil {
-			want = carriedFetch{Fence: orderrun.Fence{Below: limits.Fetch, Except: []string{s.dataDir, s.runtimeDir}}}
+			want = carriedFetch{Fence: orderrun.Fence{Below: limits.FetchDirs, Except: []string{s.dataDir, s.runtimeDir}}}
 		}
 		if fmt.Sprint(got) != fmt.Sprint(want) {
 			t.Errorf("got %v, error %v; want %v", got, err, want)
@@ -147,7 +147,7 @@ func TestFetchOfLimitedKeyStartsInsideFence(t *testing.T) { // R37
 }
 
 func TestRefusedOrderKeepsOnlyTheCode(t *testing.T) { // R39
-	err := toNotStartedError(wire.Refuse(wire.CodeWorkspaceFailed, "script output"))
+	err := toNotStartedError(wire.NewRefusal(wire.CodeWorkspaceFailed, "script output"))
 	if refusalCode(err) != wire.CodeWorkspaceFailed || strings.Contains(err.Error(), "script output") {
 		t.Errorf("got %v", err)
 	}

@@ -42,7 +42,7 @@ func (a *Agent) canFinishOrders(artifact string) error {
 	cmd := exec.CommandContext(ctx, filepath.Join(a.Dirs.Data, agentpath.VersionsDir, artifact, "agentd"), shim.CarryVerb, orderrun.SupportsPhasesArg)
 	cmd.Env = []string{}
 	if cmd.Run() != nil {
-		return wire.Refuse(wire.CodeConflict, "a multi-phase order is still in progress, and version %s would not be able to resume it", artifact[:12])
+		return wire.NewRefusal(wire.CodeConflict, "a multi-phase order is still in progress, and version %s would not be able to resume it", artifact[:12])
 	}
 	return nil
 }

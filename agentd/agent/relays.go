@@ -35,7 +35,7 @@ func (s *orderSessions) startRelay(ctx context.Context, o *wire.Order, id string
 	}
 
 	route := s.depotRoute()
-	plan, err := json.Marshal(wire.RelayPlan{OrderRelay: *o.Relay, Lifetime: lifetime, Signer: signer, Data: dirs.Data, Runtime: dirs.Runtime,
+	plan, err := json.Marshal(wire.RelayPlan{OrderRelay: *o.Relay, Lifetime: lifetime, Signer: signer, DataDir: dirs.Data, RuntimeDir: dirs.Runtime,
 		KeySeed: seed.Reveal(), Audience: o.Audience, Proxy: route.Proxy.URL.Reveal(), NoProxy: route.Proxy.NoProxy, ProxyRoots: route.ProxyRoots})
 	if err != nil {
 		return err

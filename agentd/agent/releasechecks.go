@@ -34,7 +34,7 @@ func authorOf(o *wire.Order, signer wire.Signer) string {
 
 // scriptFor returns the check that stays after an order, or nil.
 func (a releaseChecks) scriptFor(o *wire.Order, req wire.SessionRequest) *release.HealthScript {
-	if o.Phases == nil || o.Phases.Verify == nil || o.Release.Removes() {
+	if o.Phases == nil || o.Phases.Verify == nil || o.Release.IsRemoval() {
 		return nil
 	}
 
@@ -79,7 +79,7 @@ func (a releaseChecks) forCarrier(ctx context.Context, o *wire.Order, req wire.S
 // transferAuthorship gives the check of a version that the machine has to the author of a new order of that version. A limited key
 // cannot adopt a check, because the script need not be one of its own.
 func (a releaseChecks) transferAuthorship(o *wire.Order, signer wire.Signer) {
-	if signer.Confined() {
+	if signer.HasAllowlist() {
 		return
 	}
 	if err := a.releases.SetAuthor(o.Release.Name, authorOf(o, signer)); err != nil {

@@ -110,7 +110,7 @@ func TranslateReserveError(err error) error {
 // noOpOrder returns the order that takes the place of one whose version the machine has.
 func noOpOrder(o *wire.Order) *wire.Order {
 	line := "agentd: this machine already has " + o.Release.String() + ", so nothing was run"
-	if o.Release.Removes() {
+	if o.Release.IsRemoval() {
 		line = "agentd: this machine has already removed the release " + o.Release.Name
 	}
 	idle := &wire.Order{ID: o.ID, Machine: o.Machine, Argv: []wire.Exact{"/bin/sh", "-c", `echo "$0"`, wire.Exact(line)},

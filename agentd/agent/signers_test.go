@@ -40,7 +40,7 @@ func agentWithSigner(t *testing.T) (*Agent, ssh.Signer) {
 	if err != nil {
 		t.Fatal(err)
 	}
-	_, err = signers.Set(a.Dirs.Data, []wire.Signer{signerfile.Of(key.PublicKey())}, signers.Now)
+	_, err = signers.Set(a.Dirs.Data, []wire.Signer{signerfile.FullSigner(key.PublicKey())}, signers.Now)
 	if err != nil {
 		t.Fatal(err)
 	}
@@ -62,7 +62,7 @@ func TestHealthCheckRequiresTrustedAuthor(t *testing.T) { // R51
 		script := &release.HealthScript{
 			Script: []byte("true"),
 			Argv:   []wire.Exact{"verify"},
-			Env:    map[string]wire.Exact{wire.AuthorVariable: wire.Exact(author)},
+			Env:    map[string]wire.Exact{wire.AuthorEnvVar: wire.Exact(author)},
 		}
 
 		if err := a.releases.ReserveAttempt(&wire.Order{Release: &v.ReleaseMark}, v.Session, time.Now()); err != nil {
@@ -78,7 +78,7 @@ func TestHealthCheckRequiresTrustedAuthor(t *testing.T) { // R51
 }
 
 // agentInTeam returns an agent and its member list.
-func agentInTeam(t *testing.T) (*Agent, *teamlist.Signed) {
+func agentInTeam(t *testing.T) (*Agent, *teamlist.SignedList) {
 	a, key := agentWithSigner(t)
 	//lint:ignore SA1019 released programs accept only X25519 keys
 	teamKey, err := age.GenerateX25519Identity()
@@ -87,7 +87,7 @@ func agentInTeam(t *testing.T) (*Agent, *teamlist.Signed) {
 	}
 
 	list := teamlist.List{Team: rand.Text(), Number: 1, Key: teamKey.Recipient().String()}
-	list.Members = []teamlist.Member{{Name: "dana", Admin: true, Keys: []string{signerfile.Of(key.PublicKey()).Key}}}
+	list.Members = []teamlist.Member{{Name: "dana", Admin: true, Keys: []string{signerfile.FullSigner(key.PublicKey()).Key}}}
 	first, err := teamlist.SignList(list, memberKey{key})
 	if err != nil {
 		t.Fatal(err)
@@ -120,7 +120,7 @@ func TestMachineSignsItsListTogetherWithItsSigners(t *testing.T) { // R49
 	key, _ := machinekey.Derive(secret.FromString("seed"), "one")
 	id := wire.NewMachineID()
 	fingerprints, kinds, err := ReportSigners(a.Dirs.Data, t.TempDir(), id, func() *machinekey.Key { return key })
-	if err != nil || len(fingerprints) != 1 || kinds.Team.List != string(first.Digest) {
+	if err != nil || len(fingerprints) != 1 || kinds.Team.ListDigest != string(first.Digest) {
 		t.Fatalf("got %v, %+v, error %v", fingerprints, kinds, err)
 	}
 
@@ -130,7 +130,7 @@ func TestMachineSignsItsListTogetherWithItsSigners(t *testing.T) { // R49
 		"hidden":     nil,
 	} {
 		report := wire.MachineSigners{Team: kinds.Team, Signers: reported}
-		err := key.Public().Verify(machinekey.Signers, id, report.Statement(), kinds.Team.Signature)
+		err := key.Public().Verify(machinekey.Signers, id, report.SignedText(), kinds.Team.Signature)
 		if (err == nil) != (name == "unchanged") {
 			t.Errorf("%s: got %v", name, err)
 		}

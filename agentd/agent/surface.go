@@ -197,7 +197,7 @@ func (a *Agent) Identity() wire.Identity {
 // Status returns the response to GET /v1/status.
 func (a *Agent) Status() wire.AgentStatus {
 	st := a.credentials.Status()
-	s := wire.AgentStatus{Schema: wire.SchemaAgent, State: "running", Latched: a.stopLatched.Load(), Machine: st.Machine,
+	s := wire.AgentStatus{Schema: wire.SchemaAgent, State: "running", StopLatched: a.stopLatched.Load(), Machine: st.Machine,
 		Version: a.Version, PID: os.Getpid(), StartedAt: wire.TimeOf(a.startedAt), Plane: st.PlaneURL, Credential: st.State,
 		Generation: st.Generation, Sessions: a.sessions.RunningCount(), Draining: a.draining.Load(),
 		DataDir: a.Dirs.Data, Socket: filepath.Join(a.Dirs.Runtime, agentpath.AgentSocket)}
@@ -213,7 +213,7 @@ func (a *Agent) Status() wire.AgentStatus {
 	}
 
 	switch {
-	case s.Latched:
+	case s.StopLatched:
 		s.State = "stopped"
 	case st.Revoked:
 		s.State = "revoked"

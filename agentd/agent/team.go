@@ -72,15 +72,15 @@ func ReportSigners(data, home, machine string, signingKey func() *machinekey.Key
 
 	logins, err := authorizedkeys.FindKeys(authorizedkeys.Path(home), former)
 	kinds.Incomplete = kinds.Incomplete || err != nil || len(logins) > wire.MaxReportedSigners
-	kinds.Team = &wire.TeamReport{Identity: string(inForce.Head.Identity()), List: string(inForce.Head.Digest), Number: inForce.Head.Number,
+	kinds.Team = &wire.TeamReport{Identity: string(inForce.Head.TeamDigest()), ListDigest: string(inForce.Head.Digest), Number: inForce.Head.Number,
 		Logins: logins[:min(len(logins), wire.MaxReportedSigners)]}
 	said := wire.MachineSigners{Incomplete: kinds.Incomplete, Team: kinds.Team}
 	for _, f := range fingerprints {
-		said.Signers = append(said.Signers, wire.ReportedSigner{Fingerprint: f, Kind: kinds.Of(f)})
+		said.Signers = append(said.Signers, wire.ReportedSigner{Fingerprint: f, Kind: kinds.KindOf(f)})
 	}
 
 	if key := signingKey(); key != nil {
-		kinds.Team.Signature, _ = key.Sign(machinekey.Signers, machine, said.Statement()) // without it, the list is unconfirmed
+		kinds.Team.Signature, _ = key.Sign(machinekey.Signers, machine, said.SignedText()) // without it, the list is unconfirmed
 	}
 
 	return fingerprints, kinds, unreadable

@@ -170,7 +170,7 @@ func (s *Server) cancelOrder(w http.ResponseWriter, r *http.Request) error {
 	if at := s.Agent.Status().PlaneTime; at != nil && at.After(now) { // neither clock alone may make the machine refuse a cancel
 		now = at.Time
 	}
-	if !wire.IsOrderID(req.Order) || req.At.IsZero() || req.At.Sub(now) > wire.MaxOrderAhead {
+	if !wire.IsOrderID(req.Order) || req.At.IsZero() || req.At.Sub(now) > wire.MaxOrderClockAhead {
 		return newStatusError(http.StatusBadRequest, wire.CodeBadRequest, "malformed order ID or time")
 	}
 

@@ -40,7 +40,7 @@ func (c *checkpointCache) put(latest keyedCheckpoint) {
 	defer c.mu.Unlock()
 
 	c.recent = slices.DeleteFunc(c.recent, func(k keyedCheckpoint) bool { return k.key == latest.key })
-	if latest.Next != "" || latest.flushErr != nil {
+	if latest.NextItem != "" || latest.flushErr != nil {
 		c.recent = append(c.recent, latest)
 	}
 	if len(c.recent) > maxCheckpoints {

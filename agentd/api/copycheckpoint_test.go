@@ -10,9 +10,9 @@ import (
 func TestCheckpointsKeepRecentCopies(t *testing.T) {
 	var c checkpointCache
 	for i := range maxCheckpoints + 1 {
-		c.set(strconv.Itoa(i), filecopy.Checkpoint{Next: "a"})
+		c.set(strconv.Itoa(i), filecopy.Checkpoint{NextItem: "a"})
 	}
-	c.set("2", filecopy.Checkpoint{Next: "b"})
+	c.set("2", filecopy.Checkpoint{NextItem: "b"})
 	c.set("single source", filecopy.Checkpoint{})
 	c.set("3", filecopy.Checkpoint{})
 
@@ -22,7 +22,7 @@ func TestCheckpointsKeepRecentCopies(t *testing.T) {
 		{"advanced", "2", "b"},
 		{"restarted", "3", ""},
 	} {
-		if got := c.get(row.key).Next; got != row.want {
+		if got := c.get(row.key).NextItem; got != row.want {
 			t.Errorf("%s: got %q, want %q", row.name, got, row.want)
 		}
 	}

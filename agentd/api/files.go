@@ -111,8 +111,8 @@ func readFile(w http.ResponseWriter, r *http.Request, c *fileCall, f *files.File
 
 	whole := io.NewSectionReader(file, 0, i.Size)
 	if r.Header.Get("Range") != "" { // a range needs the true size, which stat does not report in /proc and /sys
-		if whole, err = filecopy.Content(file, string(i.Path)); err != nil {
-			return wire.RefuseFile(err, string(i.Path))
+		if whole, err = filecopy.ContentReader(file, string(i.Path)); err != nil {
+			return wire.FileRefusal(err, string(i.Path))
 		}
 	}
 
@@ -151,7 +151,7 @@ func readFile(w http.ResponseWriter, r *http.Request, c *fileCall, f *files.File
 	state := wire.CodeChanged
 	// Fewer bytes than expected are no error, because sysfs files can be shorter than their reported size.
 	if err == nil && (f.CheckUnchanged(file, i) == nil || files.OnlyGrew(file, i, io.NewSectionReader(file, from, sent), sum.Sum(nil))) {
-		state = wire.FileAsItWas
+		state = wire.FileUnchanged
 	}
 
 	h.Set(wire.HeaderSHA256, hex.EncodeToString(sum.Sum(nil)))

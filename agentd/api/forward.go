@@ -101,7 +101,7 @@ func dialTarget(ctx context.Context, f *files.Files, scope, to string) (net.Conn
 		return d.DialContext(ctx, "unix", at)
 	}
 
-	if host, port, ok := wire.ForwardHost(to); ok {
+	if host, port, ok := wire.SplitForwardTarget(to); ok {
 		if scope != "" {
 			return nil, &wire.Refusal{Code: wire.CodeForbidden, Msg: "a token that is limited to a workspace cannot forward to another host"}
 		}
@@ -128,7 +128,7 @@ func targetError(to string, err error) error {
 		return err
 	}
 
-	_, _, isOtherHost := wire.ForwardHost(to)
+	_, _, isOtherHost := wire.SplitForwardTarget(to)
 	switch {
 	case isOtherHost:
 		return newStatusError(http.StatusBadGateway, wire.CodeNoListener, fmt.Sprintf("the machine cannot reach %s: %v", to, err))

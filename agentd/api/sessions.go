@@ -126,7 +126,7 @@ func (s *Server) createSession(w http.ResponseWriter, r *http.Request) error {
 			s.Logger.Warn("cannot reach the session host of a new session", "session", id, "error", err)
 			return sessionError(session.ErrUnclear)
 		}
-		return s.upgradeToStream(w, r, id, host, req.First)
+		return s.upgradeToStream(w, r, id, host, req.FirstBytes)
 	}
 
 	one, err := s.Sessions.Get(r.Context(), id)
@@ -209,7 +209,7 @@ func sessionError(err error) error {
 		return newStatusError(http.StatusTooManyRequests, wire.CodeBusy, err.Error())
 	case errors.Is(err, session.ErrUnclear):
 		return newStatusError(http.StatusServiceUnavailable, wire.CodeCannotTell, err.Error())
-	case wire.DiskFull(err), strings.HasSuffix(err.Error(), syscall.ENOSPC.Error()): // the session host reports errors as text
+	case wire.IsDiskFull(err), strings.HasSuffix(err.Error(), syscall.ENOSPC.Error()): // the session host reports errors as text
 		return &statusError{http.StatusInsufficientStorage, wire.ErrorDetail{
 			Code:    wire.CodeDiskFull,
 			Message: err.Error(),
@@ -276,7 +276,7 @@ func (s *Server) upgradeToStream(w http.ResponseWriter, request *http.Request, i
 		var t frame.Type
 		var p []byte
 		if t, p, err = r.Next(); err == nil {
-			read = append(frame.Append(nil, t, p), r.Ahead()...)
+			read = append(frame.Append(nil, t, p), r.Buffered()...)
 		}
 	}
 	if err != nil {

@@ -68,7 +68,7 @@ func (s *Server) removeWorkspace(w http.ResponseWriter, r *http.Request) error {
 	}
 
 	name := r.PathValue("name")
-	if wire.IsKeptName(name) {
+	if wire.IsKeptWorkspaceName(name) {
 		return s.freeWorkspace(w, r, name)
 	}
 

@@ -38,7 +38,7 @@ func Path(home string) string { return filepath.Join(home, ".ssh", "authorized_k
 // the block would let them log in as root.
 func ListToSync(data string, list signerfile.TeamList) signerfile.TeamList {
 	if UsesSudo(data) {
-		list.AuthorizedKeys = false
+		list.SyncAuthorizedKeys = false
 	}
 	return list
 }
@@ -63,7 +63,7 @@ func Sync(path string, list signerfile.TeamList) (Result, error) {
 		return Result{}, err
 	}
 
-	text, result, err := rewriteBlock(string(content), list, list.AuthorizedKeys)
+	text, result, err := rewriteBlock(string(content), list, list.SyncAuthorizedKeys)
 	if err != nil {
 		return Result{}, fmt.Errorf("%s: %w", path, err)
 	}
@@ -87,7 +87,7 @@ func rewriteBlock(content string, list signerfile.TeamList, create bool) (string
 			ends++
 			outside = &after
 		case begins > ends:
-		case slices.Contains(list.Former, fingerprint):
+		case slices.Contains(list.RemovedKeys, fingerprint):
 			former = append(former, fingerprint)
 		default:
 			*outside = append(*outside, strings.TrimSuffix(line, "\n")+"\n")

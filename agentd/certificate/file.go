@@ -167,7 +167,7 @@ func (h *KeyPair) withCertificate(a wire.CertificateAnswer, plane string) (*KeyP
 		return nil, errors.New("the plane returned a certificate for another key or machine")
 	}
 
-	if _, err := wire.PlaneURL(a.URL); err != nil || len(a.URL) > maxURL {
+	if _, err := wire.NormalizePlaneURL(a.URL); err != nil || len(a.URL) > maxURL {
 		return nil, errors.New("the plane's response has no valid mutual TLS URL")
 	}
 	if a.IssuedAt.Before(leaf.NotBefore) || !a.IssuedAt.Before(leaf.NotAfter) {

@@ -36,7 +36,7 @@ func listenerURL(named string, planes ...*credential.Plane) string {
 	}
 
 	at := "https://" + net.JoinHostPort(host, port)
-	if normal, err := wire.PlaneURL(at); err == nil {
+	if normal, err := wire.NormalizePlaneURL(at); err == nil {
 		return normal
 	}
 
@@ -167,7 +167,7 @@ func (l *Loop) certifyAt(ctx context.Context, through Plane, cred credential.Cre
 	l.mu.Unlock()
 
 	began := time.Now()
-	a, err := via.Certify(ctx, cred, wire.CertificateRequest{CSR: csr, Unreachable: unreachable})
+	a, err := via.Certify(ctx, cred, wire.CertificateRequest{CSR: csr, MTLSUnreachable: unreachable})
 	var no *plane.Refusal
 	if errors.As(err, &no) {
 		// A conflict means that the key was replaced, or that a restored plane has no listener for mutual TLS.

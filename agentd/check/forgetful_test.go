@@ -24,7 +24,7 @@ type rotatingFake struct {
 func (p *rotatingFake) CheckIn(_ context.Context, c credential.Credential, _ wire.CheckHeader, _ []byte) (*wire.CheckAnswer, error) {
 	answer, err := ok(60)(0, c)
 	answer.Requests.Rotate = new(time.Unix(1, 0))
-	answer.Want = map[string]int64{wire.MaterialURL: 2}
+	answer.WantMaterial = map[string]int64{wire.MaterialURL: 2}
 	return answer, err
 }
 

@@ -61,7 +61,7 @@ func (w gatedClient) CheckIn(_ context.Context, c credential.Credential, _ wire.
 
 	a := &wire.CheckAnswer{Machine: c.Machine, Generation: c.Generation, IntervalS: 30, MinGapS: 10, Mark: "m", PlaneTime: time.Now()}
 	if want := w.accepts[0].Version; want != version {
-		a.Want = map[string]int64{wire.MaterialGate: want}
+		a.WantMaterial = map[string]int64{wire.MaterialGate: want}
 	}
 
 	return a, nil

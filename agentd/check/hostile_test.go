@@ -81,7 +81,7 @@ func (h *hostile) checkIn(s side, c credential.Credential) (*wire.CheckAnswer, e
 
 	h.keyUsed = h.keyUsed || s.source != nil && h.hasKey(s.source().Leaf.RawSubjectPublicKeyInfo)
 	a := &wire.CheckAnswer{Machine: c.Machine, Generation: s.generation - h.Int64N(3), IntervalS: h.seconds(), MinGapS: h.seconds(), TestFloorS: h.seconds(),
-		Mark: "m", PlaneTime: h.time(), Want: map[string]int64{wire.MaterialGate: h.Int64N(9), wire.MaterialURL: h.Int64N(9), wire.MaterialTrust: h.Int64N(9)}}
+		Mark: "m", PlaneTime: h.time(), WantMaterial: map[string]int64{wire.MaterialGate: h.Int64N(9), wire.MaterialURL: h.Int64N(9), wire.MaterialTrust: h.Int64N(9)}}
 	if h.IntN(2) == 0 {
 		at := h.time()
 		a.Requests = wire.Requests{Rotate: &at, RotateKind: []string{"", wire.KindBearer, wire.KindMTLS, "x"}[h.IntN(4)]}

@@ -403,7 +403,7 @@ func (l *Loop) checkIn(ctx context.Context, a auth) {
 
 	client, err := l.clientFor(a)
 	if err == nil {
-		answer, err = client.CheckIn(ctx, a.cred, l.header(), l.body(a, wire.Lifecycle{State: wire.SaidRunning}))
+		answer, err = client.CheckIn(ctx, a.cred, l.header(), l.body(a, wire.Lifecycle{State: wire.ReportedRunning}))
 	}
 	if ctx.Err() != nil {
 		return
@@ -421,7 +421,7 @@ func (l *Loop) checkIn(ctx context.Context, a auth) {
 		l.recordResponse(answer, now, time.Since(began))
 
 		l.mu.Lock()
-		l.acceptedCredential, l.wantGateVersion, l.wantVersions, l.unauthorizedCheckIn, l.deletionRevealed = a.cred, answer.Want[wire.MaterialGate], answer.Want, false, false
+		l.acceptedCredential, l.wantGateVersion, l.wantVersions, l.unauthorizedCheckIn, l.deletionRevealed = a.cred, answer.WantMaterial[wire.MaterialGate], answer.WantMaterial, false, false
 		l.readmission = readmissionBackoff{}
 		l.acceptedAfterDeletion = l.acceptedAfterDeletion || l.Store.Status().Revoked
 		l.mu.Unlock()
@@ -449,7 +449,7 @@ func (l *Loop) checkIn(ctx context.Context, a auth) {
 var errExpired = errors.New("the client certificate has expired; requesting another one")
 
 func (l *Loop) header() wire.CheckHeader {
-	return wire.CheckHeader{Instance: l.instanceID, Seq: l.seq, Mark: l.mark, Clock: l.Now()}
+	return wire.CheckHeader{Instance: l.instanceID, Seq: l.seq, LastMark: l.mark, Clock: l.Now()}
 }
 
 // skewThreshold is how far the clock offset must move before OnClockSkew is called. Smaller changes are usually
@@ -467,7 +467,7 @@ func (l *Loop) body(a auth, lifecycle wire.Lifecycle) []byte {
 	b := l.Body()
 	b.Lifecycle, b.CheckURL = lifecycle, l.lastURL
 	if at := a.rotationRequestedAt(); !at.IsZero() {
-		b.Echo.Rotate = &at
+		b.EchoedRequests.Rotate = &at
 	}
 
 	if b.Readiness != nil {
@@ -521,7 +521,7 @@ func (l *Loop) SendFinalCheckIn(reason string) error {
 
 	for {
 		l.seq++
-		_, err = client.CheckIn(ctx, a.cred, l.header(), l.body(a, wire.Lifecycle{State: wire.SaidStopping, Reason: &reason}))
+		_, err = client.CheckIn(ctx, a.cred, l.header(), l.body(a, wire.Lifecycle{State: wire.ReportedStopping, Reason: &reason}))
 		// The plane may rate-limit a machine that has restarted many times (R9). If so, wait and resend this
 		// check-in, because no later check-in would report the stop.
 		var r *plane.Refusal

@@ -336,7 +336,7 @@ func TestLastCheckInHasOwnDeadlineAndIgnoresFloor(t *testing.T) { // R10, R11
 		defer p.mu.Unlock()
 
 		last := p.bodies[len(p.bodies)-1].Lifecycle
-		if last.State != wire.SaidStopping || last.Reason == nil || *last.Reason != wire.ReasonSignal {
+		if last.State != wire.ReportedStopping || last.Reason == nil || *last.Reason != wire.ReasonSignal {
 			t.Errorf("got last %+v, want last.State = wire.SaidStopping, last.Reason set and *last.Reason = wire.ReasonSignal", last)
 		}
 	})
@@ -435,7 +435,7 @@ func TestCheckInBodySizeIsLimited(t *testing.T) {
 			many = append(many, wire.Blocker{Code: "x", Detail: string(make([]byte, 5000)), Remedy: string(make([]byte, 5000))})
 		}
 		l.Body = func() wire.CheckBody { return wire.CheckBody{Readiness: &wire.CheckReadiness{Blockers: many}} }
-		if b := l.body(auth{}, wire.Lifecycle{State: wire.SaidRunning}); len(b) > wire.MaxCheckBody {
+		if b := l.body(auth{}, wire.Lifecycle{State: wire.ReportedRunning}); len(b) > wire.MaxCheckBody {
 			t.Errorf("%d bytes", len(b))
 		}
 	})

@@ -149,7 +149,7 @@ func (s side) judge(c credential.Credential, body []byte) (*wire.CheckAnswer, er
 
 	var b wire.CheckBody
 	json.Unmarshal(body, &b)
-	if at := b.Echo.Rotate; at != nil && s.request != nil && at.Equal(*s.request) && (s.kind == "" || s.mtls == (s.kind == wire.KindMTLS)) {
+	if at := b.EchoedRequests.Rotate; at != nil && s.request != nil && at.Equal(*s.request) && (s.kind == "" || s.mtls == (s.kind == wire.KindMTLS)) {
 		s.request, s.kind = nil, ""
 	}
 

@@ -53,7 +53,7 @@ func (r renewalRotator) Rotate(ctx context.Context, cred credential.Credential, 
 	}
 
 	toBearer := &wire.BearerSwitch{RequestedAt: r.offer.requestedAt, Generation: req.Generation, Digest: req.Digest}
-	if toBearer.Signature, err = r.offer.key.Sign(toBearer.Sum(cred.Machine)); err != nil {
+	if toBearer.Signature, err = r.offer.key.Sign(toBearer.HashToSign(cred.Machine)); err != nil {
 		return err
 	}
 

@@ -44,7 +44,7 @@ func TestSwitchInRenewalIsSignedWithCertificateKey(t *testing.T) { // R27
 			if err != nil || moved != unreachable {
 				r.t.Errorf("unreachable %t: got moved %t, error %v", unreachable, moved, err)
 			}
-			if moved && !ecdsa.VerifyASN1(key.TLS.Leaf.PublicKey.(*ecdsa.PublicKey), via.got.Sum(key.Machine), via.got.Signature) {
+			if moved && !ecdsa.VerifyASN1(key.TLS.Leaf.PublicKey.(*ecdsa.PublicKey), via.got.HashToSign(key.Machine), via.got.Signature) {
 				r.t.Error("the signature is invalid")
 			}
 		})

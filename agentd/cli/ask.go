@@ -227,7 +227,7 @@ func printReadiness(w *command.Text, s wire.AgentStatus) {
 // statusFromDisk returns the status of an agent that is not running.
 func statusFromDisk(d agentpath.Dirs, version string) wire.AgentStatus {
 	st := credential.Open(credential.Dir(d.Data)).Status()
-	s := wire.AgentStatus{Schema: wire.SchemaAgent, State: "absent", Latched: stopfile.Stop(d).IsSet(), Machine: st.Machine,
+	s := wire.AgentStatus{Schema: wire.SchemaAgent, State: "absent", StopLatched: stopfile.Stop(d).IsSet(), Machine: st.Machine,
 		Version: artifactVersion(version), Plane: st.PlaneURL, Credential: st.State, Generation: st.Generation, Blockers: []wire.Blocker{},
 		DataDir: d.Data, Socket: filepath.Join(d.Runtime, agentpath.AgentSocket)}
 	if stopfile.Drain(d).IsSet() {
@@ -235,7 +235,7 @@ func statusFromDisk(d agentpath.Dirs, version string) wire.AgentStatus {
 	}
 
 	switch {
-	case s.Latched:
+	case s.StopLatched:
 		s.State = "stopped"
 	case st.Revoked:
 		s.State = "revoked"

@@ -150,7 +150,7 @@ func runEnroll(ctx context.Context, c *command.Call, opts enrollOptions, version
 	}
 
 	var err error
-	if e.planeURL, err = wire.PlaneURL(e.opts.plane); err != nil {
+	if e.planeURL, err = wire.NormalizePlaneURL(e.opts.plane); err != nil {
 		return fault.Usagef("--plane: %s", err)
 	}
 

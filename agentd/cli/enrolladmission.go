@@ -90,7 +90,7 @@ func (e *enrollment) useAdmission(ctx context.Context, request enroll.Request) (
 		if err != nil {
 			return grant{}, fmt.Errorf("cannot store the machine's keys: %w", err)
 		}
-		request.SigningKey = own.Signing
+		request.SigningKey = own.SigningKey
 	}
 
 	gate, err := e.readGateToken()

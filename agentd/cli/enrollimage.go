@@ -59,9 +59,9 @@ func (e *enrollment) awaitImageApproval(
 	}
 
 	r := join.Request{Installation: installation.Digest(), Credential: asking.Digest(), Keys: keys,
-		Serial: join.Describe(string(files[1])), Model: join.Describe(string(files[2]))}
+		Serial: join.SanitizeDescription(string(files[1])), Model: join.SanitizeDescription(string(files[2]))}
 	if why := volatile.Reason(e.dirs.Data); why != "" {
-		r.Model = join.Describe(join.InMemory + cmp.Or(r.Model, "unknown model"))
+		r.Model = join.SanitizeDescription(join.InMemoryPrefix + cmp.Or(r.Model, "unknown model"))
 		e.Notef("warning: this installation will be lost at the next reboot: %s", why)
 	}
 

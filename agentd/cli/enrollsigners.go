@@ -34,7 +34,7 @@ func (e *enrollment) readSigners(admitted bool) ([]wire.Signer, error) {
 	}
 
 	withoutChain, _ := signerfile.CutChain(b)
-	keys, warnings, err := signerfile.Read(withoutChain)
+	keys, warnings, err := signerfile.ParseStrict(withoutChain)
 	if err != nil {
 		return nil, fault.Usagef("--%s: %s: %s", flag, file, err)
 	}
@@ -59,7 +59,7 @@ func (e *enrollment) readSigners(admitted bool) ([]wire.Signer, error) {
 func (e *enrollment) writeSigners(ctx context.Context, keys []wire.Signer) error {
 	if keys == nil {
 		if have, err := signers.List(e.dirs.Data); err == nil && len(have) > 0 {
-			e.Notef("this machine keeps its signers (%s); to replace them, use --signers FILE", signerfile.Names(have))
+			e.Notef("this machine keeps its signers (%s); to replace them, use --signers FILE", signerfile.DescribeKeys(have))
 			return nil
 		}
 		e.Notef("without --signers FILE, this machine will not accept orders or changes to the plane's URL or root certificate")
@@ -89,7 +89,7 @@ func (e *enrollment) replaceSigners(ctx context.Context, keys []wire.Signer) err
 	dropped, err := signers.Replace(e.dirs.Data, keys)
 	announceSigners(ctx, e.dirs)
 	if err == nil && len(dropped) > 0 {
-		e.Notef("removed the signers that are not in the new list: %s", signerfile.Names(dropped))
+		e.Notef("removed the signers that are not in the new list: %s", signerfile.DescribeKeys(dropped))
 	}
 	return err
 }
@@ -101,13 +101,13 @@ func (e *enrollment) addAdmitterKey(keys []wire.Signer, key string) ([]wire.Sign
 		return keys, nil
 	}
 
-	admitters, _, err := signerfile.Read([]byte(key))
+	admitters, _, err := signerfile.ParseStrict([]byte(key))
 	if err != nil {
 		return nil, fmt.Errorf("cannot read the admitting user's key: %w", err)
 	}
 
 	for _, admitter := range admitters {
-		hasLeft := e.teamList != nil && slices.Contains(e.teamList.Former, admitter.Fingerprint)
+		hasLeft := e.teamList != nil && slices.Contains(e.teamList.RemovedKeys, admitter.Fingerprint)
 		if _, listed := signerfile.Find(keys, admitter.Fingerprint); !listed && !hasLeft {
 			keys = append(keys, admitter)
 		}

@@ -23,7 +23,7 @@ func showHealth(ctx context.Context, c *command.Call, d agentpath.Dirs) error {
 		if len(doc.Checks) == 0 {
 			c.Notef("the agent found no health checks in %s", doc.Dir)
 		}
-		for _, line := range doc.Lines(time.Now()) {
+		for _, line := range doc.StatusLines(time.Now()) {
 			c.Stdout.Printf("%s\n", line)
 		}
 		return nil

@@ -69,7 +69,7 @@ func actorOf(c *command.Call) wire.Actor {
 	if user := c.Getenv("SUDO_USER"); user != "" {
 		return wire.Actor{Name: user, Source: wire.SourceSudo}
 	}
-	return wire.Actor{Name: c.Getenv(wire.ClaimedPersonVariable), Source: wire.SourceClaimed}
+	return wire.Actor{Name: c.Getenv(wire.ClaimedPersonEnvVar), Source: wire.SourceClaimed}
 }
 
 // saveLogin saves the umask, the limits and the general variables of this shell for orders, as fleet install does for

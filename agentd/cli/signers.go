@@ -85,7 +85,7 @@ func (opts *signersAddOptions) run(ctx context.Context, c *command.Call, d agent
 		return fault.Usagef("standard input is too long (limit %d bytes)", maxKeyFile)
 	}
 
-	keys, warnings, err := signerfile.Read(text)
+	keys, warnings, err := signerfile.ParseStrict(text)
 	if err != nil {
 		return err
 	}
@@ -127,7 +127,7 @@ func refuseHiddenWidening(data string, keys []wire.Signer) error {
 
 	for _, key := range keys {
 		old, _ := signerfile.Find(have, key.Fingerprint)
-		if old.Confined() && !key.Confined() && key.Kind() != wire.SignerFull {
+		if old.HasAllowlist() && !key.HasAllowlist() && key.Kind() != wire.SignerFull {
 			return fault.New(fault.Refused, "would_widen",
 				"cannot give limited key %s permission to run any command; pass --allow and --allow-script again, or remove the key first", key.Fingerprint)
 		}

@@ -72,7 +72,7 @@ func (opts *signersSyncOptions) run(ctx context.Context, c *command.Call) error 
 		return fault.New(fault.Refused, "team_list_older", "%w", err).
 			WithHint("update your copy of the team directory; if the removal was lost in a merge, repeat it with fleet team rm")
 	}
-	if teamlist.IsForeign(err) {
+	if teamlist.IsOtherTeamOrFork(err) {
 		return fault.New(fault.Refused, "team_list_foreign", "%w", err).
 			WithHint("update your copy of the team directory, and resolve any fork with fleet team merge; to replace the machine's team, run: fleet team sync --take-over")
 	}
@@ -82,7 +82,7 @@ func (opts *signersSyncOptions) run(ctx context.Context, c *command.Call) error 
 
 // signersValidFor leaves out the keys that are limited to other machines than the one with this audience and key, which can be unknown.
 func signersValidFor(address string, keys []wire.Signer) []wire.Signer {
-	return slices.DeleteFunc(keys, func(key wire.Signer) bool { return address != "" && !key.CountsOn(address) })
+	return slices.DeleteFunc(keys, func(key wire.Signer) bool { return address != "" && !key.IsValidOn(address) })
 }
 
 func printSignerChanges(c *command.Call, verb string, keys []wire.Signer) {
@@ -119,7 +119,7 @@ func showChain(_ context.Context, c *command.Call, d agentpath.Dirs) error {
 	if inForce == nil {
 		return fault.New(fault.NotFound, wire.CodeNotFound, "this machine has no member list history")
 	}
-	for line := range strings.Lines(string(inForce.ForNewParty().Format())) {
+	for line := range strings.Lines(string(inForce.InitialUpdate().Format())) {
 		if _, err := c.Stdout.Println(strings.TrimSpace(line)); err != nil {
 			return err
 		}

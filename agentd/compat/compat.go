@@ -38,7 +38,7 @@ type HoldsIgnoredCache struct{ expiresAt time.Time }
 // holdsIgnoredLifetime is how long a plane is taken not to have been updated.
 const holdsIgnoredLifetime = time.Hour
 
-// RecordOffer notes wire.OrderOffer.Batches of the plane's latest answer.
+// RecordOffer notes wire.OrderOffer.SupportsBatches of the plane's latest answer.
 func (p *HoldsIgnoredCache) RecordOffer(batches bool) {
 	p.expiresAt = time.Time{}
 	if !batches {

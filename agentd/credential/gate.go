@@ -226,7 +226,7 @@ func (s *Store) stageGate(m *wire.Material) (moved bool, err error) {
 	}
 	s.mu.Unlock()
 
-	if err := ReplaceFile(s.fs, gateNextFile, []byte(v.Line())); err != nil {
+	if err := ReplaceFile(s.fs, gateNextFile, []byte(v.FileContent())); err != nil {
 		return false, s.recordGateWriteResult(fmt.Errorf("cannot write the new gate token: %w", err))
 	}
 
@@ -268,7 +268,7 @@ func (s *Store) promoteGate() error {
 	}
 	if err != nil {
 		// The accepted token is only in memory now, so write it to the disk again.
-		if err := ReplaceFile(s.fs, gateNextFile, []byte(n.Line())); err != nil {
+		if err := ReplaceFile(s.fs, gateNextFile, []byte(n.FileContent())); err != nil {
 			return s.recordGateWriteResult(fmt.Errorf("cannot store the accepted gate token: %w", err))
 		}
 	}

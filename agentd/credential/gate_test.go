@@ -328,7 +328,7 @@ func TestReloadReadsGateToken(t *testing.T) { // R26
 	}
 
 	byHand := gateOf(4)
-	if err := os.WriteFile(filepath.Join(dir, GateFile), []byte("\n "+byHand.Line()), 0o600); err != nil {
+	if err := os.WriteFile(filepath.Join(dir, GateFile), []byte("\n "+byHand.FileContent()), 0o600); err != nil {
 		t.Fatal(err)
 	}
 

@@ -254,7 +254,7 @@ func (s *Store) writePlane(doc *wire.Credential) error {
 		return errors.Join(s.fs.Remove(gateNextFile), s.fs.Remove(GateFile))
 	}
 
-	if err := ReplaceFile(s.fs, GateFile, []byte(doc.Gate.Line())); err != nil {
+	if err := ReplaceFile(s.fs, GateFile, []byte(doc.Gate.FileContent())); err != nil {
 		return err
 	}
 

@@ -180,7 +180,7 @@ func (s *Store) applyStatement(p Plane, m *wire.Material) (Plane, error) {
 
 // canonicalURL returns a URL in the form that statements use.
 func canonicalURL(url string) string {
-	if u, err := wire.PlaneURL(url); err == nil {
+	if u, err := wire.NormalizePlaneURL(url); err == nil {
 		return u
 	}
 	return url

@@ -44,12 +44,12 @@ func TestInstalledSecretIsReplacedAfterFirstCheckIn(t *testing.T) { // R1, R20
 		}
 	}
 
-	if first.Mark.Seq != 1 || first.Mark.Mark != "" || first.Body.Version != "1.2.3" ||
-		first.Body.Readiness != nil || first.Body.Lifecycle.State != wire.SaidRunning {
+	if first.Mark.Seq != 1 || first.Mark.LastMark != "" || first.Body.Version != "1.2.3" ||
+		first.Body.Readiness != nil || first.Body.Lifecycle.State != wire.ReportedRunning {
 		t.Fatalf("first check-in: got %+v, want sequence 1, no mark, version 1.2.3, running and no readiness", first)
 	}
 
-	p.Await(t, "an echoed mark", func(s seen) bool { return s.Mark.Seq == 3 && s.Mark.Mark == "m2" }) // R28
+	p.Await(t, "an echoed mark", func(s seen) bool { return s.Mark.Seq == 3 && s.Mark.LastMark == "m2" }) // R28
 	s := m.waitForStatus("an ok credential", func(s wire.AgentStatus) bool { return s.Credential == wire.CredentialOK && s.Generation == 2 })
 	if s.Machine != doc.Machine || s.LastCheck == nil || !s.LastCheck.OK || s.Plane != p.URL {
 		t.Fatalf("status: got %+v, want a successful check-in at the plane", s)
@@ -73,7 +73,7 @@ func TestRequestedRotationHappensOnce(t *testing.T) { // R16
 	p.Unlock()
 
 	p.Await(t, "the echo", func(s seen) bool {
-		return s.Body.Echo.Rotate != nil && s.Body.Echo.Rotate.Equal(want) && s.Generation == 3
+		return s.Body.EchoedRequests.Rotate != nil && s.Body.EchoedRequests.Rotate.Equal(want) && s.Generation == 3
 	})
 	m.kill() // after the restart, only the credential file shows that the request was answered
 	n := len(p.Seen())
@@ -110,7 +110,7 @@ func TestDeletedMachineStopsCheckingInUntilReinstalled(t *testing.T) { // R22, R
 
 	var refused []seen
 	for _, s := range p.Seen() {
-		if s.Status == http.StatusGone && s.Path == wire.PathCheckIn && s.Body.Lifecycle.State == wire.SaidRunning {
+		if s.Status == http.StatusGone && s.Path == wire.PathCheckIn && s.Body.Lifecycle.State == wire.ReportedRunning {
 			refused = append(refused, s)
 		}
 	}

@@ -74,12 +74,12 @@ func TestOnlyStartRemovesLatch(t *testing.T) { // R11, R12, R29
 	}
 
 	var st wire.AgentStatus
-	if json.Unmarshal([]byte(out), &st) != nil || st.State != "stopped" || !st.Latched {
+	if json.Unmarshal([]byte(out), &st) != nil || st.State != "stopped" || !st.StopLatched {
 		t.Fatalf("status: got %s, want stopped and latched", out)
 	}
 
 	last := lastCheckIn(t, p)
-	if r := last.Body.Lifecycle.Reason; last.Body.Lifecycle.State != wire.SaidStopping || r == nil || *r != wire.ReasonPerson {
+	if r := last.Body.Lifecycle.Reason; last.Body.Lifecycle.State != wire.ReportedStopping || r == nil || *r != wire.ReasonPerson {
 		t.Fatalf("the last check says %+v", last.Body.Lifecycle)
 	}
 
@@ -152,7 +152,7 @@ func TestStopDuringStartupWorks(t *testing.T) { // R11, R29
 	}
 
 	p.Await(t, "a person's stop", func(s seen) bool {
-		return s.Body.Lifecycle.State == wire.SaidStopping && s.Body.Lifecycle.Reason != nil && *s.Body.Lifecycle.Reason == wire.ReasonPerson
+		return s.Body.Lifecycle.State == wire.ReportedStopping && s.Body.Lifecycle.Reason != nil && *s.Body.Lifecycle.Reason == wire.ReasonPerson
 	})
 }
 
@@ -171,7 +171,7 @@ func TestStartUnlessStoppedKeepsLatch(t *testing.T) { // R29
 		if _, errOut, exit := m.agentd("", "start", "--unless-stopped"); exit != 9 || !strings.Contains(errOut, "stopped by a user") {
 			t.Errorf("stopped %s: exit %d: %s", when, exit, errOut)
 		}
-		if s := m.status(); s.State != "stopped" || !s.Latched || s.PID != 0 {
+		if s := m.status(); s.State != "stopped" || !s.StopLatched || s.PID != 0 {
 			t.Errorf("stopped %s: %+v", when, s)
 		}
 	}
@@ -188,7 +188,7 @@ func TestStoppedAgentThatStaysUpSendsNoCheckIns(t *testing.T) { // R29
 	m.start()
 	p.Await(t, "generation 2", isRotated)
 	m.must("", "stop")
-	last := p.Await(t, "the last check", func(s seen) bool { return s.Body.Lifecycle.State == wire.SaidStopping })
+	last := p.Await(t, "the last check", func(s seen) bool { return s.Body.Lifecycle.State == wire.ReportedStopping })
 	m.kill()
 	m.start()
 	if s := m.status(); s.State != "stopped" || !m.running() {
@@ -201,7 +201,7 @@ func TestStoppedAgentThatStaysUpSendsNoCheckIns(t *testing.T) { // R29
 
 	m.must("", "start")
 	p.Await(t, "a check after start", func(s seen) bool { return isCheckIn(s) && isFromLaterRun(last)(s) })
-	if s := m.status(); s.State != "running" || s.Latched {
+	if s := m.status(); s.State != "running" || s.StopLatched {
 		t.Fatalf(`status: got %+v, want State = "running" and Latched = false`, s)
 	}
 }

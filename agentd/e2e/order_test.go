@@ -50,7 +50,7 @@ func (p *orderPlane) answerOrders(w http.ResponseWriter, r *http.Request) bool {
 			offer, p.queue = p.queue[0], p.queue[1:]
 		}
 		p.OrdersWaiting = len(p.queue) > 0
-		offer.Batches = p.batches
+		offer.SupportsBatches = p.batches
 		offer.More, answer = p.OrdersWaiting, offer
 	} else if id, ok := strings.CutSuffix(id, "/state"); ok {
 		var report wire.OrderReport
@@ -124,7 +124,7 @@ func (m *machine) signed(p *orderPlane, a order.AudienceKey, key ssh.Signer, id,
 		change(o)
 	}
 
-	text, err := o.Text()
+	text, err := o.SignedText()
 	if err != nil {
 		m.t.Fatal(err)
 	}
@@ -141,11 +141,11 @@ func (m *machine) sealed(a order.AudienceKey, o *wire.Order, text, signature []b
 	m.t.Helper()
 	to := *o
 	to.Audience, to.Recipient = a.Audience, a.EncryptionKey // otherwise, Submission refuses an order that names another address
-	s, err := a.Submission(&to, text, signature)
+	s, err := a.SealOrder(&to, text, signature)
 	if err != nil {
 		m.t.Fatal(err)
 	}
-	return wire.OrderOffer{ID: o.ID, Claim: 1, Sealed: s.Sealed}
+	return wire.OrderOffer{ID: o.ID, ClaimNumber: 1, Sealed: s.Sealed}
 }
 
 func TestOrderRunsAsSession(t *testing.T) { // R36, R38

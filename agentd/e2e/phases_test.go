@@ -279,7 +279,7 @@ func (m *machine) signedStop(p *orderPlane, key ssh.Signer, id string, at time.T
 	m.t.Helper()
 	a := m.orderAudienceKey()
 	stop := &wire.OrderStop{Schema: wire.SchemaStopText, Order: id, Machine: p.Machine, Audience: a.Audience, SignedAt: wire.HashedTime{Time: at}}
-	text, err := stop.Text()
+	text, err := stop.SignedText()
 	if err != nil {
 		m.t.Fatal(err)
 	}

@@ -79,7 +79,7 @@ func TestMachineMovesOnlyToLaterVersions(t *testing.T) { // R51
 	c.kill()
 	c.start()
 	c.runs("older", "true", till(1), "refused release_older")
-	c.runs("ahead", "true", till(time.Now().Add(2*wire.MaxOrderAhead).UnixMilli()), "refused release_ahead")
+	c.runs("ahead", "true", till(time.Now().Add(2*wire.MaxOrderClockAhead).UnixMilli()), "refused release_ahead")
 	if out := c.runs("again", "exit 1", till(2), "done 0"); !strings.Contains(out, "already has till=v2") {
 		t.Errorf("the output is %q", out)
 	}

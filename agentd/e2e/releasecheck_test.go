@@ -58,7 +58,7 @@ func TestCheckAndOrdersEndWithTheirAuthor(t *testing.T) { // R51
 	byJob := func(number int64) func(*wire.Order) {
 		return func(o *wire.Order) {
 			c.verified(number, "touch checked")(o)
-			o.Env = map[string]wire.Exact{wire.AuthorVariable: wire.Exact(ssh.FingerprintSHA256(job))}
+			o.Env = map[string]wire.Exact{wire.AuthorEnvVar: wire.Exact(ssh.FingerprintSHA256(job))}
 		}
 	}
 	c.runs("first", "true", byJob(1), "done 0")

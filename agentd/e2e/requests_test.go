@@ -77,7 +77,7 @@ func TestLogIsUploadedOnce(t *testing.T) { // R16
 	for range 2 {
 		m.kill()
 		m.start()
-		run = p.Await(t, "the echo of a new run", func(s seen) bool { return s.Body.Echo.Logs != nil && s.Mark.Instance != run }).Mark.Instance
+		run = p.Await(t, "the echo of a new run", func(s seen) bool { return s.Body.EchoedRequests.Logs != nil && s.Mark.Instance != run }).Mark.Instance
 	}
 
 	nextCheckIns(t, p, 2)

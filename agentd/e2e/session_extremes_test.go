@@ -65,7 +65,7 @@ func TestUnusualCommandsEndNormally(t *testing.T) { // R34
 			var out bytes.Buffer
 			_, exit, err := c.Run(ctx(t), wire.SessionRequest{Argv: []string{"sh", "-c", x.script}, Env: x.env},
 				agentclient.Attachment{Stdin: x.stdin, Stdout: &out})
-			if err != nil || exit.Code != x.code || exit.Gone || out.String() != x.out {
+			if err != nil || exit.Code != x.code || exit.HostGone || out.String() != x.out {
 				t.Errorf("Run: got exit %+v, error %v, output %.100q; want the exit code and output of this case", exit, err, out.String())
 			}
 		})
@@ -178,7 +178,7 @@ func TestBackgroundProcessDoesNotKeepSessionOpen(t *testing.T) { // R34
 	} else {
 		defer syscall.Kill(pid, syscall.SIGKILL)
 	}
-	if err != nil || exit.Code != 3 || exit.Gone {
+	if err != nil || exit.Code != 3 || exit.HostGone {
 		t.Errorf("got exit %+v, error %v; want exit code 3, exit.Gone = false and no error", exit, err)
 	}
 }
@@ -236,7 +236,7 @@ func TestExitReportsResourceUsageAndCoreDump(t *testing.T) { // R34
 
 	var limit syscall.Rlimit
 	pattern, _ := os.ReadFile("/proc/sys/kernel/core_pattern")
-	if syscall.Getrlimit(syscall.RLIMIT_CORE, &limit); limit.Max > 0 && strings.HasPrefix(string(pattern), "core") && !exit.Core {
+	if syscall.Getrlimit(syscall.RLIMIT_CORE, &limit); limit.Max > 0 && strings.HasPrefix(string(pattern), "core") && !exit.CoreDumped {
 		t.Errorf("the core dump is not reported: %+v", exit)
 	}
 }

@@ -145,7 +145,7 @@ func TestLargeOutputSurvivesLostConnections(t *testing.T) { // R34
 		e, _, err := c.Attach(ctx, s.ID, got.at, a)
 		if err == nil {
 			exit = *e
-			if e.Code != 0 || e.Gone {
+			if e.Code != 0 || e.HostGone {
 				t.Errorf("%+v (seed %d)", *e, seed)
 			}
 			break

@@ -62,7 +62,7 @@ func TestSessionReturnsOutputAndExit(t *testing.T) { // R34
 		if err != nil {
 			t.Fatalf("%.80v: Run failed: %.200v", x.argv, err)
 		}
-		if exit.Code != x.code || exit.Signal != x.signal || out.String() != x.out || errOut.String() != x.errOut || exit.Gone {
+		if exit.Code != x.code || exit.Signal != x.signal || out.String() != x.out || errOut.String() != x.errOut || exit.HostGone {
 			t.Errorf("%v: exit %+v, %d bytes out, stderr %q", x.argv, exit, out.Len(), errOut.String())
 		}
 
@@ -79,10 +79,10 @@ func TestRequestMayContainBeginningOfStream(t *testing.T) { // R34
 	m, _, _ := installed(t)
 	m.start()
 	want := bytes.Repeat([]byte("0123456789abcdef"), 1000)
-	first := frame.AppendJSON(nil, frame.Attach, frame.AttachRequest{Writer: "w"})
+	first := frame.AppendJSON(nil, frame.Attach, frame.AttachRequest{WriterID: "w"})
 	first = frame.AppendData(first, frame.Stdin, 0, want)
 
-	s, err := m.client().Exec(ctx(t), wire.SessionRequest{Argv: []string{"cat"}, Stdin: true, First: first})
+	s, err := m.client().Exec(ctx(t), wire.SessionRequest{Argv: []string{"cat"}, Stdin: true, FirstBytes: first})
 	if err != nil {
 		t.Fatal(err)
 	}
@@ -320,7 +320,7 @@ func TestSessionOfKilledHostIsGone(t *testing.T) { // R34
 
 	var out bytes.Buffer
 	exit, _, err := c.Attach(ctx(t), s.ID, 0, agentclient.Attachment{Stdout: &out})
-	if err != nil || !exit.Gone || out.String() != "begun\n" {
+	if err != nil || !exit.HostGone || out.String() != "begun\n" {
 		t.Fatalf(`Attach: got exit %+v, error %v, output %q; want exit.Gone = true, output "begun\n" and no error`, exit, err, out.String())
 	}
 }

@@ -20,7 +20,7 @@ func TestStartDuringLastCheckInIsNotLost(t *testing.T) { // R29
 	p.Lock()
 	p.Answer = func(_ http.ResponseWriter, r *http.Request) bool {
 		var body wire.CheckBody
-		if json.NewDecoder(r.Body).Decode(&body); body.Lifecycle.State == wire.SaidStopping {
+		if json.NewDecoder(r.Body).Decode(&body); body.Lifecycle.State == wire.ReportedStopping {
 			m.agentd("", "start")
 		}
 		return false
@@ -28,6 +28,6 @@ func TestStartDuringLastCheckInIsNotLost(t *testing.T) { // R29
 	p.Unlock()
 
 	m.fleet("", "stop", "box")
-	stop := p.Await(t, "the last check", func(s fakeplane.Seen) bool { return s.Body.Lifecycle.State == wire.SaidStopping })
+	stop := p.Await(t, "the last check", func(s fakeplane.Seen) bool { return s.Body.Lifecycle.State == wire.ReportedStopping })
 	p.Await(t, "a check after the start", func(s fakeplane.Seen) bool { return isCheckIn(s) && s.At.After(stop.At) })
 }

@@ -123,7 +123,7 @@ func TestRemovingWorkspaceDeletesItsSessions(t *testing.T) { // R33
 	}
 
 	reader, err := c.Exec(ctx(t), wire.SessionRequest{Workspace: "task", Argv: []string{"head", "-c", "4194304", "/dev/zero"},
-		First: frame.AppendJSON(nil, frame.Attach, frame.AttachRequest{})})
+		FirstBytes: frame.AppendJSON(nil, frame.Attach, frame.AttachRequest{})})
 	if err != nil {
 		t.Fatal(err)
 	}

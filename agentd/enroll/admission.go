@@ -27,7 +27,7 @@ const joinTimeout = 5 * time.Minute
 func Join(ctx context.Context, p *plane.Client, file *join.Admission, r Request) (*wire.Credential, error) {
 	sealed, err := file.SealAudienceKey(r.AudienceKey)
 	if !file.OneTime.Empty() {
-		sealed, err = file.OneTime.SealKeys(file.Machine, join.Keys{AudienceKey: r.AudienceKey, Signing: r.SigningKey})
+		sealed, err = file.OneTime.SealKeys(file.Machine, join.Keys{AudienceKey: r.AudienceKey, SigningKey: r.SigningKey})
 	}
 	if err != nil {
 		return nil, fmt.Errorf("cannot encrypt the machine's keys: %w", err)

@@ -73,7 +73,7 @@ func AwaitApproval(ctx context.Context, p planeclient.Approver, r Request) (Appr
 
 	request.ShowCode = func(a wire.EnrollAnswer) {
 		var shown join.Code
-		shown.Short, _ = wire.NormalCode(a.Code)
+		shown.Short, _ = wire.NormalizeCode(a.Code)
 		if a.KeepsAudienceKey && request.SealedAudienceKey != nil {
 			shown.Secret = code.Secret
 		}

@@ -136,9 +136,9 @@ const maxPath = 4096
 func (f *Files) resolve(p string) (string, error) {
 	switch {
 	case strings.ContainsRune(p, 0):
-		return "", wire.Refuse(wire.CodeBadRequest, "a path must not contain a NUL byte")
+		return "", wire.NewRefusal(wire.CodeBadRequest, "a path must not contain a NUL byte")
 	case len(p) > maxPath:
-		return "", wire.Refuse(wire.CodeBadRequest, "the path is too long (limit %d bytes)", maxPath)
+		return "", wire.NewRefusal(wire.CodeBadRequest, "the path is too long (limit %d bytes)", maxPath)
 	case p == "" || p == "~":
 		return f.Home, nil
 	case strings.HasPrefix(p, "~/"):
@@ -258,7 +258,7 @@ func (f *Files) CheckUnchanged(file *os.File, before *wire.FileInfo) error {
 		return toRefusal(err, string(before.Path))
 	}
 	if etag(st) != before.ETag {
-		return wire.Refuse(wire.CodeChanged, "%s changed while it was being read", before.Path)
+		return wire.NewRefusal(wire.CodeChanged, "%s changed while it was being read", before.Path)
 	}
 	return nil
 }
@@ -277,7 +277,7 @@ func OnlyGrew(file *os.File, before *wire.FileInfo, part *io.SectionReader, sum 
 
 func requireRegular(st fs.FileInfo, at string) error {
 	if !st.Mode().IsRegular() {
-		return wire.Refuse(wire.CodeNotAFile, "%s is a %s, not a file", at, fileType(st.Mode()))
+		return wire.NewRefusal(wire.CodeNotAFile, "%s is a %s, not a file", at, fileType(st.Mode()))
 	}
 	return nil
 }
@@ -298,7 +298,7 @@ func (f *Files) List(p string, each func(*wire.FileInfo) error) error {
 		return toRefusal(err, at)
 	}
 	if !st.IsDir() {
-		return wire.Refuse(wire.CodeNotADir, "%s is a %s, not a directory", at, fileType(st.Mode()))
+		return wire.NewRefusal(wire.CodeNotADir, "%s is a %s, not a directory", at, fileType(st.Mode()))
 	}
 
 	dir, err := f.Tree.OpenFile(at, os.O_RDONLY|unix.O_DIRECTORY|unix.O_NONBLOCK, 0)
@@ -369,11 +369,11 @@ func (f *Files) Remove(p, tag string, all bool) error {
 		return err
 	}
 	if f.containsHome(at) {
-		return wire.Refuse(wire.CodeForbidden, "refusing to remove %s: it contains the account's home directory", at)
+		return wire.NewRefusal(wire.CodeForbidden, "refusing to remove %s: it contains the account's home directory", at)
 	}
 
 	if base := path.Base(at); base == "." || base == ".." {
-		return wire.Refuse(wire.CodeBadRequest, "cannot remove %s: the path must not end in . or ..", at)
+		return wire.NewRefusal(wire.CodeBadRequest, "cannot remove %s: the path must not end in . or ..", at)
 	}
 
 	unlock := f.lockEntry(at)
@@ -406,13 +406,13 @@ func (f *Files) removeTree(name string) error {
 	defer parent.Close()
 	err = rmtree.RemoveIn(parent, base, name)
 	if mounted := new(rmtree.MountError); errors.As(err, &mounted) {
-		return wire.Refuse(wire.CodeConflict, "%v", mounted)
+		return wire.NewRefusal(wire.CodeConflict, "%v", mounted)
 	}
 	return err
 }
 
 func etagMismatch(at string) error {
-	return wire.Refuse(wire.CodePrecondition, "%s does not match the given ETag", at)
+	return wire.NewRefusal(wire.CodePrecondition, "%s does not match the given ETag", at)
 }
 
 // toRefusal converts a system error to a wire.Refusal. It returns nil if err is nil.
@@ -420,5 +420,5 @@ func toRefusal(err error, at string) error {
 	if err == nil {
 		return nil
 	}
-	return wire.RefuseFile(err, at)
+	return wire.FileRefusal(err, at)
 }

@@ -47,7 +47,7 @@ func (w *writeOp) overwrite(body io.Reader) error {
 		return err
 	}
 	if w.verifySum() != nil {
-		return wire.Refuse(wire.CodeDamaged, "checksum mismatch: the content was damaged during the transfer; write %s again", w.path)
+		return wire.NewRefusal(wire.CodeDamaged, "checksum mismatch: the content was damaged during the transfer; write %s again", w.path)
 	}
 
 	if err := file.Truncate(size); err != nil {
@@ -78,5 +78,5 @@ func (w *writeOp) explainError(err error, st fs.FileInfo) error {
 	if st == nil || w.request.OnConflict == wire.ConflictInPlace || !filecopy.RenameRefused(err) || unix.Access(w.path, unix.W_OK) != nil {
 		return toRefusal(err, w.path)
 	}
-	return wire.Refuse(wire.CodeForbidden, "%s", wire.RefuseFile(err, "cannot replace "+w.path).Msg).WithHint(filecopy.InPlaceHint)
+	return wire.NewRefusal(wire.CodeForbidden, "%s", wire.FileRefusal(err, "cannot replace "+w.path).Msg).WithHint(filecopy.InPlaceHint)
 }

@@ -30,12 +30,12 @@ func (w *writeOp) merge(st fs.FileInfo) error {
 		return err
 	}
 	if source.Len() > maxJSON {
-		return wire.Refuse(wire.CodeTooLarge, "the JSON document is too large (limit %d bytes)", maxJSON)
+		return wire.NewRefusal(wire.CodeTooLarge, "the JSON document is too large (limit %d bytes)", maxJSON)
 	}
 
 	members, err := parseObject(source.Bytes())
 	if err != nil {
-		return wire.Refuse(wire.CodeNotJSON, "the content is not a JSON object: %v", err)
+		return wire.NewRefusal(wire.CodeNotJSON, "the content is not a JSON object: %v", err)
 	}
 
 	sent := source.Bytes()
@@ -59,7 +59,7 @@ func (w *writeOp) merge(st fs.FileInfo) error {
 		}
 	}
 
-	return wire.Refuse(wire.CodeConflict, "cannot merge into %s: other writers changed it during all %d attempts", w.path, maxMergeAttempts)
+	return wire.NewRefusal(wire.CodeConflict, "cannot merge into %s: other writers changed it during all %d attempts", w.path, maxMergeAttempts)
 }
 
 // readMerged reads the existing file and returns its JSON object with the given members merged in.
@@ -75,12 +75,12 @@ func (w *writeOp) readMerged(members []member) ([]byte, error) {
 		return nil, err
 	}
 	if len(b) > maxJSON {
-		return nil, wire.Refuse(wire.CodeTooLarge, "%s is too large to merge (limit %d bytes); it was not changed", w.path, maxJSON)
+		return nil, wire.NewRefusal(wire.CodeTooLarge, "%s is too large to merge (limit %d bytes); it was not changed", w.path, maxJSON)
 	}
 
 	there, err := parseObject(b)
 	if err != nil {
-		return nil, wire.Refuse(wire.CodeNotJSON, "%s is not a JSON object: %v; it was not changed", w.path, err)
+		return nil, wire.NewRefusal(wire.CodeNotJSON, "%s is not a JSON object: %v; it was not changed", w.path, err)
 	}
 
 	return mergeMembers(there, members), nil

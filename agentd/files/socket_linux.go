@@ -29,7 +29,7 @@ func (f *Files) SocketPath(p string) (at string, release func(), err error) {
 
 	if st, err := found.Stat(); err != nil || st.Mode().Type() != os.ModeSocket {
 		found.Close()
-		return "", nil, wire.Refuse(wire.CodeNotAFile, "%s is not a socket", at)
+		return "", nil, wire.NewRefusal(wire.CodeNotAFile, "%s is not a socket", at)
 	}
 
 	return "/proc/self/fd/" + strconv.Itoa(int(found.Fd())), func() { found.Close() }, nil

@@ -14,7 +14,7 @@ func (f *Files) SocketPath(p string) (at string, release func(), err error) {
 		return "", nil, err
 	}
 	if f.IsConfined() {
-		return "", nil, wire.Refuse(wire.CodeForbidden, "on this system, a workspace token cannot be used to forward to sockets")
+		return "", nil, wire.NewRefusal(wire.CodeForbidden, "on this system, a workspace token cannot be used to forward to sockets")
 	}
 	return at, func() {}, nil
 }

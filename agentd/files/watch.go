@@ -35,7 +35,7 @@ func (f *Files) OpenForWatch(p string) (*WatchTarget, error) {
 			return nil, toRefusal(err, at)
 		}
 		if !st.IsDir() {
-			e := wire.Refuse(wire.CodeNotAFile, "%s is a symlink to a file", at)
+			e := wire.NewRefusal(wire.CodeNotAFile, "%s is a symlink to a file", at)
 			e.Hint = "watch the target of the symlink instead"
 			return nil, e
 		}

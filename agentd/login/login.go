@@ -47,7 +47,7 @@ const maxEnv = 128 << 10
 // specific to one connection or shell, or agentd sets them itself.
 var excludedVariables = []string{"HOME", "USER", "LOGNAME", "SHELL", "TERM", "PWD", "OLDPWD", "SHLVL", "_", "MOTD_SHOWN", "REMOTEHOST",
 	"SSH_CLIENT", "SSH_CONNECTION", "SSH_TTY", "SSH_ORIGINAL_COMMAND", "SSH_USER_AUTH",
-	"XDG_SESSION_ID", "XDG_SESSION_TYPE", "XDG_SESSION_CLASS", "SUDO_COMMAND", wire.ClaimedPersonVariable}
+	"XDG_SESSION_ID", "XDG_SESSION_TYPE", "XDG_SESSION_CLASS", "SUDO_COMMAND", wire.ClaimedPersonEnvVar}
 
 // isInherited reports whether sessions inherit a variable of the login. XDG_RUNTIME_DIR and DBUS_SESSION_BUS_ADDRESS are
 // not inherited if they point into /run/user, because that directory can disappear with the login. agentd sets them

@@ -55,7 +55,7 @@ func (g *Gate) Admit(id string, sealed []byte) (*wire.Order, Origin, error) {
 		return nil, Origin{}, refusedError(wire.OrderNotForMachine)
 	case o.Recipient != g.AudienceKey.EncryptionKey:
 		return nil, Origin{}, refusedError(wire.OrderJournalLost)
-	case !by.CountsOn(audience):
+	case !by.IsValidOn(audience):
 		return nil, Origin{}, refusedError(wire.OrderNotAllowed)
 	}
 

@@ -31,7 +31,7 @@ func bootedWorld(t *testing.T) *world {
 
 func keyOn(machineAudience string) wire.Signer {
 	key := limitedKey("ci")
-	key.Limits.On = []string{wire.MachineTag(machineAudience)}
+	key.Limits.OnMachines = []string{wire.MachineTag(machineAudience)}
 	return key
 }
 
@@ -53,7 +53,7 @@ func TestGateAdmitsOnlyOrdersForThisMachine(t *testing.T) { // R37, R46
 		w.signer = c.by
 		o := w.newOrder("a", time.Hour)
 		c.change(o)
-		text, err := o.Text()
+		text, err := o.SignedText()
 		if err != nil {
 			t.Fatal(err)
 		}
@@ -74,7 +74,7 @@ func TestGateAdmitsOnlyStopsForThisOrder(t *testing.T) { // R43
 		"other audience": {"a", thisMachine, "another", refusedError(wire.OrderNotForMachine)},
 	} {
 		stop := wire.OrderStop{Schema: wire.SchemaStopText, Order: c.id, Machine: c.machine, Audience: c.audience, SignedAt: wire.HashedTime{Time: w.now}}
-		text, err := stop.Text()
+		text, err := stop.SignedText()
 		if err != nil {
 			t.Fatal(err)
 		}
@@ -126,7 +126,7 @@ func TestSignedByAcceptsOnlyListedKeyForSamePurpose(t *testing.T) { // R37
 		t.Fatal(err)
 	}
 
-	listed := []wire.Signer{signerfile.Of(key.PublicKey())}
+	listed := []wire.Signer{signerfile.FullSigner(key.PublicKey())}
 	listed[0].OrdersOnly = true
 	for name, c := range map[string]struct {
 		signers          []wire.Signer
@@ -188,9 +188,9 @@ func TestOrderRequiresAuthorWithAccess(t *testing.T) { // R51
 	onBench(t, func(b bench) {
 		author := keyOn(audience)
 		b.r.Signers = func() ([]wire.Signer, error) { return []wire.Signer{author}, nil }
-		authored := func(o *wire.Order) { o.Env = map[string]wire.Exact{wire.AuthorVariable: "ci"} }
+		authored := func(o *wire.Order) { o.Env = map[string]wire.Exact{wire.AuthorEnvVar: "ci"} }
 		b.expect(b.hand("here", authored), "here running")
-		author.Limits.View = true
+		author.Limits.ViewOnly = true
 		b.expect(b.hand("viewer", authored), "viewer refused "+wire.OrderAuthorEnded)
 		author = keyOn("another")
 		b.expect(b.hand("elsewhere", authored), "elsewhere refused "+wire.OrderAuthorEnded)

@@ -14,7 +14,7 @@ func CheckAuthor(signers func() ([]wire.Signer, error), audience, fingerprint st
 	switch {
 	case !found && unreadable != nil:
 		return waitingError(wire.OrderSignersUnreadable)
-	case !found, author.ViewsOnly(), !author.CountsOn(audience), release != nil && !author.MayPublish(release.Name):
+	case !found, author.IsViewOnly(), !author.IsValidOn(audience), release != nil && !author.MayPublish(release.Name):
 		return refusedError(wire.OrderAuthorEnded)
 	case author.Limits == nil || author.Limits.Until.IsZero():
 		return nil

@@ -37,7 +37,7 @@ func (b bench) offer(offer wire.OrderOffer) []string {
 func (b bench) hand(id string, change func(*wire.Order)) []string {
 	o := b.newOrder(id, time.Hour)
 	change(o)
-	text, err := o.Text()
+	text, err := o.SignedText()
 	if err != nil {
 		b.Fatal(err)
 	}
@@ -108,7 +108,7 @@ func TestRepairOverridesOnlySomeBlockers(t *testing.T) {
 }
 
 func TestVendorBlockerLetsRepairsAndUpkeepPass(t *testing.T) {
-	upkeep := func(o *wire.Order) { o.Argv = []wire.Exact{"/bin/sh", "-c", ":", wire.UpkeepName} }
+	upkeep := func(o *wire.Order) { o.Argv = []wire.Exact{"/bin/sh", "-c", ":", wire.UpkeepScriptName} }
 	for _, c := range []struct {
 		name   string
 		kind   func(*wire.Order)

@@ -16,7 +16,7 @@ type workload struct {
 	orders           int
 	repairs          int             // how many of them have wire.Order.Repair
 	relays           int             // these do not count as orders
-	orderIDs         []string        // the IDs of these orders, for wire.OrderClaim.Have
+	orderIDs         []string        // the IDs of these orders, for wire.OrderClaim.HaveOrders
 	workspaceDigests map[string]bool // digests of the workspaces in use; a workspace runs one order at a time
 	hasExclusive     bool            // one of these orders allows no other work to run alongside it
 	// `hasUnreported` is true if an order failed to start and the plane has not been told yet.
@@ -119,11 +119,11 @@ func (r *Runner) claim(ctx context.Context, p Plane) error {
 
 	r.ordersAnnounced.Store(false) // clear it before the request, so that a check-in can set it again during the request
 	request := wire.OrderClaim{
-		Have:    b.orderIDs,
-		Busy:    slices.Sorted(maps.Keys(b.workspaceDigests)),
-		Idle:    b.orders == 0 && r.Sessions.IsIdle(),
-		Stopped: r.takeReceipts(),
-		Recalls: true,
+		HaveOrders:      b.orderIDs,
+		BusyWorkspaces:  slices.Sorted(maps.Keys(b.workspaceDigests)),
+		Idle:            b.orders == 0 && r.Sessions.IsIdle(),
+		Stopped:         r.takeReceipts(),
+		SupportsRecalls: true,
 	}
 
 	holds := r.holdReason(b)
@@ -151,7 +151,7 @@ func (r *Runner) claim(ctx context.Context, p Plane) error {
 	r.nextPollAt = time.Now().Add(pollDelay(offer))
 	r.lastSentHolds = holds
 	r.lastSentDayShift = shift
-	r.holdsIgnored.RecordOffer(offer.Batches)
+	r.holdsIgnored.RecordOffer(offer.SupportsBatches)
 	r.mu.Unlock()
 
 	r.acceptStops(ctx, offer.Stops)
@@ -166,7 +166,7 @@ func (r *Runner) claim(ctx context.Context, p Plane) error {
 // pollDelay returns how long the machine waits after this offer before it asks again by itself.
 func pollDelay(offer *wire.OrderOffer) time.Duration {
 	switch {
-	case offer.Batches && offer.NextS > 0 && offer.NextS < minPollDelay.Seconds():
+	case offer.SupportsBatches && offer.NextS > 0 && offer.NextS < minPollDelay.Seconds():
 		return clampSeconds(offer.NextS, minBatchPollDelay, minPollDelay)
 	case wire.IsOrderID(offer.ID): // the plane may ignore the report about this order, and offer it again
 		return clampSeconds(offer.NextS, minPollDelay, maxPollDelay)
@@ -181,12 +181,12 @@ func (r *Runner) acceptOffer(ctx context.Context, offer *wire.OrderOffer) bool {
 	o, by, err := r.Gate.Admit(offer.ID, offer.Sealed)
 	if err != nil {
 		r.warnOnChange("the plane sent an order that this machine does not accept", err)
-		return r.queueRefusal(offer.ID, offer.Claim, err)
+		return r.queueRefusal(offer.ID, offer.ClaimNumber, err)
 	}
 
 	n := Name{o.Machine, o.ID}
 	s := startingOrder{workspaceDigest: r.Gate.AudienceKey.WorkspaceDigest(o), isExclusive: excludesOthers(o), isRepair: o.Repair, isRelay: o.Relay != nil,
-		claim: offer.Claim, fetchedAt: r.clocksFor(o, by.Signer), origin: by}
+		claim: offer.ClaimNumber, fetchedAt: r.clocksFor(o, by.Signer), origin: by}
 	b := r.workload()
 
 	err = r.Journal.CheckCanStart(o, s.fetchedAt)
@@ -203,7 +203,7 @@ func (r *Runner) acceptOffer(ctx context.Context, offer *wire.OrderOffer) bool {
 		r.checkWindow(o), r.checkSurvivesReboot(o), b.checkCapacity(o, s.workspaceDigest))
 	if err != nil {
 		r.warnOnChange("did not start order "+o.ID, err)
-		return r.queueRefusal(o.ID, offer.Claim, err)
+		return r.queueRefusal(o.ID, offer.ClaimNumber, err)
 	}
 
 	ctx, s.cancel = context.WithCancelCause(withSigner(ctx, by.Signer))
@@ -272,7 +272,7 @@ func (r *Runner) queueRefusal(id string, claim int64, err error) bool {
 	}
 	r.mu.Lock()
 	defer r.mu.Unlock()
-	r.pendingReports = append(r.pendingReports, pendingReport{id, wire.OrderReport{State: why.State, Claim: claim, Code: why.Code}})
+	r.pendingReports = append(r.pendingReports, pendingReport{id, wire.OrderReport{State: why.State, ClaimNumber: claim, Code: why.Code}})
 	return why.State != wire.OrderWaiting
 }
 

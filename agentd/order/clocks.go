@@ -65,7 +65,7 @@ func (c Clocks) checkReached(notBefore time.Time) error {
 	switch {
 	case !c.Earliest().Before(notBefore):
 		return nil
-	case c.Plane.Before(notBefore), notBefore.Sub(c.Machine) <= wire.ClockSkewRetry:
+	case c.Plane.Before(notBefore), notBefore.Sub(c.Machine) <= wire.ClockSkewRetryDelay:
 		return waitingError(wire.OrderNotBefore)
 	}
 	return waitingError(wire.CodeClockSkew)

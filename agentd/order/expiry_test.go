@@ -16,7 +16,7 @@ func TestKeyMustOutlastPreparation(t *testing.T) { // R37, R51
 				key := wire.Signer{Fingerprint: "ci", Limits: &wire.SignerLimits{Until: wire.Time{Time: b.now.Add(lifetime)}}}
 				b.r.Sessions = slowStart{b.world} // takes two hours
 				b.r.Signers = func() ([]wire.Signer, error) { return []wire.Signer{key}, nil }
-				change := func(o *wire.Order) { o.Env = map[string]wire.Exact{wire.AuthorVariable: "ci"} }
+				change := func(o *wire.Order) { o.Env = map[string]wire.Exact{wire.AuthorEnvVar: "ci"} }
 				if !asAuthor {
 					b.signer, change = key, ordinary
 				}

@@ -282,7 +282,7 @@ func (j *Journal) checkCanStartLocked(o *wire.Order, now Clocks) error {
 	}
 
 	switch {
-	case o.SignedAt.After(now.Plane.Add(wire.MaxOrderAhead)):
+	case o.SignedAt.After(now.Plane.Add(wire.MaxOrderClockAhead)):
 		return refusedError(wire.OrderSignedAhead)
 	case !o.ExpiresAt.After(j.expiryFloor):
 		return refusedError(wire.OrderJournalLost)
@@ -344,7 +344,7 @@ func (j *Journal) RecordStart(o *wire.Order, by Origin, workspaceDigest, session
 	}
 
 	err = j.saveWith(write)
-	if o.Repair && (errors.Is(err, syscall.EROFS) || wire.DiskFull(err)) {
+	if o.Repair && (errors.Is(err, syscall.EROFS) || wire.IsDiskFull(err)) {
 		return false, nil
 	}
 	if err != nil {
@@ -384,7 +384,7 @@ func (j *Journal) RecordEnd(n Name, how Result) error {
 // it.
 func (j *Journal) Forbid(s *wire.OrderStop) error {
 	n := Name{s.Machine, s.Order}
-	latest := s.SignedAt.Add(wire.MaxOrderAhead)
+	latest := s.SignedAt.Add(wire.MaxOrderClockAhead)
 
 	j.mu.Lock()
 	defer j.mu.Unlock()

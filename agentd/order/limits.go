@@ -5,12 +5,12 @@ import (
 	"fleet.example/fleet/core/protocol/wire"
 )
 
-// applySignerLimits returns a NotStarted error unless the signer may give this order, and then applies order.Confine.
+// applySignerLimits returns a NotStarted error unless the signer may give this order, and then applies order.ApplyLimits.
 func applySignerLimits(o *wire.Order, by wire.Signer) error {
-	if order.WithinLimits(by, o) != nil {
+	if order.CheckLimits(by, o) != nil {
 		return refusedError(wire.OrderNotAllowed)
 	}
-	order.Confine(by, o)
+	order.ApplyLimits(by, o)
 	return nil
 }
 
@@ -25,7 +25,7 @@ func checkSignerExpiry(by wire.Signer, now Clocks) error {
 
 // ownerOf returns the value of Entry.Signer for an order of this signer.
 func ownerOf(by wire.Signer) string {
-	if by.Confined() {
+	if by.HasAllowlist() {
 		return by.Fingerprint
 	}
 	return ""

@@ -152,7 +152,7 @@ func (w *world) Start(_ context.Context, o *wire.Order, id string, begin func() 
 		w.fail("order %s started twice", o.ID)
 	}
 
-	text, err := o.Text()
+	text, err := o.SignedText()
 	if err != nil || !w.signed[string(text)] || o.Machine != thisMachine || o.Recipient != w.r.Gate.AudienceKey.EncryptionKey {
 		w.fail("an order started that nobody signed for this machine: %+v", o)
 	}
@@ -196,7 +196,7 @@ func (w *world) Stop(_ context.Context, id string, at time.Time) error {
 // signStop signs a stop for an order as a signer of the machine, and encrypts it.
 func (w *world) signStop(machine, id string) wire.SealedStop {
 	stop := wire.OrderStop{Schema: wire.SchemaStopText, Order: id, Machine: machine, Audience: audience, SignedAt: wire.HashedTime{Time: w.now}}
-	text, err := stop.Text()
+	text, err := stop.SignedText()
 	if err != nil {
 		w.Fatal(err)
 	}
@@ -211,8 +211,8 @@ func (w *world) signInBatch(text []byte) (sealed []byte) {
 		w.Fatal(err)
 	}
 	w.signed[string(text)] = true
-	w.signed[string(b.Message())] = true
-	sealed, _ = json.Marshal(sealedOrder{w.r.Gate.AudienceKey.EncryptionKey, b.Leaf(1), b.Message()})
+	w.signed[string(b.MessageToSign())] = true
+	sealed, _ = json.Marshal(sealedOrder{w.r.Gate.AudienceKey.EncryptionKey, b.Leaf(1), b.MessageToSign()})
 	return sealed
 }
 
@@ -235,7 +235,7 @@ type sealedOrder struct {
 
 // sign signs an order as a signer of the machine, and encrypts it.
 func (w *world) sign(o *wire.Order) (sealed []byte) {
-	text, err := o.Text()
+	text, err := o.SignedText()
 	if err != nil {
 		w.Fatal(err)
 	}

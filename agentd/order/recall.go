@@ -26,7 +26,7 @@ func (r *Runner) answerRecalls(asked []wire.OrderRecall) {
 // mayHaveForgotten reports whether the order may have run although the journal does not have it.
 func (r *Runner) mayHaveForgotten(a wire.OrderRecall) bool {
 	// The machine's clock has dated the loss, and the plane's the order. If they disagree, the loss can be the later one.
-	mayBeLater := !r.clocks().agree() || r.JournalLostAt.Add(wire.MaxOrderAhead).After(a.SubmittedAt.Time)
+	mayBeLater := !r.clocks().agree() || r.JournalLostAt.Add(wire.MaxOrderClockAhead).After(a.SubmittedAt.Time)
 	lostSince := !r.JournalLostAt.IsZero() && mayBeLater
 	return lostSince || r.diskForgets() || !a.ExpiresAt.After(r.Journal.ExpiryFloor())
 }

@@ -45,7 +45,7 @@ func (p *recorder) take() []string {
 }
 
 func (p *recorder) ClaimOrder(_ context.Context, c wire.OrderClaim) (*wire.OrderOffer, error) {
-	if err := p.note("claim have %d", len(c.Have)); err != nil {
+	if err := p.note("claim have %d", len(c.HaveOrders)); err != nil {
 		return nil, err
 	}
 
@@ -57,16 +57,16 @@ func (p *recorder) ClaimOrder(_ context.Context, c wire.OrderClaim) (*wire.Order
 	}
 
 	for _, receipt := range c.Stopped {
-		p.said = append(p.said, strings.TrimSpace("receipt "+receipt.Order+" "+receipt.Refused))
+		p.said = append(p.said, strings.TrimSpace("receipt "+receipt.Order+" "+receipt.RefusedReason))
 	}
 
 	if len(p.queue) == 0 {
-		return &wire.OrderOffer{NextS: cmp.Or(p.nextS, 900), Batches: p.batches}, nil
+		return &wire.OrderOffer{NextS: cmp.Or(p.nextS, 900), SupportsBatches: p.batches}, nil
 	}
 
 	offer := p.queue[0]
 	p.queue = p.queue[1:]
-	offer.More, offer.Batches = len(p.queue) > 0, p.batches
+	offer.More, offer.SupportsBatches = len(p.queue) > 0, p.batches
 	return &offer, nil
 }
 

@@ -94,7 +94,7 @@ func (p *honestPlane) ClaimOrder(_ context.Context, c wire.OrderClaim) (*wire.Or
 		o := p.find(queue[i].ID)
 		o.Claim(p.now)
 		p.note("the plane hands out %s", o.ID)
-		offer = wire.OrderOffer{ID: o.ID, Claim: o.Claims, Sealed: p.sealed[o.ID], More: true}
+		offer = wire.OrderOffer{ID: o.ID, ClaimNumber: o.Claims, Sealed: p.sealed[o.ID], More: true}
 	})
 
 	return &offer, err
@@ -241,7 +241,7 @@ func (p *hostilePlane) ClaimOrder(context.Context, wire.OrderClaim) (*wire.Order
 		offer.Sealed, _ = json.Marshal(s)
 	}
 
-	offer.More, offer.Batches = true, true
+	offer.More, offer.SupportsBatches = true, true
 	if len(p.stops) > 0 && p.chance(20) { // send a stop or an order as the stop of any order
 		sealed := [][]byte{p.stops[p.rng.IntN(len(p.stops))].Sealed, offer.Sealed}[p.rng.IntN(2)]
 		offer.Stops = []wire.SealedStop{{Order: p.sealed[p.rng.IntN(len(p.sealed))].ID, Sealed: sealed}}
@@ -268,7 +268,7 @@ func (p *hostilePlane) collect() {
 		o.Machine = otherMachine
 	case 1:
 		o.Argv = []wire.Exact{"forged"} // valid except for its signature
-		text, _ := o.Text()
+		text, _ := o.SignedText()
 		sealed, _ = json.Marshal(sealedOrder{o.Recipient, text, text})
 	case 2:
 		o.Replaces = "nightly"

@@ -34,7 +34,7 @@ func (r *Runner) acceptStops(ctx context.Context, stops []wire.SealedStop) {
 		err = cmp.Or(err, checkSignerExpiry(by, r.clocks()))
 		if why, isRefused := errors.AsType[*NotStarted](err); isRefused {
 			r.warnOnChange("the plane sent a request to stop an order that this machine does not accept", errors.New(why.Code))
-			receipt.Refused = why.Code
+			receipt.RefusedReason = why.Code
 			r.queueReceipt(receipt)
 			continue
 		}
@@ -56,7 +56,7 @@ func (r *Runner) applyStops(ctx context.Context) {
 	ready := maps.Clone(r.pendingStops)
 	for n, stop := range r.pendingStops {
 		if s, starts := r.starting[n]; starts {
-			if !stop.signer.Confined() { // otherwise the journal must first say whose order it is
+			if !stop.signer.HasAllowlist() { // otherwise the journal must first say whose order it is
 				s.cancel(errStopped)
 			}
 			delete(ready, n)
@@ -68,7 +68,7 @@ func (r *Runner) applyStops(ctx context.Context) {
 
 	for n, stop := range ready {
 		var err error
-		stop.receipt.Refused, err = r.applyStop(ctx, n, stop)
+		stop.receipt.RefusedReason, err = r.applyStop(ctx, n, stop)
 		r.warnOnChange("cannot stop order "+n.ID, err)
 		if err == nil {
 			r.queueReceipt(stop.receipt)
@@ -81,9 +81,9 @@ func (r *Runner) applyStop(ctx context.Context, n Name, stop pendingStop) (refus
 	e, known := r.Journal.Lookup(n)
 	ended := known && e.State != wire.OrderRunning && e.State != wire.OrderRefused
 	switch {
-	case stop.signer.Confined() && !ended && e.Signer != stop.signer.Fingerprint: // an unknown order may be another signer's
+	case stop.signer.HasAllowlist() && !ended && e.Signer != stop.signer.Fingerprint: // an unknown order may be another signer's
 		return wire.OrderNotAllowed, nil
-	case known && e.State == wire.OrderRunning && !stop.Covers(e.SignedAt.Time):
+	case known && e.State == wire.OrderRunning && !stop.AppliesTo(e.SignedAt.Time):
 		return wire.OrderExpiredCode, nil
 	case known && e.State == wire.OrderRunning:
 		r.Log.Info("a person has stopped an order", "order", n.ID)
@@ -91,9 +91,9 @@ func (r *Runner) applyStop(ctx context.Context, n Name, stop pendingStop) (refus
 	case ended:
 		r.reportAgain(n) // the plane seems to have missed the end
 		return "", nil
-	case stop.SignedAt.After(r.clocks().Plane.Add(wire.MaxOrderAhead)): // the journal would keep it for too long
+	case stop.SignedAt.After(r.clocks().Plane.Add(wire.MaxOrderClockAhead)): // the journal would keep it for too long
 		return wire.OrderSignedAhead, nil
-	case !stop.Covers(r.clocks().Earliest().Add(-wire.MaxOrderLifetime)): // every order that it covers has expired
+	case !stop.AppliesTo(r.clocks().Earliest().Add(-wire.MaxOrderLifetime)): // every order that it covers has expired
 		return wire.OrderExpiredCode, nil
 	}
 

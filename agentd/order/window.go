@@ -16,7 +16,7 @@ func (r *Runner) localNow() time.Time {
 
 // checkWindow returns a NotStarted error outside the order's window.
 func (r *Runner) checkWindow(o *wire.Order) error {
-	if o.Window.Open(r.localNow()) {
+	if o.Window.IsOpen(r.localNow()) {
 		return nil
 	}
 	return waitingError(wire.OrderOutsideWindow)

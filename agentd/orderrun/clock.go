@@ -19,7 +19,7 @@ func (h *host) clockLag(ctx context.Context) time.Duration {
 		switch {
 		case err == nil && s.PlaneTime != nil:
 			return max(0, time.Until(s.PlaneTime.Time))
-		case err != nil, s.LastCheck != nil, s.Latched, sleep(ctx, time.Second) != nil:
+		case err != nil, s.LastCheck != nil, s.StopLatched, sleep(ctx, time.Second) != nil:
 			return 0
 		}
 	}
@@ -41,7 +41,7 @@ func (h *host) zone() *time.Location { return clock.Zone() }
 func (c *phaseRunner) awaitWindow(ctx context.Context) {
 	open := func() bool {
 		now := time.Now().In(c.machine.zone())
-		return c.window.Open(now) || c.window.Open(now.Add(-windowGrace))
+		return c.window.IsOpen(now) || c.window.IsOpen(now.Add(-windowGrace))
 	}
 	if open() {
 		return

@@ -106,7 +106,7 @@ func TestArchiveMustMatchHashInOrder(t *testing.T) { // R39, R53
 
 func TestKeysAreCheckedAgainAfterDownload(t *testing.T) { // R51
 	public, _ := ssh.NewPublicKey(make(ed25519.PublicKey, ed25519.PublicKeySize))
-	key, data := signerfile.Of(public), t.TempDir()
+	key, data := signerfile.FullSigner(public), t.TempDir()
 	if _, err := signers.Set(data, []wire.Signer{key}, signers.Now); err != nil {
 		t.Fatal(err)
 	}

@@ -27,10 +27,10 @@ type Fence struct {
 
 // FenceFor returns nil for a key that may fetch anything.
 func FenceFor(by wire.Signer, agentDirs ...string) *Fence {
-	if !by.Confined() {
+	if !by.HasAllowlist() {
 		return nil
 	}
-	return &Fence{Below: by.Limits.Fetch, Except: agentDirs}
+	return &Fence{Below: by.Limits.FetchDirs, Except: agentDirs}
 }
 
 // fencedFetch takes the place of plan.Fetch, so that an older carrier fetches nothing after a rollback.

@@ -11,9 +11,9 @@ func TestOnlyLimitedKeyIsFenced(t *testing.T) { // R37, R52
 	if got := FenceFor(wire.Signer{}, "/data"); got != nil {
 		t.Errorf("full key: got %v", got)
 	}
-	limited := wire.Signer{Limits: &wire.SignerLimits{Fetch: []string{"/var/log"}}}
+	limited := wire.Signer{Limits: &wire.SignerLimits{FetchDirs: []string{"/var/log"}}}
 	got := FenceFor(limited, "/data")
-	if got == nil || !slices.Equal(got.Below, limited.Limits.Fetch) || !slices.Equal(got.Except, []string{"/data"}) {
+	if got == nil || !slices.Equal(got.Below, limited.Limits.FetchDirs) || !slices.Equal(got.Except, []string{"/data"}) {
 		t.Errorf("limited key: got %v", got)
 	}
 }

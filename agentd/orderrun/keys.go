@@ -31,7 +31,7 @@ func (h *host) isKeyRejected(ctx context.Context) bool {
 	read := func() ([]wire.Signer, error) { return all, unreadable }
 	now := time.Now()
 	if slices.ContainsFunc(all, func(key wire.Signer) bool {
-		return slices.Contains(k.Fingerprints, key.Fingerprint) && !key.End().IsZero()
+		return slices.Contains(k.Fingerprints, key.Fingerprint) && !key.ExpiresAt().IsZero()
 	}) {
 		now = now.Add(h.clockLag(ctx))
 	}

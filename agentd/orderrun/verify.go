@@ -102,7 +102,7 @@ func (c *phaseRunner) depotWarning(ctx context.Context) string {
 
 func (c *phaseRunner) runVerification(ctx context.Context) error {
 	deadline := time.Now().Add(c.verifyTimeout())
-	if c.phases.Risky() {
+	if c.phases.HasUndoOrReboot() {
 		c.awaitEndOfBoot(ctx)
 	}
 
@@ -112,7 +112,7 @@ func (c *phaseRunner) runVerification(ctx context.Context) error {
 	if err := c.verifyBy(ctx, deadline); err != nil {
 		return err
 	}
-	if c.isUndoing() || c.phases.Soak() == 0 {
+	if c.isUndoing() || c.phases.SoakDuration() == 0 {
 		return nil
 	}
 
@@ -195,7 +195,7 @@ func (c *phaseRunner) verifyBy(ctx context.Context, deadline time.Time) error {
 // soak returns nil if every try has passed, the last one at the end of the soak. It can take a day, so a try that passes
 // writes nothing to the disk and sends nothing (R45).
 func (c *phaseRunner) soak(ctx context.Context) error {
-	length := c.phases.Soak()
+	length := c.phases.SoakDuration()
 	c.machine.printf("soaking for %v", length)
 	c.enterPhase(wire.PhaseSoak)
 

@@ -213,7 +213,7 @@ func validateAnswer(a *wire.CheckAnswer, machine string) error {
 
 	// The machine repeats a.Mark in a header of its next check-in. With a malformed mark, net/http
 	// might refuse to send that check-in.
-	if h, err := wire.ParseCheckHeader("instance=x; seq=1; mark=" + a.Mark); err != nil || h.Mark != a.Mark {
+	if h, err := wire.ParseCheckHeader("instance=x; seq=1; mark=" + a.Mark); err != nil || h.LastMark != a.Mark {
 		a.Mark = ""
 	}
 
@@ -311,7 +311,7 @@ func (c *Client) Reach(ctx context.Context) error {
 	}
 	defer resp.Body.Close()
 
-	io.Copy(io.Discard, io.LimitReader(resp.Body, wire.MaxAnswer))
+	io.Copy(io.Discard, io.LimitReader(resp.Body, wire.MaxAnswerBytes))
 	if resp.StatusCode != http.StatusOK {
 		return parseRefusal(resp.StatusCode, nil, nil)
 	}
@@ -336,7 +336,7 @@ func (c *Client) do(ctx context.Context, method, path string, cred credential.Cr
 		req.Header.Set(wire.HeaderCheckIn, mark)
 	}
 
-	client, limit := *c.http, wire.MaxAnswer
+	client, limit := *c.http, wire.MaxAnswerBytes
 	switch route, _, _ := strings.Cut(path, "?"); route {
 	case wire.PathOrderClaim:
 		client.Timeout, limit = claimTimeout, wire.MaxOrderAnswer
@@ -439,7 +439,7 @@ func parseRefusal(status int, header http.Header, body []byte) *Refusal {
 	agreed := map[string]int{wire.CodeUnauthorized: 401, wire.CodeBehind: 409, wire.CodeRevoked: 410}
 	switch code := doc.Error.Code; {
 	case code == wire.CodeNotFound && status == http.StatusNotFound:
-		r.notFound, r.WantVersions = true, doc.Error.Want
+		r.notFound, r.WantVersions = true, doc.Error.WantMaterial
 	case code == wire.CodeBadRequest && status == http.StatusBadRequest:
 		r.badRequest = true
 	case agreed[code] == status:

@@ -167,7 +167,7 @@ func TestHostileMarkDoesNotPreventNextCheckIn(t *testing.T) { // R28
 		}
 
 		next := mark
-		next.Mark = a.Mark
+		next.LastMark = a.Mark
 		if _, err := c.CheckIn(t.Context(), cred(doc), next, []byte("{}")); err != nil || a.Mark != "" {
 			t.Errorf("after the mark %q: %v", hostile, err)
 		}

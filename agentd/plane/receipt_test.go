@@ -24,7 +24,7 @@ func TestOnlyNewConnectionAddsReceiptToShortCheckIn(t *testing.T) { // R45
 		if r.Header.Get(wire.HeaderReceipt) != "" {
 			w.Header().Set(wire.HeaderReceipt, issued)
 		}
-		json.NewEncoder(w).Encode(wire.CheckAnswer{Machine: machine, Short: true})
+		json.NewEncoder(w).Encode(wire.CheckAnswer{Machine: machine, SupportsShort: true})
 	}))
 	defer server.Close()
 

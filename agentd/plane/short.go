@@ -57,11 +57,11 @@ func (s *shortForm) recordOutcome(body wire.ShortDigest, offered bool) {
 // sendCheckIn sends a check-in in the short form if it can. It sends the full check-in at once if the short one gets an
 // answer that neither accepts it, nor judges the credential, nor asks the machine to wait.
 func (c *Client) sendCheckIn(ctx context.Context, cred credential.Credential, mark wire.CheckHeader, body []byte) (answer wire.CheckAnswer, err error) {
-	digest := wire.DigestShort(body)
-	defer func() { c.shortForm.recordOutcome(digest, err == nil && answer.Short) }()
+	digest := wire.NewShortDigest(body)
+	defer func() { c.shortForm.recordOutcome(digest, err == nil && answer.SupportsShort) }()
 
 	if c.shortForm.shouldUse(digest) {
-		answer, err = c.sendShort(ctx, cred, wire.ShortCheck{Header: mark, Body: digest})
+		answer, err = c.sendShort(ctx, cred, wire.ShortCheck{Header: mark, BodyDigest: digest})
 		if err == nil {
 			return answer, nil
 		}
@@ -74,7 +74,7 @@ func (c *Client) sendCheckIn(ctx context.Context, cred credential.Credential, ma
 		}
 	}
 
-	mark.Short = true
+	mark.SupportsShort = true
 	answer = wire.CheckAnswer{}
 	err = c.post(ctx, wire.PathCheckIn, cred, mark.String(), body, &answer)
 	return answer, err
@@ -94,7 +94,7 @@ func (c *Client) sendShort(ctx context.Context, cred credential.Credential, chec
 		c.Receipts.AddToRequest(req.Header)
 	}
 
-	got, err := c.exchange(c.http, req, wire.MaxAnswer)
+	got, err := c.exchange(c.http, req, wire.MaxAnswerBytes)
 	if err != nil {
 		return answer, err
 	}

@@ -256,7 +256,7 @@ func (k *Keeper) mergeBlockers() {
 	k.mu.Lock()
 	since := map[string]*wire.Time{}
 	for _, b := range k.blockers {
-		since[b.Identity()] = b.Since
+		since[b.DedupKey()] = b.Since
 	}
 
 	now := &wire.Time{Time: time.Now()}
@@ -274,7 +274,7 @@ func (k *Keeper) mergeBlockers() {
 	for i := range blockers {
 		b := &blockers[i]
 		b.Severity = cmp.Or(b.Severity, wire.SeverityBlock)
-		b.Since = cmp.Or(since[b.Identity()], now)
+		b.Since = cmp.Or(since[b.DedupKey()], now)
 	}
 
 	sort.SliceStable(blockers, func(i, j int) bool { return blockers[i].Code < blockers[j].Code })

@@ -61,7 +61,7 @@ func TestFailedProbesDoNotMeanReady(t *testing.T) { // R15
 		k, _, _ := keeper(t, script)
 		k.probe(t.Context())
 		blockers, probed := k.Blockers()
-		if !probed || len(blockers) != 1 || blockers[0].Code != wire.CodeProbeFailed || !blockers[0].Blocks() || wire.HoldsOrders(blockers[0].Code) {
+		if !probed || len(blockers) != 1 || blockers[0].Code != wire.CodeProbeFailed || !blockers[0].Blocks() || wire.BlocksOrders(blockers[0].Code) {
 			t.Errorf("%s: probed %v, %+v", name, probed, blockers)
 		}
 	}

@@ -8,7 +8,7 @@
 //  2. The depot is not trusted. Only the key in the order logs in, and the host key is the machine's signing key.
 //  3. A login reaches agent.sock, and of mint.sock the two requests that a connection begins with. It gets no SSH session,
 //     no port and no other socket. Each token names the relayed connection, so the agent knows whose sessions it starts.
-//  4. The process ends wire.RelayIdle after the last use, at the end of its lifetime, and within a second or two when its signer
+//  4. The process ends wire.RelayIdleTimeout after the last use, at the end of its lifetime, and within a second or two when its signer
 //     is no full signer any more. A use is a stream on which the user has sent something. Neither a depot that joins
 //     streams nor an idle connection keeps the relay open.
 //  5. A lost stream loses nothing. The process keeps one stream waiting at the depot, and sessions belong to the agent.

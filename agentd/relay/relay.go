@@ -87,7 +87,7 @@ func (m *relay) awaitExitReason(ctx context.Context) error {
 		if max(time.Since(began), time.Since(began.Round(0))) >= m.lifetime {
 			return &exitReason{0, "it reached its time limit"}
 		}
-		if m.unusedFor() >= wire.RelayIdle {
+		if m.unusedFor() >= wire.RelayIdleTimeout {
 			return &exitReason{0, "it was idle"}
 		}
 		if !backoff.Sleep(ctx, pollInterval) {

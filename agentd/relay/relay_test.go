@@ -116,7 +116,7 @@ func TestOnlyUseKeepsRelayOpen(t *testing.T) { // R50
 			_, err = client.Dial("unix", agentpath.AgentSocket)
 		}
 
-		if end, after := wait(); err != nil || end.code != 0 || after != wire.RelayIdle {
+		if end, after := wait(); err != nil || end.code != 0 || after != wire.RelayIdleTimeout {
 			t.Errorf("%v: ended after %v: %v", err, after, end)
 		}
 	})

@@ -32,7 +32,7 @@ type HealthScript struct {
 func (HealthScript) Format(f fmt.State, _ rune) { fmt.Fprint(f, "[check]") }
 
 // Author returns the fingerprint of the key that wrote the check. It is "" if an older agent has stored the check.
-func (c *HealthScript) Author() string { return string(c.Env[wire.AuthorVariable]) }
+func (c *HealthScript) Author() string { return string(c.Env[wire.AuthorEnvVar]) }
 
 // ScriptPath returns the file of the script that a session's check has, or will have.
 func (k *Keeper) ScriptPath(session string, c *HealthScript) string {
@@ -58,7 +58,7 @@ func (k *Keeper) SetAuthor(name, fingerprint string) error {
 	}
 	defer k.OnCurrentChange()
 
-	c.Env[wire.AuthorVariable] = wire.Exact(fingerprint)
+	c.Env[wire.AuthorEnvVar] = wire.Exact(fingerprint)
 	if err := k.storeCheck(v.Session, &c); err != nil {
 		return err
 	}

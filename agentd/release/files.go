@@ -83,7 +83,7 @@ func (f ArchiveCache) linkedDigest(release, link string) string {
 func (f ArchiveCache) resolveAttempt(attempt Version, succeeded bool) {
 	name := attempt.Name
 	dir := filepath.Join(f.dir, name)
-	if succeeded && attempt.Removes() {
+	if succeeded && attempt.IsRemoval() {
 		rmtree.Remove(dir)
 		return
 	}

@@ -103,7 +103,7 @@ func (k *Keeper) FormerID() string {
 }
 
 func (k *Keeper) publishFormer() {
-	maps.DeleteFunc(k.doc.Former, func(_ string, v Version) bool { return v.Removes() })
+	maps.DeleteFunc(k.doc.Former, func(_ string, v Version) bool { return v.IsRemoval() })
 
 	var forgotten []wire.MachineRelease
 	names := slices.Sorted(maps.Keys(k.doc.Former))

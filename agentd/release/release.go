@@ -126,7 +126,7 @@ func (k *Keeper) load() error {
 	k.doc = document{validVersions(stored.Current), validVersions(stored.Attempts), validVersions(stored.Former)}
 	k.starting = map[string]bool{}
 	k.publishCurrent()
-	k.archives().keepOnly(func(name string) bool { return !k.doc.Current[name].Removes() || !k.doc.Attempts[name].Removes() })
+	k.archives().keepOnly(func(name string) bool { return !k.doc.Current[name].IsRemoval() || !k.doc.Attempts[name].IsRemoval() })
 	return err
 }
 
@@ -149,7 +149,7 @@ func (k *Keeper) publishCurrent() {
 	}
 	current := []Version{}
 	for _, name := range slices.Sorted(maps.Keys(k.doc.Current)) {
-		if v := k.doc.Current[name]; !v.Removes() {
+		if v := k.doc.Current[name]; !v.IsRemoval() {
 			current = append(current, v)
 		}
 	}
@@ -189,23 +189,23 @@ func (k *Keeper) ReserveAttempt(o *wire.Order, session string, now time.Time) er
 	has := k.doc.Current[mark.Name]
 	_, busy := k.doc.Attempts[mark.Name]
 	switch {
-	case max(mark.Number, o.Each.Number()) > now.Add(wire.MaxOrderAhead).UnixMilli():
+	case max(mark.Number, o.Each.Number()) > now.Add(wire.MaxOrderClockAhead).UnixMilli():
 		return ErrAhead
 	case mark.Number < has.Number:
 		return ErrOlder
 	case busy:
 		return ErrBusy
-	case mark.Number == has.Number && mark.Removes() == has.Removes() && o.Env[wire.AgainVariable] == "":
+	case mark.Number == has.Number && mark.IsRemoval() == has.IsRemoval() && o.Env[wire.ReinstallEnvVar] == "":
 		return ErrAlreadyCurrent
 	case o.Each != nil && o.Each.Number() < has.Entry:
 		return ErrEntryOlder
-	case !mark.Removes() && has.Removes() && k.releaseCount() >= wire.MaxReleases:
+	case !mark.IsRemoval() && has.IsRemoval() && k.releaseCount() >= wire.MaxReleases:
 		return ErrTooManyReleases
 	}
 
 	attempt := Version{ReleaseMark: mark, Session: session, Entry: max(o.Each.Number(), has.Entry)}
 	attempt.Unnumbered = o.Each != nil && attempt.Entry == 0
-	if mark.Removes() && mark.Number > has.Number { // the team has forgotten all entries
+	if mark.IsRemoval() && mark.Number > has.Number { // the team has forgotten all entries
 		attempt.Entry = 0
 	}
 
@@ -218,7 +218,7 @@ func (k *Keeper) ReserveAttempt(o *wire.Order, session string, now time.Time) er
 func (k *Keeper) releaseCount() int {
 	n := len(k.Current())
 	for name, v := range k.doc.Attempts {
-		if !v.Removes() && k.doc.Current[name].Removes() {
+		if !v.IsRemoval() && k.doc.Current[name].IsRemoval() {
 			n++
 		}
 	}
@@ -232,7 +232,7 @@ func (k *Keeper) RecordAttempt(name string, check *HealthScript) error {
 
 	attempt := k.doc.Attempts[name]
 	k.unsaved = true // so that ResolveAttempts removes what a failure leaves
-	if check != nil && !attempt.Removes() {
+	if check != nil && !attempt.IsRemoval() {
 		if err := k.storeCheck(attempt.Session, check); err != nil {
 			return fmt.Errorf("cannot store the release's health check: %w", err)
 		}
@@ -308,7 +308,7 @@ func (k *Keeper) ResolveAttempts(outcomeOf func(session string) Outcome) error {
 
 // pruneRemoved applies maxRemoved.
 func (k *Keeper) pruneRemoved() {
-	removed := slices.DeleteFunc(slices.Collect(maps.Values(k.doc.Current)), func(v Version) bool { return !v.Removes() })
+	removed := slices.DeleteFunc(slices.Collect(maps.Values(k.doc.Current)), func(v Version) bool { return !v.IsRemoval() })
 	slices.SortFunc(removed, func(a, b Version) int { return cmp.Compare(b.Number, a.Number) })
 	for _, v := range removed[min(len(removed), maxRemoved):] {
 		delete(k.doc.Current, v.Name)

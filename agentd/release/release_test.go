@@ -106,7 +106,7 @@ func TestMachineRepeatsAndLeavesButTakesNoEarlierEntry(t *testing.T) { // R51
 	} {
 		o := &wire.Order{
 			Release: &wire.ReleaseMark{Name: "till", Version: c.version, Number: c.number},
-			Env:     map[string]wire.Exact{wire.AgainVariable: c.again},
+			Env:     map[string]wire.Exact{wire.ReinstallEnvVar: c.again},
 		}
 
 		if c.entry != 0 {

@@ -116,7 +116,7 @@ func RetryFreeingSlots(data string, write func() error) error {
 // retryWithSlots calls write() until the disk is not full. After each failure, use() gets a slot, and reports whether it has done the job.
 func retryWithSlots(data string, write func() error, use func(slot string) bool) error {
 	err := write()
-	if !wire.DiskFull(err) {
+	if !wire.IsDiskFull(err) {
 		return err
 	}
 
@@ -131,7 +131,7 @@ func retryWithSlots(data string, write func() error, use func(slot string) bool)
 			return nil
 		}
 		os.Remove(own) // Fill removes it if this fails
-		if err = write(); !wire.DiskFull(err) {
+		if err = write(); !wire.IsDiskFull(err) {
 			return err
 		}
 	}
@@ -142,7 +142,7 @@ func retryWithSlots(data string, write func() error, use func(slot string) bool)
 // claimSlot renames a slot. If the disk has no room even for the new name, it deletes the slot.
 func claimSlot(slot, own string) bool {
 	err := os.Rename(slot, own)
-	if wire.DiskFull(err) {
+	if wire.IsDiskFull(err) {
 		err = os.Remove(slot)
 	}
 	return err == nil

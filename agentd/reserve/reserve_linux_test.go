@@ -78,7 +78,7 @@ func TestEachSlotTakesOneWriteOnFullDisk(t *testing.T) { // R43
 	}
 
 	d.exhaust()
-	if err := WriteFile(filepath.Join(d.dir, "journal"), []byte("lost")); !wire.DiskFull(err) {
+	if err := WriteFile(filepath.Join(d.dir, "journal"), []byte("lost")); !wire.IsDiskFull(err) {
 		t.Errorf("want a full disk, got %v", err)
 	}
 

@@ -59,7 +59,7 @@ func (s *Set) Open(id, address string) (_ *Listener, leave func(), err error) {
 	if old := s.byID[id]; old != nil {
 		old.socket.Close()
 	} else if len(s.byID) >= maxListeners {
-		return nil, nil, wire.Refuse(wire.CodeBusy, "too many reverse forwards (limit %d)", maxListeners)
+		return nil, nil, wire.NewRefusal(wire.CodeBusy, "too many reverse forwards (limit %d)", maxListeners)
 	}
 
 	l := &Listener{pendingConns: make(chan net.Conn)}
@@ -121,7 +121,7 @@ func listenRefusal(address string, err error) error {
 			code = wire.CodeForbidden
 		}
 	}
-	return wire.Refuse(code, "cannot listen on %.200s on the machine: %v", address, err)
+	return wire.NewRefusal(code, "cannot listen on %.200s on the machine: %v", address, err)
 }
 
 // Address returns the listener's socket path, or its host and actual port.
@@ -202,5 +202,5 @@ func (s *Set) TakeConn(ctx context.Context, id string) (net.Conn, error) {
 		}
 	}
 
-	return nil, wire.Refuse(wire.CodeNotFound, "the incoming connection for the reverse forward is no longer pending on the machine")
+	return nil, wire.NewRefusal(wire.CodeNotFound, "the incoming connection for the reverse forward is no longer pending on the machine")
 }

@@ -45,7 +45,7 @@ func (m *Manager) List(ctx context.Context) ([]wire.Session, error) {
 		if e := m.describeExited(ctx, id, before[id]); e != nil {
 			ended[id], out[i] = e, e.session
 			out[i].Machine = machine // the cached machine ID is stale if the machine was admitted again
-			out[i].Own = belongsTo(&e.session, caller)
+			out[i].OwnedByCaller = belongsTo(&e.session, caller)
 			out[i].Unread = e.session.Unread && m.isUnread(id)
 			continue
 		}

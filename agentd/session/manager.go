@@ -168,10 +168,10 @@ func (m *Manager) Get(ctx context.Context, id string) (*wire.Session, error) {
 	}
 	s := m.describe(ctx, r)
 	o := m.Outcome(id)
-	s.CutOff, s.Survivors = o.CutOffCause, o.HasSurvivors && s.State == wire.SessionRunning
-	s.Own = belongsTo(s, m.callerName(ctx))
+	s.CutOffReason, s.HasSurvivors = o.CutOffCause, o.HasSurvivors && s.State == wire.SessionRunning
+	s.OwnedByCaller = belongsTo(s, m.callerName(ctx))
 	hasEnded := s.State == wire.SessionExited || s.State == wire.SessionGone
-	s.Unread = r.MarksRead && hasEnded && s.CutOff != wire.OrderKilled && m.isUnread(id) // a killed session is no news to its user
+	s.Unread = r.MarksRead && hasEnded && s.CutOffReason != wire.OrderKilled && m.isUnread(id) // a killed session is no news to its user
 	return s, nil
 }
 
@@ -218,7 +218,7 @@ func (m *Manager) describe(ctx context.Context, r *record) *wire.Session {
 func applyInfo(s *wire.Session, info *frame.InfoAnswer) {
 	s.PID = info.PID
 	s.Clients = info.Clients
-	s.LostBytes = info.Lost
+	s.LostBytes = info.LostBytes
 	s.SessionStatus = info.SessionStatus
 	if info.Exit != nil {
 		s.State = wire.SessionExited

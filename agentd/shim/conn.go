@@ -149,7 +149,7 @@ func (c *conn) attach(a frame.AttachRequest) (st outputspool.State, from int64, 
 	defer s.mu.Unlock()
 
 	for old := range s.conns {
-		if old != c && a.Client != "" && old.request.Client == a.Client {
+		if old != c && a.ClientID != "" && old.request.ClientID == a.ClientID {
 			old.attached.Store(false)
 			old.nc.Close()
 		}
@@ -182,10 +182,10 @@ func (c *conn) attach(a frame.AttachRequest) (st outputspool.State, from int64, 
 
 // claimInput sets c.writer. The caller holds session.mu.
 func (c *conn) claimInput(a frame.AttachRequest) (err error) {
-	if c.session.input == nil || a.Writer == "" {
+	if c.session.input == nil || a.WriterID == "" {
 		return nil
 	}
-	c.writer, c.inputOffsetAtAttach, err = c.session.input.claimWriter(a.Writer, c)
+	c.writer, c.inputOffsetAtAttach, err = c.session.input.claimWriter(a.WriterID, c)
 	if err == nil && !a.Reconnect {
 		c.markActive()
 	}
@@ -202,24 +202,24 @@ func (c *conn) serveAttached(r *frame.Reader, a frame.AttachRequest) {
 
 	c.session.ackSpool()
 	answer := frame.AttachedAnswer{
-		Session:  c.session.cfg.ID,
-		State:    c.session.info().State,
-		Oldest:   st.Oldest,
-		End:      st.End,
-		PTY:      c.session.cfg.PTY != nil,
-		AckEvery: c.session.spool.AckInterval(),
+		Session:      c.session.cfg.ID,
+		State:        c.session.info().State,
+		OldestOffset: st.Oldest,
+		EndOffset:    st.End,
+		PTY:          c.session.cfg.PTY != nil,
+		AckEvery:     c.session.spool.AckInterval(),
 	}
 
 	answer.Window = frame.MaxWindow
-	answer.Confirm = a.Confirms
-	answer.Text = a.Text
+	answer.ConfirmExit = a.ConfirmsReceipt
+	answer.PlainText = a.PlainText
 	answer.TimesOutput = true
 	if a.Tail {
 		answer.AckEvery = frame.MaxData
 	}
 
-	answer.Input = c.session.input != nil && c.session.input.stdin != nil
-	answer.Stdin = c.inputOffsetAtAttach
+	answer.AcceptsInput = c.session.input != nil && c.session.input.stdin != nil
+	answer.StdinOffset = c.inputOffsetAtAttach
 	if c.writer != nil {
 		defer c.session.input.releaseWriter(c.writer, c)
 	}
@@ -248,7 +248,7 @@ func (c *conn) serveAttached(r *frame.Reader, a frame.AttachRequest) {
 	if t, ok := c.nc.(*net.TCPConn); ok && t.CloseWrite() == nil {
 		<-received // read to the end first: closing TCP with unread input would discard the data that is still being sent
 	}
-	if c.outbox.sentExit && a.Confirms {
+	if c.outbox.sentExit && a.ConfirmsReceipt {
 		<-received // session.drainClients limits this wait
 	}
 	if c.outbox.sentExit && !c.closedByHost.Load() { // Received can be lost when fleet exits, so the client's own close counts too
@@ -342,8 +342,8 @@ func (c *conn) receive(r *frame.Reader, w *inputWriter) error {
 // wasGoneDuringOutput reports whether a user's terminal has been gone for longer than any stall, while the program printed.
 // Keys from such a connection can arrive long after the client has given it up.
 func (c *conn) wasGoneDuringOutput(lastReceivedAt time.Time) bool {
-	isWindow := c.session.terminal != nil && c.request.Terminal && c.request.Writer != ""
-	isOverdue := c.request.Confirms && time.Since(lastReceivedAt) > frame.Heartbeat+frame.MaxStall
+	isWindow := c.session.terminal != nil && c.request.Terminal && c.request.WriterID != ""
+	isOverdue := c.request.ConfirmsReceipt && time.Since(lastReceivedAt) > frame.HeartbeatInterval+frame.MaxStall
 	return isWindow && isOverdue && c.session.lastOutputAt.Load() > lastReceivedAt.UnixNano() && !c.session.hasExited()
 }
 

@@ -110,7 +110,7 @@ func (s *session) deliver(stream byte, framed []byte, end outputspool.Position) 
 	records := (len(framed) + slotSize - 1) / slotSize
 	from := end.Offset - int64(len(framed)-records*frame.DataHeadroom)
 	for i := range records {
-		frame.PutData(framed[i*slotSize:min((i+1)*slotSize, len(framed))], frameTypeOf(stream), max(from, 0)+int64(i)*outputspool.MaxRecord)
+		frame.PutDataHeader(framed[i*slotSize:min((i+1)*slotSize, len(framed))], frameTypeOf(stream), max(from, 0)+int64(i)*outputspool.MaxRecord)
 	}
 
 	until := time.Now().Add(deliverTimeout)

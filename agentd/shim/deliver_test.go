@@ -82,7 +82,7 @@ func TestUnresponsiveClientsBarelyDelayCommand(t *testing.T) { // R34
 // attach connects and attaches a client with the given name.
 func (s *session) attach(t *testing.T, name string) (net.Conn, *frame.Reader) {
 	t.Helper()
-	return s.attachWith(t, frame.AttachRequest{Client: name})
+	return s.attachWith(t, frame.AttachRequest{ClientID: name})
 }
 
 func (s *session) attachWith(t *testing.T, request frame.AttachRequest) (net.Conn, *frame.Reader) {
@@ -236,7 +236,7 @@ func TestExitReachesClientThatStillAcknowledges(t *testing.T) { // R34
 		}
 	}
 
-	s.exit = &frame.ExitStatus{End: total}
+	s.exit = &frame.ExitStatus{EndOffset: total}
 	close(s.exited)
 	s.serve(far)
 	if _, err := near.Write(frame.AppendJSON(frame.Append(nil, frame.Hello, []byte("fx_t")), frame.Attach, frame.AttachRequest{})); err != nil {

@@ -275,7 +275,7 @@ func exitOf(status syscall.WaitStatus, usage *syscall.Rusage) wire.SessionExit {
 	if status.Signaled() {
 		e.Code = 128 + int(status.Signal())
 		e.Signal = strings.TrimPrefix(unix.SignalName(status.Signal()), "SIG")
-		e.Core = status.CoreDump()
+		e.CoreDumped = status.CoreDump()
 	}
 
 	e.UserS = time.Duration(usage.Utime.Nano()).Seconds()

@@ -248,7 +248,7 @@ func TestQuietSessionNoticesThatClientsLeft(t *testing.T) { // R34
 // It must not write to a new directory at the same path, which could belong to another account.
 func TestSessionEndsAfterDirectoryIsRemoved(t *testing.T) {
 	h := startSession(t, func(c *shim.Config) { c.Stdin, c.Limit = true, 1 }, "sh", "-c", "read x; head -c 4000000 /dev/zero; exit 3")
-	c := h.attached(frame.AttachRequest{Writer: "w"})
+	c := h.attached(frame.AttachRequest{WriterID: "w"})
 	defer c.Close()
 
 	if err := errors.Join(os.RemoveAll(h.cfg.Dir), os.MkdirAll(h.cfg.Dir+"/"+shim.SpoolDir, 0o700)); err != nil {
@@ -265,7 +265,7 @@ func TestSessionEndsAfterDirectoryIsRemoved(t *testing.T) {
 		}
 		var exit frame.ExitStatus
 		if kind == frame.Exit {
-			if err := frame.ParseJSON(p, &exit); err != nil || exit.Code != 3 || exit.End != 4_000_000 {
+			if err := frame.ParseJSON(p, &exit); err != nil || exit.Code != 3 || exit.EndOffset != 4_000_000 {
 				t.Errorf("ParseJSON: got exit %+v, error %v; want exit code 3, exit.End = 4_000_000 and no error", exit, err)
 			}
 			break
@@ -351,10 +351,10 @@ func TestSessionWithTooManyClientsCanBeSignalled(t *testing.T) {
 func TestReconnectedClientReplacesDeadConnection(t *testing.T) { // R34
 	const total = 4_000_000
 	h := startSession(t, func(c *shim.Config) { c.Limit = 1 << 20 }, "head", "-c", strconv.Itoa(total), "/dev/zero")
-	dead := h.attached(frame.AttachRequest{Client: "one"}) // this client reads and acknowledges nothing
+	dead := h.attached(frame.AttachRequest{ClientID: "one"}) // this client reads and acknowledges nothing
 	defer dead.Close()
 
-	other := h.attached(frame.AttachRequest{Client: "two"})
+	other := h.attached(frame.AttachRequest{ClientID: "two"})
 	type followed struct {
 		n   int
 		err error
@@ -366,8 +366,8 @@ func TestReconnectedClientReplacesDeadConnection(t *testing.T) { // R34
 		done <- followed{len(out), err}
 	}()
 
-	out, exit := h.attached(frame.AttachRequest{Client: "one"}).followed(t)
-	if len(out) != total || exit.Code != 0 || exit.End != total {
+	out, exit := h.attached(frame.AttachRequest{ClientID: "one"}).followed(t)
+	if len(out) != total || exit.Code != 0 || exit.EndOffset != total {
 		t.Errorf("%d bytes, %+v", len(out), exit)
 	}
 
@@ -383,7 +383,7 @@ func TestReconnectedClientReplacesDeadConnection(t *testing.T) { // R34
 func TestBackgroundJobDoesNotKeepSessionOpen(t *testing.T) {
 	h := startSession(t, func(c *shim.Config) { c.PTY, c.Stdin = &wire.PTY{Term: "dumb", Rows: 24, Cols: 80}, true },
 		"sh", "-c", `trap "" HUP; read x; sleep 1000 & echo "job $!."; exit 3`)
-	c := h.attached(frame.AttachRequest{Writer: "w", Client: "w"})
+	c := h.attached(frame.AttachRequest{WriterID: "w", ClientID: "w"})
 	if _, err := c.Write(frame.AppendOffset(nil, frame.StdinEOF, 0)); err != nil {
 		t.Fatal(err)
 	}
@@ -412,7 +412,7 @@ func TestBackgroundJobDoesNotKeepSessionOpen(t *testing.T) {
 func TestResizeReachesTerminal(t *testing.T) {
 	h := startSession(t, func(c *shim.Config) { c.PTY, c.Stdin = &wire.PTY{Term: "dumb", Rows: 24, Cols: 80}, true },
 		"sh", "-c", `trap 'stty size; exit' WINCH; stty size; while :; do sleep 0.05; done`)
-	c := h.attached(frame.AttachRequest{Writer: "w"})
+	c := h.attached(frame.AttachRequest{WriterID: "w"})
 	defer c.Close()
 
 	resized := false

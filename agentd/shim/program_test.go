@@ -73,7 +73,7 @@ func TestHangUpClosesInputAndOutput(t *testing.T) {
 			nc := h.dial()
 			defer nc.Close()
 
-			frames := frame.AppendJSON(nil, frame.Attach, frame.AttachRequest{Client: "c", Writer: "w"})
+			frames := frame.AppendJSON(nil, frame.Attach, frame.AttachRequest{ClientID: "c", WriterID: "w"})
 			if _, err := nc.Write(frame.AppendOffset(frames, frame.Ack, math.MaxInt64)); err != nil {
 				t.Fatal(err)
 			}

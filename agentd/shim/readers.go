@@ -45,20 +45,20 @@ func (s *firstReader) stopTimer() {
 
 // addReader records that a client has attached. The caller holds the mutex.
 func (s *session) addReader(a frame.AttachRequest) {
-	continues := s.firstReader.reconnectTimer != nil && (a.Client == s.firstReader.clientName || a.From >= s.firstReader.ackedOffset)
+	continues := s.firstReader.reconnectTimer != nil && (a.ClientID == s.firstReader.clientName || a.From >= s.firstReader.ackedOffset)
 	switch {
 	case a.Terminal && !s.firstReader.isSet:
 		s.firstReader.stopTimer()
 	case a.Terminal:
 	case !s.firstReader.isSet, continues:
-		s.firstReader.setClient(a.Client)
+		s.firstReader.setClient(a.ClientID)
 	}
 }
 
 // removeReader records that an attached client has disconnected. The caller holds the mutex.
 func (s *session) removeReader(c *conn) {
 	switch {
-	case c.request.Terminal, !s.firstReader.isSet, c.request.Client != s.firstReader.clientName, s.exit != nil:
+	case c.request.Terminal, !s.firstReader.isSet, c.request.ClientID != s.firstReader.clientName, s.exit != nil:
 	case c.reconnectTimeout() == 0, c.missedHeartbeat.Load():
 		s.firstReader.isSet = false
 	default:
@@ -79,7 +79,7 @@ func (s *session) forgetFirstReader() {
 // setMissedHeartbeat records whether the heartbeat of a client is missing. The connection stays open, because the client may only be
 // suspended.
 func (c *conn) setMissedHeartbeat(silent bool) {
-	if c.request.Confirms && c.missedHeartbeat.Swap(silent) != silent {
+	if c.request.ConfirmsReceipt && c.missedHeartbeat.Swap(silent) != silent {
 		c.session.ackSpool()
 	}
 }

@@ -38,8 +38,8 @@ func (s *session) print(t *testing.T, text string) {
 }
 
 func TestCommandWaitsOnlyForPipes(t *testing.T) { // R34
-	pipe := &frame.AttachRequest{Client: "pipe", Confirms: true}
-	window := &frame.AttachRequest{Client: "window", Confirms: true, Terminal: true, Tail: true}
+	pipe := &frame.AttachRequest{ClientID: "pipe", ConfirmsReceipt: true}
+	window := &frame.AttachRequest{ClientID: "window", ConfirmsReceipt: true, Terminal: true, Tail: true}
 	silent := func(net.Conn) {}
 	lost := func(nc net.Conn) { nc.Close() }
 	leaves := func(nc net.Conn) {
@@ -48,8 +48,8 @@ func TestCommandWaitsOnlyForPipes(t *testing.T) { // R34
 	}
 
 	slow := func(nc net.Conn) {
-		for range time.Hour / frame.Heartbeat {
-			time.Sleep(frame.Heartbeat)
+		for range time.Hour / frame.HeartbeatInterval {
+			time.Sleep(frame.HeartbeatInterval)
 			nc.Write(frame.AppendOffset(nil, frame.Ack, 0))
 		}
 		leaves(nc)
@@ -201,7 +201,7 @@ func TestEndOverSilentLinkStaysUnread(t *testing.T) { // R34
 		defer s.lock.Close()
 
 		s.serve(host)
-		client.Write(frame.AppendJSON(frame.Append(nil, frame.Hello, []byte("fx_t")), frame.Attach, frame.AttachRequest{Confirms: true}))
+		client.Write(frame.AppendJSON(frame.Append(nil, frame.Hello, []byte("fx_t")), frame.Attach, frame.AttachRequest{ConfirmsReceipt: true}))
 		io.Copy(io.Discard, client)
 		if arrives {
 			client.Close()

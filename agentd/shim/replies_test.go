@@ -22,7 +22,7 @@ type replyingWindow struct {
 
 func (x *standInTest) openTerminal(name string) *replyingWindow {
 	time.Sleep(time.Second)
-	request := frame.AttachRequest{Writer: name, Client: name, Terminal: true, Rows: 24, Cols: 80}
+	request := frame.AttachRequest{WriterID: name, ClientID: name, Terminal: true, Rows: 24, Cols: 80}
 	return &replyingWindow{x: x, request: request, nc: x.window(request)}
 }
 
@@ -39,7 +39,7 @@ func (w *replyingWindow) sends(input, want string) {
 	time.Sleep(time.Millisecond)
 	w.nc.Write(frame.AppendData(nil, frame.Stdin, w.sent, []byte(input)))
 	w.sent += int64(len(input))
-	w.x.expect("input from "+w.request.Writer, want)
+	w.x.expect("input from "+w.request.WriterID, want)
 }
 
 func TestEachQueryGetsOneReply(t *testing.T) { // R34

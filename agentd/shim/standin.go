@@ -19,7 +19,7 @@ import (
 
 const (
 	// awayAfter is how long a client's heartbeat must be missing before its user counts as gone.
-	awayAfter = frame.Heartbeat + 15*time.Second
+	awayAfter = frame.HeartbeatInterval + 15*time.Second
 	// maxReports limits the unsent reports. A program that asks faster gets no answer.
 	maxReports = 64
 	// maxUnreadReports limits the bytes that wait for a program that does not read its input.
@@ -58,7 +58,7 @@ func (s *session) adoptTerminal(t *terminal) {
 
 // isInteractive reports whether a client may have a terminal. `fleet attach --detach` sends input, but shows no output.
 func (c *conn) isInteractive() bool {
-	return c.attached.Load() && c.request.Writer != "" && (c.request.Rows > 0 || c.request.From >= 0)
+	return c.attached.Load() && c.request.WriterID != "" && (c.request.Rows > 0 || c.request.From >= 0)
 }
 
 // recordAttach records where a new client's live output begins. The caller holds session.mu.
@@ -76,7 +76,7 @@ func (s *session) recordAttach(c *conn, end int64) {
 
 // setUserAway records whether a client's heartbeat is overdue.
 func (c *conn) setUserAway(away bool) {
-	if c.request.Confirms && c.userAway.Swap(away) != away {
+	if c.request.ConfirmsReceipt && c.userAway.Swap(away) != away {
 		c.session.mu.Lock()
 		defer c.session.mu.Unlock()
 		c.session.updateFocus()

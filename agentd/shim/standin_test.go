@@ -44,8 +44,8 @@ func (x *standInTest) expect(when, want string) {
 
 // window attaches a user's terminal, which answers nothing and sends no heartbeat.
 func (x *standInTest) window(request frame.AttachRequest) net.Conn {
-	request.Writer = cmp.Or(request.Writer, "user")
-	request.Confirms = true
+	request.WriterID = cmp.Or(request.WriterID, "user")
+	request.ConfirmsReceipt = true
 	nc, _ := x.attachWith(x.t, request)
 	go io.Copy(io.Discard, nc)
 	x.t.Cleanup(func() { nc.Close() })

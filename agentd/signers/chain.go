@@ -38,13 +38,13 @@ func chainStoredAfter(data string, number ChangeNumber) bool {
 }
 
 // stagedLists returns the lists that steps have brought, or nil.
-func stagedLists(data string) *teamlist.Staged {
+func stagedLists(data string) *teamlist.StagedLists {
 	text, _ := durable.ReadPrivate(filepath.Join(data, agentpath.TeamStagedFile), teamlist.MaxUpdate) // the steps can be repeated
 	return teamlist.LoadStaged(text)
 }
 
 // storeStaged does nothing if "staged" is nil.
-func storeStaged(data string, staged *teamlist.Staged) error {
+func storeStaged(data string, staged *teamlist.StagedLists) error {
 	if staged == nil {
 		return nil
 	}
@@ -74,7 +74,7 @@ func stageStep(ctx context.Context, data string, step teamlist.Update) error {
 func storeChain(data string, before, inForce *teamlist.InForce) (err error) {
 	file := filepath.Join(data, agentpath.TeamChainFile)
 	if inForce != nil {
-		err = reserve.WriteFile(file, inForce.ForNewParty().Format())
+		err = reserve.WriteFile(file, inForce.InitialUpdate().Format())
 	} else if err = os.Remove(file); errors.Is(err, fs.ErrNotExist) {
 		return nil
 	}
@@ -151,7 +151,7 @@ func (d Delivery) nextInForce(data string) (before *teamlist.InForce, got *teaml
 	case before != nil:
 		next, err = before.Apply(d.Update, stagedLists(data))
 	case len(records) > 0 && d.IsFromFullSigner():
-		next, _ = teamlist.Begin(d.Update) // without its first list, the chain may be another team's
+		next, _ = teamlist.FromFirstUpdate(d.Update) // without its first list, the chain may be another team's
 	}
 	if errors.Is(err, teamlist.ErrGap) {
 		return nil, nil, err
@@ -161,7 +161,7 @@ func (d Delivery) nextInForce(data string) (before *teamlist.InForce, got *teaml
 		return nil, nil, nil
 	}
 
-	list := next.Flat(next.Update(next.Head.Digest))
+	list := next.FlatList(next.UpdateSince(next.Head.Digest))
 	last, inTeam := records[list.Team]
 	if before == nil {
 		// An order never brings a machine into a team. It only follows the team's upgrade, or repairs a lost file.

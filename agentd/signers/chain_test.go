@@ -42,13 +42,13 @@ func (p person) Sign(message []byte, namespace string) ([]byte, error) {
 	return artifact.Sign(message, p.signer(), namespace)
 }
 
-func (p person) key() wire.Signer { return signerfile.Of(p.signer().PublicKey()) }
+func (p person) key() wire.Signer { return signerfile.FullSigner(p.signer().PublicKey()) }
 
 const dana, ada, mo, thief, zed person = "dana", "ada", "mo", "thief", "zed"
 
 // checkout is one computer's copy of a team.
 type checkout struct {
-	lists     []*teamlist.Signed
+	lists     []*teamlist.SignedList
 	additions []teamlist.File
 }
 
@@ -59,10 +59,10 @@ func newCheckout() checkout {
 	for _, p := range []person{dana, ada, mo} {
 		list.Members = append(list.Members, teamlist.Member{Name: string(p), Admin: p != mo, Keys: []string{p.key().Key}})
 	}
-	return checkout{lists: []*teamlist.Signed{must(teamlist.SignList(list, dana))}}
+	return checkout{lists: []*teamlist.SignedList{must(teamlist.SignList(list, dana))}}
 }
 
-func (c checkout) head() *teamlist.Signed { return c.lists[len(c.lists)-1] }
+func (c checkout) head() *teamlist.SignedList { return c.lists[len(c.lists)-1] }
 
 func (c checkout) edit(by person, change func(*teamlist.Roster)) checkout {
 	list := c.head().List
@@ -82,7 +82,7 @@ func adding(p person) func(*teamlist.Roster) {
 func removing(p person) func(*teamlist.Roster) {
 	return func(r *teamlist.Roster) {
 		r.Members = slices.DeleteFunc(r.Members, func(m teamlist.Member) bool { return m.Name == string(p) })
-		r.Former = append(r.Former, teamlist.Former{Name: string(p), Fingerprint: p.key().Fingerprint, At: time.Now().UTC()})
+		r.Former = append(r.Former, teamlist.FormerKey{Name: string(p), Fingerprint: p.key().Fingerprint, At: time.Now().UTC()})
 	}
 }
 
@@ -96,12 +96,12 @@ func (c checkout) inForce() *teamlist.InForce {
 	for _, s := range c.lists {
 		u.Lists = append(u.Lists, s.File)
 	}
-	return must(teamlist.Begin(u))
+	return must(teamlist.FromFirstUpdate(u))
 }
 
 func (c checkout) list() signerfile.TeamList {
 	inForce := c.inForce()
-	return inForce.Flat(inForce.ForNewParty())
+	return inForce.FlatList(inForce.InitialUpdate())
 }
 
 // newChainMachine returns a machine that has only the keys of the checkout.
@@ -144,9 +144,9 @@ func TestAddedKeyGoesWithItsOrigin(t *testing.T) { // R49
 		bySync.hasFull(dana, ada, mo, thief, zed)
 		c = c.edit(dana, change) // the administrator has not heard of the additions
 		bySync.syncs(c.list(), nil)
-		byOrder.gets(c.inForce().Update(""), false, nil)
+		byOrder.gets(c.inForce().UpdateSince(""), false, nil)
 		for _, m := range []*teamMachine{bySync, byOrder} {
-			m.gets(stolen.inForce().Update(""), true, nil)
+			m.gets(stolen.inForce().UpdateSince(""), true, nil)
 			m.hasFull(dana, ada)
 		}
 	}
@@ -157,7 +157,7 @@ func TestSyncThatLaterListOvertookKeepsThatList(t *testing.T) { // R49
 	waiting := first.edit(dana, adding(thief))
 	later := waiting.edit(dana, removing(thief)).edit(dana, adding(zed))
 	m := newChainMachine(t, first)
-	m.gets(later.inForce().Update(""), true, nil)
+	m.gets(later.inForce().UpdateSince(""), true, nil)
 
 	if err := m.sync(waiting.list(), false, ChangeNumber(time.Now().Add(time.Hour).UnixMilli())); !errors.Is(err, signerfile.ErrOlderList) {
 		t.Errorf("an order from an outdated checkout: %v", err)
@@ -202,11 +202,11 @@ func TestOrderBringsLists(t *testing.T) { // R49
 	m := newChainMachine(t, first)
 	second := first.edit(dana, removing(mo))
 	third := second.edit(dana, adding(zed))
-	m.gets(third.inForce().Update(second.head().Digest), true, teamlist.ErrGap)
+	m.gets(third.inForce().UpdateSince(second.head().Digest), true, teamlist.ErrGap)
 	m.hasFull(dana, ada, mo)
-	m.gets(third.inForce().Update(first.head().Digest), false, nil)
+	m.gets(third.inForce().UpdateSince(first.head().Digest), false, nil)
 	for _, ignored := range []checkout{first, first.edit(ada, adding(thief)), newCheckout()} {
-		m.gets(ignored.inForce().Update(""), true, nil)
+		m.gets(ignored.inForce().UpdateSince(""), true, nil)
 		m.hasFull(dana, ada, zed)
 	}
 }
@@ -217,8 +217,8 @@ func TestOrderBeginsChainOnlyInItsTeam(t *testing.T) { // R49
 	if err := os.WriteFile(filepath.Join(m.data, agentpath.TeamChainFile), []byte("damaged"), 0o600); err != nil {
 		t.Fatal(err)
 	}
-	next := c.edit(dana, adding(zed)).inForce().Update("")
-	m.gets(newCheckout().edit(dana, adding(thief)).inForce().Update(""), true, nil)
+	next := c.edit(dana, adding(zed)).inForce().UpdateSince("")
+	m.gets(newCheckout().edit(dana, adding(thief)).inForce().UpdateSince(""), true, nil)
 	m.gets(next, false, nil)
 	m.hasFull(dana, ada, mo)
 	m.gets(next, true, nil)
@@ -229,10 +229,10 @@ func TestKeyTakenOffMachineCannotReturnByOrder(t *testing.T) { // R49
 	c := newCheckout()
 	m := newChainMachine(t, c)
 	must(Remove(m.data, []string{ada.key().Fingerprint, mo.key().Fingerprint}, 1))
-	m.gets(c.edit(ada, adding(thief)).inForce().Update(""), false, nil)
-	m.gets(c.addKey(mo, thief).inForce().Update(""), false, nil)
+	m.gets(c.edit(ada, adding(thief)).inForce().UpdateSince(""), false, nil)
+	m.gets(c.addKey(mo, thief).inForce().UpdateSince(""), false, nil)
 	m.hasFull(dana)
-	m.gets(c.edit(dana, adding(zed)).inForce().Update(""), true, nil)
+	m.gets(c.edit(dana, adding(zed)).inForce().UpdateSince(""), true, nil)
 	m.hasFull(dana, zed)
 }
 
@@ -246,7 +246,7 @@ func TestSlowClockLetsNoDelayedOrderUndoRemoval(t *testing.T) { // R37, R49
 		r.Former[0].At = removedAt
 	})
 
-	m.gets(c.inForce().ForNewParty(), true, nil)
+	m.gets(c.inForce().InitialUpdate(), true, nil)
 	m.hasFull(dana, ada)
 	delayed := ChangeNumber(removedAt.Add(-time.Hour).UnixMilli())
 	if _, err := Set(m.data, []wire.Signer{mo.key()}, delayed); !errors.Is(err, ErrRemovedSince) {
@@ -257,12 +257,12 @@ func TestSlowClockLetsNoDelayedOrderUndoRemoval(t *testing.T) { // R37, R49
 func TestKeyThatOlderAgentTookFromLimitedKeyEnds(t *testing.T) { // R46
 	c := newCheckout().edit(dana, func(r *teamlist.Roster) { r.Member("mo").Keys = []string{`command="true" ` + mo.key().Key} })
 	m := newChainMachine(t, c)
-	stored := c.inForce().Update("")
+	stored := c.inForce().UpdateSince("")
 	stored.Additions = c.addKey(mo, zed).additions
 	if err := os.WriteFile(filepath.Join(m.data, agentpath.TeamChainFile), stored.Format(), 0o600); err != nil {
 		t.Fatal(err)
 	}
 	must(Set(m.data, []wire.Signer{must(teamlist.ParseKey(`command="true" ` + zed.key().Key))}, Now))
-	m.gets(c.edit(dana, removing(mo)).inForce().Update(""), false, nil)
+	m.gets(c.edit(dana, removing(mo)).inForce().UpdateSince(""), false, nil)
 	m.accepts(dana.key(), ada.key())
 }

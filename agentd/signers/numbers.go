@@ -85,7 +85,7 @@ func checkNotRemoved(data string, keys []wire.Signer, number ChangeNumber) error
 
 // recordFutureRemovals records a team's removals that lie in the future by the machine's clock, with the dates in the signed list. A
 // clock that is behind would date them too early, and so let a delayed order add the keys again.
-func recordFutureRemovals(data string, former []teamlist.Former) error {
+func recordFutureRemovals(data string, former []teamlist.FormerKey) error {
 	var fingerprints []string
 	latest := time.Time{}
 	for _, key := range former {

@@ -162,7 +162,7 @@ func Report(keys []wire.Signer) (fingerprints []string, kinds *wire.SignerKinds)
 			kinds.OrdersOnly = append(kinds.OrdersOnly, s.Fingerprint)
 		case wire.SignerLimited:
 			kinds.Limited = append(kinds.Limited, s.Fingerprint)
-			kinds.AddEnd(s.Fingerprint, s.Limits.Until)
+			kinds.AddExpiry(s.Fingerprint, s.Limits.Until)
 		}
 	}
 

@@ -110,7 +110,7 @@ func TestListNeverGrowsBeyondWhatCanBeRead(t *testing.T) {
 
 // add gives the keys of a list their rights.
 func add(data string, text []byte, ordersOnly bool, number ChangeNumber) ([]wire.Signer, error) {
-	keys, _, err := signerfile.Read(text)
+	keys, _, err := signerfile.ParseStrict(text)
 	if err != nil {
 		return nil, err
 	}

@@ -20,7 +20,7 @@ import (
 // rsaLine returns a public key of 4,096 bits. It has no private key, which would take seconds to find.
 func rsaLine(i int) string {
 	modulus := new(big.Int).SetBit(big.NewInt(int64(2*i+1)), 4095, 1)
-	return signerfile.Of(must(ssh.NewPublicKey(&rsa.PublicKey{N: modulus, E: 65537}))).Key
+	return signerfile.FullSigner(must(ssh.NewPublicKey(&rsa.PublicKey{N: modulus, E: 65537}))).Key
 }
 
 func TestMachineSleepsThroughLongChain(t *testing.T) { // R49
@@ -61,7 +61,7 @@ func TestMachineSleepsThroughLongChain(t *testing.T) { // R49
 
 			t.Run("by orders", func(t *testing.T) {
 				m := newChainMachine(t, start)
-				m.gets(end.Update(end.Head.Digest), true, teamlist.ErrGap)
+				m.gets(end.UpdateSince(end.Head.Digest), true, teamlist.ErrGap)
 				for _, step := range end.Steps(known, wire.MaxOrderText) {
 					if size := len(step.Format()); size > wire.MaxSealedOrder {
 						t.Fatalf("a step has %d bytes", size)
@@ -69,16 +69,16 @@ func TestMachineSleepsThroughLongChain(t *testing.T) { // R49
 					m.gets(step, false, nil)
 					m.hasFull(dana, ada, mo)
 				}
-				m.gets(end.Update(end.Head.Digest), false, nil)
+				m.gets(end.UpdateSince(end.Head.Digest), false, nil)
 				hasEnd(t, m)
 			})
 
 			t.Run("over SSH", func(t *testing.T) {
 				m := newChainMachine(t, start)
-				route := end.Route(known)
+				route := end.UpdatesToSend(known)
 				for _, u := range route {
 					m.hasFull(dana, ada, mo)
-					m.syncs(must(signerfile.ParseTeam(end.Flat(u).Format())), nil)
+					m.syncs(must(signerfile.ParseTeam(end.FlatList(u).Format())), nil)
 				}
 				hasEnd(t, m)
 			})
@@ -86,7 +86,7 @@ func TestMachineSleepsThroughLongChain(t *testing.T) { // R49
 			t.Run("from the pin", func(t *testing.T) {
 				m := newChainMachine(t, c)
 				hasEnd(t, m)
-				m.gets(start.inForce().Update(""), true, nil)
+				m.gets(start.inForce().UpdateSince(""), true, nil)
 				hasEnd(t, m)
 				following := must(teamlist.SignList(teamlist.List{Key: end.Head.Key, Roster: end.Head.Roster}, dana, end.Head))
 				m.gets(teamlist.Update{First: known, Head: following.Digest, Lists: []teamlist.File{following.File}}, false, nil)
@@ -104,7 +104,7 @@ func TestStepsDoNotBringBackAdminTakenOffMachine(t *testing.T) { // R49
 	must(Remove(m.data, []string{ada.key().Fingerprint}, 1))
 	promote := func(r *teamlist.Roster) { r.Member(string(thief)).Admin = true }
 	end := start.edit(ada, adding(thief)).edit(ada, promote).edit(thief, adding(zed)).inForce()
-	for _, u := range slices.Concat(end.Steps(start.head().Digest, 0), []teamlist.Update{end.Update(end.Head.Digest)}) {
+	for _, u := range slices.Concat(end.Steps(start.head().Digest, 0), []teamlist.Update{end.UpdateSince(end.Head.Digest)}) {
 		m.gets(u, false, nil)
 	}
 	m.hasFull(dana, mo)

@@ -32,7 +32,7 @@ type Change struct {
 // Logins returns the list for authorized_keys, where an administrator can keep a former key.
 func (c Change) Logins() signerfile.TeamList {
 	list := c.TeamList
-	list.Former = slices.DeleteFunc(slices.Clone(list.Former), func(f string) bool { return slices.Contains(c.keptLogins, f) })
+	list.RemovedKeys = slices.DeleteFunc(slices.Clone(list.RemovedKeys), func(f string) bool { return slices.Contains(c.keptLogins, f) })
 	return list
 }
 
@@ -46,15 +46,15 @@ func changeOf(data string, before *teamlist.InForce, got teamlist.Received) Chan
 	}
 
 	for _, key := range before.Keys {
-		if !hasKey(c.Keys, key.Fingerprint) && !slices.Contains(c.Former, key.Fingerprint) {
-			c.Former = append(c.Former, key.Fingerprint)
+		if !hasKey(c.Keys, key.Fingerprint) && !slices.Contains(c.RemovedKeys, key.Fingerprint) {
+			c.RemovedKeys = append(c.RemovedKeys, key.Fingerprint)
 		}
 	}
 
 	have, _ := ListReadable(data) // Sync reports the error
-	for _, fingerprint := range before.Lapsed {
+	for _, fingerprint := range before.InvalidatedKeys {
 		if !hasKey(c.Keys, fingerprint) && !hasFullSigner(have, fingerprint) {
-			c.Former = append(c.Former, fingerprint)
+			c.RemovedKeys = append(c.RemovedKeys, fingerprint)
 		}
 	}
 
@@ -77,8 +77,8 @@ func WithTeamList(ctx context.Context, data string, sent signerfile.TeamList, nu
 	last := readTeamRecords(data)[sent.Team]
 	got, err := teamlist.Receive(before, stagedLists(data), last, sent)
 	if errors.Is(err, signerfile.ErrOlderList) && before != nil && chainStoredAfter(data, number) {
-		inForce := before.Flat(before.Update(before.Head.Digest))
-		inForce.AuthorizedKeys = sent.AuthorizedKeys
+		inForce := before.FlatList(before.UpdateSince(before.Head.Digest))
+		inForce.SyncAuthorizedKeys = sent.SyncAuthorizedKeys
 		got, err = teamlist.Receive(before, nil, last, inForce)
 	}
 	if err != nil {
@@ -155,11 +155,11 @@ func Sync(data string, list signerfile.TeamList, exact bool, number ChangeNumber
 		return added, nil, err
 	}
 
-	unwanted := slices.Clone(list.Former) // the removal is recorded also for a key that the machine does not have yet
+	unwanted := slices.Clone(list.RemovedKeys) // the removal is recorded also for a key that the machine does not have yet
 	fullRemains := false
 	for _, s := range have {
 		switch {
-		case slices.Contains(list.Former, s.Fingerprint):
+		case slices.Contains(list.RemovedKeys, s.Fingerprint):
 			removed = append(removed, s)
 		case exact && !hasKey(list.Keys, s.Fingerprint):
 			removed = append(removed, s)

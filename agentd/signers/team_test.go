@@ -22,7 +22,7 @@ type teamMachine struct {
 func newTeamMachine(t *testing.T) *teamMachine {
 	signer := func(seed string) wire.Signer {
 		_, public := key(t, seed)
-		return signerfile.Of(public)
+		return signerfile.FullSigner(public)
 	}
 	m := &teamMachine{t: t, data: t.TempDir(), dana: signer("d"), ira: signer("i"), outsider: signer("o")}
 	if _, err := Set(m.data, []wire.Signer{m.ira, m.outsider}, Now); err != nil {
@@ -32,7 +32,7 @@ func newTeamMachine(t *testing.T) *teamMachine {
 }
 
 func (m *teamMachine) withoutIra(number int64) signerfile.TeamList {
-	return signerfile.TeamList{Team: "T", Number: number, Keys: []wire.Signer{m.dana}, Former: []string{m.ira.Fingerprint}}
+	return signerfile.TeamList{Team: "T", Number: number, Keys: []wire.Signer{m.dana}, RemovedKeys: []string{m.ira.Fingerprint}}
 }
 
 func (m *teamMachine) sync(list signerfile.TeamList, exact bool, number ChangeNumber) error {
@@ -46,7 +46,7 @@ func (m *teamMachine) accepts(want ...wire.Signer) {
 	m.t.Helper()
 	got, err := List(m.data)
 	if err != nil || !slices.EqualFunc(got, want, func(a, b wire.Signer) bool { return a.Key == b.Key }) {
-		m.t.Errorf("want %s, got %s: %v", signerfile.Names(want), signerfile.Names(got), err)
+		m.t.Errorf("want %s, got %s: %v", signerfile.DescribeKeys(want), signerfile.DescribeKeys(got), err)
 	}
 }
 
@@ -114,7 +114,7 @@ func TestRivalListBringsNoKeyBack(t *testing.T) { // R46
 	}
 
 	m.accepts(m.outsider, m.dana)
-	rival.Returned = []string{m.ira.Fingerprint}
+	rival.ReaddedKeys = []string{m.ira.Fingerprint}
 	if err := m.sync(rival, false, Now); err != nil {
 		t.Error(err)
 	}

@@ -346,7 +346,7 @@ func (t *Target) checkPath() error {
 	case named == nil:
 		return goneError(t)
 	case !os.SameFile(named, opened):
-		return wire.Refuse(wire.CodeWatchGone, "%s points to a different directory than when the watch started", t.Path).
+		return wire.NewRefusal(wire.CodeWatchGone, "%s points to a different directory than when the watch started", t.Path).
 			WithHint("start the watch again")
 	}
 

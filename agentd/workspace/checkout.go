@@ -27,9 +27,9 @@ func checkRepo(p wire.WorkspaceRepo) error {
 	err := p.Check()
 	switch {
 	case errors.Is(err, wire.ErrRepoSecret):
-		return wire.Refuse(wire.CodeBadRequest, "%s", err).WithHint(wire.RepoSecretHint)
+		return wire.NewRefusal(wire.CodeBadRequest, "%s", err).WithHint(wire.RepoSecretHint)
 	case err != nil:
-		return wire.Refuse(wire.CodeBadRequest, "%s", err)
+		return wire.NewRefusal(wire.CodeBadRequest, "%s", err)
 	}
 	return nil
 }
@@ -105,7 +105,7 @@ func (m *Manager) newGit(ctx context.Context, r *record, env map[string]string) 
 	all := m.environ(ctx, r, env)
 	program, err := lookPath("git", all)
 	if err != nil {
-		return nil, wire.Refuse(wire.CodeToolMissing, "git is not installed on this machine: %v", err).
+		return nil, wire.NewRefusal(wire.CodeToolMissing, "git is not installed on this machine: %v", err).
 			WithHint("install git on the machine; fleet does not install tools")
 	}
 	all = append(all, "GIT_TERMINAL_PROMPT=0")
@@ -141,10 +141,10 @@ func (g *git) ensureCheckout(ctx context.Context, p wire.WorkspaceRepo, at strin
 	case err == nil:
 		return g.checkOrigin(ctx, p, at)
 	case !errors.Is(err, fs.ErrNotExist):
-		return wire.Refuse(wire.CodeWorkspaceFailed, "cannot read the checkout: %v", err)
+		return wire.NewRefusal(wire.CodeWorkspaceFailed, "cannot read the checkout: %v", err)
 	}
 	if entries, err := os.ReadDir(at); err == nil && len(entries) > 0 {
-		return wire.Refuse(wire.CodeWorkspaceFailed, "%s is not empty and not a checkout of %s", at, p.URL)
+		return wire.NewRefusal(wire.CodeWorkspaceFailed, "%s is not empty and not a checkout of %s", at, p.URL)
 	}
 	return g.clone(ctx, p, at)
 }
@@ -159,11 +159,11 @@ func (g *git) checkOrigin(ctx context.Context, p wire.WorkspaceRepo, at string) 
 	case ctx.Err() != nil:
 		return ctx.Err()
 	case asking.Err() != nil:
-		return wire.Refuse(wire.CodeWorkspaceFailed, "%s is not a usable checkout: git did not report its origin within %v", at, g.readTimeout)
+		return wire.NewRefusal(wire.CodeWorkspaceFailed, "%s is not a usable checkout: git did not report its origin within %v", at, g.readTimeout)
 	case err != nil && tail != "":
-		return wire.Refuse(wire.CodeWorkspaceFailed, "%s is not a usable checkout: %s", at, strings.TrimSpace(tail))
+		return wire.NewRefusal(wire.CodeWorkspaceFailed, "%s is not a usable checkout: %s", at, strings.TrimSpace(tail))
 	case err != nil || withoutUser(origin) != withoutUser(p.URL):
-		return wire.Refuse(wire.CodeConflict, "%s is a checkout of %q, not of %s", at, withoutUser(origin), p.URL).
+		return wire.NewRefusal(wire.CodeConflict, "%s is a checkout of %q, not of %s", at, withoutUser(origin), p.URL).
 			WithHint(
 				"to keep the new origin, run fleet workspace create again with that origin in --repo; to restore the old origin, run: fleet exec MACHINE -- " +
 					printable.Shell("git", "-C", at, "config", "remote.origin.url", p.URL))
@@ -179,7 +179,7 @@ func (g *git) clone(ctx context.Context, p wire.WorkspaceRepo, at string) (err e
 	removeAbandonedClones(beside, g.record.Name)
 	tmp, err := os.MkdirTemp(beside, clonePrefix(g.record.Name))
 	if err != nil {
-		return wire.Refuse(wire.CodeWorkspaceFailed, "cannot create a checkout: %v", err)
+		return wire.NewRefusal(wire.CodeWorkspaceFailed, "cannot create a checkout: %v", err)
 	}
 	defer func() { err = errors.Join(err, rmtree.Remove(tmp)) }()
 
@@ -189,7 +189,7 @@ func (g *git) clone(ctx context.Context, p wire.WorkspaceRepo, at string) (err e
 	}
 
 	if err := g.switchTo(ctx, p, whole); err != nil {
-		return cmp.Or[error](ctx.Err(), wire.Refuse(wire.CodeWorkspaceFailed, "cannot check out %s of %s: %v", p.Branch, p.URL, err))
+		return cmp.Or[error](ctx.Err(), wire.NewRefusal(wire.CodeWorkspaceFailed, "cannot check out %s of %s: %v", p.Branch, p.URL, err))
 	}
 
 	g.addSubmodules(ctx, p.URL, whole, at)
@@ -206,13 +206,13 @@ func (g *git) clone(ctx context.Context, p wire.WorkspaceRepo, at string) (err e
 			err = os.Chmod(whole, st.Mode()&fs.ModeSetgid|0o700)
 		}
 		if err != nil {
-			return wire.Refuse(wire.CodeWorkspaceFailed, "cannot create a checkout: %v", err)
+			return wire.NewRefusal(wire.CodeWorkspaceFailed, "cannot create a checkout: %v", err)
 		}
 	}
 
 	// Unlike os.Rename, rename(2) can replace an existing empty directory.
 	if err := syscall.Rename(whole, at); err != nil {
-		return wire.Refuse(wire.CodeWorkspaceFailed, "cannot move the new checkout of %s into the workspace: %v", p.URL, err)
+		return wire.NewRefusal(wire.CodeWorkspaceFailed, "cannot move the new checkout of %s into the workspace: %v", p.URL, err)
 	}
 
 	return nil

@@ -26,7 +26,7 @@ func (m *Manager) Clean(ctx context.Context, name string, env map[string]string,
 	case err != nil:
 		return nil, err
 	case r.Cleaned:
-		return nil, wire.Refuse(wire.CodeConflict, "workspace %s is being removed", name)
+		return nil, wire.NewRefusal(wire.CodeConflict, "workspace %s is being removed", name)
 	case r.Cleanup == "":
 		return r.describe(), nil
 	}
@@ -55,7 +55,7 @@ func (m *Manager) loadIdle(ctx context.Context, name string, countSessions func(
 		return nil, err
 	}
 	if n > 0 {
-		return nil, wire.Refuse(wire.CodeWorkspaceBusy, "workspace %s is in use (sessions still running or sending output: %d)", name, n).
+		return nil, wire.NewRefusal(wire.CodeWorkspaceBusy, "workspace %s is in use (sessions still running or sending output: %d)", name, n).
 			WithHint("to list these sessions, run fleet sessions MACHINE --json")
 	}
 
@@ -92,13 +92,13 @@ func (m *Manager) Remove(
 				return nil, ctx.Err() // the client has disconnected and would not learn the result
 			}
 			if err != nil {
-				done.Cleanup, done.Tail = err.Error(), tail
+				done.CleanupError, done.CleanupTail = err.Error(), tail
 				m.Log.Warn("cleanup failed", "workspace", name) // omit the error, because it can contain paths (R39)
 			}
 		}
 
 		r.Cleaned = true
-		if err := m.save(r); err != nil && !wire.DiskFull(err) { // continue on a full disk, because the removal frees space
+		if err := m.save(r); err != nil && !wire.IsDiskFull(err) { // continue on a full disk, because the removal frees space
 			return nil, err
 		}
 	}

@@ -41,7 +41,7 @@ func (g *git) download(ctx context.Context, url, to string) error {
 		tail, err = clone()
 	}
 	if err != nil {
-		return wire.Refuse(wire.CodeWorkspaceFailed, "cannot clone %s: %v%s", url, err, formatTail(tail)).WithHint(accessHint(url, tail))
+		return wire.NewRefusal(wire.CodeWorkspaceFailed, "cannot clone %s: %v%s", url, err, formatTail(tail)).WithHint(accessHint(url, tail))
 	}
 
 	return nil

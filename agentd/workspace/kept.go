@@ -99,7 +99,7 @@ func (m *Manager) retireRecord(r *record, keptName string) (*wire.KeptWorkspace,
 }
 
 func (m *Manager) loadKept(keptName string) (*wire.KeptWorkspace, error) {
-	if !wire.IsKeptName(keptName) {
+	if !wire.IsKeptWorkspaceName(keptName) {
 		return nil, notFoundError(keptName)
 	}
 

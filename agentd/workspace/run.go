@@ -205,14 +205,14 @@ func (m *Manager) runWorkspaceScript(ctx context.Context, r *record, what, text 
 func (r *record) scriptCommand(what, text, file string) ([]string, error) {
 	if !r.ByFirstLine || !strings.HasPrefix(text, "#!") {
 		if err := checkExecutable(r.Shell); err != nil {
-			return nil, wire.Refuse(wire.CodeToolMissing, "cannot run the workspace's shell: %v", err)
+			return nil, wire.NewRefusal(wire.CodeToolMissing, "cannot run the workspace's shell: %v", err)
 		}
 		return []string{r.Shell, file}, nil
 	}
 
 	program, argv, err := shim.ScriptCommand([]byte(text), file, []string{"the " + what + " script"}, r.Path)
 	if err != nil {
-		return nil, wire.Refuse(wire.CodeToolMissing, "%v", err)
+		return nil, wire.NewRefusal(wire.CodeToolMissing, "%v", err)
 	}
 
 	argv[0] = program
@@ -224,7 +224,7 @@ const notFoundStatus = 127
 
 // scriptFailure returns the error for a script that has run and failed.
 func scriptFailure(what, workspace string, err error, tail string) *wire.Refusal {
-	failure := wire.Refuse(wire.CodeWorkspaceFailed, "the %s script of workspace %s failed: %v%s", what, workspace, err, formatTail(tail))
+	failure := wire.NewRefusal(wire.CodeWorkspaceFailed, "the %s script of workspace %s failed: %v%s", what, workspace, err, formatTail(tail))
 	if exit, is := errors.AsType[*exec.ExitError](err); is && exit.ExitCode() == notFoundStatus {
 		return failure.WithHint(
 			`scripts do not read your shell profile, which is what adds ~/.local/bin or nvm to PATH; to run such a tool from the script, use: "$SHELL" -lic 'TOOL ARGUMENTS'`)

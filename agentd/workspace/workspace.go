@@ -99,7 +99,7 @@ type record struct {
 }
 
 func notFoundError(name string) *wire.Refusal {
-	return wire.Refuse(wire.CodeWorkspaceMissing, "no workspace named %q", name)
+	return wire.NewRefusal(wire.CodeWorkspaceMissing, "no workspace named %q", name)
 }
 
 func (m *Manager) lockFor(name string) *workspaceLock {
@@ -214,7 +214,7 @@ func (r *record) copyScriptsFrom(from *record) {
 
 func (r *record) describe() *wire.Workspace {
 	return &wire.Workspace{Schema: wire.SchemaWorkspace, Name: r.Name, Path: r.Path, Repos: r.Repos, Binds: r.Binds, Shell: r.Shell,
-		Prepare: r.Prepare != "", Cleanup: r.Cleanup != "", CreatedAt: r.CreatedAt, Removing: r.Cleaned}
+		HasPrepare: r.Prepare != "", HasCleanup: r.Cleanup != "", CreatedAt: r.CreatedAt, Removing: r.Cleaned}
 }
 
 // Get describes one workspace. If there is none, the error is a wire.Refusal with the code
@@ -287,7 +287,7 @@ func (m *Manager) Create(ctx context.Context, req wire.WorkspaceRequest) (*wire.
 	var gone *wire.Refusal
 	switch {
 	case err == nil && there.Cleaned:
-		return nil, wire.Refuse(wire.CodeConflict, "workspace %s is being removed", r.Name).
+		return nil, wire.NewRefusal(wire.CodeConflict, "workspace %s is being removed", r.Name).
 			WithHint("to complete the removal, run fleet workspace rm MACHINE " + r.Name)
 	case err == nil:
 		return m.update(ctx, there, r, req)
@@ -313,7 +313,7 @@ func (m *Manager) update(ctx context.Context, stored, wanted *record, req wire.W
 	r := *stored
 	r.Repos = m.adoptOriginURLs(ctx, stored, wanted.Repos)
 	if !wanted.sameLayout(&r) {
-		return nil, wire.Refuse(wire.CodeExists, "workspace %s already exists with different repositories or directories, or a different base", r.Name).
+		return nil, wire.NewRefusal(wire.CodeExists, "workspace %s already exists with different repositories or directories, or a different base", r.Name).
 			WithHint("to see them, run fleet workspace show MACHINE " + r.Name)
 	}
 
@@ -342,15 +342,15 @@ func (m *Manager) createFiles(r *record) error {
 		return err
 	}
 	if err := os.MkdirAll(filepath.Dir(r.Path), 0o700); err != nil {
-		return wire.Refuse(wire.CodeForbidden, "cannot create the workspace's directory: %v", err)
+		return wire.NewRefusal(wire.CodeForbidden, "cannot create the workspace's directory: %v", err)
 	}
 
 	err := os.Mkdir(r.Path, 0o700)
 	if errors.Is(err, fs.ErrExist) {
-		return wire.Refuse(wire.CodeExists, "%s already exists and does not belong to a workspace", r.Path)
+		return wire.NewRefusal(wire.CodeExists, "%s already exists and does not belong to a workspace", r.Path)
 	}
 	if err != nil {
-		return wire.Refuse(wire.CodeForbidden, "cannot create the workspace's directory: %v", err)
+		return wire.NewRefusal(wire.CodeForbidden, "cannot create the workspace's directory: %v", err)
 	}
 
 	if err := m.save(r); err != nil {
@@ -369,13 +369,13 @@ func (m *Manager) checkLimitAndNesting(r *record) error {
 		return err
 	}
 	if len(names) >= maxWorkspaces {
-		return wire.Refuse(wire.CodeBusy, "too many workspaces (limit %d)", maxWorkspaces)
+		return wire.NewRefusal(wire.CodeBusy, "too many workspaces (limit %d)", maxWorkspaces)
 	}
 
 	mine := realPath(r.Path)
 	for _, kept := range m.ListKept() {
 		if strings.HasPrefix(mine, realPath(kept.Path)+"/") {
-			return wire.Refuse(wire.CodeConflict, "%s is inside a removed workspace, which the agent will delete", r.Path)
+			return wire.NewRefusal(wire.CodeConflict, "%s is inside a removed workspace, which the agent will delete", r.Path)
 		}
 	}
 
@@ -385,12 +385,12 @@ func (m *Manager) checkLimitAndNesting(r *record) error {
 			continue // the workspace was just removed
 		}
 		if err != nil {
-			return wire.Refuse(wire.CodeWorkspaceFailed, "cannot tell whether %s overlaps with workspace %s: %v", r.Path, name, err).
+			return wire.NewRefusal(wire.CodeWorkspaceFailed, "cannot tell whether %s overlaps with workspace %s: %v", r.Path, name, err).
 				WithHint("if workspace " + name + " is no longer needed, delete " + m.recordPath(name) + " on the machine")
 		}
 
 		if theirs := realPath(other.Path); strings.HasPrefix(mine+"/", theirs+"/") || strings.HasPrefix(theirs+"/", mine+"/") {
-			return wire.Refuse(wire.CodeConflict, "%s overlaps with workspace %s at %s", r.Path, name, other.Path).
+			return wire.NewRefusal(wire.CodeConflict, "%s overlaps with workspace %s at %s", r.Path, name, other.Path).
 				WithHint("use --root with a directory outside all workspaces")
 		}
 	}
@@ -410,7 +410,7 @@ func realPath(path string) string {
 // parseRequest validates a request and converts it to a record.
 func (m *Manager) parseRequest(req wire.WorkspaceRequest) (*record, error) {
 	bad := func(format string, args ...any) (*record, error) {
-		return nil, wire.Refuse(wire.CodeBadRequest, format, args...)
+		return nil, wire.NewRefusal(wire.CodeBadRequest, format, args...)
 	}
 	if err := wire.CheckWorkspaceName(req.Name); err != nil {
 		return bad("%s", err)
@@ -518,11 +518,11 @@ func (m *Manager) Enter(ctx context.Context, name string, env map[string]string,
 		return nil, nil, err
 	}
 	if r.Cleaned {
-		return nil, nil, wire.Refuse(wire.CodeConflict, "workspace %s is being removed", name)
+		return nil, nil, wire.NewRefusal(wire.CodeConflict, "workspace %s is being removed", name)
 	}
 
 	if st, err := os.Stat(r.Path); err != nil || !st.IsDir() {
-		return nil, nil, wire.Refuse(wire.CodeWorkspaceFailed, "the workspace's directory %s does not exist", r.Path)
+		return nil, nil, wire.NewRefusal(wire.CodeWorkspaceFailed, "the workspace's directory %s does not exist", r.Path)
 	}
 	if started() {
 		return r.describe(), end, nil

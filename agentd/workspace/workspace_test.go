@@ -519,12 +519,12 @@ func TestRemoveRunsCleanupOnceAndDeletesWorkspace(t *testing.T) {
 	}
 
 	w.create(wire.WorkspaceRequest{Name: "loud", Cleanup: "echo cannot; exit 4"})
-	if done, err := w.remove("loud"); err != nil || done.Cleanup != "exit status 4" || done.Tail != "cannot\n" {
+	if done, err := w.remove("loud"); err != nil || done.CleanupError != "exit status 4" || done.CleanupTail != "cannot\n" {
 		t.Errorf(`remove("loud"): got done %+v, error %v; want done.Cleanup = "exit status 4", done.Tail = "cannot\n" and no error`, done, err)
 	}
 
 	w.create(wire.WorkspaceRequest{Name: "stuck", Cleanup: "sleep 1000", TimeoutS: 0.2})
-	if done, err := w.remove("stuck"); err != nil || !strings.Contains(done.Cleanup, "timeout") {
+	if done, err := w.remove("stuck"); err != nil || !strings.Contains(done.CleanupError, "timeout") {
 		t.Errorf(`remove("stuck"): got done %+v, error %v; want done.Cleanup containing "timeout" and no error`, done, err)
 	}
 }

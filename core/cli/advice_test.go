@@ -39,13 +39,13 @@ func everythingWrong(caller advice.Caller, host string) *advice.Facts {
 		GateReverted: true, UndoneRotations: []string{wire.MaterialGate, wire.MaterialURL, wire.MaterialTrust},
 		Backup: &wire.BackupState{Overdue: true}, GateRefused: &wire.GateRefused{}, Stragglers: map[string]int{wire.MaterialTrust: 1},
 		PausedBatches: []wire.Batch{{ID: "patch", Submitter: "dana"}}, FailedOrders: 1,
-		FailedBatches: []wire.FailedBatch{{Submitter: "dana", ID: "backup", Count: 1, EndedAt: wire.Time{Time: f.Now}, First: box}},
+		FailedBatches: []wire.FailedBatch{{Submitter: "dana", ID: "backup", Count: 1, EndedAt: wire.Time{Time: f.Now}, FirstMachines: box}},
 		Expiring:      []wire.Expiry{{Kind: wire.ExpiryToken, Name: "ci"}, {Kind: wire.ExpiryRoot}, {Kind: wire.ExpiryIntermediate}, {Kind: wire.ExpiryPages}},
 	}
 
 	for _, kind := range []string{wire.ConcernSilent, wire.ConcernDown, wire.ConcernNever, wire.ConcernBlocked, wire.ConcernClone,
 		wire.ConcernVersion, wire.ConcernHealth, wire.ConcernDepot, wire.ConcernStuck, wire.ConcernBehind, wire.ConcernMTLS, wire.ConcernRevived} {
-		f.Overview.Concerns = append(f.Overview.Concerns, wire.Concern{Kind: kind, Count: 1, First: box})
+		f.Overview.Concerns = append(f.Overview.Concerns, wire.Concern{Kind: kind, Count: 1, FirstMachines: box})
 	}
 
 	if caller.Role == wire.RoleOwner {
@@ -165,7 +165,7 @@ func TestAdviceRestsOnNoOldCopyOfTeam(t *testing.T) {
 func TestPlaneCannotWidenCommandOfAdvice(t *testing.T) {
 	for _, name := range []string{"--all", "*", "a,b"} {
 		f := &advice.Facts{Caller: adviceAdmin, Machines: map[string]wire.Machine{name: {ID: troubledID}}}
-		f.Overview.Concerns = []wire.Concern{{Kind: wire.ConcernSilent, Count: 1, First: []wire.MachineSortKey{{Name: name, ID: troubledID}}}}
+		f.Overview.Concerns = []wire.Concern{{Kind: wire.ConcernSilent, Count: 1, FirstMachines: []wire.MachineSortKey{{Name: name, ID: troubledID}}}}
 		for _, s := range f.Items()[0].Steps {
 			if strings.Contains(s.Command, name) {
 				t.Error(s.Command)

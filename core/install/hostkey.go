@@ -62,12 +62,12 @@ func keyDoc(m hostkey.SeenKey) *wire.HostKey {
 
 // jumpDoc describes a jump host, its key and how the key was confirmed, for --json output.
 func jumpDoc(m hostkey.SeenKey, by string, err error) wire.JumpHost {
-	d := wire.JumpHost{Host: m.Host, HostKey: keyDoc(m), Confirmed: by}
+	d := wire.JumpHost{Host: m.Host, HostKey: keyDoc(m), ConfirmedBy: by}
 	switch {
 	case err != nil:
-		d.Confirmed = ""
+		d.ConfirmedBy = ""
 	case by == "":
-		d.Confirmed = "pinned"
+		d.ConfirmedBy = "pinned"
 	}
 	return d
 }

@@ -109,7 +109,7 @@ func (c *ownedSSH) reconnect(ctx context.Context, data string, holder []byte) ([
 			break
 		}
 
-		if f := fault.Of(err); f.Exit != fault.Unreachable || wire.RefusesLogin(f.Code) || time.Now().After(end) {
+		if f := fault.Of(err); f.Exit != fault.Unreachable || wire.IsLoginRefusal(f.Code) || time.Now().After(end) {
 			return nil, err
 		}
 

@@ -57,7 +57,7 @@ func (op *installer) installSigners(ctx context.Context) (note string, err error
 
 	narrowed := op.listSigners(ctx, agentpath.OrderSignersFile, agentpath.LimitedSignersFile)
 	if len(narrowed) > 0 {
-		note = strings.TrimPrefix(note+"; removed the signers "+signerfile.Names(narrowed), "; ")
+		note = strings.TrimPrefix(note+"; removed the signers "+signerfile.DescribeKeys(narrowed), "; ")
 	}
 
 	return note, op.writeSigners(ctx, keys, nil, nil)
@@ -68,7 +68,7 @@ func (op *installer) joinTeam(ctx context.Context, list signerfile.TeamList) (no
 	keys := slices.Clone(list.Keys)
 	own, _, _ := signerfile.Parse([]byte(op.env.PersonKey)) // without a login, there is no key
 	for _, key := range own {
-		if _, listed := signerfile.Find(keys, key.Fingerprint); !listed && !slices.Contains(list.Former, key.Fingerprint) {
+		if _, listed := signerfile.Find(keys, key.Fingerprint); !listed && !slices.Contains(list.RemovedKeys, key.Fingerprint) {
 			keys = append(keys, key)
 		}
 	}
@@ -119,7 +119,7 @@ func (op *installer) replaceSigners(ctx context.Context, keys []wire.Signer) (no
 
 	var notes []string
 	if len(dropped) > 0 {
-		notes = append(notes, "removed the signers that are not in the member list: "+signerfile.Names(dropped))
+		notes = append(notes, "removed the signers that are not in the member list: "+signerfile.DescribeKeys(dropped))
 	}
 
 	full := signerfile.FormatPlain(signerfile.OfKind(keys, wire.SignerFull))
@@ -201,7 +201,7 @@ func newSigners(have []byte, own string, admits bool) (keys []byte, note string)
 		return nil, ""
 	}
 
-	whose := signerfile.Names(list)
+	whose := signerfile.DescribeKeys(list)
 	if err != nil {
 		whose = err.Error()
 	}

@@ -136,7 +136,7 @@ func TestInstallKeepsLimitsAndNamesDroppedKeys(t *testing.T) { // R37
 	data := op.inst.Dirs.Data
 	err := os.WriteFile(filepath.Join(data, agentpath.OrderSignersFile), []byte(old), 0o600)
 	if err == nil {
-		op.opts.StatementSigners, _, err = signerfile.Read([]byte(own + "\n" + `command="id" ` + job))
+		op.opts.StatementSigners, _, err = signerfile.ParseStrict([]byte(own + "\n" + `command="id" ` + job))
 	}
 	if err != nil {
 		t.Fatal(err)
@@ -158,7 +158,7 @@ func TestRemovalUnderOlderAgentReachesLimitedKeys(t *testing.T) { // R37
 	data := t.TempDir()
 	job, fingerprint := authorized(t, 'a')
 	other, _ := authorized(t, 'b')
-	keys, _, err := signerfile.Read([]byte(`command="id" ` + job + "\n" + `command="id" ` + other))
+	keys, _, err := signerfile.ParseStrict([]byte(`command="id" ` + job + "\n" + `command="id" ` + other))
 	const olderAgent = "#!/bin/sh\ncase $* in *--number*) exit 2; esac\nexit 5\n"
 	file := filepath.Join(data, agentpath.LimitedSignersFile)
 

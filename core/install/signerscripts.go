@@ -26,8 +26,8 @@ elif [ -n "$said" ]; then
 fi
 file=$data/` + agentpath.LimitedSignersFile + `
 for key; do
-  grep -qsF "` + signerfile.Marker + `$key " "$file" || continue
-  (umask 077; grep -vF "` + signerfile.Marker + `$key " "$file" >"$file.$$"; [ $? -le 1 ]) && mv "$file.$$" "$file" && continue
+  grep -qsF "` + signerfile.NarrowedKeyPrefix + `$key " "$file" || continue
+  (umask 077; grep -vF "` + signerfile.NarrowedKeyPrefix + `$key " "$file" >"$file.$$"; [ $? -le 1 ]) && mv "$file.$$" "$file" && continue
   rm -f "$file.$$"; echo "cannot remove $key from $file" >&2; exit 1
 done
 exit $code`

@@ -116,7 +116,7 @@ func (t *tester) recordJumpHost(m hostkey.SeenKey, by string, err error) {
 
 	detail := m.Host + ": " + d.HostKey.Type + " " + d.HostKey.Fingerprint
 	if err == nil {
-		detail += ", " + d.Confirmed
+		detail += ", " + d.ConfirmedBy
 	}
 
 	for _, ev := range m.Evidence {
@@ -135,7 +135,7 @@ func (t *tester) testConnect(ctx context.Context, hostArg string, flags sshconfi
 	begin := time.Now()
 	by.SkipPinning = true // do not save the host key
 	conn, err := t.Connect(ctx, hostArg, flags, &by)
-	if n := len(t.doc.Jumps); err != nil && n > 0 && t.doc.Jumps[n-1].Confirmed == "" {
+	if n := len(t.doc.Jumps); err != nil && n > 0 && t.doc.Jumps[n-1].ConfirmedBy == "" {
 		t.addStep("connect", wire.StepFailed, begin, "not tried, because jump host "+t.doc.Jumps[n-1].Host+" failed", "")
 		return nil, err
 	}

@@ -185,5 +185,5 @@ func (op *hostUninstaller) whyRecordStays(ctx context.Context, was steps.Admissi
 // IsAgentRunning reports whether the plane has heard from the machine recently, and the agent said that it was
 // running.
 func IsAgentRunning(m wire.Machine) bool {
-	return m.Presence == wire.Present && m.Lifecycle.Said != nil && *m.Lifecycle.Said == wire.SaidRunning
+	return m.Presence == wire.Present && m.Lifecycle.SaidState != nil && *m.Lifecycle.SaidState == wire.ReportedRunning
 }

@@ -29,7 +29,7 @@ func ReadKeyFile(c *command.Call, flag, file string) ([]wire.Signer, error) {
 
 // ParseSigners reads the list of signers in the file that a flag names, and prints the warnings about it.
 func ParseSigners(c *command.Call, flag, file string, text []byte) ([]wire.Signer, error) {
-	keys, warnings, err := signerfile.Read(text)
+	keys, warnings, err := signerfile.ParseStrict(text)
 	switch {
 	case err != nil:
 		return nil, fault.Usagef("%s: %s: %s", flag, file, err)

@@ -27,7 +27,7 @@ func (a *AgentSocket) LoginToken(ctx context.Context) (secret.Text, error) {
 	}
 
 	r, err := a.conn.runInline(ctx, hostshell.Script{Args: args, Timeout: agentDialTimeout, MaxStdout: 256,
-		Body: `[ -x "$1/current/agentd" ] || exit 2; export ` + wire.ClaimedPersonVariable +
+		Body: `[ -x "$1/current/agentd" ] || exit 2; export ` + wire.ClaimedPersonEnvVar +
 			`="$3"; exec "$1/current/agentd" login --process $$ --data "$1" --runtime "$2"`})
 	if err != nil {
 		return secret.Text{}, err

@@ -62,7 +62,7 @@ func (a *API) setAccess(c *call, req wire.AccessRequest) error {
 		if err != nil {
 			return err
 		}
-		if !limited && (k.View || len(k.Releases)+len(k.Machines) > 0 || !k.Until.IsZero()) {
+		if !limited && (k.ViewOnly || len(k.Releases)+len(k.Machines) > 0 || !k.Until.IsZero()) {
 			return bad(`"until", "view", "releases" and "machines" require the limited role`)
 		}
 
@@ -70,7 +70,7 @@ func (a *API) setAccess(c *call, req wire.AccessRequest) error {
 			return bad(`"until" is out of range`)
 		}
 
-		change.Access = append(change.Access, store.AccessKey{Fingerprint: key.Fingerprint, Key: key.Authorized, Until: k.Until.Time, View: k.View,
+		change.Access = append(change.Access, store.AccessKey{Fingerprint: key.Fingerprint, Key: key.Authorized, Until: k.Until.Time, View: k.ViewOnly,
 			Publishes: machine.Publishing{Releases: k.Releases, Machines: k.Machines}})
 	}
 

@@ -36,7 +36,7 @@ import (
 // Config configures an API.
 type Config struct {
 	Store   store.Store
-	URL     string // URL of the plane, in the form that wire.PlaneURL returns
+	URL     string // URL of the plane, in the form that wire.NormalizePlaneURL returns
 	Policy  machine.Policy
 	Version string
 	Log     hclog.Logger

@@ -383,7 +383,7 @@ func TestBodyCannotChangeOtherMachine(t *testing.T) { // R13
 	}
 
 	r := w.row(w.id)
-	if r.Owner != "owner" || r.Name != "" || r.Reported.Said != wire.SaidStopping || r.Credential.Next.Hex() != digest {
+	if r.Owner != "owner" || r.Name != "" || r.Reported.Said != wire.ReportedStopping || r.Credential.Next.Hex() != digest {
 		t.Errorf("machine record: got %+v, want only the lifecycle and staged credential changed", r)
 	}
 

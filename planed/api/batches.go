@@ -18,7 +18,7 @@ const (
 	// batchesPage is the maximum number of batches in one answer.
 	batchesPage = 100
 	// supportBody is the maximum size of an OrderSupportRequest, in bytes.
-	supportBody = 64 * wire.MaxOrderSupport
+	supportBody = 64 * wire.MaxOrderSupportMachines
 )
 
 func checkBatch(s *wire.BatchSubmission) error {
@@ -30,8 +30,8 @@ func checkBatch(s *wire.BatchSubmission) error {
 		return bad("submitter: %s", wire.ErrName)
 	case slices.Min(numbers) < 0 || slices.Max(numbers) > maxBatch:
 		return bad(`"size", "round" and the fields of "pacing" must be between 0 and %d`, maxBatch)
-	case len(s.Orders) == 0 || len(s.Orders) > wire.MaxBatchPart:
-		return bad(`"orders" must have 1 to %d elements`, wire.MaxBatchPart)
+	case len(s.Orders) == 0 || len(s.Orders) > wire.MaxOrdersPerRequest:
+		return bad(`"orders" must have 1 to %d elements`, wire.MaxOrdersPerRequest)
 	}
 
 	if err := s.About.Check(); err != nil {
@@ -63,8 +63,8 @@ func (a *API) submitBatch(c *call, s wire.BatchSubmission) error {
 	}
 
 	now := a.Now()
-	if s.About != nil && s.About.Release != nil && s.About.Release.Time().After(now.Add(wire.MaxOrderAhead)) {
-		return bad("the version was signed at %s, but the time on the plane is %s", wire.Time{Time: s.About.Release.Time()}, wire.Time{Time: now})
+	if s.About != nil && s.About.Release != nil && s.About.Release.SignedAt().After(now.Add(wire.MaxOrderClockAhead)) {
+		return bad("the version was signed at %s, but the time on the plane is %s", wire.Time{Time: s.About.Release.SignedAt()}, wire.Time{Time: now})
 	}
 
 	for i := range s.Orders {
@@ -128,7 +128,7 @@ func (a *API) orderResults(c *call, did []store.OrderResult) ([]wire.OrderResult
 			results[i].Error = &detail
 			continue
 		}
-		results[i] = wire.OrderResult{Order: &views[0], Known: r.Known}
+		results[i] = wire.OrderResult{Order: &views[0], AlreadyKnown: r.Known}
 		views = views[1:]
 	}
 
@@ -234,8 +234,8 @@ func checkStop(s wire.SealedStop) error {
 
 // stopOrders handles POST /v1/orders/stops. The machine decides whether it obeys a stop (R37).
 func (a *API) stopOrders(c *call, s wire.StopSubmissions) error {
-	if len(s.Stops) == 0 || len(s.Stops) > wire.MaxBatchPart {
-		return bad(`"stops" must have 1 to %d elements`, wire.MaxBatchPart)
+	if len(s.Stops) == 0 || len(s.Stops) > wire.MaxOrdersPerRequest {
+		return bad(`"stops" must have 1 to %d elements`, wire.MaxOrdersPerRequest)
 	}
 
 	for _, stop := range s.Stops {
@@ -268,8 +268,8 @@ func (a *API) stopOrders(c *call, s wire.StopSubmissions) error {
 
 // orderSupport handles POST /v1/orders/support.
 func (a *API) orderSupport(c *call, req wire.OrderSupportRequest) error {
-	if len(req.Machines) > wire.MaxOrderSupport {
-		return bad(`"machines" can have at most %d elements`, wire.MaxOrderSupport)
+	if len(req.Machines) > wire.MaxOrderSupportMachines {
+		return bad(`"machines" can have at most %d elements`, wire.MaxOrderSupportMachines)
 	}
 
 	for _, id := range req.Machines {
@@ -301,7 +301,7 @@ func (a *API) orderSupport(c *call, req wire.OrderSupportRequest) error {
 
 	for _, feature := range wire.OrderFeatures {
 		if !a.hidesFeature(feature) {
-			out.SetLacking(feature, lacking[feature])
+			out.SetMachinesWithout(feature, lacking[feature])
 		}
 	}
 

@@ -45,8 +45,8 @@ func TestBatchIsSubmittedReadStoppedAndCancelled(t *testing.T) {
 	w.checkInAsNewAgent("")
 	unknown := wire.NewMachineID()
 	support := answer[wire.OrderSupport](w, "token:order", "POST", wire.PathOrderSupport, wire.OrderSupportRequest{Machines: []string{w.id, w.mine, unknown}})
-	if !slices.Equal(support.Older, []string{w.mine, unknown}) {
-		t.Errorf("the older agents are %q", support.Older)
+	if !slices.Equal(support.OlderAgents, []string{w.mine, unknown}) {
+		t.Errorf("the older agents are %q", support.OlderAgents)
 	}
 
 	sub := w.batchFor("up", w.id, unknown, w.mine)
@@ -58,7 +58,7 @@ func TestBatchIsSubmittedReadStoppedAndCancelled(t *testing.T) {
 	}
 
 	if offer := answer[wire.OrderOffer](w, "machine", "POST", wire.PathOrderClaim, wire.OrderClaim{}); offer.ID != "up" ||
-		!offer.Batches || offer.NextS != wire.MinNextS {
+		!offer.SupportsBatches || offer.NextS != wire.MinNextS {
 		t.Errorf(`got offer %+v, want offer.ID = "up", offer.Batches = true and offer.NextS = wire.MinNextS`, offer)
 	}
 
@@ -86,11 +86,11 @@ func TestBatchIsSubmittedReadStoppedAndCancelled(t *testing.T) {
 		Stops: []wire.SealedStop{{Machine: w.id, Order: "none", Sealed: sealedPrefix}, {Machine: w.id, Order: "up", Sealed: sealedPrefix}},
 	}
 	results = answer[wire.StopsSubmitted](w, "owner", "POST", wire.PathOrderStops, stops).Results
-	if results[0].Error.Code != wire.CodeNotFound || results[1].Order.Stop != wire.StopSent {
+	if results[0].Error.Code != wire.CodeNotFound || results[1].Order.StopStatus != wire.StopSent {
 		t.Errorf("got %+v, %+v; want results[0].Error.Code = wire.CodeNotFound and results[1].Order.Stop = wire.StopSent", results[0].Error, results[1].Order)
 	}
 
-	if offer := answer[wire.OrderOffer](w, "machine", "POST", wire.PathOrderClaim, wire.OrderClaim{Have: []string{"up"}}); len(offer.Stops) != 1 {
+	if offer := answer[wire.OrderOffer](w, "machine", "POST", wire.PathOrderClaim, wire.OrderClaim{HaveOrders: []string{"up"}}); len(offer.Stops) != 1 {
 		t.Errorf("offer = %+v, want 1 entry in offer.Stops", offer)
 	}
 
@@ -110,7 +110,7 @@ func TestBadBatchIsRefusedWhole(t *testing.T) {
 	for words, change := range map[string]func(*wire.BatchSubmission){
 		"not a batch ID":     func(s *wire.BatchSubmission) { s.ID = "a/b" },
 		"between 0 and":      func(s *wire.BatchSubmission) { s.Pacing.Parallel = -1 },
-		"1 to 250 elements":  func(s *wire.BatchSubmission) { s.Orders = slices.Repeat(s.Orders, wire.MaxBatchPart) },
+		"1 to 250 elements":  func(s *wire.BatchSubmission) { s.Orders = slices.Repeat(s.Orders, wire.MaxOrdersPerRequest) },
 		"encrypted with age": func(s *wire.BatchSubmission) { s.Orders[1].Sealed = []byte("rm -rf /") },
 		"cannot wait":        func(s *wire.BatchSubmission) { s.Orders[1].Repair, s.Orders[1].Alone = true, true },
 		"not_before":         func(s *wire.BatchSubmission) { s.Orders[1].NotBefore = s.Orders[1].ExpiresAt },
@@ -138,8 +138,8 @@ func TestBadBatchIsRefusedWhole(t *testing.T) {
 
 func TestEachOrderOfBatchCostsQuota(t *testing.T) {
 	w := newWorld(t, machine.Policy{Interval: 30 * time.Second})
-	sub := w.batchFor("up", slices.Repeat([]string{wire.NewMachineID()}, wire.MaxBatchPart)...)
-	for range quotaLeast / wire.MaxBatchPart {
+	sub := w.batchFor("up", slices.Repeat([]string{wire.NewMachineID()}, wire.MaxOrdersPerRequest)...)
+	for range quotaLeast / wire.MaxOrdersPerRequest {
 		answer[wire.BatchSubmitted](w, "member", "POST", wire.PathBatches, sub)
 	}
 	if code := w.as("member", "POST", wire.PathBatches, sub, nil); code != http.StatusTooManyRequests {
@@ -177,7 +177,7 @@ func TestOverviewNamesMachinesWithStuckOrders(t *testing.T) {
 func TestRemovingTokenCountsItsOrders(t *testing.T) {
 	w := newWorld(t, machine.Policy{Interval: 30 * time.Second})
 	answer[wire.BatchSubmitted](w, "token:order", "POST", wire.PathBatches, w.batchFor("up", w.id, w.mine))
-	if did := answer[wire.TokenDeleted](w, "owner", "DELETE", wire.PathTokens+"/order", nil); did.Orders != 2 {
+	if did := answer[wire.TokenDeleted](w, "owner", "DELETE", wire.PathTokens+"/order", nil); did.CancelledOrders != 2 {
 		t.Errorf("did = %+v, want did.Orders = 2", did)
 	}
 }
@@ -191,7 +191,7 @@ func FuzzOrderBodies(f *testing.F) {
 
 	for _, seed := range []any{paced, wire.OrderClaim{}, wire.OrderSupportRequest{Machines: []string{w.id}},
 		wire.StopSubmissions{Stops: []wire.SealedStop{{Machine: w.id, Order: "up", Sealed: sealedPrefix}}},
-		wire.OrderClaim{Have: []string{"up"}, Holds: "\x1b", Stopped: []wire.StopReceipt{{Order: "up", Refused: wire.StopSent}}},
+		wire.OrderClaim{HaveOrders: []string{"up"}, Holds: "\x1b", Stopped: []wire.StopReceipt{{Order: "up", RefusedReason: wire.StopSent}}},
 		wire.OrderReport{State: wire.OrderDone, Code: "\x00", Exit: new(0)}} {
 		body, err := json.Marshal(seed)
 		must(f, err)

@@ -71,7 +71,7 @@ func (a *API) certify(c *call) error {
 	now := a.Now().Truncate(time.Millisecond)
 	until := now.Add(a.CertificateLifetime).Truncate(time.Second)
 	did, err := a.Store.Certify(c.ctx(), store.Certification{Machine: id, MinInterval: a.Policy.MinInterval(), Certification: machine.Certification{
-		Bearer: bearer, Presented: presented, Key: secret.Digest(asked.Digest), Until: until, At: now, Unreachable: req.Unreachable, Switch: toBearer}})
+		Bearer: bearer, Presented: presented, Key: secret.Digest(asked.Digest), Until: until, At: now, Unreachable: req.MTLSUnreachable, Switch: toBearer}})
 	if err != nil {
 		a.metrics.certificates.refused.Inc()
 		return err
@@ -105,7 +105,7 @@ func verifySwitch(s *wire.BearerSwitch, key ca.Request, id string) (*machine.Swi
 	if err != nil {
 		return nil, err
 	}
-	if !ecdsa.VerifyASN1(key.Public, s.Sum(id), s.Signature) {
+	if !ecdsa.VerifyASN1(key.Public, s.HashToSign(id), s.Signature) {
 		return nil, bad("the switch is not signed by the key of the certificate request")
 	}
 	return &machine.Switch{RequestedAt: s.RequestedAt, Generation: s.Generation, Digest: next}, nil

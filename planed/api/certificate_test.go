@@ -112,7 +112,7 @@ func TestMachineMovesOnlyToRequestedCredentialKind(t *testing.T) { // R16, R27
 		t.Fatalf("check: got %+v, want Requests.RotateKind = wire.KindMTLS and Requests.Rotate set", a.Requests)
 	}
 
-	echo, _ := json.Marshal(wire.CheckBody{Lifecycle: wire.Lifecycle{State: "running"}, Echo: wire.Requests{Rotate: a.Requests.Rotate}})
+	echo, _ := json.Marshal(wire.CheckBody{Lifecycle: wire.Lifecycle{State: "running"}, EchoedRequests: wire.Requests{Rotate: a.Requests.Rotate}})
 	if _, a = checkIn(string(echo)); a.Requests.Rotate == nil {
 		t.Error("a check with the bearer secret cleared the request to move")
 	}

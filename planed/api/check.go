@@ -108,8 +108,8 @@ func (a *API) handleCheckIn(c *call) error {
 	}
 
 	if checkIn.Short && !a.hasNews(c, &did) {
-		pace := wire.ShortPace(interval, a.Policy.MinInterval(), a.Policy.TestFloor)
-		answerShort(c, wire.ShortAnswer{Machine: id, Generation: did.Generation, Mark: checkIn.GivenMark(), PlaneTime: now, Pace: pace})
+		pace := wire.ShortIntervalFields(interval, a.Policy.MinInterval(), a.Policy.TestFloor)
+		answerShort(c, wire.ShortAnswer{Machine: id, Generation: did.Generation, Mark: checkIn.GivenMark(), PlaneTime: now, IntervalFields: pace})
 		return nil
 	}
 
@@ -135,7 +135,7 @@ func (a *API) handleCheckIn(c *call) error {
 	if did.Forgot {
 		b = append(b, `,"disk_forgot":true`...)
 	}
-	if checkIn.Mark.Short {
+	if checkIn.Mark.SupportsShort {
 		b = append(b, `,"short":true`...)
 	}
 
@@ -172,7 +172,7 @@ func readCheckIn(c *call) (machine.CheckIn, error) {
 	marks := c.r.Header[wire.HeaderCheckIn]
 	if len(marks) == 0 {
 		if short, err := wire.ParseShortCheck(c.body); err == nil {
-			return machine.CheckIn{Mark: short.Header, Digest: machine.DigestOfShort(short.Body), Short: true}, nil
+			return machine.CheckIn{Mark: short.Header, Digest: machine.DigestOfShort(short.BodyDigest), Short: true}, nil
 		}
 	}
 

@@ -160,7 +160,7 @@ func benchmarkCheckIn(b *testing.B, g *gatetoken.Gate, token string, orders int,
 
 	if short {
 		delete(req.Header, wire.HeaderCheckIn)
-		checkIn := wire.ShortCheck{Header: wire.CheckHeader{Instance: "a", Mark: "abcdefgh", Clock: time.Now()}, Body: wire.DigestShort(body)}
+		checkIn := wire.ShortCheck{Header: wire.CheckHeader{Instance: "a", LastMark: "abcdefgh", Clock: time.Now()}, BodyDigest: wire.NewShortDigest(body)}
 		send = func(w http.ResponseWriter) {
 			seq++
 			checkIn.Header.Seq = seq

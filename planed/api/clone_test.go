@@ -17,7 +17,7 @@ func TestCloneGetsNoOrdersAfterThreeAlternations(t *testing.T) { // R28
 		var marks [2]string
 		for i := range len(marks) + alternations {
 			host := i % 2
-			header := wire.CheckHeader{Instance: "host" + strconv.Itoa(host), Seq: uint64(i + 1), Mark: marks[host]}
+			header := wire.CheckHeader{Instance: "host" + strconv.Itoa(host), Seq: uint64(i + 1), LastMark: marks[host]}
 			var response wire.CheckAnswer
 			must(t, json.Unmarshal(w.checkIn(w.id, w.key, header.String(), "{}").Body.Bytes(), &response))
 			marks[host] = response.Mark
@@ -25,7 +25,7 @@ func TestCloneGetsNoOrdersAfterThreeAlternations(t *testing.T) { // R28
 		}
 
 		answer[wire.OrderRecord](w, "owner", "POST", wire.PathOrders, wire.OrderSubmission{
-			Machine: w.id, ID: "job", Content: secret.FromString("job").Digest().Hex(),
+			Machine: w.id, ID: "job", ContentDigest: secret.FromString("job").Digest().Hex(),
 			Sealed: sealedPrefix, ExpiresAt: wire.Time{Time: w.clock.Now().Add(time.Hour)},
 		})
 

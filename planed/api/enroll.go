@@ -62,7 +62,7 @@ func (a *API) enroll(c *call) error {
 		return err
 	}
 
-	return c.answer(wire.EnrollAnswer{Code: wire.ShowCode(code), URL: a.url() + wire.PathApprovePage, KeepsAudienceKey: len(r.SealedAudienceKey) > 0,
+	return c.answer(wire.EnrollAnswer{Code: wire.FormatCode(code), URL: a.url() + wire.PathApprovePage, KeepsAudienceKey: len(r.SealedAudienceKey) > 0,
 		ExpiresAt: wire.Time{Time: r.ExpiresAt}, ExpiresS: enroll.RequestLifetime.Seconds(), PollS: enroll.PollInterval.Seconds()})
 }
 
@@ -116,7 +116,7 @@ func (a *API) lookAtCode(c *call, req wire.CodeRequest) error {
 	if err != nil {
 		return codeError(err)
 	}
-	return c.answer(wire.Enrollment{Schema: wire.SchemaEnrollment, Code: wire.ShowCode(normal), Unproven: true, Report: r.Report,
+	return c.answer(wire.Enrollment{Schema: wire.SchemaEnrollment, Code: wire.FormatCode(normal), Unproven: true, Report: r.Report,
 		RequestedAt: wire.Time{Time: r.At}, ExpiresAt: wire.Time{Time: r.ExpiresAt}, SealedAudienceKey: r.SealedAudienceKey})
 }
 

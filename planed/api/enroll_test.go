@@ -73,7 +73,7 @@ func (w *world) deadCodes() map[string]waiting {
 
 	w.enroll(replaced.installation, aReport)
 	out["expired"], out["used"], out["refused"], out["replaced"] = expired, used, refused, replaced
-	out["unknown"] = waiting{code: wire.ShowCode(enroll.NewCode()), poll: secret.New("fp_")}
+	out["unknown"] = waiting{code: wire.FormatCode(enroll.NewCode()), poll: secret.New("fp_")}
 	return out
 }
 
@@ -201,7 +201,7 @@ func TestApproveRequiresTouch(t *testing.T) {
 		t.Fatalf("request to PathEnrollmentApprove: got status %v, body %v; want status 403 and body containing wire.CodeTouchRequired", rec.Code, rec.Body)
 	}
 
-	normal, _ := wire.NormalCode(m.code)
+	normal, _ := wire.NormalizeCode(m.code)
 	approve := func(subject string) int {
 		touch := w.touch(key, wire.NamespaceAdmit, func(n string) []byte { return wire.AdmitMessage(n, w.api.URL, subject) })
 		b, err := json.Marshal(wire.CodeRequest{Code: m.code, Touch: touch})

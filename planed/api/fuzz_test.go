@@ -74,7 +74,7 @@ func FuzzSelector(f *testing.F) {
 
 		labels := map[string]string{}
 		for _, c := range sel {
-			if !c.Not {
+			if !c.Negated {
 				labels[c.Key] = c.Value
 			}
 		}
@@ -82,7 +82,7 @@ func FuzzSelector(f *testing.F) {
 		contradictory := false
 		for _, c := range sel {
 			v, ok := labels[c.Key]
-			contradictory = contradictory || (ok && v == c.Value) == c.Not
+			contradictory = contradictory || (ok && v == c.Value) == c.Negated
 		}
 
 		if sel.Match(labels) == contradictory {

@@ -163,7 +163,7 @@ func TestFetchMaterialWithoutGateToken(t *testing.T) { // R26
 		rec = w.do("GET", path(version), w.creds["machine"], "")
 		var e wire.Error
 		if rec.Code != http.StatusNotFound || json.Unmarshal(rec.Body.Bytes(), &e) != nil ||
-			e.Error.Want[wire.MaterialGate] != 1 || strings.Contains(rec.Body.String(), old) {
+			e.Error.WantMaterial[wire.MaterialGate] != 1 || strings.Contains(rec.Body.String(), old) {
 			t.Errorf("version %s: %d %s", version, rec.Code, rec.Body)
 		}
 	}
@@ -195,7 +195,7 @@ func TestFetchMaterialWithoutGateToken(t *testing.T) { // R26
 
 func (w *world) rotation(action string, leave ...string) wire.MaterialRotation {
 	w.t.Helper()
-	b, err := json.Marshal(wire.RotationRequest{Action: action, Leave: leave})
+	b, err := json.Marshal(wire.RotationRequest{Action: action, LeaveBehind: leave})
 	must(w.t, err)
 	rec := w.do("POST", wire.PathRotations+"/gate", w.creds["owner"], string(b))
 	var doc wire.MaterialRotation
@@ -259,7 +259,7 @@ func TestRotationWaitsForStragglersUntilExcluded(t *testing.T) { // R26
 		t.Fatalf("stragglers: got %+v, want the member's machine and 2 uses of the check-in route", doc.Stragglers)
 	}
 
-	if doc = w.rotation(wire.RotationLeave, mine); doc.Machines.Left != 1 || !doc.Stragglers[0].Left {
+	if doc = w.rotation(wire.RotationLeave, mine); doc.Machines.LeftBehind != 1 || !doc.Stragglers[0].LeftBehind {
 		t.Fatalf("rotation(wire.RotationLeave, mine): got %+v, want doc.Machines.Left = 1 and doc.Stragglers[0].Left = true", doc)
 	}
 
@@ -278,7 +278,7 @@ func TestRotationWaitsForStragglersUntilExcluded(t *testing.T) { // R26
 		t.Fatalf("rotation: got %+v, want it done", w.status())
 	}
 
-	if doc = w.status(); doc.Version != 2 || doc.ProvedAt == nil || len(doc.Leave) != 2 {
+	if doc = w.status(); doc.Version != 2 || doc.ProvedAt == nil || len(doc.LeaveBehind) != 2 {
 		t.Fatalf("status: got %+v, want doc.Version = 2, doc.ProvedAt set and 2 entries in doc.Leave", doc)
 	}
 	if rec := w.through(old, w.creds["machine"], "4"); rec.Code != http.StatusUnauthorized {

@@ -49,7 +49,7 @@ func (a *API) admissionToken(req wire.AdmitRequest) (secret.Digest, error) {
 func (a *API) joinTokens(c *call) error {
 	all, err := a.Store.JoinTokens(c.ctx(), a.Now())
 	if a.Gate == nil {
-		delete(all.Replaced, wire.MaterialGate)
+		delete(all.ReplacedAt, wire.MaterialGate)
 	}
 	return c.answerOr(all, err)
 }

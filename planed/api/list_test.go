@@ -90,13 +90,13 @@ func TestNamesAreCompletedAndResolved(t *testing.T) {
 	if got := fetch[wire.Words](w, "GET", wire.PathNames, ""); len(got.Words) != 111 {
 		t.Errorf("all names: %+v", got)
 	}
-	if doc := fetch[wire.Machines](w, "GET", "/v1/machines?match=web", ""); len(doc.Machines) != 100 || doc.More != 11 {
-		t.Errorf("%d machines and %d more", len(doc.Machines), doc.More)
+	if doc := fetch[wire.Machines](w, "GET", "/v1/machines?match=web", ""); len(doc.Machines) != 100 || doc.MoreMatches != 11 {
+		t.Errorf("%d machines and %d more", len(doc.Machines), doc.MoreMatches)
 	}
 
 	for _, typo := range []string{"wbe-007", "WEB-007", "web007", "webb-007", "wab-007"} {
-		if doc := fetch[wire.Machines](w, "GET", "/v1/machines?match="+typo, ""); !slices.Equal(doc.Similar, []string{"web-007"}) {
-			t.Errorf(`%s: doc.Similar = %v, want ["web-007"]`, typo, doc.Similar)
+		if doc := fetch[wire.Machines](w, "GET", "/v1/machines?match="+typo, ""); !slices.Equal(doc.SimilarNames, []string{"web-007"}) {
+			t.Errorf(`%s: doc.Similar = %v, want ["web-007"]`, typo, doc.SimilarNames)
 		}
 	}
 

@@ -17,7 +17,7 @@ func TestBadUploadsLeaveRequestOpen(t *testing.T) { // R16, R18
 	at := wire.PathMachines + "/" + w.id
 	w.do("POST", at+"/requests", w.creds["token:logs"], `{"kind":"logs","lines":7}`)
 	good, _ := logtext.Pack([]byte("2026-01-02T03:04:05.000Z cannot reach 192.0.2.1:443\n"))
-	full, _ := logtext.Pack([]byte(strings.Repeat("\n", wire.MaxLog)))
+	full, _ := logtext.Pack([]byte(strings.Repeat("\n", wire.MaxLogBytes)))
 
 	const request = "2026-01-02T03:04:05Z"
 	for i, c := range []struct {
@@ -29,7 +29,7 @@ func TestBadUploadsLeaveRequestOpen(t *testing.T) { // R16, R18
 		{request, "this is not gzip", 400, "cannot decompress"},
 		{request, string(good[:len(good)-4]), 400, "cannot decompress"},
 		{request, string(full) + string(full), 400, "too long"},
-		{request, strings.Repeat("x", wire.MaxLog+1), 413, "too large"},
+		{request, strings.Repeat("x", wire.MaxLogBytes+1), 413, "too large"},
 		{request, string(good), 200, `"stored":true`},
 		{request, string(full), 200, `"stored":false`},
 	} {

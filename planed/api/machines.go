@@ -96,7 +96,7 @@ func (a *API) admit(c *call, req wire.AdmitRequest) error {
 		return err
 	}
 
-	again, err := a.formerIdentity(req.Again)
+	again, err := a.formerIdentity(req.AgainAs)
 	if err != nil {
 		return err
 	}

@@ -32,13 +32,13 @@ func (a *API) match(c *call, f filter, doc *wire.Machines) error {
 
 	sel := f.Selection
 	keys, retired, err := a.named(c.ctx(), &sel, f.match, true, maxCandidates)
-	doc.Retired = retired
+	doc.NameRetired = retired
 
 	switch {
 	case err != nil:
 		return err
 	case len(keys) == 0:
-		doc.Similar = wire.SimilarNames(f.match, func(name string) bool {
+		doc.SimilarNames = wire.SimilarNames(f.match, func(name string) bool {
 			found, _ := a.Store.FindMachines(c.ctx(), store.Selection{Name: name}, wire.MachineSortKey{}, 1) // on error, just omit the suggestion
 			return len(found) > 0
 		})
@@ -47,7 +47,7 @@ func (a *API) match(c *call, f filter, doc *wire.Machines) error {
 		if err != nil {
 			return err
 		}
-		doc.More = max(0, stats.All-maxCandidates)
+		doc.MoreMatches = max(0, stats.All-maxCandidates)
 	}
 
 	slices.SortFunc(keys, byID)
@@ -115,7 +115,7 @@ func (a *API) resolve(c *call, req wire.ResolveRequest) error {
 			var sel store.Selection
 			keys := []wire.MachineSortKey{{ID: word}}
 			if !wire.IsMachineID(word) {
-				keys, _, err = a.named(c.ctx(), &sel, word, !wire.CanStartMachineID(word), 2)
+				keys, _, err = a.named(c.ctx(), &sel, word, !wire.HasMachineIDPrefix(word), 2)
 			}
 			if err == nil && len(keys) == 1 {
 				err = a.Store.ReadMachines(c.ctx(), sel, keys, func(r *machine.Row) error {

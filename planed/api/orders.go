@@ -32,13 +32,13 @@ func checkSubmission(s *wire.OrderSubmission, now time.Time) error {
 		return bad("%.64q is not a machine ID", s.Machine)
 	case !wire.IsOrderID(s.ID):
 		return bad("%.64q is not an order ID", s.ID)
-	case !isDigest(s.Content), s.Replaces != "" && !isDigest(s.Replaces), s.WorkspaceDigest != "" && !isDigest(s.WorkspaceDigest):
+	case !isDigest(s.ContentDigest), s.Replaces != "" && !isDigest(s.Replaces), s.WorkspaceDigest != "" && !isDigest(s.WorkspaceDigest):
 		return bad(`"content", "replaces" and "lane" must have 64 hexadecimal digits`)
 	case !bytes.HasPrefix(s.Sealed, sealedPrefix):
 		return bad(`"sealed" must be encrypted with age`)
 	case len(s.Sealed) > wire.MaxSealedOrder:
 		return bad("the encrypted order is %d bytes long (limit %d)", len(s.Sealed), wire.MaxSealedOrder)
-	case !s.Basis.Fits():
+	case !s.Basis.WithinLimits():
 		return bad(`the order's "basis" is too long`)
 	case s.Window.Check() != nil:
 		return bad(`"window" must have the form 02:00-04:00`)
@@ -324,7 +324,7 @@ func (a *API) machineRequest(c *call) store.MachineRequest {
 	return store.MachineRequest{Machine: id, Presented: by, At: a.Now(), MinInterval: a.Policy.MinInterval(), Interval: a.Policy.Current()}
 }
 
-// maxHave is the maximum length of OrderClaim.Have, and also of OrderClaim.Busy.
+// maxHave is the maximum length of OrderClaim.HaveOrders, and also of OrderClaim.BusyWorkspaces.
 const maxHave = 64
 
 // claimOrder handles POST /v1/orders/claim.
@@ -333,7 +333,7 @@ func (a *API) claimOrder(c *call) error {
 	if err := decodeLenient(c.body, &req); err != nil {
 		return err
 	}
-	if len(req.Have) > maxHave || len(req.Busy) > maxHave {
+	if len(req.HaveOrders) > maxHave || len(req.BusyWorkspaces) > maxHave {
 		return bad(`"have" and "busy" can have at most %d elements`, maxHave)
 	}
 	if len(req.Stopped) > wire.MaxStops {
@@ -356,7 +356,7 @@ func (a *API) claimOrder(c *call) error {
 	}
 
 	c.freshReceipt = did.NeedsReceipt
-	out := wire.OrderOffer{More: did.More, NextS: did.Next.Seconds(), Batches: true, Stops: did.Stops, Recalls: did.Recalls}
+	out := wire.OrderOffer{More: did.More, NextS: did.Next.Seconds(), SupportsBatches: true, Stops: did.Stops, Recalls: did.Recalls}
 	if did.Order == nil && len(did.Stops) == 0 {
 		a.metrics.orders.emptyClaims.Inc()
 	}
@@ -364,7 +364,7 @@ func (a *API) claimOrder(c *call) error {
 	if o := did.Order; o != nil {
 		a.metrics.orders.claimed.Inc()
 		out.ID = o.ID
-		out.Claim = o.Claims
+		out.ClaimNumber = o.Claims
 		out.WorkspaceDigest = o.WorkspaceDigest
 		out.Sealed = did.Sealed
 		out.LeaseS = order.Lease.Seconds()

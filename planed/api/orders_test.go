@@ -19,7 +19,7 @@ import (
 )
 
 func submission(machine, id string, expires time.Time) *wire.OrderSubmission {
-	return &wire.OrderSubmission{Machine: machine, ID: id, Content: secret.FromString(id).Digest().Hex(), ExpiresAt: wire.Time{Time: expires},
+	return &wire.OrderSubmission{Machine: machine, ID: id, ContentDigest: secret.FromString(id).Digest().Hex(), ExpiresAt: wire.Time{Time: expires},
 		Sealed: append(append([]byte{}, sealedPrefix...), id...)}
 }
 
@@ -63,7 +63,7 @@ func TestOrderTravelsToMachineAndBack(t *testing.T) { // R36, R38, R39
 	}
 
 	other := *sub
-	other.Content = secret.FromString("other").Digest().Hex()
+	other.ContentDigest = secret.FromString("other").Digest().Hex()
 	if code := w.as("member", "POST", wire.PathOrders, other, nil); code != http.StatusConflict {
 		t.Errorf("another order with the same ID: %d", code)
 	}
@@ -84,7 +84,7 @@ func TestOrderTravelsToMachineAndBack(t *testing.T) { // R36, R38, R39
 	}
 
 	offer = wire.OrderOffer{}
-	if code := w.as("machine", "POST", wire.PathOrderClaim, wire.OrderClaim{Have: []string{"one"}}, &offer); code != http.StatusOK ||
+	if code := w.as("machine", "POST", wire.PathOrderClaim, wire.OrderClaim{HaveOrders: []string{"one"}}, &offer); code != http.StatusOK ||
 		offer.ID != "" || offer.NextS <= 0 {
 		t.Errorf("POST PathOrderClaim: got status %v, offer %v; want status 200, empty offer.ID and offer.NextS above 0", code, offer)
 	}
@@ -191,7 +191,7 @@ func TestLockNamesMachinesThatAcceptTheKey(t *testing.T) { // R37
 	if code := w.as("owner", "POST", wire.PathPersons+"/member/lock", nil, &did); code != http.StatusOK {
 		t.Fatalf("POST request: got status %v, want status 200", code)
 	}
-	if did.Orders != 1 || did.Machines != 1 || !slices.Equal(did.SignerOn, []wire.SignerOn{{Machine: w.id, Key: key}}) {
+	if did.CancelledOrders != 1 || did.Machines != 1 || !slices.Equal(did.SignerOn, []wire.SignerOn{{Machine: w.id, Key: key}}) {
 		t.Errorf("lock: got %+v, want 1 order and the 1 machine that accepts the key", did)
 	}
 }
@@ -205,7 +205,7 @@ func TestUpdatedPlaneReadsNewFieldsOfKnownBody(t *testing.T) {
 	_, err := w.store.CheckIn(t.Context(), store.CheckIn{Machine: w.id, CheckIn: machine.CheckIn{Presented: machine.Bearer(w.key.Digest()),
 		Mark: wire.CheckHeader{Instance: "a", Seq: 1}, Digest: [16]byte(sum[:16]), At: w.clock.Now()}, // an older planed computes the digest without bodyFormat
 		Body: func() (*wire.CheckBody, error) {
-			return &wire.CheckBody{Lifecycle: wire.Lifecycle{State: wire.SaidRunning}}, nil
+			return &wire.CheckBody{Lifecycle: wire.Lifecycle{State: wire.ReportedRunning}}, nil
 		}})
 
 	must(t, err)

@@ -62,26 +62,26 @@ func (a *API) addMachines(ctx context.Context, by machine.By, doc *wire.Overview
 	}
 
 	doc.Machines = wire.MachineCounts(stats.Counts)
-	if doc.Concerns, err = finder.Concerns(ctx, a.Store, stats, wire.OverviewNames); err != nil {
+	if doc.Concerns, err = finder.Concerns(ctx, a.Store, stats, wire.MaxOverviewNames); err != nil {
 		return err
 	}
 
 	for _, concern := range doc.Concerns {
 		switch concern.Kind {
 		case wire.ConcernBlocked:
-			doc.Blocked = concern.First
+			doc.Blocked = concern.FirstMachines
 		case wire.ConcernClone:
-			doc.Clones = concern.First
+			doc.Clones = concern.FirstMachines
 		case wire.ConcernNever:
-			doc.Never = concern.First
+			doc.Never = concern.FirstMachines
 		case wire.ConcernStuck:
-			doc.StuckOrders, doc.Stuck = concern.Count, concern.First
+			doc.StuckOrders, doc.Stuck = concern.Count, concern.FirstMachines
 		}
 	}
 
 	// Like its count, this list includes the machines that are allowed to be silent.
 	all.Lifecycle = wire.LifecycleUnknown
-	doc.Silent, err = a.Store.FindMachines(ctx, all, wire.MachineSortKey{}, min(stats.Silent, wire.OverviewNames))
+	doc.Silent, err = a.Store.FindMachines(ctx, all, wire.MachineSortKey{}, min(stats.Silent, wire.MaxOverviewNames))
 	return err
 }
 

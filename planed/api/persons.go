@@ -111,10 +111,10 @@ func (a *API) unlockSince(c *call, req wire.UnlockRequest) error {
 	if req.Since.After(a.Now().Add(time.Minute)) {
 		return bad(`the time in "since" is in the future`)
 	}
-	if len(req.Keep) > store.MaxKeys {
+	if len(req.KeepKeys) > store.MaxKeys {
 		return bad(`"keep" must contain at most %d fingerprints`, store.MaxKeys)
 	}
-	return a.changePerson(c, store.PersonChange{Unlock: true, Since: req.Since.Time, Keep: req.Keep}, wire.PersonUnlocked)
+	return a.changePerson(c, store.PersonChange{Unlock: true, Since: req.Since.Time, Keep: req.KeepKeys}, wire.PersonUnlocked)
 }
 
 func checkRole(role string) error {
@@ -171,12 +171,12 @@ func (a *API) changePerson(c *call, ch store.PersonChange, word string) error {
 	}
 
 	out := wire.PersonChanged{Schema: wire.SchemaPersonChanged, Name: name, Change: word,
-		Sessions: did.Sessions, Tokens: did.Tokens, Invitations: did.Invitations, Keys: did.Keys}
-	if out.Tokens == nil {
-		out.Tokens = []string{}
+		EndedSessions: did.Sessions, RevokedTokens: did.Tokens, Invitations: did.Invitations, RemovedKeys: did.Keys}
+	if out.RevokedTokens == nil {
+		out.RevokedTokens = []string{}
 	}
 
-	out.Orders = did.Orders
+	out.CancelledOrders = did.Orders
 	if !ch.Lock && !ch.Remove && len(did.Distrusted) == 0 {
 		return c.answer(out)
 	}

@@ -87,7 +87,7 @@ func TestReadmittedMachineKeepsMutualTLSIfPlaneHasIt(t *testing.T) { // R27, R57
 		w.api.MTLSURL = listener
 		credential := secret.New("fm_")
 		again := &wire.FormerIdentity{Machine: wire.NewMachineID(), Generation: 3, KeyDigest: secret.New("").Digest().Hex()}
-		body, err := json.Marshal(wire.AdmitRequest{InstallationDigest: secret.New("").Digest().Hex(), CredentialDigest: credential.Digest().Hex(), Again: again})
+		body, err := json.Marshal(wire.AdmitRequest{InstallationDigest: secret.New("").Digest().Hex(), CredentialDigest: credential.Digest().Hex(), AgainAs: again})
 		must(t, err)
 
 		for _, status := range []int{http.StatusOK, http.StatusConflict} {
@@ -104,7 +104,7 @@ func TestReadmittedMachineKeepsMutualTLSIfPlaneHasIt(t *testing.T) { // R27, R57
 func TestReadmittedMachineIsNotReportedAsNew(t *testing.T) { // R57
 	w := newWorld(t, machine.Policy{Interval: 30 * time.Second})
 	again := &wire.FormerIdentity{Machine: wire.NewMachineID(), Generation: 1}
-	body, err := json.Marshal(wire.AdmitRequest{InstallationDigest: secret.New("").Digest().Hex(), CredentialDigest: secret.New("").Digest().Hex(), Again: again})
+	body, err := json.Marshal(wire.AdmitRequest{InstallationDigest: secret.New("").Digest().Hex(), CredentialDigest: secret.New("").Digest().Hex(), AgainAs: again})
 	must(t, err)
 	w.do("POST", wire.PathMachines, w.creds["owner"], string(body))
 

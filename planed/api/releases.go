@@ -19,9 +19,9 @@ func (a *API) releases(c *call) error {
 
 	report := wire.ReleaseReport{Latest: order.HighestMarks(found.Releases, found.Orders, now), Machines: []wire.ReleaseMachine{}}
 	report.Promotions = order.Promotions(found.Releases)
-	report.Rings = a.Replica.OthersHave(wire.FeatureRings)
-	report.Bases = a.Replica.OthersHave(wire.FeatureBases)
-	report.Swaps = a.Replica.OthersHave(wire.FeatureSwaps)
+	report.SupportsRings = a.Replica.OthersHave(wire.FeatureRings)
+	report.SupportsBases = a.Replica.OthersHave(wire.FeatureBases)
+	report.SupportsSwaps = a.Replica.OthersHave(wire.FeatureSwaps)
 	report.LeftFailing = found.LeftFailing
 
 	orders := map[string][]*order.Order{}
@@ -31,15 +31,15 @@ func (a *API) releases(c *call) error {
 
 	err = a.Store.EachMachine(c.ctx(), func(r *machine.Row) error {
 		m := a.view(r)
-		entry := wire.ReleaseMachine{ID: m.ID, Name: m.Name, Presence: m.Presence, Has: m.Releases, AdmittedAt: wire.Time{Time: r.AdmittedAt}}
+		entry := wire.ReleaseMachine{ID: m.ID, Name: m.Name, Presence: m.Presence, HasReleases: m.Releases, AdmittedAt: wire.Time{Time: r.AdmittedAt}}
 		if m.Admission != nil {
 			entry.Admission = &wire.ReleaseAdmission{ExpiresAt: m.Admission.ExpiresAt, Expired: m.Admission.Expired}
 		}
-		entry.Former = r.Reported.Former
+		entry.FormerReleases = r.Reported.Former
 		entry.FormerID = r.Reported.FormerID
 		entry.Orders = order.ViewLacked(orders[m.ID], &m, now, opened)
-		entry.Repeats = order.ViewRepeats(orders[m.ID], &m, now, opened)
-		entry.Rings = slices.Contains(r.Reported.Answers, wire.FeatureRings)
+		entry.RepeatOrders = order.ViewRepeats(orders[m.ID], &m, now, opened)
+		entry.SupportsRings = slices.Contains(r.Reported.Answers, wire.FeatureRings)
 		report.Machines = append(report.Machines, entry)
 		return nil
 	})

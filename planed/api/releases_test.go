@@ -50,7 +50,7 @@ func TestReportHasVersionsAndOrdersThatMachinesLack(t *testing.T) { // R51
 
 		lines := map[string]string{}
 		for _, m := range report.Machines {
-			lines[m.ID] = fmt.Sprint(m.Has)
+			lines[m.ID] = fmt.Sprint(m.HasReleases)
 			for _, o := range m.Orders {
 				lines[m.ID] += " " + o.ID + " " + o.State
 			}
@@ -73,7 +73,7 @@ func TestReportHasVersionsAndOrdersThatMachinesLack(t *testing.T) { // R51
 	expect("owner", "[till=v1]; [till=v1]; [] till-v1 waiting")
 	expect("member", "[till=v1]; [till=v1] till-v2 waiting; [] till-v1 waiting")
 
-	if code := publish("owner", "v3", now.Add(wire.MaxOrderAhead+time.Second), w.id); code != http.StatusBadRequest {
+	if code := publish("owner", "v3", now.Add(wire.MaxOrderClockAhead+time.Second), w.id); code != http.StatusBadRequest {
 		t.Errorf("a version from the future gets the status %d", code)
 	}
 }
@@ -121,7 +121,7 @@ func benchmarkReleaseReport(b *testing.B, s storetest.Importer, machines int) {
 				handler.ServeHTTP(answer, request)
 				var report wire.ReleaseReport
 				must(b, json.Unmarshal(answer.Body.Bytes(), &report))
-				if m := report.Machines; len(m) != machines || len(m[0].Has) != has || len(m[0].Orders) != orders {
+				if m := report.Machines; len(m) != machines || len(m[0].HasReleases) != has || len(m[0].Orders) != orders {
 					b.Fatalf("the answer is %.500s", answer.Body)
 				}
 				b.ReportMetric(float64(answer.Body.Len())/(1<<20), "MiB")
@@ -144,7 +144,7 @@ func benchmarkReleaseReport(b *testing.B, s storetest.Importer, machines int) {
 
 	for _, v := range versions {
 		next := wire.ReleaseMark{Name: v.Name, Version: "v2", Number: v.Number + 1}
-		for part := range slices.Chunk(ids, wire.MaxBatchPart) {
+		for part := range slices.Chunk(ids, wire.MaxOrdersPerRequest) {
 			_, err := s.SubmitBatch(ctx, versionBatch(next, now, part...), storetest.Owner, now)
 			must(b, err)
 		}

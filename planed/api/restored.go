@@ -26,7 +26,7 @@ var closedWhileRestored = []string{
 
 // checkRestoredKey refuses a key that a restored plane does not serve (R54).
 func (a *API) checkRestoredKey(fingerprint string) error {
-	err := a.Restored.Check(fingerprint)
+	err := a.Restored.CheckKey(fingerprint)
 	if errors.Is(err, restoremark.ErrRestored) {
 		return errRestored
 	}
@@ -57,8 +57,8 @@ func (a *API) claimRestore(c *call, req wire.RestoreClaim) error {
 		return err
 	}
 
-	state, err := a.Restored.Claim(secret.FromString(req.Invite), public)
-	if errors.Is(err, restoremark.ErrSecret) {
+	state, err := a.Restored.AdmitKey(secret.FromString(req.Invite), public)
+	if errors.Is(err, restoremark.ErrWrongSecret) {
 		return a.refuseLogin(c, &refusal{http.StatusForbidden, wire.ErrorDetail{Code: wire.CodeForbidden, Message: err.Error()}}, key.Fingerprint)
 	}
 	if err != nil || state == nil {

@@ -127,7 +127,7 @@ func (a *API) parseRotationChange(c *call, kind string, req wire.RotationRequest
 		skipped = min(signing.Version-1, high)
 	}
 
-	for _, who := range req.Leave {
+	for _, who := range req.LeaveBehind {
 		if err := a.leaves(c.ctx(), who); err != nil {
 			return nil, err
 		}
@@ -146,19 +146,19 @@ func (a *API) parseRotationChange(c *call, kind string, req wire.RotationRequest
 		return func(s *rotation.State) ([]audit.Event, error) {
 			s.Skip(skipped)
 			ev, err := s.Start(b, now)
-			if err != nil || len(req.Leave) == 0 {
+			if err != nil || len(req.LeaveBehind) == 0 {
 				return ev, err
 			}
-			more, err := s.Leave(by, req.Leave, now)
+			more, err := s.Leave(by, req.LeaveBehind, now)
 			return append(ev, more...), err
 		}, nil
 	case wire.RotationLeave:
-		if len(req.Leave) == 0 {
+		if len(req.LeaveBehind) == 0 {
 			return nil, bad(`"leave" must contain at least one machine ID or path`)
 		}
-		return func(s *rotation.State) ([]audit.Event, error) { return s.Leave(by, req.Leave, now) }, nil
+		return func(s *rotation.State) ([]audit.Event, error) { return s.Leave(by, req.LeaveBehind, now) }, nil
 	case wire.RotationAbort:
-		if len(req.Leave) > 0 {
+		if len(req.LeaveBehind) > 0 {
 			return nil, bad(`the field "leave" is only allowed if "action" is "start" or "leave"`)
 		}
 		return func(s *rotation.State) ([]audit.Event, error) {
@@ -191,7 +191,7 @@ func (a *API) rotationView(ctx context.Context, e *rotation.Engine, s rotation.S
 	now := a.Now()
 	doc := wire.MaterialRotation{Schema: wire.SchemaMaterialRotation, Kind: e.Kind, State: wire.RotationIdle, Version: s.Version,
 		Target: s.Target(), Retiring: s.Retiring(), Problem: e.Problem(),
-		Leave: []string{}, Stragglers: []wire.RotationStraggler{}, Missed: []wire.RotationStraggler{}, Replicas: []wire.RotationReplica{}}
+		LeaveBehind: []string{}, Stragglers: []wire.RotationStraggler{}, Missed: []wire.RotationStraggler{}, Replicas: []wire.RotationReplica{}}
 
 	tally, err := a.Store.Tally(ctx, e.Kind, s.Moved, s.Excluded())
 	if err != nil {
@@ -203,7 +203,7 @@ func (a *API) rotationView(ctx context.Context, e *rotation.Engine, s rotation.S
 		return doc, err
 	}
 
-	doc.Machines = wire.RotationMachines{All: tally.All, Moved: tally.Moved, Left: tally.Left}
+	doc.Machines = wire.RotationMachines{All: tally.All, Moved: tally.Moved, LeftBehind: tally.Left}
 	f := rotation.Facts{Behind: tally.Behind, Last: tally.Last, Since: a.Store.Since(), Flat: e.Flat()}
 	doc.Uses = wire.RotationUses{Count: tally.Uses, NeededS: e.Flat().Seconds()}
 	for _, c := range callers {
@@ -236,9 +236,9 @@ func (a *API) rotationView(ctx context.Context, e *rotation.Engine, s rotation.S
 		return doc, nil
 	}
 
-	doc.State, doc.From, doc.To, doc.By, doc.Drill, doc.Back = r.Outcome, r.From, r.To, r.By, r.Drill, r.Back
+	doc.State, doc.From, doc.To, doc.By, doc.Drill, doc.RollingBack = r.Outcome, r.From, r.To, r.By, r.Drill, r.Back
 	doc.StartedAt, doc.StepAt, doc.ProvedAt, doc.EndedAt = wire.TimeOf(r.StartedAt), wire.TimeOf(r.StepAt), wire.TimeOf(r.ProvedAt), wire.TimeOf(r.EndedAt)
-	doc.Leave = append(doc.Leave, r.Leave...)
+	doc.LeaveBehind = append(doc.LeaveBehind, r.Leave...)
 	if !s.Running() {
 		return doc, a.missed(ctx, &doc, r.Missed)
 	}
@@ -254,7 +254,7 @@ func (a *API) rotationView(ctx context.Context, e *rotation.Engine, s rotation.S
 
 	for _, c := range callers {
 		if c.Last.After(recent) {
-			doc.Stragglers = append(doc.Stragglers, wire.RotationStraggler{Endpoint: c.Path, Uses: c.Uses, LastUsed: wire.TimeOf(c.Last), Left: s.Left(c.Path)})
+			doc.Stragglers = append(doc.Stragglers, wire.RotationStraggler{Endpoint: c.Path, Uses: c.Uses, LastUsed: wire.TimeOf(c.Last), LeftBehind: s.Left(c.Path)})
 		}
 	}
 
@@ -265,9 +265,9 @@ func (a *API) rotationView(ctx context.Context, e *rotation.Engine, s rotation.S
 	}
 
 	f.RecordReplicas(r, replicas)
-	doc.Waiting = s.WaitsFor(f, now)
+	doc.WaitingFor = s.WaitsFor(f, now)
 	if e.Kind == wire.MaterialURL && r.Step == wire.StepWiden {
-		doc.Waiting = "an owner to run fleet rotate url and reach the plane at " + doc.ToValue
+		doc.WaitingFor = "an owner to run fleet rotate url and reach the plane at " + doc.ToValue
 	}
 
 	return doc, nil
@@ -299,7 +299,7 @@ func (a *API) stragglers(ctx context.Context, doc *wire.MaterialRotation, s rota
 func (a *API) straggler(kind string, r *machine.Row, left bool) wire.RotationStraggler {
 	m, uses := a.view(r), r.UsesOf(kind)
 	return wire.RotationStraggler{Machine: m.ID, Name: m.Name, Presence: m.Presence, LastCheck: m.LastCheck, Version: r.Holds(kind),
-		Uses: uses.Count, LastUsed: wire.TimeOf(uses.Last), Left: left}
+		Uses: uses.Count, LastUsed: wire.TimeOf(uses.Last), LeftBehind: left}
 }
 
 // missed lists the machines and API paths that kept using the old gate token during a drill.

@@ -62,7 +62,7 @@ var Routes = []Route{
 
 	{"POST", wire.PathCheckIn, Machine, nil, wire.MaxCheckBody, (*API).handleCheckIn},
 	{"POST", wire.PathRotate, Machine, nil, smallBody, (*API).rotate},
-	{"POST", wire.PathLogUpload, Machine, nil, wire.MaxLog, (*API).uploadLog},
+	{"POST", wire.PathLogUpload, Machine, nil, wire.MaxLogBytes, (*API).uploadLog},
 	{"GET", wire.PathMaterial + "/{kind}/{version}", Sleeper, nil, 0, (*API).material},
 
 	{"POST", wire.PathCertificate, Sleeper, nil, smallBody, (*API).certify},
@@ -112,10 +112,10 @@ var Routes = []Route{
 	{"GET", wire.PathOrders, Scoped, readOrderScope, 0, (*API).orders},
 	{"GET", wire.PathOrders + "/{machine}/{id}", Scoped, readOrderScope, 0, (*API).order},
 	{"POST", wire.PathOrders + "/{machine}/{id}/cancel", Scoped, orderScope, smallBody, (*API).cancelOrder},
-	{"POST", wire.PathOrderStops, Scoped, orderScope, wire.MaxBatchPartBytes, body((*API).stopOrders)},
+	{"POST", wire.PathOrderStops, Scoped, orderScope, wire.MaxBatchRequestBytes, body((*API).stopOrders)},
 	{"POST", wire.PathOrderDismissals, Person, nil, smallBody, body((*API).dismissOrders)},
 	{"POST", wire.PathOrderSupport, Scoped, readOrderScope, supportBody, body((*API).orderSupport)},
-	{"POST", wire.PathBatches, Scoped, orderScope, wire.MaxBatchPartBytes, body((*API).submitBatch)},
+	{"POST", wire.PathBatches, Scoped, orderScope, wire.MaxBatchRequestBytes, body((*API).submitBatch)},
 	{"GET", wire.PathBatches, Scoped, readOrderScope, 0, (*API).batches},
 	{"GET", wire.PathBatches + "/{submitter}/{id}", Scoped, readOrderScope, 0, (*API).batch},
 	{"POST", wire.PathBatches + "/{submitter}/{id}/cancel", Scoped, orderScope, smallBody, (*API).cancelBatch},
@@ -166,7 +166,7 @@ func (a *API) handler(serves func(*Route) bool, pages map[string]http.Handler) h
 		}
 
 		h := a.serve(rt)
-		if wire.IsList(rt.Method, rt.Path) {
+		if wire.IsCompressible(rt.Method, rt.Path) {
 			h = compress(h)
 		}
 

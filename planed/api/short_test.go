@@ -19,7 +19,7 @@ type shortSender struct {
 }
 
 func newShortSender(w *world) *shortSender {
-	s := &shortSender{w, wire.CheckHeader{Instance: "a", Seq: 1, Short: true}}
+	s := &shortSender{w, wire.CheckHeader{Instance: "a", Seq: 1, SupportsShort: true}}
 	s.full()
 	return s
 }
@@ -27,20 +27,20 @@ func newShortSender(w *world) *shortSender {
 func (s *shortSender) full() {
 	rec := s.w.checkIn(s.w.id, s.w.key, s.header.String(), running)
 	var a wire.CheckAnswer
-	if json.Unmarshal(rec.Body.Bytes(), &a) != nil || !a.Short {
+	if json.Unmarshal(rec.Body.Bytes(), &a) != nil || !a.SupportsShort {
 		s.w.t.Fatalf("the full check got %d: %s", rec.Code, rec.Body)
 	}
-	s.header.Mark = a.Mark
+	s.header.LastMark = a.Mark
 }
 
 func (s *shortSender) short(body string) *httptest.ResponseRecorder {
 	s.w.clock.Advance(30 * time.Second)
 	s.header.Seq++
 	s.header.Clock = s.w.clock.Now()
-	checkIn := wire.ShortCheck{Header: s.header, Body: wire.DigestShort([]byte(body))}
+	checkIn := wire.ShortCheck{Header: s.header, BodyDigest: wire.NewShortDigest([]byte(body))}
 	rec := s.w.do("POST", wire.PathCheckIn, s.w.id+"."+s.w.key.Reveal(), string(checkIn.Bytes()))
 	if a, err := wire.ParseShortAnswer(rec.Header().Get(wire.HeaderCheckIn), s.w.id); err == nil {
-		s.header.Mark = a.Mark
+		s.header.LastMark = a.Mark
 	}
 	return rec
 }

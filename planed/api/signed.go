@@ -48,7 +48,7 @@ func (a *API) isOwnURL(at string) bool {
 	}
 
 	return at == a.MTLSURL || slices.ContainsFunc(own, func(plane string) bool {
-		listener, err := wire.PlaneURL("https://" + net.JoinHostPort(wire.HostOf(plane), cmp.Or(mtls.Port(), "443")))
+		listener, err := wire.NormalizePlaneURL("https://" + net.JoinHostPort(wire.HostOf(plane), cmp.Or(mtls.Port(), "443")))
 		return err == nil && at == listener
 	})
 }
@@ -155,10 +155,10 @@ func conflict(format string, args ...any) error {
 }
 
 // reported returns the highest version of signed material that a machine has reported. A compromised machine
-// can report any version, so the result is capped below wire.HighestVersion, which leaves room to sign the next
+// can report any version, so the result is capped below wire.MaxStatementVersion, which leaves room to sign the next
 // version.
 func (a *API) reported(ctx context.Context, kind string) (high int64, err error) {
-	most := wire.HighestVersion(a.Now()) - 1
+	most := wire.MaxStatementVersion(a.Now()) - 1
 	_, err = a.Store.Tally(ctx, kind, func(version int64) bool {
 		high = max(high, min(version, most))
 		return true
@@ -175,7 +175,7 @@ func (a *API) signedView(doc *wire.MaterialRotation, s rotation.State, reported 
 		return ""
 	}
 
-	doc.Next, doc.Planes = max(s.High, reported)+1, a.ownURLs()
+	doc.NextVersion, doc.Planes = max(s.High, reported)+1, a.ownURLs()
 	doc.Value = a.inUse(doc.Kind, s)
 	if r := s.Run; r != nil {
 		doc.FromValue, doc.ToValue = value(r.FromSigned), value(r.ToSigned)

@@ -16,7 +16,7 @@ func TestRecordedSwitchCannotBeAltered(t *testing.T) { // R27
 	key, err := ecdsa.GenerateKey(elliptic.P256(), rand.Reader)
 	must(t, err)
 	signed := wire.BearerSwitch{RequestedAt: time.Now(), Generation: 3, Digest: secret.FromString("new").Digest().Hex()}
-	signed.Signature, err = ecdsa.SignASN1(rand.Reader, key, signed.Sum("m_1"))
+	signed.Signature, err = ecdsa.SignASN1(rand.Reader, key, signed.HashToSign("m_1"))
 	must(t, err)
 
 	for name, alter := range map[string]func(s *wire.BearerSwitch, id *string){

@@ -27,7 +27,7 @@ var Indexed = slices.DeleteFunc(slices.Clone(alertkind.Kinds), func(k alertkind.
 // Candidates selects the machines that can have a concern of Indexed, unless Grace or Down excuses them. The caller sets the
 // policy and the time.
 func Candidates(kind string) store.Selection {
-	m := alertkind.Named(kind).Machines
+	m := alertkind.ByName(kind).Machines
 	return store.Selection{Presence: m.Presence, Lifecycle: m.Lifecycle, Readiness: m.Readiness, Blocker: m.Blocker, CloneSuspected: m.Clone}
 }
 

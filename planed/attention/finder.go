@@ -68,7 +68,7 @@ func (s Finder) Concerns(ctx context.Context, lists store.Lists, stats store.Mac
 }
 
 func concernOf(kind string, keys []wire.MachineSortKey, count, names int) wire.Concern {
-	return wire.Concern{Kind: kind, Count: count, First: keys[:min(len(keys), names)]}
+	return wire.Concern{Kind: kind, Count: count, FirstMachines: keys[:min(len(keys), names)]}
 }
 
 // concern reads the rows of only those machines that may have an excuse.
@@ -184,18 +184,18 @@ func (s Finder) FailedBatches(ctx context.Context, from Rows) (orders int, batch
 	err := s.EachFailure(ctx, func(o *order.Order) {
 		orders++
 		i := slices.IndexFunc(batches, func(b wire.FailedBatch) bool { return b.Submitter == o.Submitter && b.ID == o.BatchOrID() })
-		if i < 0 && len(batches) == wire.OverviewNames {
+		if i < 0 && len(batches) == wire.MaxOverviewNames {
 			return
 		}
 
 		if i < 0 {
 			i = len(batches)
 			batches = append(batches, wire.FailedBatch{
-				Submitter: o.Submitter,
-				ID:        o.BatchOrID(),
-				Single:    o.Extra.Batch == "",
-				Kind:      o.Extra.Kind,
-				Release:   o.Extra.Release,
+				Submitter:    o.Submitter,
+				ID:           o.BatchOrID(),
+				SingleOrders: o.Extra.Batch == "",
+				Kind:         o.Extra.Kind,
+				Release:      o.Extra.Release,
 			})
 		}
 
@@ -216,8 +216,8 @@ func (s Finder) FailedBatches(ctx context.Context, from Rows) (orders int, batch
 			b.Retrying++
 		}
 
-		if len(b.First) < wire.OverviewNames {
-			b.First = append(b.First, wire.MachineSortKey{ID: o.Machine})
+		if len(b.FirstMachines) < wire.MaxOverviewNames {
+			b.FirstMachines = append(b.FirstMachines, wire.MachineSortKey{ID: o.Machine})
 			machines = append(machines, o.Machine)
 		}
 	})
@@ -227,12 +227,12 @@ func (s Finder) FailedBatches(ctx context.Context, from Rows) (orders int, batch
 
 	rows, err := from.MachinesByID(ctx, machines)
 	for _, b := range batches {
-		for i, key := range b.First {
+		for i, key := range b.FirstMachines {
 			if r := rows[key.ID]; r != nil {
-				b.First[i].Name = r.Name
+				b.FirstMachines[i].Name = r.Name
 			}
 		}
-		slices.SortFunc(b.First, wire.MachineSortKey.Compare)
+		slices.SortFunc(b.FirstMachines, wire.MachineSortKey.Compare)
 	}
 
 	return orders, batches, err

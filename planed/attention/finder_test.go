@@ -83,7 +83,7 @@ func TestOnlyUnexcusedMachinesNeedAttention(t *testing.T) {
 	concerns, err := finder.Concerns(ctx, s, stats, 1)
 	var got []string
 	for _, c := range concerns {
-		got = append(got, fmt.Sprint(c.Kind, " ", c.Count, " ", c.First[0].Name))
+		got = append(got, fmt.Sprint(c.Kind, " ", c.Count, " ", c.FirstMachines[0].Name))
 	}
 
 	want := []string{"silent 2 overslept", "down 2 rebooted", "blocked 1 full", "version_failed 1 fell-back", "health_failing 1 sick", "depot_blocked 1 walled"}

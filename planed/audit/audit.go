@@ -39,7 +39,7 @@ func Link(head wire.AuditHead, e Event) wire.AuditEntry {
 		Prev:    head.Hash,
 	}
 
-	entry.Hash, _ = entry.Sum() // Sum fails only if Prev is not a hash, which cannot happen here
+	entry.Hash, _ = entry.ComputeHash() // Sum fails only if Prev is not a hash, which cannot happen here
 	return entry
 }
 
@@ -49,7 +49,7 @@ func Head(e wire.AuditEntry) wire.AuditHead { return wire.AuditHead{Seq: e.Seq, 
 // Next returns the head of the chain after appending e, or an error if e does not follow the given
 // head.
 func Next(head wire.AuditHead, e wire.AuditEntry) (wire.AuditHead, error) {
-	sum, ok := e.Sum()
+	sum, ok := e.ComputeHash()
 	switch {
 	case e.Seq != head.Seq+1:
 		return head, fmt.Errorf("audit entries are missing or in the wrong order: entry %d follows entry %d", e.Seq, head.Seq)

@@ -122,7 +122,7 @@ func NewRoot(key crypto.Signer, now time.Time) (*x509.Certificate, error) {
 	return issue(&x509.Certificate{
 		SerialNumber: serial(),
 		// The random number distinguishes two roots in programs that show only the subject.
-		Subject:               pkix.Name{CommonName: cahint.OwnRootName + hex.EncodeToString(serial().Bytes()[:4])},
+		Subject:               pkix.Name{CommonName: cahint.OwnRootPrefix + hex.EncodeToString(serial().Bytes()[:4])},
 		NotBefore:             now.Add(-backdate),
 		NotAfter:              now.Add(rootLifetime),
 		BasicConstraintsValid: true, IsCA: true, MaxPathLen: 1,
@@ -211,9 +211,9 @@ func (s *Server) Certificate() (*tls.Certificate, error) {
 	return leaf, nil
 }
 
-// Answers reports whether a client that sends this hint (cahint.Of) can verify Certificate.
+// Answers reports whether a client that sends this hint (cahint.ForKeyID) can verify Certificate.
 func (s *Server) Answers(hint string) bool {
-	issuedByIt := func(c *x509.Certificate) bool { return cahint.Of(c.AuthorityKeyId) == hint }
+	issuedByIt := func(c *x509.Certificate) bool { return cahint.ForKeyID(c.AuthorityKeyId) == hint }
 	return hint == cahint.Any || issuedByIt(s.Intermediate) || slices.ContainsFunc(s.Cross, issuedByIt)
 }
 

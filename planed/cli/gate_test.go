@@ -160,7 +160,7 @@ func TestSIGHUPReloadsGateToken(t *testing.T) { // R26
 	}
 
 	// Simulate an outdated deployment that writes the first token back to the file.
-	if err := os.WriteFile(file, []byte(first.Line()), 0o600); err != nil {
+	if err := os.WriteFile(file, []byte(first.FileContent()), 0o600); err != nil {
 		t.Fatal(err)
 	}
 
@@ -178,7 +178,7 @@ func TestSIGHUPReloadsGateToken(t *testing.T) { // R26
 	}
 
 	// Without its own copy of the current token, the plane must not fall back to the retired one.
-	if err := errors.Join(os.WriteFile(file, []byte(first.Line()), 0o600), os.Remove(filepath.Join(p.dir, "gate.pool"))); err != nil {
+	if err := errors.Join(os.WriteFile(file, []byte(first.FileContent()), 0o600), os.Remove(filepath.Join(p.dir, "gate.pool"))); err != nil {
 		t.Fatal(err)
 	}
 

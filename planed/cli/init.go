@@ -48,7 +48,7 @@ func runInit(ctx context.Context, c *command.Call, opts initOptions) error {
 		return fault.Usagef("--url URL is missing").WithHint("planed init --data %s --url https://HOST:PORT", command.Quote(dir))
 	}
 
-	url, err := wire.PlaneURL(opts.url)
+	url, err := wire.NormalizePlaneURL(opts.url)
 	if err != nil {
 		return fault.Usagef("--url: %s", err)
 	}

@@ -24,7 +24,7 @@ func (p pagesOptions) apply(o *server.Options) error {
 		return nil
 	}
 
-	url, err := wire.PlaneURL(p.url)
+	url, err := wire.NormalizePlaneURL(p.url)
 	if err != nil {
 		return fault.Usagef("--pages-url: %s", err)
 	}

@@ -288,7 +288,7 @@ func (b *box) post(path string, s secret.Text, body string) (int, []byte, error)
 
 	req.Header.Set("Authorization", "Bearer "+b.id+"."+s.Reveal())
 	b.seq++
-	req.Header.Set(wire.HeaderCheckIn, wire.CheckHeader{Instance: b.instance, Seq: b.seq, Mark: b.mark, Clock: time.Now()}.String())
+	req.Header.Set(wire.HeaderCheckIn, wire.CheckHeader{Instance: b.instance, Seq: b.seq, LastMark: b.mark, Clock: time.Now()}.String())
 	if b.receipt != "" {
 		req.Header.Set(wire.HeaderReceipt, b.receipt)
 	}

@@ -65,7 +65,7 @@ func TestRollbackIsNoticedAndReplayed(t *testing.T) {
 	kept.admit(p.client(session), "kept")
 
 	submit := func(id string) {
-		order := &wire.OrderSubmission{Machine: kept.id, ID: id, Content: secret.FromString(id).Digest().Hex(), Sealed: []byte("age-encryption.org/v1\n" + id)}
+		order := &wire.OrderSubmission{Machine: kept.id, ID: id, ContentDigest: secret.FromString(id).Digest().Hex(), Sealed: []byte("age-encryption.org/v1\n" + id)}
 		order.ExpiresAt.Time = time.Now().Add(time.Hour)
 		if _, err := p.client(session).SubmitOrder(t.Context(), order); err != nil {
 			t.Fatal(err)

@@ -327,7 +327,7 @@ func mtlsURL(given string, plane datadir.Plane) (string, error) {
 		return "", nil
 	}
 
-	at, err := wire.PlaneURL(given)
+	at, err := wire.NormalizePlaneURL(given)
 	if err != nil {
 		return "", fault.Usagef("--mtls-url: %s", err)
 	}

@@ -98,7 +98,7 @@ func TestInvalidStatementsAreRefused(t *testing.T) { // R26, R37
 	}
 
 	if r, err := c.MaterialRotation(t.Context(), wire.MaterialURL); err != nil ||
-		r.State != wire.RotationIdle || r.Next != 2 || r.Value != p.url || len(r.Planes) != 1 {
+		r.State != wire.RotationIdle || r.NextVersion != 2 || r.Value != p.url || len(r.Planes) != 1 {
 		t.Fatalf("MaterialRotation: got %+v, error %v; want an idle rotation at the original URL, with 2 as the next version", r, err)
 	}
 }
@@ -130,7 +130,7 @@ func TestNextStatementIsAboveVersionsOfMachines(t *testing.T) { // R26
 		if err != nil {
 			t.Fatal(err)
 		}
-		return r.Next
+		return r.NextVersion
 	}
 
 	reports("box", "40")
@@ -143,13 +143,13 @@ func TestNextStatementIsAboveVersionsOfMachines(t *testing.T) { // R26
 	refusedWith(t, err, wire.CodeConflict, "the next version is 41")
 
 	r, err := c.UpdateRotation(t.Context(), wire.MaterialURL, begins(t, key, wire.NamespaceMaterial, p.moves(41, to)))
-	if err != nil || r.To != 41 || r.Next != 42 {
+	if err != nil || r.To != 41 || r.NextVersion != 42 {
 		t.Fatalf("SteerRotation: got %+v, error %v; want To = 41, Next = 42 and no error", r, err)
 	}
 
 	// A machine can report any version, but fleet must still be able to sign the next one.
 	reports("liar", "2147483647")
-	if n := next(); n < 42 || n > wire.HighestVersion(time.Now()) {
+	if n := next(); n < 42 || n > wire.MaxStatementVersion(time.Now()) {
 		t.Errorf("the next version is %d", n)
 	}
 }
@@ -210,7 +210,7 @@ func TestURLRotationSurvivesKillAtEveryStep(t *testing.T) { // R26
 		return status, a
 	}
 
-	if status, a := checkIn(old, 0); status != http.StatusOK || len(a.Want) != 0 {
+	if status, a := checkIn(old, 0); status != http.StatusOK || len(a.WantMaterial) != 0 {
 		t.Fatalf("check(old, 0): got status %v, %+v; want status 200 and empty Want", status, a)
 	}
 
@@ -220,11 +220,11 @@ func TestURLRotationSurvivesKillAtEveryStep(t *testing.T) { // R26
 	}
 
 	again()
-	if r := state(); r.Step != wire.StepWiden || !strings.Contains(r.Waiting, to) {
+	if r := state(); r.Step != wire.StepWiden || !strings.Contains(r.WaitingFor, to) {
 		t.Fatalf("state: got %+v, want Step = wire.StepWiden and Waiting containing %q", r, to)
 	}
 
-	if _, a := checkIn(old, 0); a.Want[wire.MaterialURL] != 0 {
+	if _, a := checkIn(old, 0); a.WantMaterial[wire.MaterialURL] != 0 {
 		t.Fatal("machines are sent to a URL that no person has reached")
 	}
 
@@ -237,14 +237,14 @@ func TestURLRotationSurvivesKillAtEveryStep(t *testing.T) { // R26
 	})
 
 	again()
-	if status, a := checkIn(old, 0); status != http.StatusOK || a.Want[wire.MaterialURL] != 2 {
+	if status, a := checkIn(old, 0); status != http.StatusOK || a.WantMaterial[wire.MaterialURL] != 2 {
 		t.Fatalf("check(old, 0): got status %v, %+v; want status 200 and a.Want[wire.MaterialURL] = 2", status, a)
 	}
 
 	if r := state(); len(r.Stragglers) != 1 || r.Stragglers[0].Name != "box" || r.Stragglers[0].Version != 0 {
 		t.Fatalf(`state: got %+v, want 1 entry in Stragglers, r.Stragglers[0].Name = "box" and r.Stragglers[0].Version = 0`, r)
 	}
-	if status, a := checkIn(to, 2); status != http.StatusOK || a.Want[wire.MaterialURL] != 0 {
+	if status, a := checkIn(to, 2); status != http.StatusOK || a.WantMaterial[wire.MaterialURL] != 0 {
 		t.Fatalf("check(to, 2): got status %v, %+v; want status 200 and a.Want[wire.MaterialURL] = 0", status, a)
 	}
 
@@ -312,7 +312,7 @@ func (b *box) material(url, kind string, version int64) (*wire.Material, int64) 
 		if err := json.NewDecoder(resp.Body).Decode(&e); err != nil {
 			b.p.t.Fatal(err)
 		}
-		return nil, e.Error.Want[kind]
+		return nil, e.Error.WantMaterial[kind]
 	}
 
 	var m wire.Material

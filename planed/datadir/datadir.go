@@ -86,7 +86,7 @@ type plan struct {
 // Options are the options of Init.
 type Options struct {
 	Dir     string
-	URL     string // in the form that wire.PlaneURL returns
+	URL     string // in the form that wire.NormalizePlaneURL returns
 	Owner   string
 	RootKey string // path of the root key; the default is fileRootKey in Dir
 	Now     time.Time
@@ -310,7 +310,7 @@ func Load(dir string) (Plane, error) {
 		return p, fmt.Errorf("cannot read %s: its schema is %q, but this planed supports %q", file, p.Schema, schemaPlaneFile)
 	}
 
-	if u, err := wire.PlaneURL(p.URL); err != nil || u != p.URL {
+	if u, err := wire.NormalizePlaneURL(p.URL); err != nil || u != p.URL {
 		return p, fmt.Errorf("cannot read %s: %q is not the URL of a plane", file, p.URL)
 	}
 	if p.TrustDomain == "" {

@@ -84,7 +84,7 @@ const (
 	Bits = 5 * wire.CodeLength
 )
 
-// NewCode returns a new code in the form that wire.NormalCode returns.
+// NewCode returns a new code in the form that wire.NormalizeCode returns.
 func NewCode() string {
 	var b [wire.CodeLength]byte
 	rand.Read(b[:]) // rand.Read never returns an error
@@ -94,12 +94,12 @@ func NewCode() string {
 	return string(b[:])
 }
 
-// Digest normalizes a code with wire.NormalCode. It returns the digest under which the store keeps the
+// Digest normalizes a code with wire.NormalizeCode. It returns the digest under which the store keeps the
 // code, and the normalized code. If the input cannot be a code, ok is false, and the digest matches no
 // code. The caller looks up this digest too, so that a malformed code is counted and answered like a
 // wrong one.
 func Digest(typed string) (d secret.Digest, normal string, ok bool) {
-	normal, ok = wire.NormalCode(typed)
+	normal, ok = wire.NormalizeCode(typed)
 	if !ok {
 		return secret.FromString("no code: " + typed).Digest(), "", false
 	}

@@ -74,7 +74,7 @@ func (w *Watch) Soon(ctx context.Context, by machine.By, now time.Time) ([]wire.
 
 // WarnsJob reports whether the job that uses a token needs a warning.
 func WarnsJob(t store.Token, now time.Time) bool {
-	return t.ExpiresAt.Sub(t.CreatedAt) > shortToken && t.ExpiresAt.Sub(now) <= wire.JobNotice
+	return t.ExpiresAt.Sub(t.CreatedAt) > shortToken && t.ExpiresAt.Sub(now) <= wire.JobExpiryNotice
 }
 
 // ends reports whether the time for a warning has come.

@@ -55,7 +55,7 @@ func (t *token) wire() wire.CredentialGate {
 	return wire.CredentialGate{Version: t.version, Value: t.value.Reveal()}
 }
 
-func (t *token) line() []byte { return []byte(t.wire().Line()) }
+func (t *token) line() []byte { return []byte(t.wire().FileContent()) }
 
 // equal accepts nil tokens.
 func (t *token) equal(other *token) bool {

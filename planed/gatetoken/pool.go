@@ -41,7 +41,7 @@ func FilePool(path string) Pool {
 
 		text = nil
 		for _, v := range values {
-			text = append(text, v.Line()...)
+			text = append(text, v.FileContent()...)
 		}
 
 		if err := durable.WriteFile(path, text, 0o600); err != nil {

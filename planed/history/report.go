@@ -62,7 +62,7 @@ func (l *Log) RecordOrder(o *order.Order) {
 	switch mark := o.Extra.Release; {
 	case !o.Failed(o.EndedAt):
 		return
-	case mark != nil && !mark.Removes():
+	case mark != nil && !mark.IsRemoval():
 		what = mark.String()
 	case o.Extra.Kind != wire.KindUpdate:
 		return

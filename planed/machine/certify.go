@@ -15,7 +15,7 @@ type Certification struct {
 	Key       secret.Digest // digest of the key to certify
 	Until     time.Time     // when the certificate will expire
 	At        time.Time
-	// Unreachable is wire.CertificateRequest.Unreachable.
+	// Unreachable is wire.CertificateRequest.MTLSUnreachable.
 	Unreachable bool
 	// Switch is set only after the caller has verified that Key signed it.
 	Switch *Switch

@@ -86,18 +86,18 @@ func TestLifecycleIsStoppedOnlyAfterCheckInThatSaysSo(t *testing.T) { // R12
 		t.Errorf("state(t0): got %v, want wire.LifecycleNever", got)
 	}
 
-	hear(t, r, d, 1, t0, body(wire.SaidRunning))
+	hear(t, r, d, 1, t0, body(wire.ReportedRunning))
 	if got := state(t0.Add(time.Minute)); got != wire.LifecycleRunning {
 		t.Errorf("state: got %v, want wire.LifecycleRunning", got)
 	}
 
 	v := r.View(p, e, t0.Add(time.Hour))
-	if v.Lifecycle.State != wire.LifecycleUnknown || *v.Lifecycle.Said != wire.SaidRunning ||
+	if v.Lifecycle.State != wire.LifecycleUnknown || *v.Lifecycle.SaidState != wire.ReportedRunning ||
 		!v.Lifecycle.Since.Equal(t0.Add(2*time.Minute)) || v.Presence != wire.Absent {
 		t.Errorf("View: got %+v, want an unknown state for an absent machine that last reported running", v.Lifecycle)
 	}
 
-	stop := body(wire.SaidStopping)
+	stop := body(wire.ReportedStopping)
 	reason := wire.ReasonUpdate
 	stop.Lifecycle.Reason = &reason
 	hear(t, r, d, 2, t0.Add(time.Hour), stop)
@@ -107,7 +107,7 @@ func TestLifecycleIsStoppedOnlyAfterCheckInThatSaysSo(t *testing.T) { // R12
 		}
 	}
 
-	hear(t, r, d, 3, t0.Add(49*time.Hour), body(wire.SaidRunning))
+	hear(t, r, d, 3, t0.Add(49*time.Hour), body(wire.ReportedRunning))
 	if got := state(t0.Add(49 * time.Hour)); got != wire.LifecycleRunning {
 		t.Errorf("state: got %v, want wire.LifecycleRunning", got)
 	}
@@ -123,20 +123,20 @@ func TestLifecycleIsStoppedOnlyAfterCheckInThatSaysSo(t *testing.T) { // R12
 func TestCheckInWithoutReadinessKeepsBlockers(t *testing.T) { // R15
 	p, e := Policy{Interval: 30 * time.Second}, Epoch{Opened: t0}
 	r, d := newRow(t)
-	hear(t, r, d, 1, t0, wire.CheckBody{Lifecycle: wire.Lifecycle{State: wire.SaidRunning}})
+	hear(t, r, d, 1, t0, wire.CheckBody{Lifecycle: wire.Lifecycle{State: wire.ReportedRunning}})
 	if v := r.View(p, e, t0); v.Readiness.State != wire.ReadinessUnknown || v.Accepting {
 		t.Errorf("View(p, e, t0): got %+v, want Readiness.State = wire.ReadinessUnknown and Accepting = false", v.Readiness)
 	}
 
-	hear(t, r, d, 2, t0.Add(time.Second), body(wire.SaidRunning, wire.Blocker{Code: "disk_floor"}, wire.Blocker{Code: "clock_skew", Severity: "warn"}))
-	hear(t, r, d, 3, t0.Add(2*time.Second), wire.CheckBody{Lifecycle: wire.Lifecycle{State: wire.SaidRunning}})
+	hear(t, r, d, 2, t0.Add(time.Second), body(wire.ReportedRunning, wire.Blocker{Code: "disk_floor"}, wire.Blocker{Code: "clock_skew", Severity: "warn"}))
+	hear(t, r, d, 3, t0.Add(2*time.Second), wire.CheckBody{Lifecycle: wire.Lifecycle{State: wire.ReportedRunning}})
 	if v := r.View(p, e, t0.Add(3*time.Second)); v.Readiness.State != wire.Blocked ||
 		len(v.Readiness.Blockers) != 2 || !v.Readiness.At.Equal(t0.Add(time.Second)) {
 		t.Errorf("View: got %+v, want both blockers kept with their time", v.Readiness)
 	}
 
 	hear(t, r, d, 4, t0.Add(9*time.Second),
-		body(wire.SaidRunning, wire.Blocker{Code: "clock_skew", Severity: "warn"}, wire.Blocker{Code: "memory_floor", Severity: "warn"}))
+		body(wire.ReportedRunning, wire.Blocker{Code: "clock_skew", Severity: "warn"}, wire.Blocker{Code: "memory_floor", Severity: "warn"}))
 	v := r.View(p, e, t0.Add(9*time.Second))
 	if v.Readiness.State != wire.Ready || !v.Accepting {
 		t.Errorf("View: got %+v, want Readiness.State = wire.Ready and Accepting = true", v.Readiness)
@@ -146,7 +146,7 @@ func TestCheckInWithoutReadinessKeepsBlockers(t *testing.T) { // R15
 		t.Errorf("since: %+v", s)
 	}
 
-	hear(t, r, d, 5, t0.Add(10*time.Second), body(wire.SaidRunning))
+	hear(t, r, d, 5, t0.Add(10*time.Second), body(wire.ReportedRunning))
 	if v := r.View(p, e, t0.Add(10*time.Second)); v.Readiness.State != wire.Ready || len(v.Readiness.Blockers) != 0 || v.Readiness.Blockers == nil {
 		t.Errorf("View: got %+v, want Readiness.State = wire.Ready, no Readiness.Blockers and Readiness.Blockers set", v.Readiness)
 	}
@@ -155,9 +155,9 @@ func TestCheckInWithoutReadinessKeepsBlockers(t *testing.T) { // R15
 func TestAgentsOwnBlockerBeforeProbesKeepsOthers(t *testing.T) { // R15
 	p, e := Policy{Interval: 30 * time.Second}, Epoch{Opened: t0}
 	r, d := newRow(t)
-	hear(t, r, d, 1, t0, body(wire.SaidRunning, wire.Blocker{Code: "disk_floor"}))
-	own := body(wire.SaidRunning, wire.Blocker{Code: "listener_unusable", Severity: wire.SeverityWarn})
-	own.Own = []string{"listener_unusable"}
+	hear(t, r, d, 1, t0, body(wire.ReportedRunning, wire.Blocker{Code: "disk_floor"}))
+	own := body(wire.ReportedRunning, wire.Blocker{Code: "listener_unusable", Severity: wire.SeverityWarn})
+	own.OwnBlockerCodes = []string{"listener_unusable"}
 	hear(t, r, d, 2, t0.Add(time.Second), own)
 	if v := r.View(p, e, t0.Add(time.Second)).Readiness; v.State != wire.Blocked || len(v.Blockers) != 2 || !v.At.Equal(t0) {
 		t.Errorf("readiness: got %+v, want both blockers and the original time", v)
@@ -172,7 +172,7 @@ func TestAgentsOwnBlockerBeforeProbesKeepsOthers(t *testing.T) { // R15
 
 func TestReportedTextIsCleaned(t *testing.T) { // R13, R18
 	r, d := newRow(t)
-	b := body(wire.SaidRunning)
+	b := body(wire.ReportedRunning)
 	for range 500 {
 		b.Readiness.Blockers = append(b.Readiness.Blockers, wire.Blocker{
 			Code:   "Odd Code\n",
@@ -182,7 +182,7 @@ func TestReportedTextIsCleaned(t *testing.T) { // R13, R18
 	}
 
 	b.Version = strings.Repeat("9", 1000)
-	b.Boot = "fe80::1%eth0"
+	b.BootID = "fe80::1%eth0"
 	hear(t, r, d, 1, t0, b)
 	if len(r.Reported.Blockers) != maxBlockers || len(r.Reported.Version) != maxWord || r.Reported.Boot != "[address]" {
 		t.Errorf(`got %d, %d, Reported.Boot %q; want len(r.Reported.Blockers) = %v, len(r.Reported.Version) = %v and Reported.Boot = "[address]"`,
@@ -220,7 +220,7 @@ func FuzzSuggestedName(f *testing.F) {
 
 func TestTombstoneDropsReportedData(t *testing.T) { // R23
 	r, d := newRow(t)
-	hear(t, r, d, 1, t0, body(wire.SaidRunning, wire.Blocker{Code: "x", Detail: "y"}))
+	hear(t, r, d, 1, t0, body(wire.ReportedRunning, wire.Blocker{Code: "x", Detail: "y"}))
 	if _, err := r.Label(By{Owner: true}, map[string]string{"a": "b"}, nil, t0); err != nil {
 		t.Fatal(err)
 	}

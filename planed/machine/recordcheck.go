@@ -109,12 +109,12 @@ func (r *Row) RecordCheckIn(c CheckIn, body *wire.CheckBody) CheckInOutcome {
 	r.Reported.Digest = c.Digest
 	r.Reported.BehindSince = time.Time{}
 	r.Reported.NoMTLSSince = time.Time{}
-	r.Versions = versionsOf(body.Have)
+	r.Versions = versionsOf(body.HaveMaterial)
 	before := r.Reported
 	r.copyReport(c, body)
 
 	h.Events = append(h.Events, r.changesSince(&before, c.At)...)
-	r.answer(body.Echo)
+	r.answer(body.EchoedRequests)
 	if ev := r.adoptName(body.Name, c.At); ev != nil {
 		h.Events = append(h.Events, *ev)
 	}
@@ -129,9 +129,9 @@ var bodyFormat = byte(16 + len(wire.AgentFeatures))
 
 func (r *Row) copyReport(c CheckIn, b *wire.CheckBody) {
 	t, now := &r.Reported, c.At.UTC()
-	said, reason := wire.SaidRunning, ""
-	if b.Lifecycle.State == wire.SaidStopping {
-		said = wire.SaidStopping
+	said, reason := wire.ReportedRunning, ""
+	if b.Lifecycle.State == wire.ReportedStopping {
+		said = wire.ReportedStopping
 		if b.Lifecycle.Reason != nil {
 			reason = stopReason(*b.Lifecycle.Reason)
 		}
@@ -142,14 +142,14 @@ func (r *Row) copyReport(c CheckIn, b *wire.CheckBody) {
 	}
 
 	t.Said, t.Reason = said, reason
-	if Word(b.Boot) != t.Boot { // two copies of a disk also count alike
+	if Word(b.BootID) != t.Boot { // two copies of a disk also count alike
 		t.Forgot = b.Boots != 0 && b.Boots == t.Boots && !r.CloneSuspected
 	}
 	if b.Boots != 0 {
 		t.Boots = b.Boots
 	}
 
-	t.Boot, t.Proxy = Word(b.Boot), b.Proxy
+	t.Boot, t.Proxy = Word(b.BootID), b.Proxy
 	t.Version, t.OS, t.Arch, t.CheckURL = Word(b.Version), Word(b.OS), Word(b.Arch), text(b.CheckURL, c.OwnURL)
 	if b.Scope != "" {
 		t.Scope = Word(b.Scope)
@@ -173,13 +173,13 @@ func (r *Row) copyReport(c CheckIn, b *wire.CheckBody) {
 
 	// Until its probes have run, agentd can report only the blockers that it detects directly. b.Own lists
 	// their codes. Update just those blockers and keep the rest (R15).
-	if len(b.Own) > 0 {
+	if len(b.OwnBlockerCodes) > 0 {
 		var found []wire.Blocker
 		if b.Readiness != nil {
 			found = slices.Clone(b.Readiness.Blockers)
 		}
 		for _, old := range t.Blockers {
-			if !slices.Contains(b.Own, old.Code) {
+			if !slices.Contains(b.OwnBlockerCodes, old.Code) {
 				found = append(found, old)
 			}
 		}
@@ -228,7 +228,7 @@ func stopReason(s string) string {
 func blockers(old, found []wire.Blocker, now time.Time, ownURL func(string) bool) []wire.Blocker {
 	since := make(map[string]*wire.Time, len(old))
 	for _, b := range old {
-		since[b.Identity()] = b.Since
+		since[b.DedupKey()] = b.Since
 	}
 
 	if len(found) > maxBlockers {
@@ -241,7 +241,7 @@ func blockers(old, found []wire.Blocker, now time.Time, ownURL func(string) bool
 		if b.Severity != wire.SeverityWarn {
 			b.Severity = wire.SeverityBlock
 		}
-		if at, ok := since[b.Identity()]; ok {
+		if at, ok := since[b.DedupKey()]; ok {
 			b.Since = at
 		}
 		set = append(set, b)

@@ -11,7 +11,7 @@ import (
 func releases(reported []wire.MachineRelease) (kept []wire.MachineRelease) {
 	for _, r := range reported {
 		known := slices.ContainsFunc(kept, func(other wire.MachineRelease) bool { return other.Name == r.Name })
-		if len(kept) < wire.MaxReleases && !known && r.Check() == nil && !r.Removes() {
+		if len(kept) < wire.MaxReleases && !known && r.Check() == nil && !r.IsRemoval() {
 			kept = append(kept, r)
 		}
 	}

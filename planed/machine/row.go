@@ -127,7 +127,7 @@ type Reported struct {
 	Instance string     `json:"instance,omitempty"` // identifies one run of agentd
 	Seq      uint64     `json:"seq,omitempty"`      // sequence number of the last check-in that changed the row; resets when agentd restarts
 	Digest   BodyDigest `json:"body,omitzero"`
-	Said     string     `json:"said,omitempty"` // "" (never), wire.SaidRunning or wire.SaidStopping
+	Said     string     `json:"said,omitempty"` // "" (never), wire.ReportedRunning or wire.ReportedStopping
 	Reason   string     `json:"reason,omitempty"`
 	Since    time.Time  `json:"since,omitzero"` // when Said or Reason last changed
 	Boot     string     `json:"boot,omitempty"`

@@ -30,7 +30,7 @@ func (t *Reported) tellSigners(b *wire.CheckBody) {
 	if b.SignerKinds != nil {
 		t.SignerKinds = kindsOf(reported, b.SignerKinds)
 		t.SignerKinds.Incomplete = b.SignerKinds.Incomplete || len(b.Signers) > wire.MaxReportedSigners
-		if team := b.SignerKinds.Team; team != nil && team.InBounds() {
+		if team := b.SignerKinds.Team; team != nil && team.WithinLimits() {
 			t.SignerKinds.Team = team
 		}
 	}
@@ -60,12 +60,12 @@ func validFingerprints(all []string) (valid []string) {
 func kindsOf(keys []string, reported *wire.SignerKinds) *wire.SignerKinds {
 	kinds := new(wire.SignerKinds)
 	for _, key := range keys {
-		switch reported.Of(key) {
+		switch reported.KindOf(key) {
 		case wire.SignerOrdersOnly:
 			kinds.OrdersOnly = append(kinds.OrdersOnly, key)
 		case wire.SignerLimited:
 			kinds.Limited = append(kinds.Limited, key)
-			kinds.AddEnd(key, reported.Until[key])
+			kinds.AddExpiry(key, reported.Until[key])
 		}
 	}
 	return kinds
@@ -76,7 +76,7 @@ func (r *Row) ReportedSigners() *wire.MachineSigners {
 	t := &r.Reported
 	report := &wire.MachineSigners{Signers: []wire.ReportedSigner{}}
 	for _, key := range t.Signers {
-		report.Signers = append(report.Signers, wire.ReportedSigner{Fingerprint: key, Kind: t.SignerKinds.Of(key)})
+		report.Signers = append(report.Signers, wire.ReportedSigner{Fingerprint: key, Kind: t.SignerKinds.KindOf(key)})
 	}
 
 	if t.SignerKinds != nil {
@@ -109,7 +109,7 @@ func (r *Row) changesSince(before *Reported, now time.Time) (events []audit.Even
 func signerChanges(before, after *Reported) map[string]string {
 	changes := map[string][]string{}
 	for _, key := range after.Signers {
-		was, is := before.SignerKinds.Of(key), after.SignerKinds.Of(key)
+		was, is := before.SignerKinds.KindOf(key), after.SignerKinds.KindOf(key)
 		switch {
 		case !slices.Contains(before.Signers, key):
 			changes["added"] = append(changes["added"], key+" ("+string(is)+")")

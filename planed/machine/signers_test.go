@@ -33,7 +33,7 @@ func TestChangesOfSignersAndVersionAreAudited(t *testing.T) {
 		{name: "removed", version: "2", kinds: &wire.SignerKinds{Limited: []string{"text"}},
 			events: "machine.signers map[removed:a, b]", report: "[] false"},
 	} {
-		body := body(wire.SaidRunning)
+		body := body(wire.ReportedRunning)
 		body.Version = step.version
 		body.Signers, body.SignerKinds = step.signers, step.kinds
 		if step.unprobed {

@@ -24,7 +24,7 @@ const (
 
 // Traits returns the traits of the row.
 func (r *Row) Traits() (t Traits) {
-	if r.Reported.Said == wire.SaidStopping {
+	if r.Reported.Said == wire.ReportedStopping {
 		t |= saidStopping
 	} else if r.Reported.Said != "" {
 		t |= saidRunning

@@ -66,7 +66,7 @@ func (r *Row) lifecycle(state string, absentSince time.Time) wire.MachineLifecyc
 		return l
 	}
 
-	l.Said, l.Since = new(r.Reported.Said), wire.TimeOf(r.Reported.Since)
+	l.SaidState, l.Since = new(r.Reported.Said), wire.TimeOf(r.Reported.Since)
 	switch {
 	case state == wire.LifecycleStopped && r.Reported.Reason != "":
 		l.Reason = new(r.Reported.Reason)

@@ -172,7 +172,7 @@ func (n *Notifier) queueGroup(ctx context.Context, why cause, g *group, now time
 	}
 
 	slices.SortFunc(all, wire.MachineSortKey.Compare)
-	machines.First = slices.Clone(all[:min(len(all), wire.MaxGroupNames)])
+	machines.FirstMachines = slices.Clone(all[:min(len(all), wire.MaxGroupNames)])
 	event, predicate := why.describe()
 	summary := fmt.Sprintf("%d machines %s: %s", len(all), predicate, examples(all, len(all)))
 	if machines.CutOff {

@@ -165,7 +165,7 @@ func (p *plane) Machine(_ context.Context, id string) (*machine.Row, error) {
 	}
 
 	if p.reason != "" {
-		reported.Said, reported.Reason = wire.SaidStopping, p.reason
+		reported.Said, reported.Reason = wire.ReportedStopping, p.reason
 	}
 
 	return &machine.Row{ID: id, Labels: p.labels[id], LastCheckIn: cmp.Or(p.last[id], time.Now()), Reported: reported}, nil

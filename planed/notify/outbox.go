@@ -44,7 +44,7 @@ func (q *queued) concerns() (subjects []string, topic problem) {
 	case q.Machines != nil:
 		return q.Machines, q.Topic
 	case q.Group != nil:
-		for _, m := range q.Group.First {
+		for _, m := range q.Group.FirstMachines {
 			subjects = append(subjects, m.ID)
 		}
 		if len(subjects) < q.Group.Count {

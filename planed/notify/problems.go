@@ -43,13 +43,13 @@ func (n *Notifier) reportProblems(ctx context.Context) error {
 
 	gone := maps.Clone(n.state.Problems)
 	for _, kind := range alertkind.Kinds {
-		if kind.Notice == alertkind.OwnEvents {
+		if kind.NotifyMode == alertkind.OwnEvents {
 			continue
 		}
-		for _, p := range kind.Find(&doc, now) {
+		for _, p := range kind.FindProblems(&doc, now) {
 			key := kind.Name + "/" + p.Subject
 			delete(gone, key)
-			if n.state.Problems[key] == "" && isDue(key, kind.Delay+p.Delay) {
+			if n.state.Problems[key] == "" && isDue(key, kind.NotifyDelay+p.ExtraDelay) {
 				n.state.Problems[key] = p.Summary
 				n.enqueue(queued{Event: wire.NotifyProblem, At: now, Kind: kind.Name, Summary: p.Summary})
 			}
@@ -65,7 +65,7 @@ func (n *Notifier) reportProblems(ctx context.Context) error {
 
 func (n *Notifier) resolve(key string, now time.Time) {
 	kind, _, _ := strings.Cut(key, "/")
-	if alertkind.Named(kind).Notice == alertkind.StartAndEnd {
+	if alertkind.ByName(kind).NotifyMode == alertkind.StartAndEnd {
 		n.enqueue(queued{Event: wire.NotifyResolved, At: now, Kind: kind, Summary: "resolved: " + n.state.Problems[key]})
 	}
 	delete(n.state.Problems, key)

@@ -85,7 +85,7 @@ func (p *plane) checkBeliefs() {
 		isAccepted := slices.Contains(p.accepted, doc)
 		machines := []wire.MachineSortKey{{ID: doc.Machine.ID}}
 		if doc.Group != nil {
-			machines = doc.Group.First
+			machines = doc.Group.FirstMachines
 		}
 
 		claim := claims[doc.Event]

@@ -43,12 +43,12 @@ func (q *queued) remove(ids map[string]bool) {
 		return
 	}
 
-	named := slices.DeleteFunc(slices.Clone(q.Group.First), func(m wire.MachineSortKey) bool { return ids[m.ID] })
+	named := slices.DeleteFunc(slices.Clone(q.Group.FirstMachines), func(m wire.MachineSortKey) bool { return ids[m.ID] })
 	if len(named) == 0 { // the event has only the IDs of the others
 		named = []wire.MachineSortKey{{ID: rest[0]}}
 	}
 	q.Machines = rest
-	q.Group = &wire.MachineGroup{Count: len(rest), First: named}
+	q.Group = &wire.MachineGroup{Count: len(rest), FirstMachines: named}
 
 	why := cause{kind: q.Topic}
 	if len(rest) == 1 {

@@ -15,8 +15,8 @@ func (o *Order) RecordDownload(r *wire.OrderReport) (changed bool) {
 	d := *r.Download
 	d.SizeBytes = max(d.SizeBytes, 0)
 	d.ReceivedBytes = min(max(d.ReceivedBytes, 0), d.SizeBytes)
-	if d.Stuck != "" {
-		d.Stuck = machine.Code(d.Stuck)
+	if d.StuckReason != "" {
+		d.StuckReason = machine.Code(d.StuckReason)
 	}
 
 	changed = d != o.Extra.Download

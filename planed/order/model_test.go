@@ -129,13 +129,13 @@ func (m *model) exchange(faults bool) {
 		m.note("the machine gets %s again", id)
 		m.journal[id] = strings.TrimSuffix(state, "!")
 	case !m.now.Before(got.ExpiresAt):
-		m.report(faults, id, wire.OrderReport{State: wire.OrderRefused, Claim: claims, Code: wire.OrderExpiredCode})
+		m.report(faults, id, wire.OrderReport{State: wire.OrderRefused, ClaimNumber: claims, Code: wire.OrderExpiredCode})
 	case mood == 0:
-		m.report(faults, id, wire.OrderReport{State: wire.OrderWaiting, Claim: claims, Code: "disk_floor"})
+		m.report(faults, id, wire.OrderReport{State: wire.OrderWaiting, ClaimNumber: claims, Code: "disk_floor"})
 	case mood == 1:
 		// The machine does not record this refusal in its journal. If the report gets lost, the plane hands out the
 		// order again. The machine may then start it, as it would if a person had added the signer in the meantime.
-		m.report(faults, id, wire.OrderReport{State: wire.OrderRefused, Claim: claims, Code: wire.OrderSignerUnknown})
+		m.report(faults, id, wire.OrderReport{State: wire.OrderRefused, ClaimNumber: claims, Code: wire.OrderSignerUnknown})
 	default:
 		m.note("the machine starts %s", id)
 		m.journal[id] = wire.OrderRunning

@@ -23,11 +23,11 @@ type Claim struct {
 
 // ClaimOf converts a machine's claim request from its wire format.
 func ClaimOf(c *wire.OrderClaim) Claim {
-	out := Claim{Have: c.Have, Idle: c.Idle, Stopped: c.Stopped, Recalls: c.Recalls, DayShiftS: c.DayShiftS}
+	out := Claim{Have: c.HaveOrders, Idle: c.Idle, Stopped: c.Stopped, Recalls: c.SupportsRecalls, DayShiftS: c.DayShiftS}
 	if holds := cmp.Or(c.Holds, c.VendorHolds); holds != "" {
 		out.Holds = machine.Code(holds)
 	}
-	for _, workspaceDigest := range c.Busy {
+	for _, workspaceDigest := range c.BusyWorkspaces {
 		out.Busy = append(out.Busy, digestOf(workspaceDigest))
 	}
 	return out

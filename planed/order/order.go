@@ -82,7 +82,7 @@ func New(s *wire.OrderSubmission, by machine.By, owner string, now time.Time) *O
 		ID:              s.ID,
 		Submitter:       by.Person,
 		Owner:           owner,
-		Content:         s.Content,
+		Content:         s.ContentDigest,
 		Replaces:        s.Replaces,
 		WorkspaceDigest: s.WorkspaceDigest,
 		Alone:           s.Alone,
@@ -239,9 +239,9 @@ func (o *Order) final() bool {
 func (o *Order) MayHaveRun() bool { return o.Code == wire.OrderPlaneRestored }
 
 // Report applies a status report from the machine. It ignores duplicates. It also ignores a "not started"
-// report that belongs to an earlier claim of this order (see wire.OrderReport.Claim).
+// report that belongs to an earlier claim of this order (see wire.OrderReport.ClaimNumber).
 func (o *Order) Report(r *wire.OrderReport, now time.Time) (changed bool, events []audit.Event) {
-	late := r.Claim != 0 && r.Claim != o.Claims && (r.State == wire.OrderWaiting || r.State == wire.OrderRefused)
+	late := r.ClaimNumber != 0 && r.ClaimNumber != o.Claims && (r.State == wire.OrderWaiting || r.State == wire.OrderRefused)
 	if o.final() || late {
 		return false, nil
 	}
@@ -249,7 +249,7 @@ func (o *Order) Report(r *wire.OrderReport, now time.Time) (changed bool, events
 	switch r.State {
 	case wire.OrderWaiting:
 		// A machine reports a start just before it happens, and retracts that if it could not create the session.
-		unstarted := o.State == wire.OrderRunning && r.Claim == o.Claims
+		unstarted := o.State == wire.OrderRunning && r.ClaimNumber == o.Claims
 		if o.State != wire.OrderClaimed && !unstarted {
 			return false, nil
 		}
@@ -262,7 +262,7 @@ func (o *Order) Report(r *wire.OrderReport, now time.Time) (changed bool, events
 
 		o.Extra.Window = o.Extra.Window.withHold(o.Blocker != "", now)
 		if r.Code == wire.CodeClockSkew {
-			o.RetryAt = now.UTC().Add(wire.ClockSkewRetry)
+			o.RetryAt = now.UTC().Add(wire.ClockSkewRetryDelay)
 		}
 
 		return true, nil
@@ -294,7 +294,7 @@ func (o *Order) Report(r *wire.OrderReport, now time.Time) (changed bool, events
 	}
 
 	state, code := r.State, ""
-	answersRecall := state == wire.OrderRefused && r.Claim == 0 && (r.Code == wire.OrderJournalLost || r.Code == wire.OrderNotRun)
+	answersRecall := state == wire.OrderRefused && r.ClaimNumber == 0 && (r.Code == wire.OrderJournalLost || r.Code == wire.OrderNotRun)
 	switch {
 	case answersRecall && o.State == wire.OrderRunning:
 		state, code = wire.OrderInterrupted, wire.OrderForgotten
@@ -314,7 +314,7 @@ func (o *Order) Report(r *wire.OrderReport, now time.Time) (changed bool, events
 		code = machine.Code(r.Code)
 	case state == wire.OrderDone:
 		o.Exit = r.Exit
-		if r.Proof.Fits() {
+		if r.Proof.WithinLimits() {
 			o.Extra.Proof = r.Proof
 		}
 
@@ -398,11 +398,11 @@ func (o *Order) AskToStop(by machine.By, now time.Time) audit.Event {
 
 // StopAnswered records the machine's receipt for the stop.
 func (o *Order) StopAnswered(r wire.StopReceipt, now time.Time) []audit.Event {
-	if r.Refused == "" {
+	if r.RefusedReason == "" {
 		o.Extra.Stop = wire.StopAccepted
 		return nil
 	}
-	o.Extra.Stop = machine.Code(r.Refused)
+	o.Extra.Stop = machine.Code(r.RefusedReason)
 	if o.Extra.Stop == wire.StopSent { // the plane would announce a stop that it no longer has
 		o.Extra.Stop = wire.OrderRefused
 	}
@@ -433,7 +433,7 @@ func (o *Order) View(m *wire.Machine, name string, now, opened time.Time) wire.O
 		Repair:          o.Extra.Repair,
 		Relay:           o.Extra.Relay,
 		NotBefore:       wire.TimeOf(o.Extra.NotBefore),
-		Stop:            o.Extra.Stop,
+		StopStatus:      o.Extra.Stop,
 		ShutdownPending: o.Extra.Return.Shutdown,
 		Awaits:          o.Awaits,
 		Kind:            o.Extra.Kind,

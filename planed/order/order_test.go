@@ -62,7 +62,7 @@ func TestRepeatedReportChangesNothing(t *testing.T) { // R38
 func TestLateReportDoesNotGiveOrderBack(t *testing.T) { // R38
 	o := example(1)
 	o.Claim(now)
-	back := wire.OrderReport{State: wire.OrderWaiting, Claim: o.Claims, Code: "disk_floor"}
+	back := wire.OrderReport{State: wire.OrderWaiting, ClaimNumber: o.Claims, Code: "disk_floor"}
 	report(t, o, back, wire.OrderWaiting)
 	o.Claim(now)
 	report(t, o, back, wire.OrderClaimed)

@@ -47,7 +47,7 @@ func RankOf(by machine.By, o *Order) Rank {
 // managesMark reports whether a user's version may displace everyone else's orders for that release. A limited user
 // qualifies only for the releases that they may publish, and never for a removal.
 func managesMark(by machine.By, mark *wire.ReleaseMark) bool {
-	return by.ManagesAll() || (!mark.Removes() && slices.Contains(by.Publishes.Releases, mark.Name))
+	return by.ManagesAll() || (!mark.IsRemoval() && slices.Contains(by.Publishes.Releases, mark.Name))
 }
 
 // Release is what the plane remembers of a release, also after its batches are gone. Stores keep it in this JSON format.
@@ -74,8 +74,8 @@ func (r *Release) YieldsBefore(other *Release) bool {
 	switch {
 	case r.Managed != other.Managed:
 		return other.Managed
-	case own.Removes() != others.Removes():
-		return own.Removes()
+	case own.IsRemoval() != others.IsRemoval():
+		return own.IsRemoval()
 	}
 	return own.Number < others.Number
 }
@@ -85,7 +85,7 @@ func (r *Release) RecordBatch(b *Batch, about wire.BatchAbout) {
 	mark, latest := about.Release, r.Latest.Release
 	switch {
 	case r.Managed && !b.Managed:
-	case latest == nil, b.Managed && !r.Managed, latest.Removes() && mark.Number > latest.Number:
+	case latest == nil, b.Managed && !r.Managed, latest.IsRemoval() && mark.Number > latest.Number:
 		*r = Release{Since: mark.Number, Batch: b.Number, Latest: about, Managed: b.Managed, Proven: r.Proven}
 	case b.Promotion != 0 && !b.CatchesUp && mark.Number <= latest.Number:
 		r.Promoting = b.Number
@@ -178,7 +178,7 @@ func ViewLacked(orders []*Order, m *wire.Machine, now, opened time.Time) (lacked
 	return lacked
 }
 
-// ViewRepeats returns the machine's orders that reinstall its current version, for wire.ReleaseMachine.Repeats.
+// ViewRepeats returns the machine's orders that reinstall its current version, for wire.ReleaseMachine.RepeatOrders.
 func ViewRepeats(orders []*Order, m *wire.Machine, now, opened time.Time) (repeats []wire.OrderRecord) {
 	for _, o := range orders {
 		if mark := o.Extra.Release; o.Extra.Repeats && mark.Number == m.Release(mark.Name).Number {
@@ -200,7 +200,7 @@ func (e *Entry) HasBasis() bool { return !e.Claimed && e.Extra.Release != nil &&
 // ConflictsWith reports whether an order with HasBasis was signed for a name or labels that its machine no longer has.
 func (e *Entry) ConflictsWith(m *machine.Row) bool {
 	t := &e.Extra
-	pending := releasestate.Pending{Version: *t.Release, Basis: t.Basis, Window: t.Window.Daily, Repeats: t.Repeats, Selector: t.Selector}
+	pending := releasestate.PendingOrder{Version: *t.Release, Basis: t.Basis, Window: t.Window.Daily, IsReapply: t.Repeats, Selector: t.Selector}
 	return pending.ConflictsWith(m.Name, m.Labels)
 }
 
@@ -211,7 +211,7 @@ func (e *Entry) HeedsHealth() bool { return e.isRoutine() && !e.Extra.Basis.Inhe
 // not count, because it may be a rollback.
 func (e *Entry) isRoutine() bool {
 	t := &e.Extra
-	spreadsVersion := t.Release != nil && !t.Release.Removes() && !t.Repeats
+	spreadsVersion := t.Release != nil && !t.Release.IsRemoval() && !t.Repeats
 	return !e.Claimed && spreadsVersion && t.Basis != nil && !t.Basis.Urgent
 }
 
@@ -309,7 +309,7 @@ func keepFirstSequence(queue []Entry, now time.Time) {
 
 // installsFirst reports whether the order is waiting, and is for a release that its machine did not have at submission.
 func (e *Entry) installsFirst() bool {
-	return !e.Claimed && e.Extra.Release != nil && !e.Extra.Release.Removes() && !e.Extra.HadRelease
+	return !e.Claimed && e.Extra.Release != nil && !e.Extra.Release.IsRemoval() && !e.Extra.HadRelease
 }
 
 // supersede takes a machine's orders for one release, and holds or replaces those for which there is a later version.
@@ -326,7 +326,7 @@ func supersede(orders []*Entry, now time.Time) {
 		repairsFirst := e.Extra.Repeats && !e.early(now) && mark.Number >= max(ranked.due, mine.due)
 		if !e.Claimed && !repairsFirst && mark.Number < max(ranked.highest, mine.highest) {
 			e.Gate = wire.OrderWaitsRelease
-			e.Replaced = ranked.suffice || mine.suffice || (e.VersionEstimate == VersionUnproven && !mark.Removes())
+			e.Replaced = ranked.suffice || mine.suffice || (e.VersionEstimate == VersionUnproven && !mark.IsRemoval())
 		}
 		if e.Extra.Rank == RankOther {
 			own[e.Submitter] = mine.with(e, now)
@@ -348,7 +348,7 @@ func (l laterOrders) with(e *Entry, now time.Time) laterOrders {
 	if !e.early(now) && !e.superseded() {
 		l.due = max(l.due, mark.Number)
 	}
-	return laterOrders{max(l.highest, mark.Number), l.due, l.suffice || mark.Removes() || (e.superseded() && e.VersionEstimate == VersionGood)}
+	return laterOrders{max(l.highest, mark.Number), l.due, l.suffice || mark.IsRemoval() || (e.superseded() && e.VersionEstimate == VersionGood)}
 }
 
 // sortByReleaseAge sorts each group of consecutive waiting release orders, so that older releases come first.
@@ -388,7 +388,7 @@ func canSwap(a, b *Entry) bool {
 func (o *Order) ConfirmedBy(reported []wire.MachineRelease) bool {
 	mark := *o.Extra.Release
 	i := slices.IndexFunc(reported, func(r wire.MachineRelease) bool { return r.Name == mark.Name })
-	if mark.Removes() {
+	if mark.IsRemoval() {
 		return o.Extra.HadRelease && reported != nil && i < 0
 	}
 	return i >= 0 && reported[i].ReleaseMark == mark

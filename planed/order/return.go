@@ -61,7 +61,7 @@ func (o *Order) Expect(report *wire.OrderReport, r *machine.Row, b *Batch, minIn
 // Awaits returns what the plane is still waiting for after an order that ended at this time: wire.AwaitsBoot,
 // wire.AwaitsCheckIn, or "" if the machine has returned. It waits for nothing if the agent was uninstalled.
 func (w Return) Awaits(r *machine.Row, ended time.Time) string {
-	stopped := r.Reported.Said == wire.SaidStopping
+	stopped := r.Reported.Said == wire.ReportedStopping
 	switch {
 	case stopped && r.Reported.Reason == wire.ReasonUninstall:
 	case stopped && r.Reported.Reason != wire.ReasonReboot && w.Optional:

@@ -41,7 +41,7 @@ type Extra struct {
 	// Basis holds the facts that a release order was signed for. It is nil if an older fleet submitted the order, or an
 	// older planed rewrote it.
 	Basis *wire.OrderBasis `json:"basis,omitempty"`
-	// Selector extends Basis: see releasestate.Pending.Selector.
+	// Selector extends Basis: see releasestate.PendingOrder.Selector.
 	Selector string `json:"selector,omitempty"`
 
 	Token string `json:"token,omitempty"` // the digest of the token that submitted the order
@@ -62,7 +62,7 @@ type Extra struct {
 	AwaitsIdle bool `json:"awaits_idle,omitempty"`
 
 	Holds string `json:"holds,omitempty"` // see Holds
-	Stop  string `json:"stop,omitempty"`  // see wire.OrderRecord.Stop
+	Stop  string `json:"stop,omitempty"`  // see wire.OrderRecord.StopStatus
 	Phase string `json:"phase,omitempty"` // see wire.OrderRecord.Phase
 	// RenewedAt stores Order.RenewedAt if the next renewal is more than Lease away. A store may forget other renewals
 	// when the plane restarts, because those machines report again before they count as silent.

@@ -188,7 +188,7 @@ func (o *Order) waitsFor(m *wire.Machine, now time.Time) (codes []string) {
 		for _, b := range m.Readiness.Blockers {
 			// Older agents ignore a vendor's blocker, so it is listed only once the machine has given it as the reason
 			// in a claim.
-			holds := wire.HoldsOrders(b.Code) && !wire.IsVendorCode(b.Code)
+			holds := wire.BlocksOrders(b.Code) && !wire.IsVendorCode(b.Code)
 			if holds && b.Severity == wire.SeverityBlock && holdsBack(b.Code, o.Extra) {
 				add(b.Code)
 			}

@@ -72,7 +72,7 @@ func (w Window) stuckAfter(since time.Time) (wait time.Duration) {
 		return wire.StuckAfter
 	}
 	start := w.local(since)
-	if w.Daily.Open(start) { // the rest of this opening may be too short
+	if w.Daily.IsOpen(start) { // the rest of this opening may be too short
 		wait = w.Daily.ClosesIn(start)
 	}
 	for range missedWindows {

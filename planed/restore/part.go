@@ -129,7 +129,7 @@ func Plane(ctx context.Context, part io.Reader, o PlaneOptions) (*Report, error)
 	}
 
 	mark := restoremark.Open(o.Dir)
-	run.isRepeated = mark.Check("") != nil
+	run.isRepeated = mark.CheckKey("") != nil
 	state := restoremark.State{Digest: o.Invitation.Hex(), RestoredAt: o.Now().UTC()}
 	if !o.Invitation.IsZero() { // the old store is never without the mark
 		if err := mark.Set(state); err != nil {

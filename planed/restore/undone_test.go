@@ -21,7 +21,7 @@ func TestRestoreNeverReusesLostVersion(t *testing.T) {
 		{"a clock in the past", highInBackup + 1, now.AddDate(-20, 0, 0)},
 	} {
 		t.Run(c.name, func(t *testing.T) {
-			signable := wire.HighestVersion(c.now.AddDate(0, -1, 0))
+			signable := wire.MaxStatementVersion(c.now.AddDate(0, -1, 0))
 			if next := versionAfterRestore(highInBackup, c.now) + 1; next <= c.lost || next > signable {
 				t.Errorf("got the next version %d, want more than %d and at most %d", next, c.lost, signable)
 			}

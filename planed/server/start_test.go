@@ -31,7 +31,7 @@ func TestStartEnablesChecksInAPI(t *testing.T) { // R26, R54, R55
 		"gate token":       a.Gate != nil,
 		"touch":            a.RequireTouch,
 		"certificate life": a.CertificateLifetime == time.Hour,
-		"restore lock":     errors.Is(a.Restored.Check(""), restoremark.ErrRestored),
+		"restore lock":     errors.Is(a.Restored.CheckKey(""), restoremark.ErrRestored),
 		"receipts":         a.Rollback != nil && len(a.Rollback.Key) >= 16,
 		"URL":              a.SignedURL != nil,
 		"roots":            a.Trust != nil,

@@ -121,23 +121,23 @@ func (s *server) putInvitation(atPlane, atDepot secret.Text) error {
 }
 
 // findCurrent reports whether both servers would take an invitation that nobody has used.
-func findCurrent(invited invitation.Invitation, signers string) (invitation.AtDepot, bool) {
+func findCurrent(invited invitation.Invitation, signers string) (invitation.DepotEntry, bool) {
 	if latest, err := readOwnerInvite(); err != nil || invited.Servers == nil || latest != invited.Secret {
-		return invitation.AtDepot{}, false
+		return invitation.DepotEntry{}, false
 	}
-	for _, known := range invitation.InSigners([]byte(signers)) {
+	for _, known := range invitation.ParseDepotEntries([]byte(signers)) {
 		if known.Digest == invited.Servers.DepotSecret.Digest() {
 			return known, time.Until(known.ExpiresAt) > keepsFor
 		}
 	}
-	return invitation.AtDepot{}, false
+	return invitation.DepotEntry{}, false
 }
 
 // newInvitation creates a secret at each server. The plane drops the owner's earlier invitation. At the depot, the earlier
 // ones expire. Their lines stay if they can stand for somebody's key, which none does until the plane is used.
-func (s *server) newInvitation(ctx context.Context, signers string, used bool) (i invitation.Invitation, atDepot invitation.AtDepot, err error) {
+func (s *server) newInvitation(ctx context.Context, signers string, used bool) (i invitation.Invitation, atDepot invitation.DepotEntry, err error) {
 	i.Servers = &invitation.Servers{DepotSecret: secret.New("fd_")}
-	atDepot = invitation.AtDepot{Digest: i.Servers.DepotSecret.Digest(), ExpiresAt: time.Now().Add(datadir.InvitationLifetime)}
+	atDepot = invitation.DepotEntry{Digest: i.Servers.DepotSecret.Digest(), ExpiresAt: time.Now().Add(datadir.InvitationLifetime)}
 	plane, err := admin.Dial(PlaneDir, datadir.FileSocket)
 	if err != nil {
 		return i, atDepot, err
@@ -154,11 +154,11 @@ func (s *server) newInvitation(ctx context.Context, signers string, used bool) (
 	}
 
 	if !used {
-		isInvitation := func(line string) bool { return len(invitation.InSigners([]byte(line))) > 0 }
+		isInvitation := func(line string) bool { return len(invitation.ParseDepotEntries([]byte(line))) > 0 }
 		signers = strings.Join(slices.DeleteFunc(slices.Collect(strings.Lines(signers)), isInvitation), "")
 	}
 
-	signers = invitation.EndUnused(signers)
+	signers = invitation.ExpireAll(signers)
 	return i, atDepot, putFile(depotSigners, withLine(signers, atDepot.Line()))
 }
 

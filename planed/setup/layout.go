@@ -18,7 +18,7 @@ const (
 	innerDepot = "127.0.0.1:7444"
 )
 
-// layout says where the two servers are. Its URLs have the form that wire.PlaneURL returns. One is empty if that server
+// layout says where the two servers are. Its URLs have the form that wire.NormalizePlaneURL returns. One is empty if that server
 // does not exist.
 type layout struct{ plane, depot string }
 
@@ -27,7 +27,7 @@ var hostName = regexp.MustCompile(`^[a-z0-9_]([a-z0-9_.-]{0,251}[a-z0-9])?$`)
 
 // parseURL checks the value of a flag.
 func parseURL(flag, value string) (string, error) {
-	u, err := wire.PlaneURL(value)
+	u, err := wire.NormalizePlaneURL(value)
 	if err != nil {
 		return "", fault.Usagef("%s must be https://HOST or https://HOST:PORT, not %q", flag, value)
 	}

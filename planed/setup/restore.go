@@ -351,7 +351,7 @@ func (r *restoration) noteOtherURLs(context.Context) error {
 	if r.want.plane != r.saved.Plane.URL {
 		r.Say("plane", note, r.want.plane, "--url", r.saved.Plane.URL)
 	}
-	if saved, err := wire.PlaneURL(r.saved.Depot); err == nil && r.want.depot != saved {
+	if saved, err := wire.NormalizePlaneURL(r.saved.Depot); err == nil && r.want.depot != saved {
 		r.Say("depot", note, r.want.depot, "--depot-url", saved)
 	}
 	return nil

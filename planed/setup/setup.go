@@ -193,7 +193,7 @@ func (s *server) readLayout(context.Context) (err error) {
 
 	s.was.plane = s.plane.URL
 	s.URL = cmp.Or(s.URL, s.plane.URL)
-	s.was.depot, _ = wire.PlaneURL(setting(settings, "URL")) // a depot without a valid URL gets one
+	s.was.depot, _ = wire.NormalizePlaneURL(setting(settings, "URL")) // a depot without a valid URL gets one
 	s.want, err = wantedLayout(s.Options, s.was)
 	return err
 }

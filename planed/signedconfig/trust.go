@@ -170,7 +170,7 @@ func (t *Trust) Outdates(roots string) bool {
 		return false
 	}
 	target := t.find(t.digest(t.Now().Version))
-	return target != nil && !slices.Contains(strings.Fields(roots), cahint.Of(target.SubjectKeyId))
+	return target != nil && !slices.Contains(strings.Fields(roots), cahint.ForKeyID(target.SubjectKeyId))
 }
 
 // Prove checks that the plane's server and machine certificates verify against the remaining root alone, as

@@ -70,7 +70,7 @@ func (p *Pages) review(w http.ResponseWriter, r *http.Request, v visitor, wrong 
 		Person:  v.Person,
 		Token:   p.formToken(v),
 		Form:    "review",
-		Code:    wire.ShowCode(normal),
+		Code:    wire.FormatCode(normal),
 		Report:  req.Report,
 		Expires: strconv.Itoa(left),
 		Touch:   p.RequireTouch,
@@ -109,7 +109,7 @@ func (p *Pages) decide(w http.ResponseWriter, r *http.Request, v visitor) {
 		return
 	case dec.Approve && p.RequireTouch:
 		p.show(w, http.StatusForbidden, page{Title: "Approve a machine", Person: v.Person, Token: p.formToken(v), Form: "code", Bad: true,
-			Message: "This plane requires a touch of your security key, which this page cannot request. Run: fleet approve " + wire.ShowCode(normal)})
+			Message: "This plane requires a touch of your security key, which this page cannot request. Run: fleet approve " + wire.FormatCode(normal)})
 		return
 	case dec.Approve:
 		var err error

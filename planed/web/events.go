@@ -42,7 +42,7 @@ func (p *Pages) withHistory(ctx context.Context, row *machine.Row) (*machinePage
 		if doc.RecordedSince == nil || row.LastCheckIn.IsZero() {
 			return false
 		}
-		return end.After(doc.RecordedSince.Time) && end.After(row.AdmittedAt) && end.Add(-oneDay).After(doc.Dropped[row.ID].Time)
+		return end.After(doc.RecordedSince.Time) && end.After(row.AdmittedAt) && end.Add(-oneDay).After(doc.DroppedUntil[row.ID].Time)
 	}
 
 	for i := range barDays {

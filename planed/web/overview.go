@@ -161,7 +161,7 @@ func (p *Pages) serverProblems(ctx context.Context, v visitor) (all []alertkind.
 	}
 	doc, err := p.Server(ctx, v.by())
 	for _, kind := range alertkind.Kinds {
-		all = append(all, kind.Find(&doc, p.Now())...)
+		all = append(all, kind.FindProblems(&doc, p.Now())...)
 	}
 	return all, err
 }
@@ -174,11 +174,11 @@ func (p *Pages) addConcerns(ctx context.Context, out *overviewPage, finder atten
 
 	for _, concern := range concerns {
 		if concern.Kind == wire.ConcernStuck {
-			out.Stuck = concern.First
+			out.Stuck = concern.FirstMachines
 			continue
 		}
-		c := card{Title: alertkind.Named(concern.Kind).Machines.Title, Link: "/machines?state=" + stateKey(concern.Kind), Count: concern.Count}
-		if c.Machines, err = p.read(ctx, store.Selection{}, concern.First); err != nil {
+		c := card{Title: alertkind.ByName(concern.Kind).Machines.Title, Link: "/machines?state=" + stateKey(concern.Kind), Count: concern.Count}
+		if c.Machines, err = p.read(ctx, store.Selection{}, concern.FirstMachines); err != nil {
 			return err
 		}
 		out.Attention = append(out.Attention, c)

@@ -51,13 +51,13 @@ type releaseMachine struct {
 	wire.MachineSortKey
 	Has    string // the version, or ""
 	Absent bool
-	Order  *wire.OrderRecord // see releasestate.Machine
+	Order  *wire.OrderRecord // see releasestate.MachineStatus
 }
 
 // newShownRelease shows the machines of the good versions, and those of a version that is being tried. "closed" is as in
 // store.Releases.
 func newShownRelease(r order.Release, closed bool) *shownRelease {
-	shown := &shownRelease{Release: releasestate.Release{Latest: *r.Latest.Release, Trying: !closed}, latest: newShownRing(r.Latest)}
+	shown := &shownRelease{Release: releasestate.Release{Latest: *r.Latest.Release, LatestOnTrial: !closed}, latest: newShownRing(r.Latest)}
 	shown.Scope = shown.latest.Scope
 	var floor int64
 	for _, about := range r.Good {
@@ -72,8 +72,8 @@ func newShownRelease(r order.Release, closed bool) *shownRelease {
 
 	if len(r.Good) > 0 {
 		shown.Scope = shown.good[0].Scope
-		shown.Good = r.Good[0].Release
-		shown.Trying = !closed && shown.Good.Number < shown.Latest.Number
+		shown.LastGood = r.Good[0].Release
+		shown.LatestOnTrial = !closed && shown.LastGood.Number < shown.Latest.Number
 	}
 
 	for _, state := range standings {
@@ -147,13 +147,13 @@ func (r *shownRelease) versionsFor(m *wire.Machine) (versions releasestate.Relea
 
 	if i := slices.IndexFunc(r.good, func(ring *shownRing) bool { return ring.selects(m) }); i >= 0 {
 		r.good[i].Count++
-		versions = releasestate.Release{Latest: r.good[i].ReleaseMark, Good: &r.good[i].ReleaseMark}
+		versions = releasestate.Release{Latest: r.good[i].ReleaseMark, LastGood: &r.good[i].ReleaseMark}
 		belongs = true
 	}
 
 	if r.latest.selects(m) {
-		versions.Latest, versions.Trying = r.Latest, r.Trying
-		belongs = belongs || r.Trying || r.Good == nil
+		versions.Latest, versions.LatestOnTrial = r.Latest, r.LatestOnTrial
+		belongs = belongs || r.LatestOnTrial || r.LastGood == nil
 	}
 
 	return versions, belongs
@@ -167,9 +167,9 @@ func (r *shownRelease) add(m *wire.Machine, orders []wire.OrderRecord) {
 	}
 
 	has := m.Release(r.Latest.Name)
-	stands := versions.Of(has, orders)
+	stands := versions.StatusOf(has, orders)
 	if has.Version != "" && releasestate.Freezes(m.Labels, has.Name) {
-		stands.State = stands.WhileFrozen(has)
+		stands.State = stands.StateWhileFrozen(has)
 	}
 
 	r.All++
@@ -207,7 +207,7 @@ func (p *Pages) releases(r *http.Request, v visitor) (any, error) {
 
 	out := &releaseList{}
 	for _, release := range found.Releases {
-		if !release.Latest.Release.Removes() {
+		if !release.Latest.Release.IsRemoval() {
 			out.Releases = append(out.Releases, newShownRelease(release, found.Closed[release.Latest.Release.Name]))
 		}
 	}

@@ -55,13 +55,13 @@ func newMachine(id string, i, n int) (*machine.Row, []audit.Event) {
 		Name: nameOf(i), Labels: map[string]string{"env": "prod", "rack": fmt.Sprint(i % (n / 100)), "lot": fmt.Sprint(i % (n / lot))}}, at)
 
 	body := &wire.CheckBody{
-		Boot:           "7d9f2c1e-5b0a-4e0f-9f7e-0d1c2b3a4f5e",
+		BootID:         "7d9f2c1e-5b0a-4e0f-9f7e-0d1c2b3a4f5e",
 		Version:        "1.0.0",
 		OS:             "linux",
 		Arch:           "amd64",
 		Scope:          "user",
 		ServiceManager: "systemd",
-		Lifecycle:      wire.Lifecycle{State: wire.SaidRunning},
+		Lifecycle:      wire.Lifecycle{State: wire.ReportedRunning},
 		Readiness:      &wire.CheckReadiness{},
 		Answers:        []string{wire.RequestLogs, wire.RequestProbe},
 		Signers:        []string{"SHA256:47DEQpj8HBSa+/TImW+5JCeuQeRkm5NMpJWZG3hSuFU"},

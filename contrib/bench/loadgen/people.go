@@ -99,7 +99,7 @@ func (r *run) give(ctx context.Context, task string) error {
 			_, err := c.QueueRequest(ctx, id, task)
 			return err
 		}
-		o, err := c.SubmitOrder(ctx, &wire.OrderSubmission{Machine: id, ID: wire.NewOrderID(), Content: secret.New("").Digest().Hex(),
+		o, err := c.SubmitOrder(ctx, &wire.OrderSubmission{Machine: id, ID: wire.NewOrderID(), ContentDigest: secret.New("").Digest().Hex(),
 			ExpiresAt: wire.Time{Time: time.Now().Add(24 * time.Hour)}, Sealed: sealed})
 		if err == nil {
 			r.orders = append(r.orders, o.WithoutVerifying())

@@ -319,7 +319,7 @@ func local() (output time.Duration, err error) {
 
 // start starts a session and waits for the first byte of its output.
 func (a *onHost) start(ctx context.Context, argv []string) (s *agentclient.Stream, answer, output time.Duration, err error) {
-	req := wire.SessionRequest{Argv: argv, Stdin: true, First: frame.AppendJSON(nil, frame.Attach, frame.AttachRequest{Writer: "bench"})}
+	req := wire.SessionRequest{Argv: argv, Stdin: true, FirstBytes: frame.AppendJSON(nil, frame.Attach, frame.AttachRequest{WriterID: "bench"})}
 	if err := a.client.PrefetchToken(ctx); err != nil {
 		return nil, 0, 0, err
 	}

@@ -160,7 +160,7 @@ func (s *Swarm) run(ctx context.Context, m *Machine) {
 	}
 
 	loop := &check.Loop{Store: m.Store, Log: hclog.NewNullLogger(), Body: func() wire.CheckBody {
-		return wire.CheckBody{Boot: boot, Name: "box", Version: "1", OS: "linux", Arch: "amd64", Answers: answers,
+		return wire.CheckBody{BootID: boot, Name: "box", Version: "1", OS: "linux", Arch: "amd64", Answers: answers,
 			Readiness: &wire.CheckReadiness{Blockers: []wire.Blocker{}}}
 	}, Dial: func(pl credential.Plane, gate *wire.CredentialGate) (check.Plane, error) {
 		return &counted{agent.NewWithTransport(&network{s: s}, pl, gate), s, m}, nil

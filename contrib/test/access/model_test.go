@@ -53,7 +53,7 @@ func drawLimits(r *rand.Rand) limits {
 // keys returns what fleet team add puts into the list.
 func (l limits) keys(machines []teamdir.Machine) []wire.Signer {
 	key := job.key()
-	key.Limits = &wire.SignerLimits{Releases: l.releases, Fetch: l.dirs, Files: l.files, View: l.view}
+	key.Limits = &wire.SignerLimits{Releases: l.releases, FetchDirs: l.dirs, AllowFiles: l.files, ViewOnly: l.view}
 	for _, command := range l.commands {
 		key.Limits.Commands = append(key.Limits.Commands, strings.Fields(command))
 	}
@@ -181,7 +181,7 @@ func newModel(t *testing.T, seed uint64) *model {
 
 func (m *model) sync() {
 	for _, machine := range m.machines {
-		check(machine.follow(m.t, m.computer.read().Chain.Given.Update("")))
+		check(machine.follow(m.t, m.computer.read().Chain.Given.UpdateSince("")))
 	}
 }
 

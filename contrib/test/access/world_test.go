@@ -52,7 +52,7 @@ func (p person) Sign(message []byte, namespace string) ([]byte, error) {
 	return artifact.Sign(message, p.signer(), namespace)
 }
 
-func (p person) key() wire.Signer { return signerfile.Of(p.signer().PublicKey()) }
+func (p person) key() wire.Signer { return signerfile.FullSigner(p.signer().PublicKey()) }
 
 // computer is the administrator's.
 type computer struct {
@@ -85,7 +85,7 @@ func (c computer) forge(t *testing.T, change func(teamdir.Writer)) teamlist.Upda
 	check(os.CopyFS(draft.dir, os.DirFS(c.dir)))
 	change(draft.writer())
 
-	update := c.read().Chain.Given.Update("")
+	update := c.read().Chain.Given.UpdateSince("")
 	for _, path := range must(filepath.Glob(draft.dir + "/*/*")) {
 		name := strings.TrimPrefix(path, draft.dir+"/")
 		text := teamlist.File(must(os.ReadFile(path))).Text()
@@ -123,7 +123,7 @@ func newMachine(t *testing.T, name string, lists *teamlist.InForce) *machine {
 	m := &machine{data: t.TempDir(), Machine: teamdir.Machine{ID: wire.NewMachineID(), Name: name, AudienceKey: audienceKey.String()}}
 	m.gate = agentorder.Gate{MachineID: func() string { return m.ID }, AudienceKey: audienceKey, Key: key, Verify: agentorder.NewVerifier(m.signers)}
 	must(signers.Set(m.data, []wire.Signer{emergency.key()}, signers.Now))
-	check(signers.WithTeamList(t.Context(), m.data, lists.Flat(lists.ForNewParty()), signers.Now, func(c signers.Change) error {
+	check(signers.WithTeamList(t.Context(), m.data, lists.FlatList(lists.InitialUpdate()), signers.Now, func(c signers.Change) error {
 		_, _, err := signers.Sync(m.data, c.TeamList, false, signers.Now)
 		return err
 	}))
@@ -148,8 +148,8 @@ func (m *machine) starts(o wire.Order, signer person, now time.Time) bool {
 	o.Recipient = m.gate.AudienceKey.EncryptionKey
 	o.SignedAt = wire.HashedTime{Time: now}
 	o.ExpiresAt = wire.HashedTime{Time: now.Add(time.Hour)}
-	text := must(o.Text())
-	sealed := must(m.gate.AudienceKey.Submission(&o, text, must(signer.Sign(text, wire.NamespaceOrder)))).Sealed
+	text := must(o.SignedText())
+	sealed := must(m.gate.AudienceKey.SealOrder(&o, text, must(signer.Sign(text, wire.NamespaceOrder)))).Sealed
 
 	_, by, err := m.gate.Admit(o.ID, sealed)
 	if err == nil && signer != job {

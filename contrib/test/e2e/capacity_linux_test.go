@@ -78,7 +78,7 @@ func TestMachineReportsCapacityAndAnswersRequests(t *testing.T) { // R16, R30, R
 		return nil
 	})
 	r := w.run("fleet", "logs", "box", "--uploaded")
-	if !strings.HasPrefix(r.out, "line ") || len(r.out) > wire.MaxLog || !strings.Contains(r.out, "line 20000: open [path]: refused\n") ||
+	if !strings.HasPrefix(r.out, "line ") || len(r.out) > wire.MaxLogBytes || !strings.Contains(r.out, "line 20000: open [path]: refused\n") ||
 		!strings.Contains(r.String(), "older lines are missing") {
 		t.Errorf("exit code %d, %d bytes: %.200s", r.exit, len(r.out), r.out)
 	}

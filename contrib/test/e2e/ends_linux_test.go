@@ -73,7 +73,7 @@ func (w *world) wantCutOff(order, cause string) {
 	if r.exit == 0 || !strings.Contains(r.out, `"code": "`+cause+`"`) {
 		w.t.Errorf("want order %s to fail with the code %s, got %s", order, cause, r)
 	}
-	w.waitForSession("the cause "+cause, func(s wire.Session) bool { return s.Order == order && s.CutOff == cause })
+	w.waitForSession("the cause "+cause, func(s wire.Session) bool { return s.Order == order && s.CutOffReason == cause })
 }
 
 func (w *world) allowSudo(h *lab.Host) {
@@ -128,7 +128,7 @@ func TestJobEndsWithItsCgroup(t *testing.T) { // R34
 	}
 	w.waitForSession("the running session", func(s wire.Session) bool { return s.ID == root.ID && s.State == wire.SessionRunning })
 	w.must("fleet", "kill", "box", root.ID, "-s", "KILL")
-	if s := w.waitForEnd(root.ID); s.CutOff != wire.OrderKilled || w.sleeps(h, 1003) != 0 {
+	if s := w.waitForEnd(root.ID); s.CutOffReason != wire.OrderKilled || w.sleeps(h, 1003) != 0 {
 		t.Errorf("want the end of root's process, got %+v", s)
 	}
 
@@ -155,7 +155,7 @@ func TestJobEndsWithoutCgroup(t *testing.T) { // R34
 	w.waitForSleeps(h, 1003, 1)
 	w.must("fleet", "kill", "box", w.sessionOfOrder("root").ID, "-s", "KILL")
 	w.must("fleet", "order", "submit", "box", "--id", "alone", "--alone", "--", "sh", "-c", "! pgrep -xf 'sleep 1003'")
-	w.waitForSession("survivors", func(s wire.Session) bool { return s.Order == "root" && s.Survivors })
+	w.waitForSession("survivors", func(s wire.Session) bool { return s.Order == "root" && s.HasSurvivors })
 	w.poll("the order to say so", func() error {
 		if r := w.run("fleet", "order", "show", "root", "--json"); !strings.Contains(r.out, `"code": "`+wire.OrderSurvivors+`"`) {
 			return errors.New(r.String())
@@ -206,7 +206,7 @@ func TestJobsOutliveRollbacks(t *testing.T) { // R4, R34
 
 		w.must("fleet", "rollback", "box")
 		w.must("fleet", "kill", "box", onOldHost.ID)
-		if s := w.waitForEnd(onOldHost.ID); s.Exit.Code != 0 || s.CutOff != wire.OrderKilled {
+		if s := w.waitForEnd(onOldHost.ID); s.Exit.Code != 0 || s.CutOffReason != wire.OrderKilled {
 			t.Errorf("want the exit code 0 and the cause, got %+v", s)
 		}
 		w.nothing(h, "root", sessionCgroups)

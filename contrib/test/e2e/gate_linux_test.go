@@ -144,7 +144,7 @@ func TestGateRotation(t *testing.T) { // R26
 	// To enroll, a machine without SSH access needs the gate token in a file.
 	enrolled := w.host(lab.HostSpec{Name: "h3"})
 	w.carry(enrolled, "dana")
-	w.sh(enrolled, "dana", "umask 077; cat > ~/gate <<'X'\n"+w.token(file).Line()+"X")
+	w.sh(enrolled, "dana", "umask 077; cat > ~/gate <<'X'\n"+w.token(file).FileContent()+"X")
 	if out := w.sh(enrolled, "dana", "~/bundle/agentd enroll --plane "+w.url+" --ca-pin "+w.pin+
 		" --artifact-signers ~/signers 2>&1; true"); !strings.Contains(out, "--gate-token-file") {
 		t.Errorf("agentd enroll without a gate token: %s", out)

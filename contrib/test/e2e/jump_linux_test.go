@@ -117,7 +117,7 @@ Host box
 	if err := json.Unmarshal([]byte(w.must("fleet", append([]string{"test", "box", "--json"}, confirm...)...)), &test); err != nil {
 		t.Fatal(err)
 	}
-	if len(test.Jumps) != 1 || test.Jumps[0].Confirmed != "fingerprint" || test.Jumps[0].HostKey.Fingerprint != w.fingerprint(bastion) {
+	if len(test.Jumps) != 1 || test.Jumps[0].ConfirmedBy != "fingerprint" || test.Jumps[0].HostKey.Fingerprint != w.fingerprint(bastion) {
 		t.Errorf("want one jump host whose key was confirmed by its fingerprint, got %+v", test.Jumps)
 	}
 	if out := w.must("fleet", "trust", "ls"); out != "" {
@@ -129,7 +129,7 @@ Host box
 	if err := json.Unmarshal([]byte(out), &doc); err != nil {
 		t.Fatal(err)
 	}
-	if len(doc.Jumps) != 1 || doc.Jumps[0].Host != "jay@"+bastion.Addr()+":22" || doc.Jumps[0].Confirmed != "fingerprint" {
+	if len(doc.Jumps) != 1 || doc.Jumps[0].Host != "jay@"+bastion.Addr()+":22" || doc.Jumps[0].ConfirmedBy != "fingerprint" {
 		t.Errorf("want one jump host whose key was confirmed by its fingerprint, got %+v", doc.Jumps)
 	}
 

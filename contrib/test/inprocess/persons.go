@@ -25,15 +25,15 @@ func (p *Plane) persons(mux *http.ServeMux) {
 	mux.HandleFunc("POST "+wire.PathPersons+"/{name}/lock", func(w http.ResponseWriter, r *http.Request) {
 		p.did("lock %s", r.PathValue("name"))
 		clitest.AnswerJSON(w, wire.PersonChanged{
-			Schema:      wire.SchemaPersonChanged,
-			Name:        r.PathValue("name"),
-			Change:      wire.PersonLocked,
-			Orders:      3,
-			SignerOn:    []wire.SignerOn{{Machine: clitest.IDNew, Name: "web-1", Key: "SHA256:" + strings.Repeat("A", 43)}},
-			Sessions:    2,
-			Tokens:      []string{"ci"},
-			Invitations: 1,
-			Machines:    2,
+			Schema:          wire.SchemaPersonChanged,
+			Name:            r.PathValue("name"),
+			Change:          wire.PersonLocked,
+			CancelledOrders: 3,
+			SignerOn:        []wire.SignerOn{{Machine: clitest.IDNew, Name: "web-1", Key: "SHA256:" + strings.Repeat("A", 43)}},
+			EndedSessions:   2,
+			RevokedTokens:   []string{"ci"},
+			Invitations:     1,
+			Machines:        2,
 		})
 	})
 

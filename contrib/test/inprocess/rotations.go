@@ -13,23 +13,23 @@ import (
 // endpoint.
 func SampleRotation() wire.MaterialRotation {
 	return wire.MaterialRotation{
-		Schema:    wire.SchemaMaterialRotation,
-		Kind:      wire.MaterialGate,
-		State:     wire.RotationRunning,
-		Step:      wire.StepRoll,
-		Version:   4,
-		From:      4,
-		To:        5,
-		Target:    5,
-		Retiring:  4,
-		By:        "person:dana",
-		StartedAt: clitest.At("2026-01-02T03:00:00Z"),
-		StepAt:    clitest.At("2026-01-02T03:00:01Z"),
-		Waiting:   "machines to present the new version",
-		Machines:  wire.RotationMachines{All: 3, Moved: 2},
-		Uses:      wire.RotationUses{Count: 3, LastAt: clitest.At("2026-01-02T03:00:05Z"), FlatS: 2, NeededS: 70},
-		Leave:     []string{},
-		Missed:    []wire.RotationStraggler{},
+		Schema:      wire.SchemaMaterialRotation,
+		Kind:        wire.MaterialGate,
+		State:       wire.RotationRunning,
+		Step:        wire.StepRoll,
+		Version:     4,
+		From:        4,
+		To:          5,
+		Target:      5,
+		Retiring:    4,
+		By:          "person:dana",
+		StartedAt:   clitest.At("2026-01-02T03:00:00Z"),
+		StepAt:      clitest.At("2026-01-02T03:00:01Z"),
+		WaitingFor:  "machines to present the new version",
+		Machines:    wire.RotationMachines{All: 3, Moved: 2},
+		Uses:        wire.RotationUses{Count: 3, LastAt: clitest.At("2026-01-02T03:00:05Z"), FlatS: 2, NeededS: 70},
+		LeaveBehind: []string{},
+		Missed:      []wire.RotationStraggler{},
 		Stragglers: []wire.RotationStraggler{
 			{
 				Machine:   clitest.IDWeb,
@@ -59,7 +59,7 @@ func (p *Plane) rotation(mux *http.ServeMux, kind string) {
 	r.Kind = kind
 	end := func(state string, version int64) {
 		r.State, r.Step, r.Version, r.EndedAt, r.ProvedAt = state, "", version, clitest.At("2026-01-02T03:05:00Z"), clitest.At("2026-01-02T03:04:59Z")
-		r.Waiting, r.Stragglers = "", []wire.RotationStraggler{}
+		r.WaitingFor, r.Stragglers = "", []wire.RotationStraggler{}
 	}
 
 	mux.HandleFunc("GET "+wire.PathRotations+"/"+kind, func(w http.ResponseWriter, _ *http.Request) {
@@ -72,13 +72,13 @@ func (p *Plane) rotation(mux *http.ServeMux, kind string) {
 	mux.HandleFunc("POST "+wire.PathRotations+"/"+kind, func(w http.ResponseWriter, req *http.Request) {
 		var q wire.RotationRequest
 		json.NewDecoder(req.Body).Decode(&q)
-		p.did("rotation %s %v %v", q.Action, q.Drill, q.Leave)
+		p.did("rotation %s %v %v", q.Action, q.Drill, q.LeaveBehind)
 		if p.Rotates != nil {
 			clitest.AnswerJSON(w, p.Rotates(q.Action))
 			return
 		}
 
-		r.Leave = append(r.Leave, q.Leave...)
+		r.LeaveBehind = append(r.LeaveBehind, q.LeaveBehind...)
 		switch {
 		case q.Action == wire.RotationAbort:
 			end(wire.RotationAborted, 4)
@@ -86,7 +86,7 @@ func (p *Plane) rotation(mux *http.ServeMux, kind string) {
 			missed := r.Stragglers
 			end(wire.RotationDrilled, 4)
 			r.Drill, r.Missed = true, missed
-		case slices.Contains(r.Leave, clitest.IDWeb) && slices.Contains(r.Leave, wire.PathEnroll):
+		case slices.Contains(r.LeaveBehind, clitest.IDWeb) && slices.Contains(r.LeaveBehind, wire.PathEnroll):
 			end(wire.RotationDone, 5)
 		}
 

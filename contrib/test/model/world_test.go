@@ -226,7 +226,9 @@ func (w *world) start(b *box) {
 	p := &process{disk: b.disk}
 	a := &agentProcess{process: p, store: credential.Open(p), done: make(chan struct{})}
 	a.loop = &check.Loop{Store: a.store, Log: hclog.NewNullLogger(),
-		Body: func() wire.CheckBody { return wire.CheckBody{Name: "box", Have: a.store.Status().AppliedVersions} },
+		Body: func() wire.CheckBody {
+			return wire.CheckBody{Name: "box", HaveMaterial: a.store.Status().AppliedVersions}
+		},
 		Dial: func(pl credential.Plane, gate *wire.CredentialGate) (check.Plane, error) {
 			return agent.NewWithTransport(conn{w.net, p}, pl, gate), nil
 		}}

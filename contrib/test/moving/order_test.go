@@ -146,7 +146,7 @@ func (a *agent) submitChanged(id string, change func(*wire.Order)) *job {
 		TimeoutS: int64(eventTimeout.Seconds()), SignedAt: wire.HashedTime{Time: time.Now()}, ExpiresAt: wire.HashedTime{Time: time.Now().Add(time.Hour)}}
 	change(o)
 
-	text, err := o.Text()
+	text, err := o.SignedText()
 	if err != nil {
 		t.Fatal(err)
 	}
@@ -156,7 +156,7 @@ func (a *agent) submitChanged(id string, change func(*wire.Order)) *job {
 		t.Fatal(err)
 	}
 
-	s, err := audienceKey.Submission(o, text, signature)
+	s, err := audienceKey.SealOrder(o, text, signature)
 	if err != nil {
 		t.Fatal(err)
 	}

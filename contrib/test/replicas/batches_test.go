@@ -27,7 +27,7 @@ func (w *mixed) submit(id string, machines int, pacing wire.Pacing, change func(
 	sub := wire.BatchSubmission{ID: id, Pacing: pacing, Size: machines}
 	for i := range machines {
 		m := w.admit(fmt.Sprint(id, "-", i))
-		o := wire.OrderSubmission{Machine: m.id, ID: id, Content: secret.FromString(id).Digest().Hex(),
+		o := wire.OrderSubmission{Machine: m.id, ID: id, ContentDigest: secret.FromString(id).Digest().Hex(),
 			ExpiresAt: wire.Time{Time: time.Now().Add(time.Hour)}, Sealed: []byte("age-encryption.org/v1\n" + id)}
 		if change != nil {
 			change(&o)
@@ -126,7 +126,7 @@ func (w *mixed) returnedOrderStaysHidden() {
 	m := w.submit("back", 2, wire.Pacing{Parallel: 1}, nil)
 	for _, one := range m {
 		w.offers(w.current, one, "back")
-		w.tellsOld(one, "back", wire.OrderReport{State: wire.OrderWaiting, Claim: 1, Code: "disk_floor"})
+		w.tellsOld(one, "back", wire.OrderReport{State: wire.OrderWaiting, ClaimNumber: 1, Code: "disk_floor"})
 	}
 
 	// The second machine's claim has restored the guard of the first order. Nothing has restored that of the second.
@@ -197,7 +197,7 @@ func (w *mixed) publish(m *machine, number int64) {
 	w.t.Helper()
 	id := fmt.Sprint("v", number)
 	about := &wire.BatchAbout{Kind: wire.KindRelease, All: true, Release: &wire.ReleaseMark{Name: "till", Version: id, Number: number}}
-	o := wire.OrderSubmission{Machine: m.id, ID: id, Content: secret.FromString(id).Digest().Hex(), InTurn: true,
+	o := wire.OrderSubmission{Machine: m.id, ID: id, ContentDigest: secret.FromString(id).Digest().Hex(), InTurn: true,
 		ExpiresAt: wire.Time{Time: time.Now().Add(time.Hour)}, Sealed: []byte("age-encryption.org/v1\n" + id)}
 	w.expect(200, w.current, w.owner.asks("POST "+wire.PathBatches, wire.BatchSubmission{ID: id, About: about, Orders: []wire.OrderSubmission{o}}))
 }

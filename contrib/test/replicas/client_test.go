@@ -184,7 +184,7 @@ func (m *machine) checkIn() request {
 // order submits an order, and then claims it and reports its result as the machine m. The plane must offer this
 // order, not an earlier one.
 func (w *world) order(m *machine, id string, exit int) {
-	w.expect(200, w.url, w.owner.asks("POST "+wire.PathOrders, wire.OrderSubmission{Machine: m.id, ID: id, Content: secret.FromString(id).Digest().Hex(),
+	w.expect(200, w.url, w.owner.asks("POST "+wire.PathOrders, wire.OrderSubmission{Machine: m.id, ID: id, ContentDigest: secret.FromString(id).Digest().Hex(),
 		ExpiresAt: wire.Time{Time: time.Now().Add(time.Hour)}, Sealed: []byte("age-encryption.org/v1\n" + id)}))
 	if offer := get[wire.OrderOffer](w, w.url, m.asks("POST "+wire.PathOrderClaim, wire.OrderClaim{})); offer.ID != id && w.t.Context().Err() == nil {
 		w.t.Errorf("the machine got the order %q instead of %q", offer.ID, id)

@@ -74,7 +74,7 @@ func TestSignaturesOfResultsWaitForLastReplica(t *testing.T) { // R48
 // showsProofs runs an order, and reports whether the replica passes its signature on. The features must say the same.
 func (r *replica) showsProofs(m *machine, id string) bool {
 	w := r.w
-	w.expect(200, r.url, w.owner.asks("POST "+wire.PathOrders, wire.OrderSubmission{Machine: m.id, ID: id, Content: secret.FromString(id).Digest().Hex(),
+	w.expect(200, r.url, w.owner.asks("POST "+wire.PathOrders, wire.OrderSubmission{Machine: m.id, ID: id, ContentDigest: secret.FromString(id).Digest().Hex(),
 		ExpiresAt: wire.Time{Time: time.Now().Add(time.Hour)}, Sealed: []byte("age-encryption.org/v1\n" + id)}))
 	w.expect(200, r.url, m.asks("POST "+wire.PathOrderClaim, wire.OrderClaim{}))
 	report := wire.OrderReport{State: wire.OrderDone, Exit: new(0), Proof: wire.ResultProof{Digest: "d", Signature: "signature-of-" + id}}

@@ -20,7 +20,7 @@ func TestSigners(t *testing.T) {
 		if keys, err := artifact.ParseSigners([]byte(form)); len(keys) != 1 {
 			t.Errorf("ParseSigners: got name %v, keys %v, error %v; want 1 entry in keys", name, keys, err)
 		}
-		if keys, _, err := signerfile.Read([]byte(form)); len(keys) != 1 {
+		if keys, _, err := signerfile.ParseStrict([]byte(form)); len(keys) != 1 {
 			t.Errorf("Read: got name %v, keys %v, error %v; want 1 entry in keys", name, keys, err)
 		}
 	}

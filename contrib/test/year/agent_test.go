@@ -125,7 +125,7 @@ func (b *boot) checkInBody() wire.CheckBody {
 	body.Arch = "amd64"
 	body.Facts = map[string]string{wire.FactUTCOffset: "+00:00"}
 	body.Answers = wire.AgentFeatures
-	body.Have = b.store.Status().AppliedVersions
+	body.HaveMaterial = b.store.Status().AppliedVersions
 	body.Readiness = &wire.CheckReadiness{Blockers: b.health.Blockers()}
 	body.Releases = agent.ReportReleases(b.releases, b.health)
 	return body

@@ -172,7 +172,7 @@ func (d *device) join(ctx context.Context) error {
 
 	var granted *wire.Credential
 	if d.admission != nil {
-		granted, err = d.useAdmission(ctx, client, enroll.Request{Installation: installation, AudienceKey: keys.AudienceKey, SigningKey: keys.Signing})
+		granted, err = d.useAdmission(ctx, client, enroll.Request{Installation: installation, AudienceKey: keys.AudienceKey, SigningKey: keys.SigningKey})
 	} else {
 		granted, err = d.askForApproval(ctx, client, join.Request{Installation: installation.Digest(), Keys: keys, Serial: d.serial})
 	}
@@ -190,7 +190,7 @@ func (d *device) join(ctx context.Context) error {
 
 func (d *device) takeFirstSigners(list signers.Change) error {
 	if d.admission != nil {
-		admitter, _, err := signerfile.Read([]byte(d.admission.Signer))
+		admitter, _, err := signerfile.ParseStrict([]byte(d.admission.Signer))
 		if err != nil {
 			return err
 		}

@@ -40,7 +40,7 @@ func (w *world) setUpServer(owner string) string {
 	made, err := datadir.Init(w.t.Context(), datadir.Options{Dir: s.planeDir, URL: planeURL, Owner: owner, Now: time.Now()})
 	w.check(err)
 	s.pins = invitation.Servers{Plane: planeURL, CAPin: made.Plane.CAPin, Depot: "https://" + depotAddress, DepotSecret: secret.New("fd_")}
-	w.write(w.dir, "signers", invitation.AtDepot{Digest: s.pins.DepotSecret.Digest(), ExpiresAt: time.Now().Add(datadir.InvitationLifetime)}.Line())
+	w.write(w.dir, "signers", invitation.DepotEntry{Digest: s.pins.DepotSecret.Digest(), ExpiresAt: time.Now().Add(datadir.InvitationLifetime)}.Line())
 	w.server = s
 	w.startServer()
 	return s.invitation(secret.FromString(w.read(filepath.Split(made.Invitation))))

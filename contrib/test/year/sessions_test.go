@@ -54,7 +54,7 @@ func (b *boot) Start(ctx context.Context, o *wire.Order, id string, begin func()
 	err := b.releases.ReserveAttempt(o, id, time.Now())
 	if errors.Is(err, release.ErrAlreadyCurrent) {
 		s.idle = true
-		if !signer.Confined() {
+		if !signer.HasAllowlist() {
 			b.noteProblem(b.releases.SetAuthor(o.Release.Name, author))
 		}
 		return b.startSession(id, s, begin)
@@ -67,7 +67,7 @@ func (b *boot) Start(ctx context.Context, o *wire.Order, id string, begin func()
 	var check *release.HealthScript
 	if o.Phases != nil {
 		check = &release.HealthScript{Script: o.Phases.Verify.Content, Argv: []wire.Exact{o.Phases.Verify.Name},
-			Env: map[string]wire.Exact{wire.AuthorVariable: wire.Exact(author)}}
+			Env: map[string]wire.Exact{wire.AuthorEnvVar: wire.Exact(author)}}
 	}
 
 	if err := b.releases.RecordAttempt(o.Release.Name, check); err != nil {
@@ -193,7 +193,7 @@ func (b *boot) actOut(s *session, build string) order.Outcome {
 		if b.takeGlitch() || strings.HasSuffix(build, brokenSuffix) {
 			return order.Outcome{Exit: 1, CutOffCause: wire.OrderUndone, Phase: wire.PhaseVerify}
 		}
-		installed := program{version: build, secret: s.secret, published: s.order.Release.Time()}
+		installed := program{version: build, secret: s.secret, published: s.order.Release.SignedAt()}
 		b.locked(func() { b.programs[s.order.Release.Name] = installed })
 	case name == "restart-logger":
 		if b.takeGlitch() {

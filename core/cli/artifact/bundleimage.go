@@ -69,8 +69,8 @@ func newJoinTokenFile(ctx context.Context, client *planeclient.Client, name stri
 		return nil, err
 	}
 	token := secret.New(wire.JoinTokenPrefix)
-	err = client.AddImageToken(ctx, wire.ImageTokenRequest{Digest: token.Digest().Hex(), Name: name, Key: string(public.Signing)})
-	return []byte(wire.JoinGate(token.Reveal()).Line()), err
+	err = client.AddImageToken(ctx, wire.ImageTokenRequest{Digest: token.Digest().Hex(), Name: name, Key: string(public.SigningKey)})
+	return []byte(wire.JoinTokenAsGate(token.Reveal()).FileContent()), err
 }
 
 // fetchGateTokenFile fetches the gate token, and returns it in its file format.

@@ -38,7 +38,7 @@ func (c *auditChain) add(e wire.AuditEntry) error {
 		return brokenChainError("found entry %d instead of entry %d", e.Seq, c.head.Seq+1)
 	}
 
-	sum, ok := e.Sum()
+	sum, ok := e.ComputeHash()
 	if e.Prev != c.head.Hash || !ok {
 		return brokenChainError("entry %d does not contain the previous entry's hash", e.Seq)
 	}

@@ -16,7 +16,7 @@ func auditLog(n int, through string) (log []wire.AuditEntry) {
 		if i == n-1 && through != "" {
 			e.Action, e.Detail = wire.ActionAuditPrune, map[string]string{"through": through}
 		}
-		e.Hash, _ = e.Sum()
+		e.Hash, _ = e.ComputeHash()
 		prev, log = e.Hash, append(log, e)
 	}
 	return log

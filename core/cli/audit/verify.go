@@ -58,10 +58,10 @@ func printVerified(c *command.Call, chain auditChain) error {
 	if c.WantsJSON() {
 		doc := wire.AuditVerified{Schema: wire.SchemaVerified, OK: true, Head: chain.head}
 		if chain.previousHead.Seq > 0 {
-			doc.Before = &chain.previousHead
+			doc.HeadBefore = &chain.previousHead
 		}
 		if chain.lastPruned.Seq > 0 {
-			doc.Removed = &chain.lastPruned
+			doc.LastRemoved = &chain.lastPruned
 		}
 		return c.PrintJSON(doc)
 	}

@@ -13,7 +13,7 @@ import (
 
 // seal sets the hash of an entry.
 func seal(e wire.AuditEntry) wire.AuditEntry {
-	e.Hash, _ = e.Sum()
+	e.Hash, _ = e.ComputeHash()
 	return e
 }
 

@@ -36,11 +36,11 @@ func cmdOrder(ts *testscript.TestScript, neg bool, args []string) {
 		defer c.Close()
 
 		_, err = c.SubmitOrder(ctx, &wire.OrderSubmission{
-			Machine:   p.machines[args[0]].id,
-			ID:        args[1],
-			Content:   secret.FromString(strings.Join(args[2:], " ")).Digest().Hex(),
-			ExpiresAt: wire.Time{Time: time.Now().Add(time.Hour)},
-			Sealed:    []byte("age-encryption.org/v1\n"),
+			Machine:       p.machines[args[0]].id,
+			ID:            args[1],
+			ContentDigest: secret.FromString(strings.Join(args[2:], " ")).Digest().Hex(),
+			ExpiresAt:     wire.Time{Time: time.Now().Add(time.Hour)},
+			Sealed:        []byte("age-encryption.org/v1\n"),
 		})
 
 		return err
@@ -67,7 +67,7 @@ func cmdReport(ts *testscript.TestScript, neg bool, args []string) {
 			p.machines[name].claimed = offer
 		}
 
-		r := wire.OrderReport{State: args[2], Claim: offer.Claim}
+		r := wire.OrderReport{State: args[2], ClaimNumber: offer.ClaimNumber}
 		if len(args) > 3 {
 			if n, err := strconv.Atoi(args[3]); err == nil {
 				r.Exit = &n

@@ -201,13 +201,13 @@ func cmdOff(ts *testscript.TestScript, neg bool, args []string) {
 	for _, name := range args {
 		do(ts, neg, func(ctx context.Context) error {
 			p := current(ts)
-			return p.checkIn(ctx, name, strings.Replace(p.machines[name].kiosk.checkBody(), wire.SaidRunning, wire.SaidStopping, 1))
+			return p.checkIn(ctx, name, strings.Replace(p.machines[name].kiosk.checkBody(), wire.ReportedRunning, wire.ReportedStopping, 1))
 		})
 	}
 }
 
 func (k *kiosk) checkBody() string {
-	body, _ := json.Marshal(wire.CheckBody{Lifecycle: wire.Lifecycle{State: wire.SaidRunning}, Readiness: new(wire.CheckReadiness), Answers: wire.AgentFeatures,
+	body, _ := json.Marshal(wire.CheckBody{Lifecycle: wire.Lifecycle{State: wire.ReportedRunning}, Readiness: new(wire.CheckReadiness), Answers: wire.AgentFeatures,
 		Releases: k.releases})
 	return string(body)
 }
@@ -250,9 +250,9 @@ func (p *plane) install(ctx context.Context, name, result string) (*wire.Order, 
 		return nil, err
 	}
 
-	report := wire.OrderReport{State: wire.OrderDone, Claim: offer.Claim, Exit: &exit}
+	report := wire.OrderReport{State: wire.OrderDone, ClaimNumber: offer.ClaimNumber, Exit: &exit}
 	if result == "expired" {
-		report = wire.OrderReport{State: wire.OrderRefused, Code: wire.OrderExpiredCode, Claim: offer.Claim}
+		report = wire.OrderReport{State: wire.OrderRefused, Code: wire.OrderExpiredCode, ClaimNumber: offer.ClaimNumber}
 	} else if exit == 0 && o.Release != nil {
 		report.Releases = m.kiosk.keep(*o.Release, o.Each.Number())
 	}
@@ -290,7 +290,7 @@ func (k *kiosk) open(sealed []byte) (*wire.Order, order.Ticket, error) {
 // keep returns all versions that the kiosk has afterwards.
 func (k *kiosk) keep(mark wire.ReleaseMark, entry int64) []wire.MachineRelease {
 	k.releases = slices.DeleteFunc(k.releases, func(r wire.MachineRelease) bool { return r.Name == mark.Name })
-	if !mark.Removes() {
+	if !mark.IsRemoval() {
 		k.releases = append(k.releases, wire.MachineRelease{ReleaseMark: mark, Entry: entry})
 	}
 	return append([]wire.MachineRelease{}, k.releases...)
@@ -307,9 +307,9 @@ func cmdFalseMark(ts *testscript.TestScript, neg bool, args []string) {
 		}
 		defer c.Close()
 
-		soon := time.Now().Add(wire.MaxOrderAhead / 2)
+		soon := time.Now().Add(wire.MaxOrderClockAhead / 2)
 		about := &wire.BatchAbout{Kind: wire.KindRelease, All: true, Release: &wire.ReleaseMark{Name: args[1], Version: "v99", Number: soon.UnixMilli()}}
-		o := wire.OrderSubmission{Machine: p.machines[args[0]].id, ID: "false", Content: secret.FromString("false").Digest().Hex(),
+		o := wire.OrderSubmission{Machine: p.machines[args[0]].id, ID: "false", ContentDigest: secret.FromString("false").Digest().Hex(),
 			ExpiresAt: wire.Time{Time: soon}, Sealed: []byte("age-encryption.org/v1\n")}
 		_, err = c.SubmitBatch(ctx, &wire.BatchSubmission{ID: o.ID, About: about, Orders: []wire.OrderSubmission{o}})
 		return err

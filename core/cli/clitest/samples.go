@@ -29,14 +29,14 @@ func Machines() []wire.Machine {
 	return []wire.Machine{
 		{ID: IDWeb, Name: "web-1", Owner: "dana", Labels: map[string]string{"env": "prod", "tier": "front"}, Presence: wire.Present,
 			LastCheck: At("2026-01-02T03:04:05Z"), LastCheckAgeS: new(4.2), IntervalS: 30, Accepting: true,
-			Lifecycle:  wire.MachineLifecycle{State: wire.LifecycleRunning, Said: new("running"), Since: At("2026-01-01T00:00:00Z")},
+			Lifecycle:  wire.MachineLifecycle{State: wire.LifecycleRunning, SaidState: new("running"), Since: At("2026-01-01T00:00:00Z")},
 			Readiness:  wire.MachineReadiness{State: wire.Ready, Blockers: []wire.Blocker{}, At: At("2026-01-02T03:04:05Z")},
 			Credential: wire.MachineCredential{Kind: "bearer", Generation: 3, IssuedAt: At("2026-01-01T00:00:00Z")},
 			Agent:      wire.MachineAgent{Version: "1.4.0", OS: "linux", Arch: "amd64", Scope: "user", ServiceManager: "systemd"}},
 		// The report of this machine contains control characters.
 		{ID: IDWeb2, Name: "web-with-a-name-that-goes-on-and-on-for-sixty-three-characters-x", Owner: "somebody\x1b]0;owned\x07", Labels: map[string]string{},
 			Presence: wire.Absent, LastCheck: At("2026-01-01T03:04:05Z"), LastCheckAgeS: new(200000.0), IntervalS: 30,
-			Lifecycle: wire.MachineLifecycle{State: wire.LifecycleUnknown, Said: new("running"), Since: At("2026-01-01T00:00:00Z")},
+			Lifecycle: wire.MachineLifecycle{State: wire.LifecycleUnknown, SaidState: new("running"), Since: At("2026-01-01T00:00:00Z")},
 			Readiness: wire.MachineReadiness{State: wire.Blocked, At: At("2026-01-01T03:04:05Z"), Blockers: []wire.Blocker{
 				{
 					Code:     "linger_disabled",
@@ -67,7 +67,7 @@ func AuditChain(n int) []wire.AuditEntry {
 	for i := range n {
 		e := wire.AuditEntry{Seq: uint64(i + 1), At: wire.HashedTime(*At("2026-01-02T03:04:05Z")), Actor: "person:dana", Action: "machine.rename",
 			Subject: "machine:" + IDWeb, Detail: map[string]string{"to": fmt.Sprintf("web-%d", i+1), "from": "box"}, Prev: prev}
-		e.Hash, _ = e.Sum()
+		e.Hash, _ = e.ComputeHash()
 		out = append(out, e)
 		prev = e.Hash
 	}

@@ -156,7 +156,7 @@ func (u strictUser) addMachines(t *testing.T, stem string) {
 		if err := u.plane.addKiosk(t.Context(), u.getenv, stem+"-"+name); err != nil {
 			t.Fatal(err)
 		}
-		stopping := strings.Replace(new(kiosk).checkBody(), wire.SaidRunning, wire.SaidStopping, 1)
+		stopping := strings.Replace(new(kiosk).checkBody(), wire.ReportedRunning, wire.ReportedStopping, 1)
 		if err := u.plane.checkIn(t.Context(), stem+"-"+name, stopping); err != nil {
 			t.Fatal(err)
 		}

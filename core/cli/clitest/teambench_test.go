@@ -92,7 +92,7 @@ func growTeam(w teamdir.Writer) {
 			public := ed25519.NewKeyFromSeed(fmt.Appendf(nil, "%32d", head.Number)).Public()
 			list.Members = append(list.Members, teamlist.Member{
 				Name: fmt.Sprint("p", head.Number),
-				Keys: []string{signerfile.Of(orPanic(ssh.NewPublicKey(public))).Key},
+				Keys: []string{signerfile.FullSigner(orPanic(ssh.NewPublicKey(public))).Key},
 			})
 		}
 		head = orPanic(teamlist.SignList(list, w.Key, head))

@@ -25,7 +25,7 @@ func completeSessions(ctx context.Context, c *factory.Call) (found []command.Can
 			for _, s := range all.Sessions {
 				found = append(found, command.Candidate{Word: s.ID, Description: s.State + " " + s.Argv0})
 				isListed := slices.ContainsFunc(found, func(c command.Candidate) bool { return c.Word == s.Name })
-				if s.Own && s.Name != "" && !isListed {
+				if s.OwnedByCaller && s.Name != "" && !isListed {
 					found = append(found, command.Candidate{Word: s.Name, Description: s.State + " " + s.Argv0})
 				}
 			}

@@ -28,7 +28,7 @@ func UseInvited(ctx context.Context, c *factory.Call, plane *localstate.Plane, i
 	}
 
 	builtIn, _ := d.BuiltIn()
-	if err := builtIn.AcceptInvitation(ctx, invited.DepotSecret, signerfile.Of(key.Signer.PublicKey()).Key); err != nil {
+	if err := builtIn.AcceptInvitation(ctx, invited.DepotSecret, signerfile.FullSigner(key.Signer.PublicKey()).Key); err != nil {
 		return false, err
 	}
 

@@ -134,7 +134,7 @@ func printDepot(c *factory.Call, doc depotDoc) error {
 
 	for _, f := range doc.Files {
 		c.Stdout.Printf("files   %s until %s, or until: %s\n",
-			printable.Size(f.SizeBytes), f.Until.Shown(), command.Quote("fleet", "order", "cancel", f.Batch))
+			printable.Size(f.SizeBytes), f.Until.Display(), command.Quote("fleet", "order", "cancel", f.Batch))
 	}
 
 	return err

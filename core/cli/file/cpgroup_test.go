@@ -62,7 +62,7 @@ func TestRewindKeepsWhatWasFlushed(t *testing.T) {
 	} {
 		group.failedCount += 2
 		group.problems = append(group.problems, wire.CopyProblem{}, wire.CopyProblem{})
-		group.setCheckpoint(filecopy.Checkpoint{Next: attempt.next, Totals: filecopy.Result{Files: 1}, Problems: attempt.problems})
+		group.setCheckpoint(filecopy.Checkpoint{NextItem: attempt.next, Totals: filecopy.Result{Files: 1}, Problems: attempt.problems})
 		group.resetToCheckpoint()
 
 		var got wire.Copy

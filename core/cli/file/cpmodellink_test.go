@@ -162,7 +162,7 @@ func (l *modelLink) passRequest(from *bufio.Reader) (op string, err error) {
 	var request wire.TreeRequest
 	l.must(json.NewDecoder(r.Body).Decode(&request))
 	request.Compress = false
-	request.Revise = request.Revise && !l.oldReceiver
+	request.AllowRevise = request.AllowRevise && !l.oldReceiver
 	op = request.Op
 	if request.Group != nil {
 		op = request.Group.Op
@@ -233,7 +233,7 @@ func (l *modelLink) act(size int) (kept int, isCut bool) {
 
 // observe notes the earliest time at which the turn of a frame's file can have begun. The sender cannot finish a large file
 // before its announcement has passed, nor while more than senderBuffer bytes have yet to pass.
-func (l *modelLink) observe(kind filecopy.Type, payload []byte) {
+func (l *modelLink) observe(kind filecopy.FrameType, payload []byte) {
 	l.mu.Lock()
 	defer l.mu.Unlock()
 

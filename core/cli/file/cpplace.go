@@ -128,13 +128,13 @@ func checkCopyArgs(src, dst copyArg, recursive bool) error {
 
 	switch {
 	case src.isLocal():
-		source, err := filecopy.OpenSource(filecopy.Local{}, src.path, recursive)
+		source, err := filecopy.OpenSource(filecopy.LocalFS{}, src.path, recursive)
 		if err != nil {
 			return localError(err)
 		}
 		source.Close()
 	case dst.isLocal():
-		destination, err := filecopy.OpenDestination(filecopy.Local{}, dst.path, src.base(), "")
+		destination, err := filecopy.OpenDestination(filecopy.LocalFS{}, dst.path, src.base(), "")
 		if err != nil {
 			return localError(err)
 		}

@@ -98,7 +98,7 @@ func renewedAudienceKey(p *localstate.Plane, m wire.Machine, announcement string
 			WithHint("run the command on a workstation that has sent orders to the machine, or use the output of agentd id --audience")
 	}
 
-	next, err := old.Renewed(announcement)
+	next, err := old.WithAnnouncedKey(announcement)
 	if err != nil {
 		return next, fault.New(fault.Refused, "address_unverified", "cannot use ADDRESS: %s", err)
 	}
@@ -107,7 +107,7 @@ func renewedAudienceKey(p *localstate.Plane, m wire.Machine, announcement string
 	if err != nil || key == "" {
 		return next, err
 	}
-	if !slices.ContainsFunc(m.Readiness.Blockers, func(b wire.Blocker) bool { return next.SignedIn(b.Detail, key, m.ID) }) {
+	if !slices.ContainsFunc(m.Readiness.Blockers, func(b wire.Blocker) bool { return next.IsSignedIn(b.Detail, key, m.ID) }) {
 		return next, fault.New(fault.Refused, "address_unverified", "cannot use ADDRESS: it is not signed by the machine").
 			WithHint("the plane may be compromised, or the machine also lost its signing key; use the output of agentd id --audience")
 	}

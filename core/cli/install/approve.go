@@ -200,7 +200,7 @@ func confirmAdmission(ctx context.Context, c *command.Call, code string, report 
 		return err
 	}
 	return fault.New(fault.Refused, "not_approved", "not approved; the machine is still waiting").
-		WithHint("to refuse it, run: fleet deny %s", wire.ShowCode(code))
+		WithHint("to refuse it, run: fleet deny %s", wire.FormatCode(code))
 }
 
 // parseCode returns the CODE argument in normalized form. A malformed code is rejected locally, so that the
@@ -226,7 +226,7 @@ func showWaiting(c *command.Call, w wire.Enrollment) {
 	for _, l := range [][2]string{{"host", r.Host}, {"account", r.Account}, {"platform", r.OS + "/" + r.Arch}, {"agent", r.Version}, {"scope", r.Scope}} {
 		c.Notef("  %-9s %s", l[0], l[1])
 	}
-	c.Notef("  requested %s, valid until %s", w.RequestedAt.Local().Format(time.DateTime), w.ExpiresAt.Shown())
+	c.Notef("  requested %s, valid until %s", w.RequestedAt.Local().Format(time.DateTime), w.ExpiresAt.Display())
 }
 
 // firstCheckInTimeout is how long fleet waits for an approved machine's first check-in. It allows for the installation on a

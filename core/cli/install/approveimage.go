@@ -35,7 +35,7 @@ const (
 
 // normalizeRequestCode returns the code of a join.Request in its normal form, or "" for another argument.
 func normalizeRequestCode(typed string) string {
-	if letters, ok := wire.CodeLetters(typed); ok && len(letters) == join.RequestCodeLength {
+	if letters, ok := wire.NormalizeCodeLetters(typed); ok && len(letters) == join.RequestCodeLength {
 		return letters
 	}
 	return ""
@@ -232,7 +232,7 @@ func (a *approvalRun) confirm(ctx context.Context) error {
 	c := a.plane.Call
 	var forgetful []string
 	for _, one := range a.choices {
-		if strings.HasPrefix(one.Model, join.InMemory) {
+		if strings.HasPrefix(one.Model, join.InMemoryPrefix) {
 			forgetful = append(forgetful, one.name)
 		}
 	}
@@ -291,7 +291,7 @@ func (a *approvalRun) admitAll(ctx context.Context) (err error) {
 		codes = append(codes, one.Code().Short)
 		machines = append(machines, lookup.Machine{ID: id, Name: one.name})
 		a.doc.Admitted = append(a.doc.Admitted, approvalDoc{Machine: id, Name: one.name, Serial: one.Serial, Replaces: one.replacedID,
-			MachineRef: wire.RefTo(id, one.name)})
+			MachineRef: wire.NewMachineRef(id, one.name)})
 	}
 
 	sendListAndReleases(ctx, a.plane, &a.catchUp, machines)
@@ -343,7 +343,7 @@ func (a *approvalRun) admit(ctx context.Context, one chosenCopy) (string, error)
 
 	err = p.Changes().NoteFirstLabels(answer.Machine, one.newMachine.labels)
 	if err == nil {
-		err = p.Machines().KeepKey(answer.Machine, one.Signing)
+		err = p.Machines().KeepKey(answer.Machine, one.SigningKey)
 	}
 	if err == nil { // store the key last: without its labels, the machine must get no orders
 		err = p.Machines().KeepAudienceKey(answer.Machine, localstate.AudienceKey{Name: one.name, Value: one.AudienceKey.String()})

@@ -30,7 +30,7 @@ func openKeyExchange(p *localstate.Plane, code join.Code, waits wire.Enrollment)
 	x.audienceKey, err = code.OpenAudienceKey(waits.SealedAudienceKey)
 	if err != nil {
 		return x, fault.New(fault.Refused, "code_mismatch",
-			"the characters after %s do not match the machine that is waiting with this code", wire.ShowCode(code.Short)).
+			"the characters after %s do not match the machine that is waiting with this code", wire.FormatCode(code.Short)).
 			WithHint("compare the whole code with the machine's screen; if it matches, the plane tampered with the request")
 	}
 
@@ -45,7 +45,7 @@ func openKeyExchange(p *localstate.Plane, code join.Code, waits wire.Enrollment)
 
 func longCodeUnsupported(code join.Code) error {
 	return fault.New(fault.Refused, tooold.CodePlane, "the plane did not forward the data needed for a long code; it or one of its replicas may be too old").
-		WithHint("approve with the short code, then record the encryption key that the machine prints: fleet approve %s", wire.ShowCode(code.Short))
+		WithHint("approve with the short code, then record the encryption key that the machine prints: fleet approve %s", wire.FormatCode(code.Short))
 }
 
 // savePending saves the machine's encryption key locally before the approval, because the plane discards it once the machine

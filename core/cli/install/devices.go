@@ -195,13 +195,13 @@ func parseDevice(columns, cells []string) (device, error) {
 		return d, errors.New("the serial number is missing")
 	case roundedNumber.MatchString(d.serial):
 		return d, fmt.Errorf("the spreadsheet rounded the serial number to %s; format the column as text, and enter the number again", d.serial)
-	case join.Describe(d.serial) != strings.Join(strings.Fields(d.serial), " "):
+	case join.SanitizeDescription(d.serial) != strings.Join(strings.Fields(d.serial), " "):
 		return d, fmt.Errorf("the serial number %+.80q is not ASCII, or is longer than %d characters", d.serial, join.MaxDescription)
 	case d.name == "":
 		return d, errors.New("the name is missing")
 	}
 
-	d.serial = join.Describe(d.serial)
+	d.serial = join.SanitizeDescription(d.serial)
 	return d, checkNaming(d.name, d.labels)
 }
 

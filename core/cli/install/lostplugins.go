@@ -20,7 +20,7 @@ type pluginLoss struct {
 
 func lostPlugins(old wire.MachineAgent, next artifact.Contents) (loss pluginLoss) {
 	missing := slices.DeleteFunc(artifact.ContentsOf(old).Plugins, func(p wire.MachinePlugin) bool { return next.HasPlugin(p.Name) })
-	loss.plugins = wire.PluginList(missing)
+	loss.plugins = wire.FormatPlugins(missing)
 	if (artifact.Contents{Plugins: missing}).HasPlugin("service-" + old.ServiceManager) {
 		loss.serviceManager = old.ServiceManager
 	}
@@ -76,6 +76,6 @@ func artifactContentsFor(e *installenv.Env, agent wire.MachineAgent) artifact.Co
 func (n newMachine) noteOldPlugins(notef func(string, ...any)) {
 	if plugins := artifact.ContentsOf(n.replacedAgent).Plugins; len(plugins) > 0 {
 		notef("the old %s had the plugins %s; once the new one has joined, check that it has them too: fleet show %s",
-			n.name, wire.PluginList(plugins), command.Quote(n.name))
+			n.name, wire.FormatPlugins(plugins), command.Quote(n.name))
 	}
 }

@@ -164,7 +164,7 @@ func inheritedLabels(p *localstate.Plane, old wire.Machine, name string, notef f
 // signed that report, so it prints the versions for the user to see. At worst, a false report picks another good
 // version that already selects the new machine.
 func inheritFrozenVersions(labels map[string]string, old wire.Machine, notef func(string, ...any)) {
-	releasestate.NoteFrozenVersions(labels, old.Releases)
+	releasestate.AddFrozenVersionLabels(labels, old.Releases)
 	versions := map[string]string{}
 	for key, version := range labels {
 		if release, found := strings.CutPrefix(key, releasestate.FrozenAtPrefix); found {
@@ -225,7 +225,7 @@ func (n newMachine) noteLimitedKeys(plane keyring.Admitter) {
 	machines = slices.DeleteFunc(slices.Clone(machines), func(m teamdir.Machine) bool { return m.ID == n.replacedID })
 	machines = append(machines, teamdir.Machine{ID: n.replacedID, Name: n.name, AudienceKey: audienceKey.Value})
 	for _, key := range plane.Plane.Team().List.Keys() {
-		if key.Limits != nil && len(key.Limits.On) > 0 && key.CountsOn(audienceKey.Value) {
+		if key.Limits != nil && len(key.Limits.OnMachines) > 0 && key.IsValidOn(audienceKey.Value) {
 			plane.Call.Notef("the permissions of %s on %s do not carry over to the new machine; once it has joined, an administrator can grant them: %s",
 				key.Comment, n.name, team.RegrantCommand(key.Comment, key.Signer, machines))
 		}

@@ -137,7 +137,7 @@ func (opts *installOptions) confirmRootSigners(ctx context.Context, c *command.C
 	}
 
 	for _, key := range keys {
-		if key.Limits == nil || !key.Limits.View {
+		if key.Limits == nil || !key.Limits.ViewOnly {
 			c.Notef("  %s  %s (%s)", key.Fingerprint, key.Comment, key.Kind())
 		}
 	}

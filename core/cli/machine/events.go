@@ -164,12 +164,12 @@ func addReplacedMachines(ctx context.Context, client *planeclient.Client, ids []
 // noteMissingEvents keeps a person from taking a gap in the record for a time without outages.
 func noteMissingEvents(c *command.Call, doc wire.Events, since time.Time) {
 	if began := doc.RecordedSince; began != nil && began.After(since) {
-		c.Notef("the plane has recorded events only since %s", began.Shown())
+		c.Notef("the plane has recorded events only since %s", began.Display())
 	}
-	unnoted := maps.Clone(doc.Dropped)
+	unnoted := maps.Clone(doc.DroppedUntil)
 	for _, e := range doc.Events {
 		if until, dropped := unnoted[e.Machine]; dropped {
-			c.Notef("%s has too many events, so some before %s are missing", phrase.MachineName(e.Name, e.Machine), until.Shown())
+			c.Notef("%s has too many events, so some before %s are missing", phrase.MachineName(e.Name, e.Machine), until.Display())
 			delete(unnoted, e.Machine)
 		}
 	}
@@ -182,7 +182,7 @@ func eventGrid(events []wire.Event) *termtable.Grid {
 		if e.Ongoing() {
 			duration += " so far"
 		}
-		grid.Add(termtable.PlainCells(e.At.Shown(), cmp.Or(e.Name, e.Machine, "-"), e.Kind, duration, cmp.Or(e.Detail, "-"))...)
+		grid.Add(termtable.PlainCells(e.At.Display(), cmp.Or(e.Name, e.Machine, "-"), e.Kind, duration, cmp.Or(e.Detail, "-"))...)
 	}
 	return grid
 }

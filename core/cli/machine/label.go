@@ -126,7 +126,7 @@ func labelRequest(args []string) (wire.LabelRequest, error) {
 				return req, fault.Usagef("%w", err)
 			}
 			if wire.CheckLabelValue(v) != nil { // the spelling of --window
-				v = window.Label()
+				v = window.LabelValue()
 			}
 		}
 

@@ -263,5 +263,5 @@ func printMachines(ctx context.Context, c *command.Call, layout listLayout, sour
 // have already fetched the current token.
 func noteGateRefusals(c *command.Call, g *wire.GateRefused) {
 	c.Notef("%s refused because of a wrong gate token (counted since %s); machines with a wrong token are listed as absent",
-		phrase.Count(int(g.Requests), "request was", "requests were"), g.Since.Shown())
+		phrase.Count(int(g.Requests), "request was", "requests were"), g.Since.Display())
 }

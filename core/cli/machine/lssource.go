@@ -75,10 +75,10 @@ func (n *namedMachines) all(ctx context.Context) (list wire.Machines, err error)
 
 		switch {
 		case err == nil && len(found.Machines) == 0:
-			err = lookup.NoMachine(name, found.Similar)
-		case found.More > 0:
+			err = lookup.NoMachine(name, found.SimilarNames)
+		case found.MoreMatches > 0:
 			err = fault.New(fault.Usage, "ambiguous", "%q matches %d machines (limit %d per argument)",
-				name, len(found.Machines)+found.More, len(found.Machines)).
+				name, len(found.Machines)+found.MoreMatches, len(found.Machines)).
 				WithHint("use a longer prefix, or a selector")
 		}
 		if err != nil && (!n.toleratesMissing || fault.Of(err).Exit != fault.NotFound) {

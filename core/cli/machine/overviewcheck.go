@@ -83,7 +83,7 @@ func checkFleet(ctx context.Context, c *factory.Call) (checkResult, error) {
 
 func worstResult(items []advice.Item) checkResult {
 	result := checkResult{checkWarning, items[0].Problem, items}
-	if i := slices.IndexFunc(items, func(it advice.Item) bool { return alertkind.Named(it.Kind).Critical }); i >= 0 {
+	if i := slices.IndexFunc(items, func(it advice.Item) bool { return alertkind.ByName(it.Kind).Critical }); i >= 0 {
 		result = checkResult{checkCritical, items[i].Problem, items}
 	}
 	if len(items) > 1 {

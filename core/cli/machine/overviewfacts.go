@@ -173,7 +173,7 @@ func (s *overviewReader) readMachines(ctx context.Context) {
 	s.Hosts = map[string]string{}
 	s.OpenOrders = map[string][]wire.OrderRecord{}
 	for _, c := range advice.Concerns(s.Overview) {
-		for _, m := range c.First[:min(len(c.First), wire.OverviewNames)] {
+		for _, m := range c.FirstMachines[:min(len(c.FirstMachines), wire.MaxOverviewNames)] {
 			words = append(words, m.ID)
 			if m.Name != "" {
 				words = append(words, m.Name)
@@ -183,11 +183,11 @@ func (s *overviewReader) readMachines(ctx context.Context) {
 		}
 
 		switch {
-		case len(c.First) == 0:
+		case len(c.FirstMachines) == 0:
 		case c.Kind == wire.ConcernStuck:
-			s.readOrders(ctx, c.First[0].ID, "")
+			s.readOrders(ctx, c.FirstMachines[0].ID, "")
 		case c.Kind == wire.ConcernSilent, c.Kind == wire.ConcernDown:
-			s.readOrders(ctx, c.First[0].ID, wire.OrderRunning)
+			s.readOrders(ctx, c.FirstMachines[0].ID, wire.OrderRunning)
 		}
 	}
 

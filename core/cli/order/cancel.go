@@ -119,7 +119,7 @@ func freeCancelledFiles(ctx context.Context, client *batch.Client, found *batch.
 
 // cancelVersion signs that the version which a batch has published is not good: see release.Snapshot.SignCancel.
 func cancelVersion(ctx context.Context, c *command.Call, client *batch.Client, b *wire.Batch, cancelled bool) (signed bool) {
-	if b.About == nil || b.About.Release == nil || b.About.Release.Removes() || b.About.CatchesUp {
+	if b.About == nil || b.About.Release == nil || b.About.Release.IsRemoval() || b.About.CatchesUp {
 		return false
 	}
 

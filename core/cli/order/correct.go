@@ -20,7 +20,7 @@ func adviseCorrectedRun(c *command.Call, selection *fanout.Selection, report *fa
 		return
 	}
 
-	changes := []command.Change{command.WithValue("id", wire.NextCorrection(batch))}
+	changes := []command.Change{command.WithValue("id", wire.NextCorrectionID(batch))}
 	if cancel := cancelFirstHint(report, batch); cancel != "" {
 		changes = append(changes, command.WithShellPrefix(strings.TrimSpace(cancel)))
 	}
@@ -40,7 +40,7 @@ func adviseCorrection(c *command.Call, report *fanout.Report, batch string) {
 		return
 	}
 	id := batch[strings.LastIndex(batch, ":")+1:] // without the submitter
-	start := command.Quote("fleet", "run", strings.Join(nameset.Fold(left), ","), "--id", wire.NextCorrection(id))
+	start := command.Quote("fleet", "run", strings.Join(nameset.Fold(left), ","), "--id", wire.NextCorrectionID(id))
 	c.Notef("if you change the command or a script, run this with all the other original flags and arguments: %s%s", cancelFirstHint(report, batch), start)
 }
 

@@ -35,17 +35,17 @@ func checkKeyLimits(c *factory.Call, client *batchcmd.Client, job batch.Job) err
 	}
 
 	key, listed := teamlist.FindKey(p.Team().List.Keys(), ssh.FingerprintSHA256(public))
-	if !listed || key.ViewsOnly() { // the plane refuses a viewer's orders
+	if !listed || key.IsViewOnly() { // the plane refuses a viewer's orders
 		return nil
 	}
 
 	mayCount := func(m lookup.Machine) bool {
 		audienceKey, _ := p.Machines().AudienceKey(m.ID) // the submission reports a missing address
-		return audienceKey.Value == "" || key.CountsOn(audienceKey.Value)
+		return audienceKey.Value == "" || key.IsValidOn(audienceKey.Value)
 	}
 
-	allowed := remedy.Inspect("your key allows " + signerfile.DescribeWork(key.Signer))
-	err = order.WithinLimits(key.Signer, job.Sample(time.Now()))
+	allowed := remedy.Inspect("your key allows " + signerfile.DescribeRights(key.Signer))
+	err = order.CheckLimits(key.Signer, job.Sample(time.Now()))
 	if !slices.ContainsFunc(job.Machines, mayCount) {
 		err = errors.New("the key is limited to other machines")
 		allowed = remedy.Inspect("to list them", "team", "status")

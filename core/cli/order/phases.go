@@ -83,7 +83,7 @@ func (o *phaseOptions) addTo(c *command.Call, work *orderspec.Work, input []byte
 	if phases.Undo, err = readPhaseScript(c, "--undo", o.undo); err != nil {
 		return err
 	}
-	if o.soakSet && phases.Risky() {
+	if o.soakSet && phases.HasUndoOrReboot() {
 		phases.SoakS = max(phases.SoakS, 1) // in an order, 0 chooses the default
 	}
 	if len(work.Script)+len(input)+phases.Size() > wire.MaxOrderInput {

@@ -94,7 +94,7 @@ func newOrderWorld(t *testing.T) *orderWorld {
 
 		if i := slices.IndexFunc(w.got, func(have wire.OrderSubmission) bool {
 			return have.Machine == s.Machine && have.ID == s.ID
-		}); i >= 0 && w.got[i].Content != s.Content {
+		}); i >= 0 && w.got[i].ContentDigest != s.ContentDigest {
 			out.Header().Set("Content-Type", "application/json")
 			out.WriteHeader(http.StatusConflict)
 			json.NewEncoder(out).Encode(wire.Error{Error: wire.ErrorDetail{Code: wire.CodeConflict}})

@@ -102,8 +102,8 @@ func (opts *Login) joinTeam(ctx context.Context, c *factory.Call, url string, ac
 			choice.SSHArgs = sshconfig.Flags{Identities: []string{file}}.Args()
 		}
 	})
-	if err == nil && opts.invite.Replaces != "" {
-		err = p.Login().BeginReplacement(opts.invite.Replaces, p.Login().Key())
+	if err == nil && opts.invite.ReplacedKey != "" {
+		err = p.Login().BeginReplacement(opts.invite.ReplacedKey, p.Login().Key())
 	}
 	if err == nil {
 		s := factory.TeamSession(c, p, opts.KeyFile)
@@ -124,12 +124,12 @@ func (opts *Login) joinTeam(ctx context.Context, c *factory.Call, url string, ac
 // hasBegunReplacement reports whether an earlier, interrupted login already redeemed this fleet team replace-key
 // invitation, so that only removing the old key remains.
 func hasBegunReplacement(c *factory.Call, invite invitation.Invitation) bool {
-	if invite.Replaces == "" || invite.Directory == nil {
+	if invite.ReplacedKey == "" || invite.Directory == nil {
 		return false
 	}
 	f := c.Factory
 	p, err := f.Plane()
-	if err != nil || p.Login().KeyReplacedBy(p.Login().Key()) != invite.Replaces {
+	if err != nil || p.Login().KeyReplacedBy(p.Login().Key()) != invite.ReplacedKey {
 		return false
 	}
 	if p.Team() == nil || p.Team().List.Team != invite.Directory.Team { // the same key can be replaced on several servers

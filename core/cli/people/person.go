@@ -53,22 +53,22 @@ func printPersonChange(c *command.Call, change wire.PersonChanged) error {
 	if _, err := c.Stdout.Printf("%s  %s\n", change.Name, strings.ReplaceAll(change.Change, "_", " ")); err != nil {
 		return err
 	}
-	if len(change.Keys) > 0 {
-		c.Notef("removed keys: %s", strings.Join(change.Keys, ", "))
+	if len(change.RemovedKeys) > 0 {
+		c.Notef("removed keys: %s", strings.Join(change.RemovedKeys, ", "))
 	}
 
-	if change.Sessions > 0 {
-		c.Notef("revoked login sessions: %d", change.Sessions)
+	if change.EndedSessions > 0 {
+		c.Notef("revoked login sessions: %d", change.EndedSessions)
 	}
-	if len(change.Tokens) > 0 {
-		c.Notef("revoked tokens: %s", strings.Join(change.Tokens, ", "))
+	if len(change.RevokedTokens) > 0 {
+		c.Notef("revoked tokens: %s", strings.Join(change.RevokedTokens, ", "))
 	}
 	if change.Invitations > 0 {
 		c.Notef("revoked invitations: %d", change.Invitations)
 	}
 
-	if change.Orders > 0 {
-		c.Notef("cancelled orders: %d", change.Orders)
+	if change.CancelledOrders > 0 {
+		c.Notef("cancelled orders: %d", change.CancelledOrders)
 	}
 
 	for _, s := range change.SignerOn {

@@ -77,7 +77,7 @@ func runPersonAdd(ctx context.Context, c *factory.Call, opts personAddOptions) e
 		return err
 	}
 
-	c.Notef("%[1]s is invited as %[2]s. The invitation expires at %[3]s. To log in, %[1]s runs:", invited.Name, role, invited.ExpiresAt.Shown())
+	c.Notef("%[1]s is invited as %[2]s. The invitation expires at %[3]s. To log in, %[1]s runs:", invited.Name, role, invited.ExpiresAt.Display())
 	c.Notef("  fleet login %s%s --invite-file %s", command.Quote(plane.URL()), pinFlag(plane.RootsPEM()), command.Quote(opts.out.path))
 	if v := plane.Team(); v.Mode().InDepot() {
 		c.Notef("This does not grant access to the team's machines. To grant it, run: fleet team add %s --key FILE --invite %s",

@@ -42,7 +42,7 @@ func runPersonLs(ctx context.Context, c *factory.Call) error {
 		return err
 	}
 	for _, i := range list.Invitations {
-		c.Notef("%s is invited as %s by %s; the invitation expires at %s", i.Name, i.Role, i.By, i.ExpiresAt.Shown())
+		c.Notef("%s is invited as %s by %s; the invitation expires at %s", i.Name, i.Role, i.By, i.ExpiresAt.Display())
 	}
 	return nil
 }

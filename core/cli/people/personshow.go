@@ -52,12 +52,12 @@ func describePerson(out *command.Text, p wire.Person) error {
 	row("name", "%s", phrase.Sanitize(p.Name))
 	row("role", "%s", phrase.Sanitize(p.Role))
 	if p.LockedAt != nil {
-		row("locked", "at %s by %s", p.LockedAt.Shown(), phrase.Sanitize(p.LockedBy))
+		row("locked", "at %s by %s", p.LockedAt.Display(), phrase.Sanitize(p.LockedBy))
 	}
 
-	row("since", "%s", p.CreatedAt.Shown())
+	row("since", "%s", p.CreatedAt.Display())
 	if p.LastLogin != nil {
-		row("last login", "%s", p.LastLogin.Shown())
+		row("last login", "%s", p.LastLogin.Display())
 	}
 
 	row("sessions", "%d", p.Sessions)
@@ -71,10 +71,10 @@ func describePerson(out *command.Text, p wire.Person) error {
 	for _, k := range p.Keys {
 		used := "never used"
 		if k.LastUsed != nil {
-			used = "last used " + k.LastUsed.Shown()
+			used = "last used " + k.LastUsed.Display()
 		}
 		if k.VouchesAt != nil && time.Now().Before(k.VouchesAt.Time) {
-			used += ", cannot sign changes until " + k.VouchesAt.Shown()
+			used += ", cannot sign changes until " + k.VouchesAt.Display()
 		}
 		row("key", "%s %s, %s", phrase.Sanitize(k.Type), phrase.Sanitize(k.Fingerprint), used)
 	}

@@ -35,8 +35,8 @@ func runTokenRm(ctx context.Context, c *factory.Call, opts tokenRmOptions) error
 	}
 
 	deleted, err := client.DeleteToken(ctx, opts.name)
-	if deleted.Orders > 0 {
-		c.Notef("cancelled orders: %d", deleted.Orders)
+	if deleted.CancelledOrders > 0 {
+		c.Notef("cancelled orders: %d", deleted.CancelledOrders)
 	}
 
 	return err

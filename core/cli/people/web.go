@@ -52,7 +52,7 @@ func runWeb(ctx context.Context, c *factory.Call, opts webOptions) error {
 
 	// Use the alternate URL only if the user also typed it with --pages-url, so that a compromised plane cannot send
 	// the user to another site.
-	confirmed, _ := wire.PlaneURL(opts.pagesURL)
+	confirmed, _ := wire.NormalizePlaneURL(opts.pagesURL)
 	secondName := link.PagesURL != "" && link.PagesURL == confirmed
 	if secondName {
 		link.URL = link.PagesURL + strings.TrimPrefix(link.URL, client.URL())
@@ -77,7 +77,7 @@ func runWeb(ctx context.Context, c *factory.Call, opts webOptions) error {
 		c.Notef("  %x", sha256.Sum256(certificate.Raw))
 	}
 
-	c.Notef("open this link in your browser before it expires at %s:", link.ExpiresAt.Shown())
+	c.Notef("open this link in your browser before it expires at %s:", link.ExpiresAt.Display())
 	_, err = c.Stdout.Println(link.URL)
 	return err
 }

@@ -85,11 +85,11 @@ func groupByRelease(machines []wire.ReleaseMachine, names []string) []reportedRe
 	slices.SortFunc(machines, func(a, b wire.ReleaseMachine) int { return nameset.Compare(a.Name, b.Name) })
 	having := map[string][]reportedMachine{}
 	for _, m := range machines {
-		for _, has := range m.Has {
-			if has.Removes() || (len(names) > 0 && !slices.Contains(names, has.Name)) {
+		for _, has := range m.HasReleases {
+			if has.IsRemoval() || (len(names) > 0 && !slices.Contains(names, has.Name)) {
 				continue
 			}
-			one := reportedMachine{ID: m.ID, Name: m.Name, Presence: m.Presence, Version: has.Version, MachineRef: wire.RefTo(m.ID, m.Name)}
+			one := reportedMachine{ID: m.ID, Name: m.Name, Presence: m.Presence, Version: has.Version, MachineRef: wire.NewMachineRef(m.ID, m.Name)}
 			if has.Unhealthy {
 				one.State = releasestate.Unhealthy
 			}

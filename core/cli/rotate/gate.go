@@ -110,11 +110,11 @@ func (m *skippingRotator) observe(ctx context.Context, r wire.MaterialRotation) 
 	request := wire.RotationRequest{Action: wire.RotationLeave}
 	for _, s := range blockingStragglers(r.Stragglers) {
 		if m.shouldSkip(s) {
-			request.Leave = append(request.Leave, s.Machine)
+			request.LeaveBehind = append(request.LeaveBehind, s.Machine)
 		}
 	}
 
-	if len(request.Leave) == 0 {
+	if len(request.LeaveBehind) == 0 {
 		return
 	}
 

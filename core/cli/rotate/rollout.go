@@ -210,7 +210,7 @@ func selectSkipped(ctx context.Context, client *planeclient.Client, selector str
 func startOrAbortRotation(ctx context.Context, client *planeclient.Client, m rotator, opts rolloutOptions, leave []string) (r wire.MaterialRotation, err error) {
 	kind := m.kind()
 	current := func() (wire.MaterialRotation, error) { return client.MaterialRotation(ctx, kind) }
-	req := wire.RotationRequest{Leave: leave}
+	req := wire.RotationRequest{LeaveBehind: leave}
 	if opts.abort {
 		req.Action = wire.RotationAbort
 		if err := m.prepareAbort(ctx, current, &req); err != nil {
@@ -320,7 +320,7 @@ func explainUnfinished(c *command.Call, r wire.MaterialRotation, err error) erro
 		return err
 	}
 
-	description := "waiting for " + r.Waiting
+	description := "waiting for " + r.WaitingFor
 	if blocking := blockingStragglers(r.Stragglers); len(blocking) > 0 {
 		description = "waiting for stragglers: " + stragglerNames(blocking)
 	}

@@ -24,22 +24,22 @@ func showRotation(c *command.Call, r wire.MaterialRotation) error {
 		return nil
 	}
 	if r.State != wire.RotationRunning {
-		w.Printf("from version %d to %d, started by %s at %s\n", r.From, r.To, r.By, r.StartedAt.Shown())
+		w.Printf("from version %d to %d, started by %s at %s\n", r.From, r.To, r.By, r.StartedAt.Display())
 	}
 
 	if r.Retiring != 0 && r.State == wire.RotationRunning {
 		last := "never"
 		if r.Uses.LastAt != nil {
-			last = r.Uses.LastAt.Shown()
+			last = r.Uses.LastAt.Display()
 		}
 		w.Printf("uses of version %d: %d, last use: %s\n", r.Retiring, r.Uses.Count, last)
 	}
 
-	if r.Waiting != "" {
-		w.Printf("waiting for %s\n", r.Waiting)
+	if r.WaitingFor != "" {
+		w.Printf("waiting for %s\n", r.WaitingFor)
 	}
 	if r.ProvedAt != nil {
-		w.Printf("a self-test at %s confirmed that the plane refuses the old version\n", r.ProvedAt.Shown())
+		w.Printf("a self-test at %s confirmed that the plane refuses the old version\n", r.ProvedAt.Display())
 	}
 
 	showStragglers(w, "straggler", r.Stragglers)
@@ -54,18 +54,18 @@ func stepLine(r wire.MaterialRotation) string {
 	}
 
 	from, to := r.From, r.To
-	if r.Back {
+	if r.RollingBack {
 		from, to = to, from
 	}
 
 	var b strings.Builder
 	fmt.Fprintf(&b, "%s: %s, version %d to %d", phrase.RotateSubcommand(r.Kind), r.Step, from, to)
 	switch {
-	case r.Drill && r.Back:
+	case r.Drill && r.RollingBack:
 		b.WriteString(" (drill, returning to the previous version)")
 	case r.Drill:
 		b.WriteString(" (drill)")
-	case r.Back:
+	case r.RollingBack:
 		b.WriteString(" (returning to the previous version)")
 	}
 
@@ -84,13 +84,13 @@ func showStragglers(w *command.Text, heading string, all []wire.RotationStraggle
 			w.Printf("  %s  %s  version %d", s.Machine, s.Presence, s.Version)
 		}
 		if s.LastCheck != nil {
-			w.Printf(", last check %s", s.LastCheck.Shown())
+			w.Printf(", last check %s", s.LastCheck.Display())
 		}
 		if s.Uses > 0 {
 			w.Printf(", %s of the version that is being replaced", phrase.Count(int(s.Uses), "use", "uses"))
 		}
 
-		if s.Left {
+		if s.LeftBehind {
 			w.Printf("  (named with --leave)")
 		}
 		w.Println()
@@ -100,7 +100,7 @@ func showStragglers(w *command.Text, heading string, all []wire.RotationStraggle
 // blockingStragglers returns the stragglers that block the rotation: all except those skipped with --leave.
 func blockingStragglers(all []wire.RotationStraggler) (blocking []wire.RotationStraggler) {
 	for _, s := range all {
-		if !s.Left {
+		if !s.LeftBehind {
 			blocking = append(blocking, s)
 		}
 	}

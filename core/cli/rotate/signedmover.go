@@ -57,7 +57,7 @@ func (o signedOptions) check(c *command.Call, kind string) error {
 // confirmedURLs returns the normalized URLs from the --also flags.
 func (o signedOptions) confirmedURLs() (urls []string, err error) {
 	for _, text := range o.extraURLs {
-		u, err := wire.PlaneURL(text)
+		u, err := wire.NormalizePlaneURL(text)
 		if err != nil {
 			return nil, fault.Usagef("--also: %s", err)
 		}
@@ -98,7 +98,7 @@ func (s *signedRotator) prepareStart(ctx context.Context, current fetchRotation,
 	}
 
 	if r.State == wire.RotationRunning {
-		if r.Back || !matchesValue(s.material, r.ToValue, s.newValue) {
+		if r.RollingBack || !matchesValue(s.material, r.ToValue, s.newValue) {
 			return false, fault.New(fault.Refused, wire.CodeConflict, "another rotation of the %s is running", materialName(s.material)).
 				WithHint("fleet rotate %s --status shows it; --resume waits for it; --abort returns to the previous version", phrase.RotateSubcommand(s.material))
 		}
@@ -215,7 +215,7 @@ func (s *signedRotator) newRoot(ctx context.Context) (string, error) {
 // that tells them to return to the old URL or root certificate.
 func (s *signedRotator) prepareAbort(ctx context.Context, current fetchRotation, req *wire.RotationRequest) error {
 	r, err := current()
-	runsForward := err == nil && r.State == wire.RotationRunning && !r.Back
+	runsForward := err == nil && r.State == wire.RotationRunning && !r.RollingBack
 	if !runsForward || r.Step == wire.StepWiden || r.Step == wire.StepNarrow {
 		return err // either no signature is needed, or the plane will refuse the abort and explain why
 	}
@@ -263,7 +263,7 @@ func (s *signedRotator) observe(ctx context.Context, r wire.MaterialRotation) {
 			return
 		}
 		s.call.Notef("fleet now uses the plane at %s", r.Value)
-	case r.State == wire.RotationRunning && r.Step == wire.StepWiden && !r.Back:
+	case r.State == wire.RotationRunning && r.Step == wire.StepWiden && !r.RollingBack:
 		problem := ""
 		if !s.isConfirmed(r.ToValue) {
 			problem = "you have not confirmed that URL; if it belongs to your plane, run fleet rotate url --to " + command.Quote(r.ToValue)
@@ -304,7 +304,7 @@ func (s *signedRotator) checkReachable(ctx context.Context, url string) error {
 		return err
 	}
 
-	if arrived, _ := wire.PlaneURL("https://" + r.RequestHost); arrived != url {
+	if arrived, _ := wire.NormalizePlaneURL("https://" + r.RequestHost); arrived != url {
 		return fmt.Errorf("a proxy changes the Host header to %q; nginx needs proxy_set_header Host $http_host", r.RequestHost)
 	}
 

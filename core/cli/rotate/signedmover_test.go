@@ -33,7 +33,7 @@ func TestAbortSignsOnlyWhatFleetUses(t *testing.T) { // R26
 		s := &signedRotator{material: material, plane: known}
 		var req wire.RotationRequest
 		err := s.prepareAbort(t.Context(), func() (wire.MaterialRotation, error) {
-			return wire.MaterialRotation{State: wire.RotationRunning, Step: wire.StepRoll, FromValue: from, Next: 3, Planes: []string{known.URL()}}, nil
+			return wire.MaterialRotation{State: wire.RotationRunning, Step: wire.StepRoll, FromValue: from, NextVersion: 3, Planes: []string{known.URL()}}, nil
 		}, &req)
 		if f := fault.Of(err); f == nil || f.Code != wire.CodeConflict || req.Signature != "" {
 			t.Errorf("%s: abort: got %v, want a fault with code wire.CodeConflict and empty req.Signature", material, err)

@@ -27,7 +27,7 @@ func (s *signedRotator) sign(ctx context.Context, r wire.MaterialRotation, value
 	st := wire.Statement{
 		Schema:   wire.SchemaStatement,
 		Kind:     s.material,
-		Version:  r.Next,
+		Version:  r.NextVersion,
 		Planes:   r.Planes,
 		SignedAt: wire.HashedTime{Time: now.UTC().Truncate(time.Second)},
 	}
@@ -67,7 +67,7 @@ func (s *signedRotator) checkReported(st *wire.Statement, now time.Time) error {
 		return fault.New(fault.Refused, wire.CodeConflict, "the plane does not list %s as its URL, so no machine would accept the statement", s.plane.URL())
 	}
 
-	if most := wire.HighestVersion(now); st.Version > most {
+	if most := wire.MaxStatementVersion(now); st.Version > most {
 		return fault.New(fault.Refused, wire.CodeConflict,
 			"cannot sign the new URL or root: the plane requested version %d, but this workstation's clock allows at most %d", st.Version, most).
 			WithHint("check this workstation's clock, and try again in a minute; if the error persists, the plane may be compromised")

@@ -95,7 +95,7 @@ func parseNewURL(opts signedOptions) (string, error) {
 	if !opts.toSet {
 		return "", nil
 	}
-	url, err := wire.PlaneURL(opts.to)
+	url, err := wire.NormalizePlaneURL(opts.to)
 	if err != nil {
 		return "", fault.Usagef("--to: %s", err)
 	}

@@ -15,7 +15,7 @@ import (
 func idle(p *inprocess.Plane, next int64, planes ...string) func(string) wire.MaterialRotation {
 	return func(string) wire.MaterialRotation {
 		return wire.MaterialRotation{Schema: wire.SchemaMaterialRotation, Kind: wire.MaterialURL, State: wire.RotationIdle, Version: 1,
-			Next: next, Planes: append(planes, p.URL), Value: p.URL}
+			NextVersion: next, Planes: append(planes, p.URL), Value: p.URL}
 	}
 }
 

@@ -108,7 +108,7 @@ func matchingSessions(all []wire.Session, word string) (found []wire.Session) {
 		switch {
 		case sessionid.IsPrefix(word) && strings.HasPrefix(s.ID, word):
 			found = append(found, s)
-		case !s.Own, s.HangUp:
+		case !s.OwnedByCaller, s.HangUp:
 		case word == "" && !sessionEnded(s):
 			found = append(found, s)
 		case word != "" && s.Name == word && (found == nil || !sessionEnded(s)):

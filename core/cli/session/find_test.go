@@ -10,11 +10,11 @@ func TestWordsFindSessions(t *testing.T) {
 	all := []wire.Session{
 		{ID: "s_colleague2", Name: "api", State: wire.SessionRunning},
 		{ID: "s_colleague3", Name: "db", State: wire.SessionRunning},
-		{ID: "s_rsyncrsync", Own: true, HangUp: true, State: wire.SessionRunning},
-		{ID: "s_endedended", Own: true, Name: "api", State: wire.SessionGone},
-		{ID: "s_runningapi", Own: true, Name: "api", State: wire.SessionRunning},
-		{ID: "s_newerbuild", Own: true, Name: "build", State: wire.SessionExited},
-		{ID: "s_olderbuild", Own: true, Name: "build", State: wire.SessionExited},
+		{ID: "s_rsyncrsync", OwnedByCaller: true, HangUp: true, State: wire.SessionRunning},
+		{ID: "s_endedended", OwnedByCaller: true, Name: "api", State: wire.SessionGone},
+		{ID: "s_runningapi", OwnedByCaller: true, Name: "api", State: wire.SessionRunning},
+		{ID: "s_newerbuild", OwnedByCaller: true, Name: "build", State: wire.SessionExited},
+		{ID: "s_olderbuild", OwnedByCaller: true, Name: "build", State: wire.SessionExited},
 	}
 
 	for word, want := range map[string]string{

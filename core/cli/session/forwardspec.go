@@ -21,7 +21,7 @@ type forwardSpec struct {
 
 // isToOtherHost reports whether the target is HOST:PORT, which an older agent refuses.
 func (s forwardSpec) isToOtherHost() bool {
-	_, _, ok := wire.ForwardHost(s.target)
+	_, _, ok := wire.SplitForwardTarget(s.target)
 	return ok
 }
 
@@ -51,7 +51,7 @@ func parseForward(word string) (forwardSpec, error) {
 		return s, nil
 	}
 
-	if host, port, ok := wire.ForwardHost(rest); ok && !isLocalHost(host) {
+	if host, port, ok := wire.SplitForwardTarget(rest); ok && !isLocalHost(host) {
 		return bad("a host must be preceded by a local PORT, as in " + port + ":" + rest)
 	}
 
@@ -83,7 +83,7 @@ func parseForward(word string) (forwardSpec, error) {
 		s.port, rest = n, target
 	}
 
-	host, port, hasHost := wire.ForwardHost(rest)
+	host, port, hasHost := wire.SplitForwardTarget(rest)
 	switch {
 	case hasHost && isLocalHost(host): // older agents and workspace tokens accept a bare port
 		rest = port

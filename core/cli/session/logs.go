@@ -252,7 +252,7 @@ func showUploaded(ctx context.Context, one *fanout.MachineCall, plane *planeclie
 		return fanout.Outcome{}, err
 	}
 
-	one.Notef("uploaded at %s", log.UploadedAt.Shown())
+	one.Notef("uploaded at %s", log.UploadedAt.Display())
 	if m.Requests.Logs != nil {
 		one.Notef("a request for a newer log is pending; %s", planeops.DescribeAnswerTime(m))
 	}
@@ -267,7 +267,7 @@ func showUploaded(ctx context.Context, one *fanout.MachineCall, plane *planeclie
 func printLog(one *fanout.MachineCall, log wire.Log, n int) (fanout.Outcome, error) {
 	text := logtext.Tail([]byte(log.Text), n)
 	if log.Truncated && len(text) == len(log.Text) {
-		one.Notef("older lines are missing, because uploads are limited to %d KiB", wire.MaxLog>>10)
+		one.Notef("older lines are missing, because uploads are limited to %d KiB", wire.MaxLogBytes>>10)
 	}
 	_, err := logOutput(one).Write(text)
 	return fanout.Outcome{Printed: true}, err

@@ -230,10 +230,10 @@ func commandSuffix(s wire.Session) (text string) {
 	}
 
 	switch {
-	case s.Survivors:
-		text += " (" + s.CutOff + ", but some processes survive)"
-	case s.CutOff != "" && (s.Exit != nil || s.State == wire.SessionGone):
-		text += " (" + s.CutOff + ")"
+	case s.HasSurvivors:
+		text += " (" + s.CutOffReason + ", but some processes survive)"
+	case s.CutOffReason != "" && (s.Exit != nil || s.State == wire.SessionGone):
+		text += " (" + s.CutOffReason + ")"
 	}
 
 	return text

@@ -93,7 +93,7 @@ type loginShell struct {
 
 // inheritWorkspace continues in the workspace of the previous session with the same name, if a reboot or a crash has ended it.
 func (s *loginShell) inheritWorkspace(ctx context.Context, previous *wire.Session) {
-	wasInterrupted := previous.State == wire.SessionGone || previous.CutOff == wire.OrderShutDown
+	wasInterrupted := previous.State == wire.SessionGone || previous.CutOffReason == wire.OrderShutDown
 	if !wasInterrupted || !s.hasTerminal {
 		return
 	}

@@ -111,7 +111,9 @@ func (a signersAddition) command() (args []string, input []byte) {
 
 // needsReleases reports whether a key may bring files or publish a release.
 func (a signersAddition) needsReleases() bool {
-	return slices.ContainsFunc(a.keys, func(s wire.Signer) bool { return s.Limits != nil && (s.Limits.Files || len(s.Limits.Releases) > 0) })
+	return slices.ContainsFunc(a.keys, func(s wire.Signer) bool {
+		return s.Limits != nil && (s.Limits.AllowFiles || len(s.Limits.Releases) > 0)
+	})
 }
 
 func (a signersAddition) allOrdersOnly() bool {
@@ -165,7 +167,7 @@ func (a signersAddition) OverSSH(ctx context.Context, one *fanout.MachineCall) (
 		return fanout.Outcome{}, err
 	}
 	if len(a.keys) > 1 {
-		return fanout.Outcome{Description: "accepts the keys " + signerfile.Names(a.keys)}, nil
+		return fanout.Outcome{Description: "accepts the keys " + signerfile.DescribeKeys(a.keys)}, nil
 	}
 	return fanout.Outcome{Description: "accepts the key (" + signerfile.Describe(a.keys[0]) + ")"}, nil
 }
@@ -182,7 +184,7 @@ func (opts *addOptions) keys(c *factory.Call) ([]wire.Signer, error) {
 		if p.Login().PublicKey() == "" {
 			return nil, fault.Usagef("--key is missing, and this workstation does not know your login key")
 		}
-		keys, _, err := signerfile.Read([]byte(p.Login().PublicKey()))
+		keys, _, err := signerfile.ParseStrict([]byte(p.Login().PublicKey()))
 		return keys, err
 	}
 

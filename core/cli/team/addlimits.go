@@ -27,7 +27,7 @@ func (opts *addOptions) limitFlags() command.Flags {
 // checkLimits refuses limits that the team or the member cannot have.
 func (opts *addOptions) checkLimits(p *localstate.Plane, keys []wire.Signer) error {
 	isLimited := func(key wire.Signer) bool { return key.Kind() != wire.SignerFull }
-	if len(opts.onMachines) > 0 || slices.ContainsFunc(keys, wire.Signer.NeedsAccess) {
+	if len(opts.onMachines) > 0 || slices.ContainsFunc(keys, wire.Signer.NeedsAccessFeature) {
 		if opts.Admin {
 			return fault.Usagef("cannot use --admin with --on, --allow-fetch or --view")
 		}
@@ -130,7 +130,7 @@ func (opts *addOptions) keysWithNewExpiry(c *factory.Call) ([]wire.Signer, error
 		}
 	}
 
-	own = slices.DeleteFunc(own, func(key wire.Signer) bool { return key.End().IsZero() })
+	own = slices.DeleteFunc(own, func(key wire.Signer) bool { return key.ExpiresAt().IsZero() })
 	if opts.keyFile != "" {
 		key, found := signerfile.Find(own, strings.TrimSuffix(opts.keyFile, "="))
 		if !found {
@@ -140,7 +140,7 @@ func (opts *addOptions) keysWithNewExpiry(c *factory.Call) ([]wire.Signer, error
 		own = []wire.Signer{key}
 	}
 
-	if slices.ContainsFunc(own, func(key wire.Signer) bool { return !key.End().Equal(own[0].End()) }) {
+	if slices.ContainsFunc(own, func(key wire.Signer) bool { return !key.ExpiresAt().Equal(own[0].ExpiresAt()) }) {
 		return nil, fault.Usagef("--key is required: the keys of %s expire at different times", opts.Name).
 			WithSteps(
 				remedy.Fix("rerun the command with --key and the fingerprint of one key"),

@@ -85,15 +85,15 @@ func describeRights(key teamlist.Key, machines []teamdir.Machine) string {
 		work = "administrator, run anything"
 	case key.Kind() == wire.SignerFull:
 		work = "member, run anything"
-	case key.Confined():
-		work = signerfile.DescribeWork(key.Signer)
+	case key.HasAllowlist():
+		work = signerfile.DescribeRights(key.Signer)
 	}
 
 	where := "all machines"
-	if key.Limits != nil && len(key.Limits.On) > 0 {
+	if key.Limits != nil && len(key.Limits.OnMachines) > 0 {
 		var names []string
 		for _, m := range machines {
-			if key.CountsOn(m.AudienceKey) {
+			if key.IsValidOn(m.AudienceKey) {
 				names = append(names, m.Label())
 			}
 		}
@@ -101,8 +101,8 @@ func describeRights(key teamlist.Key, machines []teamdir.Machine) string {
 	}
 
 	end := "with no expiry"
-	if !key.End().IsZero() {
-		end = "until " + key.Limits.Until.Shown()
+	if !key.ExpiresAt().IsZero() {
+		end = "until " + key.Limits.Until.Display()
 	}
 
 	return work + ", on " + where + ", " + end

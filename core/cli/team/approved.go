@@ -31,7 +31,7 @@ func SyncApproved(ctx context.Context, c *factory.Call, p *localstate.Plane, mac
 	s := &syncRun{opts: new(syncOptions), plane: p, Delivery: team.Delivery{List: *list, InForce: inForce}, changeNumber: agentmaint.ChangeNumberFlag()}
 	job := batch.Job{Machines: machines}
 	var agent wire.MachineAgent
-	if all := inForce.Update(""); all.Size() > team.OrderStep {
+	if all := inForce.UpdateSince(""); all.Size() > team.OrderStep {
 		// The chain is too long for one order, and we do not know which list the bundle had. So the order makes the
 		// machine start afresh from the current list. The lists that accompany the order are marked as a step, so that
 		// a gap in them cannot make the machine refuse it. An older agent applies them if they reach back far enough.

@@ -61,7 +61,7 @@ func (f *listFetcher) noteFailure(party string, err error) {
 }
 
 func (f *listFetcher) isMissingList(d teamlist.Digest) bool {
-	return d.Valid() && !f.inForce.Has(d) && !slices.ContainsFunc(f.lists, func(file teamlist.File) bool { return file.Digest() == d })
+	return d.Valid() && !f.inForce.HasList(d) && !slices.ContainsFunc(f.lists, func(file teamlist.File) bool { return file.Digest() == d })
 }
 
 // keepNewLists collects the unknown member lists from a response of the depot or a machine.
@@ -71,7 +71,7 @@ func (f *listFetcher) keepNewLists(text []byte, err error) error {
 	}
 	update, err := teamlist.ParseUpdate(text)
 	for _, file := range update.Lists {
-		if !f.inForce.Has(file.Digest()) {
+		if !f.inForce.HasList(file.Digest()) {
 			f.lists = append(f.lists, file)
 		}
 	}
@@ -122,7 +122,7 @@ func (f *listFetcher) fromMachines(ctx context.Context) error {
 	asked := 0
 	for _, link := range links {
 		report := reports[link.Machine].Team
-		if asked < maxMachinesQueried && report != nil && report.Identity == string(f.inForce.Head.Identity()) && f.isMissingList(teamlist.Digest(report.List)) {
+		if asked < maxMachinesQueried && report != nil && report.Identity == string(f.inForce.Head.TeamDigest()) && f.isMissingList(teamlist.Digest(report.ListDigest)) {
 			asked++
 			f.noteFailure(link.Name, f.keepNewLists(installer.RunAgentd(ctx, link, nil, "signers", "show")))
 		}

@@ -68,7 +68,7 @@ func (f *invitationFile) write(ctx context.Context, c *factory.Call, p *localsta
 	}
 
 	f.content.Secret = atPlane
-	f.content.Replaces = f.replaces
+	f.content.ReplacedKey = f.replaces
 	f.content.TeamPin = p.Team().Chain.Pin
 	return people.WriteInvitation(c.Call, f.path, f.content)
 }

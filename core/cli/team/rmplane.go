@@ -99,11 +99,11 @@ func (r *removeOptions) lockOut(ctx context.Context, c *command.Call, p *localst
 
 	r.lockedUsers = append(r.lockedUsers, person.Name)
 	c.Notef("locked %s at the plane", person.Name)
-	if len(did.Tokens) > 0 {
-		c.Notef("revoked the tokens of %s: %s", person.Name, strings.Join(did.Tokens, ", "))
+	if len(did.RevokedTokens) > 0 {
+		c.Notef("revoked the tokens of %s: %s", person.Name, strings.Join(did.RevokedTokens, ", "))
 	}
-	if did.Orders > 0 {
-		c.Notef("cancelled %s of %s", phrase.Count(did.Orders, "waiting order", "waiting orders"), person.Name)
+	if did.CancelledOrders > 0 {
+		c.Notef("cancelled %s of %s", phrase.Count(did.CancelledOrders, "waiting order", "waiting orders"), person.Name)
 	}
 
 	return r.withdrawAdmissions(ctx, c, p, client, person.Name)

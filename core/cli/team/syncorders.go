@@ -27,7 +27,7 @@ func supportsListSteps(agent wire.MachineAgent) bool {
 
 func (s *syncRun) reportedList(machine string) teamlist.Digest {
 	if report := s.reports[machine].Team; report != nil {
-		return teamlist.Digest(report.List)
+		return teamlist.Digest(report.ListDigest)
 	}
 	return ""
 }
@@ -88,7 +88,7 @@ func (s *syncRun) planOrders(jobs []batch.Job) (plan orderPlan) {
 		byList := map[teamlist.Digest][]lookup.Machine{}
 		for _, m := range job.Machines {
 			known := s.reportedList(m.ID)
-			if !s.InForce.Has(known) || !supportsListSteps(s.agents[m.ID]) {
+			if !s.InForce.HasList(known) || !supportsListSteps(s.agents[m.ID]) {
 				known = ""
 			}
 			byList[known] = append(byList[known], m)
@@ -116,8 +116,8 @@ func (s *syncRun) planFrom(known teamlist.Digest, job *batch.Job, plan *orderPla
 		return
 	}
 
-	job.Lists = new(s.InForce.Update(s.InForce.Head.Digest))
-	lacking := s.InForce.Update(known)
+	job.Lists = new(s.InForce.UpdateSince(s.InForce.Head.Digest))
+	lacking := s.InForce.UpdateSince(known)
 	count := min(len(job.Machines), (maxStepBytes-plan.stepBytes)/lacking.Size())
 	plan.stepBytes += count * lacking.Size()
 	for _, m := range job.Machines[count:] {

@@ -36,21 +36,21 @@ func longChain(t *testing.T) (states []*teamlist.InForce) {
 	}
 
 	list := teamlist.List{Team: strings.Repeat("A", 26), Number: 1, Key: teamKey.PublicKey()}
-	list.Members = []teamlist.Member{{Name: "dana", Admin: true, Keys: []string{signerfile.Of(signer.PublicKey()).Key}}}
+	list.Members = []teamlist.Member{{Name: "dana", Admin: true, Keys: []string{signerfile.FullSigner(signer.PublicKey()).Key}}}
 	for i := range 2000 {
 		list.Kept = append(list.Kept, fmt.Sprintf("SHA256:%042dA", i))
 	}
 
 	var files []teamlist.File
-	var previous []*teamlist.Signed
+	var previous []*teamlist.SignedList
 	for range 6 {
 		signed, err := teamlist.SignList(list, adminKey{signer}, previous...)
 		if err != nil {
 			t.Fatal(err)
 		}
-		previous = []*teamlist.Signed{signed}
+		previous = []*teamlist.SignedList{signed}
 		files = append(files, signed.File)
-		state, err := teamlist.Begin(teamlist.Update{First: signed.Identity(), Head: signed.Digest, Lists: files})
+		state, err := teamlist.FromFirstUpdate(teamlist.Update{First: signed.TeamDigest(), Head: signed.Digest, Lists: files})
 		if err != nil {
 			t.Fatal(err)
 		}
@@ -63,12 +63,12 @@ func longChain(t *testing.T) (states []*teamlist.InForce) {
 // planFor plans a sync for machines that all report the same member list and features.
 func planFor(latest *teamlist.InForce, count int, reported teamlist.Digest, features ...string) orderPlan {
 	s := &syncRun{opts: new(syncOptions), agents: map[string]wire.MachineAgent{}, reports: map[string]wire.MachineSigners{}}
-	s.Delivery = team.Delivery{InForce: latest, List: latest.Flat(latest.ForNewParty())}
+	s.Delivery = team.Delivery{InForce: latest, List: latest.FlatList(latest.InitialUpdate())}
 	var job batch.Job
 	for range count {
 		id := wire.NewMachineID()
 		s.agents[id] = wire.MachineAgent{Answers: features}
-		s.reports[id] = wire.MachineSigners{Team: &wire.TeamReport{List: string(reported)}}
+		s.reports[id] = wire.MachineSigners{Team: &wire.TeamReport{ListDigest: string(reported)}}
 		job.Machines = append(job.Machines, lookup.Machine{ID: id})
 	}
 	return s.planOrders([]batch.Job{job})
@@ -84,7 +84,7 @@ func TestSyncSendsLongChainInSteps(t *testing.T) { // R49
 			t.Fatalf("got %d rounds and %d jobs, want several rounds and one job", len(plan.rounds), len(plan.jobs))
 		}
 
-		var staged *teamlist.Staged
+		var staged *teamlist.StagedLists
 		var err error
 		replaced := map[string]bool{}
 		for i, round := range plan.rounds {
@@ -117,7 +117,7 @@ func TestSyncSendsLongChainInSteps(t *testing.T) { // R49
 	})
 
 	t.Run("machines over the quota are postponed", func(t *testing.T) {
-		fitting := maxStepBytes / latest.Update(oldest.Head.Digest).Size()
+		fitting := maxStepBytes / latest.UpdateSince(oldest.Head.Digest).Size()
 		plan := planFor(latest, fitting+1, oldest.Head.Digest, wire.FeatureTeamSteps)
 		if got := len(plan.rounds[0][0].Machines); got != fitting || len(plan.postponed) != 1 {
 			t.Errorf("%d machines get steps and %d are postponed, want %d and 1", got, len(plan.postponed), fitting)

@@ -146,9 +146,9 @@ func (opts *syncOptions) newRun(c *factory.Call, p *localstate.Plane) (*syncRun,
 	list := p.Lists().Flatten(inForce)
 	list.TakeOver = opts.TakeOver
 	s := &syncRun{Delivery: team.Delivery{List: list, InForce: inForce}, opts: opts, call: c, plane: p,
-		hadAuthorizedKeys: list.AuthorizedKeys, namesByFingerprint: p.Team().Names(), changeNumber: agentmaint.ChangeNumberFlag()}
+		hadAuthorizedKeys: list.SyncAuthorizedKeys, namesByFingerprint: p.Team().Names(), changeNumber: agentmaint.ChangeNumberFlag()}
 	if opts.AuthorizedKeysSet {
-		s.List.AuthorizedKeys = opts.AuthorizedKeys
+		s.List.SyncAuthorizedKeys = opts.AuthorizedKeys
 	}
 
 	return s, nil
@@ -273,8 +273,8 @@ func (s *syncRun) Plan(ctx context.Context, agents map[string]wire.MachineAgent)
 func (s *syncRun) BeforeMachines(ctx context.Context) error {
 	s.isConfirmed = true
 	s.depotErr = s.sendToDepot(ctx)
-	if s.selection.SelectsAll() && s.List.AuthorizedKeys != s.hadAuthorizedKeys {
-		return s.plane.Changes().Note(localstate.TeamChange{Kind: localstate.ChangeLogins, On: s.List.AuthorizedKeys})
+	if s.selection.SelectsAll() && s.List.SyncAuthorizedKeys != s.hadAuthorizedKeys {
+		return s.plane.Changes().Note(localstate.TeamChange{Kind: localstate.ChangeLogins, On: s.List.SyncAuthorizedKeys})
 	}
 	return nil
 }
@@ -368,7 +368,7 @@ func (s *syncRun) listOnMachine(ctx context.Context, link localstate.Link) (team
 		return "", nil
 	}
 	out, err := s.installer.RunAgentd(ctx, link, nil, "signers", "pin")
-	if reported := s.reportedList(link.Machine); fault.CodeOf(err) == tooold.CodeAgent && s.InForce.Has(reported) {
+	if reported := s.reportedList(link.Machine); fault.CodeOf(err) == tooold.CodeAgent && s.InForce.HasList(reported) {
 		if texts := s.Texts(reported); len(texts) == 1 && len(texts[0]) <= signerfile.MaxSize {
 			return reported, nil
 		}
@@ -443,7 +443,7 @@ func (s *syncRun) orderWith(text []byte) agentmaint.Order {
 	for piece := range slices.Chunk(text, maxArgBytes) {
 		pieces = append(pieces, string(piece))
 	}
-	args := slices.Concat(pieces, []string{"", strings.Join(s.agentdArgs(), " "), s.changeNumber}, s.List.Former)
+	args := slices.Concat(pieces, []string{"", strings.Join(s.agentdArgs(), " "), s.changeNumber}, s.List.RemovedKeys)
 	order := agentmaint.ShellOrder(install.SyncSignersOrder, args...)
 	order.Kind = wire.KindSigners
 	order.InTurn = false
@@ -456,7 +456,7 @@ func (s *syncRun) describeDifference(id string) string {
 	audienceKey, _ := s.plane.Machines().AudienceKey(id) // without it, the preview names all keys
 	list.Keys = slices.DeleteFunc(slices.Clone(list.Keys), func(key wire.Signer) bool {
 		isReported := slices.ContainsFunc(report.Signers, func(r wire.ReportedSigner) bool { return r.Fingerprint == key.Fingerprint })
-		return audienceKey.Value != "" && !key.CountsOn(audienceKey.Value) && !isReported
+		return audienceKey.Value != "" && !key.IsValidOn(audienceKey.Value) && !isReported
 	})
 	return team.Difference(list, s.opts.Exact, report, s.namesByFingerprint)
 }

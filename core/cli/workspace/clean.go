@@ -53,7 +53,7 @@ func runClean(ctx context.Context, c *factory.Call, via reach.Reach, opts cleanO
 	defer stopSSHAgent()
 
 	kept, err := agent.CleanWorkspace(ctx, opts.name, wire.WorkspaceRemoval{Env: env})
-	if err == nil && !kept.Cleanup {
+	if err == nil && !kept.HasCleanup {
 		c.Notef("fleet: workspace %s has no cleanup script", opts.name)
 	}
 

@@ -47,7 +47,7 @@ name to this command to delete it.`,
 }
 
 func runRm(ctx context.Context, c *factory.Call, via reach.Reach, opts rmOptions) error {
-	if err := checkWorkspaceName(opts.name); err != nil && !wire.IsKeptName(opts.name) {
+	if err := checkWorkspaceName(opts.name); err != nil && !wire.IsKeptWorkspaceName(opts.name) {
 		return err
 	}
 
@@ -81,8 +81,8 @@ func runRm(ctx context.Context, c *factory.Call, via reach.Reach, opts rmOptions
 		return c.PrintJSON(agent.MachineCall.About(removed))
 	}
 
-	if removed.Cleanup != "" {
-		reason := removed.Cleanup + "\n" + strings.TrimSpace(removed.Tail)
+	if removed.CleanupError != "" {
+		reason := removed.CleanupError + "\n" + strings.TrimSpace(removed.CleanupTail)
 		c.Notef("fleet: the cleanup script failed: %s", command.Paragraph{Text: reason, Indent: "  ", Verbatim: true})
 	}
 
@@ -112,7 +112,7 @@ func explainBusy(ctx context.Context, agent *reach.Agent, workspace string, err 
 			continue
 		}
 		word := s.ID
-		if s.Own && wire.CheckSessionName(s.Name) == nil {
+		if s.OwnedByCaller && wire.CheckSessionName(s.Name) == nil {
 			word = s.Name
 		}
 		kills = append(kills, command.Quote("fleet", "kill", agent.MachineCall.Label(), word))
@@ -127,7 +127,7 @@ func explainBusy(ctx context.Context, agent *reach.Agent, workspace string, err 
 
 // mayDiscard reports whether the user accepts the loss of unsaved work. It returns an error if the workspace is to stay.
 func mayDiscard(ctx context.Context, c *command.Call, agent *reach.Agent, opts rmOptions) (bool, error) {
-	if opts.yes || wire.IsKeptName(opts.name) {
+	if opts.yes || wire.IsKeptWorkspaceName(opts.name) {
 		return true, nil
 	}
 	if !c.WantsJSON() && c.Interactive() {
@@ -171,7 +171,7 @@ func confirmLoss(ctx context.Context, c *command.Call, agent *reach.Agent, opts 
 		now, _ := agent.UnsavedInWorkspace(ctx, opts.name)
 		hasDoubt := slices.ContainsFunc(now, func(c wire.UnsavedCheckout) bool { return c.Error != "" })
 		wasShown := len(now) > 0 && slices.Equal(now, checkouts) && !hasDoubt
-		return wasShown && !workspace.Cleanup, nil
+		return wasShown && !workspace.HasCleanup, nil
 	}
 
 	return false, fault.New(fault.Refused, "removal_declined", "workspace %s was not removed", opts.name).
@@ -191,7 +191,7 @@ func noteKeptWorkspace(c *command.Call, machine string, kept wire.KeptWorkspace,
 		shell = append(shell, "-A")
 	}
 
-	c.Notef("Its files are kept until %s, or until disk space runs low, in %s", kept.Until.Shown(), kept.Path)
+	c.Notef("Its files are kept until %s, or until disk space runs low, in %s", kept.Until.Display(), kept.Path)
 	c.Notef("To push or move them: %s", command.Quote(shell...))
 	c.Notef("To delete them now: %s", command.Quote("fleet", "workspace", "rm", machine, kept.Name))
 }

@@ -67,8 +67,8 @@ func showWorkspace(c *command.Call, w *wire.Workspace) error {
 		rows = append(rows, [2]string{"bound", b})
 	}
 
-	rows = append(rows, [2]string{"shell", w.Shell}, [2]string{"prepare", yes[w.Prepare]}, [2]string{"cleanup", yes[w.Cleanup]},
-		[2]string{"sessions", fmt.Sprint(w.Sessions)}, [2]string{"created", w.CreatedAt.Shown()})
+	rows = append(rows, [2]string{"shell", w.Shell}, [2]string{"prepare", yes[w.HasPrepare]}, [2]string{"cleanup", yes[w.HasCleanup]},
+		[2]string{"sessions", fmt.Sprint(w.Sessions)}, [2]string{"created", w.CreatedAt.Display()})
 	if w.Removing {
 		rows = append(rows, [2]string{"removing", "not finished; run fleet workspace rm again"})
 	}

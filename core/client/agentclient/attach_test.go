@@ -161,15 +161,15 @@ func TestClientWithInputGetsExitCodeOfEndedSession(t *testing.T) { // R34
 		in := frame.NewReader(nc)
 		in.Next()
 		if n == 1 {
-			nc.Write(frame.AppendJSON(nil, frame.Attached, frame.AttachedAnswer{Session: "s_1", State: wire.SessionRunning, Input: true}))
+			nc.Write(frame.AppendJSON(nil, frame.Attached, frame.AttachedAnswer{Session: "s_1", State: wire.SessionRunning, AcceptsInput: true}))
 			in.Next()
 			nc.Write(frame.AppendData(frame.AppendOffset(nil, frame.StdinAck, 5), frame.Stdout, 0, []byte("one ")))
 			return
 		}
 
-		nc.Write(frame.AppendJSON(nil, frame.Attached, frame.AttachedAnswer{Session: "s_1", State: wire.SessionExited, End: 7}))
+		nc.Write(frame.AppendJSON(nil, frame.Attached, frame.AttachedAnswer{Session: "s_1", State: wire.SessionExited, EndOffset: 7}))
 		nc.Write(frame.AppendJSON(frame.AppendData(nil, frame.Stdout, 4, []byte("two")),
-			frame.Exit, frame.ExitStatus{End: 7, SessionExit: wire.SessionExit{Code: 3}}))
+			frame.Exit, frame.ExitStatus{EndOffset: 7, SessionExit: wire.SessionExit{Code: 3}}))
 	})
 
 	var out bytes.Buffer
@@ -189,7 +189,7 @@ func TestRunFailsIfInputOfFormerProcessWasLost(t *testing.T) { // R34
 	_, c := newAgent(t, func(_ int, nc net.Conn, _ *http.Request) {
 		nc.Write([]byte(upgraded + wire.HeaderFirst + ": 0\r\n\r\n"))
 		frame.NewReader(nc).Next()
-		nc.Write(frame.AppendJSON(nil, frame.Attached, frame.AttachedAnswer{State: wire.SessionRunning, Input: true, Stdin: 3}))
+		nc.Write(frame.AppendJSON(nil, frame.Attached, frame.AttachedAnswer{State: wire.SessionRunning, AcceptsInput: true, StdinOffset: 3}))
 	})
 	_, _, err := c.Run(t.Context(), wire.SessionRequest{}, Attachment{Stdin: new(bytes.Buffer), InputOffset: 5})
 	if f := fault.Of(err); f == nil || f.Code != CodeInputLost {
@@ -213,7 +213,7 @@ func TestRunSendsInputThatFormerProcessDidNotSend(t *testing.T) { // R34
 		r := frame.NewReader(nc)
 		r.Next()
 		nc.Write(frame.AppendOffset(frame.AppendJSON(nil, frame.Attached,
-			frame.AttachedAnswer{State: wire.SessionRunning, Input: true, Stdin: received}), frame.StdinAck, taken))
+			frame.AttachedAnswer{State: wire.SessionRunning, AcceptsInput: true, StdinOffset: received}), frame.StdinAck, taken))
 
 		for {
 			kind, p, err := r.Next()
@@ -255,7 +255,7 @@ func TestAttachBeyondOutputFails(t *testing.T) {
 	_, c := newAgent(t, func(_ int, nc net.Conn, _ *http.Request) {
 		nc.Write([]byte(upgraded + wire.HeaderFirst + ": 0\r\n\r\n"))
 		frame.NewReader(nc).Next()
-		nc.Write(frame.AppendJSON(nil, frame.Attached, frame.AttachedAnswer{Session: "s_1", End: 500}))
+		nc.Write(frame.AppendJSON(nil, frame.Attached, frame.AttachedAnswer{Session: "s_1", EndOffset: 500}))
 	})
 
 	_, _, err := c.Attach(t.Context(), "s_1", 1_000_000, Attachment{})
@@ -271,12 +271,12 @@ func TestAttachBeyondOutputFails(t *testing.T) {
 // read all output and the exit code. If no exit code was sent, the client closes the connection after readTimeout.
 func TestSlowClientReadsOutputAfterSessionHostHasExited(t *testing.T) { // R34
 	const total = 3 * frame.MaxData
-	b := frame.AppendJSON([]byte(upgraded+"\r\n"), frame.Attached, frame.AttachedAnswer{Session: "s_1", End: total})
+	b := frame.AppendJSON([]byte(upgraded+"\r\n"), frame.Attached, frame.AttachedAnswer{Session: "s_1", EndOffset: total})
 	for at := int64(0); at < total; at += frame.MaxData {
 		b = frame.AppendData(b, frame.Stdout, at, make([]byte, frame.MaxData))
 	}
 
-	whole := frame.AppendJSON(b, frame.Exit, frame.ExitStatus{End: total})
+	whole := frame.AppendJSON(b, frame.Exit, frame.ExitStatus{EndOffset: total})
 	for _, sent := range [][]byte{whole, b} {
 		synctest.Test(t, func(t *testing.T) {
 			c := New(&left{b: sent, closed: make(chan struct{})})
@@ -334,9 +334,9 @@ func TestOutputIsFlushedBeforeWaiting(t *testing.T) { // R34
 	_, c := newAgent(t, func(n int, nc net.Conn, _ *http.Request) {
 		nc.Write([]byte(upgraded + wire.HeaderFirst + ": 0\r\n\r\n"))
 		frame.NewReader(nc).Next() // read the Attach frame
-		b := frame.AppendJSON(nil, frame.Attached, frame.AttachedAnswer{Session: "s_1", End: 3})
+		b := frame.AppendJSON(nil, frame.Attached, frame.AttachedAnswer{Session: "s_1", EndOffset: 3})
 		if n > 1 {
-			nc.Write(frame.AppendJSON(b, frame.Exit, frame.ExitStatus{End: 3}))
+			nc.Write(frame.AppendJSON(b, frame.Exit, frame.ExitStatus{EndOffset: 3}))
 			return
 		}
 

@@ -188,7 +188,7 @@ func isConnectionLost(ctx context.Context, err error) bool {
 // address after a few refusals. A relay that has ended counts too.
 func IsLoginRefused(err error) bool {
 	f := fault.Of(err)
-	return f != nil && (wire.RefusesLogin(f.Code) || f.Code == wire.CodeRelayEnded)
+	return f != nil && (wire.IsLoginRefusal(f.Code) || f.Code == wire.CodeRelayEnded)
 }
 
 // unreachableError returns the error to report for a request that got no response.

@@ -47,11 +47,11 @@ func (c Copy) Run(ctx context.Context, client *Client) (o CopyOutcome, err error
 	defer cancel()
 
 	req := c.Request
-	req.Sum = wire.TreeSumXXH64
-	req.Skip = c.Source != nil || c.Destination.Exists() // for a new destination, hashes would only cost round trips
+	req.SumAlgorithm = wire.TreeSumXXH64
+	req.SkipExisting = c.Source != nil || c.Destination.Exists() // for a new destination, hashes would only cost round trips
 	req.SkipAnyTime = c.Source != nil
 	req.Compress = c.Codec != nil
-	req.Revise = true
+	req.AllowRevise = true
 	endpoints := []CopyEndpoint{{client, req.ID}}
 	req.Pace = true
 	req.Yield = SharesConnection(ctx, endpoints)
@@ -66,7 +66,7 @@ func (c Copy) Run(ctx context.Context, client *Client) (o CopyOutcome, err error
 		c.OnAccepted(a)
 	}
 
-	sum := filecopy.Sum(a.ChecksumAlgorithm == wire.TreeSumXXH64)
+	sum := filecopy.Checksum(a.ChecksumAlgorithm == wire.TreeSumXXH64)
 	if !a.Compresses {
 		c.Codec = nil
 	}
@@ -89,17 +89,17 @@ func (c Copy) Run(ctx context.Context, client *Client) (o CopyOutcome, err error
 
 	if c.Source != nil {
 		var s *filecopy.Sender
-		s = filecopy.NewSender(ctx, conn, c.Source, filecopy.SendOptions{Sum: sum, OnProblem: c.OnProblem, Progress: c.OnProgress,
-			Skip: a.Resumes || (a.Skips && a.DestinationExists), Samples: a.Samples, Lookahead: a.Lookahead, Codec: c.Codec, Pacing: pacing,
-			Revise: a.Revises, Flushed: c.OnCheckpoint, WantsLanes: addLanes(func(lane net.Conn) error { return s.AddLane(lane) })})
+		s = filecopy.NewSender(ctx, conn, c.Source, filecopy.SendOptions{Sum: sum, OnProblem: c.OnProblem, OnProgress: c.OnProgress,
+			SkipExisting: a.Resumes || (a.Skips && a.DestinationExists), SendSamples: a.Samples, Lookahead: a.Lookahead, Codec: c.Codec, Pacing: pacing,
+			CanRevise: a.Revises, OnCheckpoint: c.OnCheckpoint, OnLanesWanted: addLanes(func(lane net.Conn) error { return s.AddLane(lane) })})
 		o.Result, err = s.Run()
 		return o, err
 	}
 
 	var r *filecopy.Receiver
 	r = filecopy.NewReceiver(ctx, conn, c.Destination, filecopy.ReceiveOptions{Sum: sum, Recursive: req.Recursive, Resume: req.Resume,
-		Skip: a.Skips, Codec: c.Codec, Pacing: pacing, AwaitsSender: true, InPlace: c.InPlace, OnProblem: c.OnProblem, Progress: c.OnProgress,
-		Flushed: c.OnCheckpoint, WantsLanes: addLanes(func(lane net.Conn) error { return r.AddLane(lane) })})
+		SkipExisting: a.Skips, Codec: c.Codec, Pacing: pacing, AwaitsSender: true, InPlace: c.InPlace, OnProblem: c.OnProblem, OnProgress: c.OnProgress,
+		OnCheckpoint: c.OnCheckpoint, OnLanesWanted: addLanes(func(lane net.Conn) error { return r.AddLane(lane) })})
 	o.Result, err = r.Run()
 	return o, err
 }

@@ -192,7 +192,7 @@ func (r *fileDownload) attempt(ctx context.Context) (done bool, err error) {
 		return true, ctx.Err()
 	case err != nil:
 		return false, fault.New(fault.Unreachable, "agent_unreachable", "the download of the file is incomplete: %w", err)
-	case resp.Trailer.Get(wire.HeaderFileState) != wire.FileAsItWas:
+	case resp.Trailer.Get(wire.HeaderFileState) != wire.FileUnchanged:
 		return true, fault.New(fault.Failure, wire.CodeChanged, "%s changed while it was read", r.path)
 	case resp.Trailer.Get(wire.HeaderSHA256) != hex.EncodeToString(sum.Sum(nil)):
 		return true, fault.New(fault.Failure, wire.CodeDamaged, "%s: the content was damaged during the transfer", r.path)

@@ -51,7 +51,7 @@ func (u *uplink) run(sent int64) error {
 
 	u.follower.input.sentOffset.Store(sent)
 	eofSent := false
-	heartbeat := time.NewTicker(frame.Heartbeat)
+	heartbeat := time.NewTicker(frame.HeartbeatInterval)
 	defer heartbeat.Stop()
 
 	for {

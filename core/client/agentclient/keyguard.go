@@ -103,13 +103,13 @@ func (f *follower) holdKeys(attached frame.AttachedAnswer) {
 
 	if f.hasAttached {
 		f.hadOutage = f.hadOutage || !f.previousConn.wasBriefStall()
-	} else if f.joinsExisting && attached.End > 0 && f.Keyboard.DiscardTypeahead != nil {
+	} else if f.joinsExisting && attached.EndOffset > 0 && f.Keyboard.DiscardTypeahead != nil {
 		f.typedEarly = f.Keyboard.DiscardTypeahead()
 	}
 
 	f.isHoldingKeys = f.hasAttached || f.typedEarly
 	if f.isHoldingKeys {
-		f.input.holdKeysFrom(attached.Stdin)
+		f.input.holdKeysFrom(attached.StdinOffset)
 	}
 	f.noteShown(f.outputOffset, nil)
 }

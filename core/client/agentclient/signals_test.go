@@ -72,7 +72,7 @@ func TestOnlyTheStreamOnATerminalLosesQueries(t *testing.T) {
 	_, c := newAgent(t, func(_ int, nc net.Conn, _ *http.Request) {
 		nc.Write([]byte(upgraded + "\r\n"))
 		frame.NewReader(nc).Next()
-		b := frame.AppendJSON(nil, frame.Attached, frame.AttachedAnswer{End: 10})
+		b := frame.AppendJSON(nil, frame.Attached, frame.AttachedAnswer{EndOffset: 10})
 		b = frame.AppendData(frame.AppendData(b, frame.Stdout, 0, query), frame.Stderr, 5, query)
 		nc.Write(frame.AppendJSON(b, frame.Exit, frame.ExitStatus{}))
 	})

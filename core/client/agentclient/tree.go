@@ -47,10 +47,10 @@ func (c *Client) OpenTreeCopy(ctx context.Context, req wire.TreeRequest) (net.Co
 
 	a.Placement, a.ChecksumAlgorithm = resp.Header.Get(wire.HeaderTreeAs), resp.Header.Get(wire.HeaderTreeSum)
 	a.Resumes = req.Resume && resp.Header.Get(wire.HeaderTreeResume) == "1"
-	a.Skips = req.Skip && resp.Header.Get(wire.HeaderTreeSkip) == "1"
+	a.Skips = req.SkipExisting && resp.Header.Get(wire.HeaderTreeSkip) == "1"
 	a.Compresses = req.Compress && resp.Header.Get(wire.HeaderTreeCompress) == "1"
 	a.Paces = req.Pace && resp.Header.Get(wire.HeaderTreePace) == "1"
-	a.Revises = req.Revise && resp.Header.Get(wire.HeaderTreeRevise) == "1"
+	a.Revises = req.AllowRevise && resp.Header.Get(wire.HeaderTreeRevise) == "1"
 	a.Samples = resp.Header.Get(wire.HeaderTreeSamples) == "1"
 	a.DestinationExists = resp.Header.Get(wire.HeaderTreeExists) == "1"
 	if n, err := strconv.Atoi(resp.Header.Get(wire.HeaderTreeLookahead)); err == nil {

@@ -14,7 +14,7 @@ const (
 	// lostAfter is how long after the key the client reports a lost connection.
 	lostAfter = 8 * time.Second
 	// sleptAfter is the time within which a running client has certainly sent a heartbeat.
-	sleptAfter = frame.Heartbeat + 5*time.Second
+	sleptAfter = frame.HeartbeatInterval + 5*time.Second
 )
 
 // Payloads of Ping. An empty one confirms a signal.

@@ -10,7 +10,7 @@ import (
 
 func TestKeyAfterSleepNeedsNewConnection(t *testing.T) { // R34
 	night := func(*stallDetector) { time.Sleep(8 * time.Hour) }
-	idle := func(*stallDetector) { time.Sleep(frame.Heartbeat) }
+	idle := func(*stallDetector) { time.Sleep(frame.HeartbeatInterval) }
 	heartbeat := func(w *stallDetector) { w.appendHeartbeat(nil) }
 	output, shown := (*stallDetector).noteFrame, (*stallDetector).noteIdle
 	type events []func(*stallDetector)

@@ -37,7 +37,7 @@ func (c *Client) workspaces(ctx context.Context, query string) (*wire.Workspaces
 	}
 
 	for _, kept := range out.Kept {
-		if !wire.IsKeptName(kept.Name) {
+		if !wire.IsKeptWorkspaceName(kept.Name) {
 			return nil, fmt.Errorf("invalid name %.64q in the agent's list of removed workspaces", kept.Name)
 		}
 	}

@@ -11,7 +11,7 @@ func CountInOverview(doc *wire.Overview, m wire.Machine) {
 			return
 		}
 		*n++
-		if first != nil && *n <= wire.OverviewNames {
+		if first != nil && *n <= wire.MaxOverviewNames {
 			*first = append(*first, wire.MachineSortKey{Name: m.Name, ID: m.ID})
 		}
 	}

@@ -26,12 +26,12 @@ func SyncWithoutTeams(list signerfile.TeamList, add func(keys []byte) error, rem
 	if err := add(signerfile.FormatPlain(full)); err != nil {
 		return false, err
 	}
-	if len(list.Former) > 0 {
-		if err := remove(list.Former); err != nil {
+	if len(list.RemovedKeys) > 0 {
+		if err := remove(list.RemovedKeys); err != nil {
 			return false, err
 		}
 	}
-	return !list.AuthorizedKeys && len(full) == len(list.Keys), nil
+	return !list.SyncAuthorizedKeys && len(full) == len(list.Keys), nil
 }
 
 // FirstNotOrdersOnly returns the fingerprint of the first of these keys that is not orders-only among the machine's signers, or "".

@@ -45,7 +45,7 @@ func Config(url, rootsPEM string, roots *x509.CertPool) *tls.Config {
 	host := wire.HostOf(url)
 	return &tls.Config{
 		MinVersion:         tls.VersionTLS13,
-		NextProtos:         append([]string{alpn.HTTP, alpn.Machine}, cahint.OfRoots(rootsPEM)...),
+		NextProtos:         append([]string{alpn.HTTP, alpn.Machine}, cahint.ForRoots(rootsPEM)...),
 		RootCAs:            roots,
 		InsecureSkipVerify: true, // VerifyConnection takes the place of the default verification
 		VerifyConnection: func(state tls.ConnectionState) error {

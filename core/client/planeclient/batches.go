@@ -39,7 +39,7 @@ type MissingFeatureSet map[string]bool
 // MissingFeatures returns what the plane and the agents of these machines lack.
 func (c *Client) MissingFeatures(ctx context.Context, machines []string) (MissingFeatures, error) {
 	older := MissingFeatures{Plane: MissingFeatureSet{}, Agents: map[string]MissingFeatureSet{}, UTCOffsets: map[string]string{}}
-	for part := range slices.Chunk(machines, wire.MaxOrderSupport) {
+	for part := range slices.Chunk(machines, wire.MaxOrderSupportMachines) {
 		answer, err := request[wire.OrderSupport](ctx, c, "POST", wire.PathOrderSupport, wire.OrderSupportRequest{Machines: part})
 		if err != nil {
 			return MissingFeatures{}, c.explainNoBatches(err)
@@ -57,7 +57,7 @@ func (o MissingFeatures) add(answer wire.OrderSupport) {
 	}
 
 	for _, feature := range wire.OrderFeatures {
-		machines, known := answer.Lacking(feature)
+		machines, known := answer.MachinesWithout(feature)
 		if !known {
 			o.Plane[feature] = true
 		}
@@ -84,7 +84,7 @@ func (c *Client) SubmitBatch(ctx context.Context, s *wire.BatchSubmission) (Unve
 		len(s.Orders), func(i int) (string, string) { return s.Orders[i].Machine, s.Orders[i].ID })
 }
 
-// SubmitStops sends at most wire.MaxBatchPart stops, and returns one result for each.
+// SubmitStops sends at most wire.MaxOrdersPerRequest stops, and returns one result for each.
 func (c *Client) SubmitStops(ctx context.Context, stops []wire.SealedStop) (Unverified[[]wire.OrderResult], error) {
 	answer, err := request[wire.StopsSubmitted](ctx, c, "POST", wire.PathOrderStops, wire.StopSubmissions{Stops: stops})
 	if err != nil {

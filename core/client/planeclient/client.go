@@ -64,7 +64,7 @@ const (
 
 // Options configures a Client.
 type Options struct {
-	URL      string      // in any form that wire.PlaneURL accepts
+	URL      string      // in any form that wire.NormalizePlaneURL accepts
 	RootsPEM string      // PEM certificates; SystemRoots or "" selects the operating system's trust store
 	Token    secret.Text // the token of a login session, or an automation token; can be empty
 	// Automation means that Token comes from a token file. Logging in again does not renew such a token.
@@ -111,7 +111,7 @@ type Client struct {
 
 // New returns a client. It does not connect yet.
 func New(o Options) (*Client, error) {
-	u, err := wire.PlaneURL(o.URL)
+	u, err := wire.NormalizePlaneURL(o.URL)
 	if err != nil {
 		return nil, fault.Usagef("%q: %s", o.URL, err)
 	}
@@ -134,7 +134,7 @@ func New(o Options) (*Client, error) {
 			via = *o.Proxy
 		}
 
-		conf.NextProtos = slices.Concat(userALPN, cahint.OfRoots(o.RootsPEM))
+		conf.NextProtos = slices.Concat(userALPN, cahint.ForRoots(o.RootsPEM))
 		return via.Apply(&http.Transport{
 			DialContext:            dialer.FromContextOr(&net.Dialer{Timeout: connectTimeout, KeepAlive: 15 * time.Second}),
 			TLSClientConfig:        conf,
@@ -148,20 +148,20 @@ func New(o Options) (*Client, error) {
 	})
 
 	return &Client{url: u, token: o.Token, isAutomation: o.Automation, gateToken: o.GateToken, sharesTransport: kept, receipts: o.Receipts,
-		interactive: o.Interactive, onTokenExpiring: o.OnTokenExpiring, onRootReplaced: o.OnRootReplaced, rootsHeader: strings.Join(cahint.OfRoots(o.RootsPEM), " "),
+		interactive: o.Interactive, onTokenExpiring: o.OnTokenExpiring, onRootReplaced: o.OnRootReplaced, rootsHeader: strings.Join(cahint.ForRoots(o.RootsPEM), " "),
 		http: &http.Client{
 			Transport:     t,
 			CheckRedirect: func(*http.Request, []*http.Request) error { return http.ErrUseLastResponse },
 		}}, nil
 }
 
-// URL returns the plane's URL in the form that wire.PlaneURL returns. Login signatures cover the URL in this
+// URL returns the plane's URL in the form that wire.NormalizePlaneURL returns. Login signatures cover the URL in this
 // form.
 func (c *Client) URL() string { return c.url }
 
 // WithURL returns a copy of the client that reaches the plane at a different URL.
 func (c *Client) WithURL(plane string) (*Client, error) {
-	u, err := wire.PlaneURL(plane)
+	u, err := wire.NormalizePlaneURL(plane)
 	if err != nil {
 		return nil, fault.Usagef("%q: %s", plane, err)
 	}
@@ -246,7 +246,7 @@ func (c *Client) openOnce(ctx context.Context, method, path string, in any) (*ht
 
 	req.Header.Set("Accept", "application/json")
 	req.Header.Set("Accept-Encoding", "identity")
-	isList := wire.IsList(method, req.URL.Path)
+	isList := wire.IsCompressible(method, req.URL.Path)
 	if isList {
 		req.Header.Set("Accept-Encoding", "gzip")
 	}
@@ -435,9 +435,9 @@ func (e *DeletedError) Error() string {
 	}
 	last := "its credential was never used"
 	if d.LastPresented != nil {
-		last = "its credential was last used at " + d.LastPresented.Shown()
+		last = "its credential was last used at " + d.LastPresented.Display()
 	}
-	return fmt.Sprintf("%s was deleted at %s by %s; %s", name, d.At.Shown(), d.By, last)
+	return fmt.Sprintf("%s was deleted at %s by %s; %s", name, d.At.Display(), d.By, last)
 }
 
 // refusalError converts the plane's error response to an error with an exit code.
@@ -458,7 +458,7 @@ func (c *Client) refusalError(resp *http.Response, d wire.ErrorDetail) error {
 			e.Hint = "fleet token add NAME --scope read --expires 30d --out FILE"
 		}
 		if token, ended := expiringToken(resp.Header); ended && c.isAutomation {
-			e.Msg = "the plane " + c.url + " does not accept this token: " + token.Name + " expired at " + token.ExpiresAt.Shown()
+			e.Msg = "the plane " + c.url + " does not accept this token: " + token.Name + " expired at " + token.ExpiresAt.Display()
 			e.Hint = RenewalHint(token)
 		}
 	case http.StatusNotFound:

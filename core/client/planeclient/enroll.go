@@ -28,12 +28,12 @@ func (c *Client) Enroll(ctx context.Context, r wire.EnrollRequest) (a wire.Enrol
 	// Do not trust the URL and the approval code that the plane sent, because people will open the URL and paste the
 	// code into a shell.
 	a.URL = c.rebaseURL(a.URL)
-	code, ok := wire.NormalCode(a.Code)
+	code, ok := wire.NormalizeCode(a.Code)
 	if !ok {
 		return a, c.incompleteError()
 	}
 
-	a.Code = wire.ShowCode(code)
+	a.Code = wire.FormatCode(code)
 	return a, nil
 }
 

@@ -12,7 +12,7 @@ import (
 // Events returns the events of the plane and of the machines with these IDs that have not ended before "since".
 func (c *Client) Events(ctx context.Context, ids []string, since time.Time) (wire.Events, error) {
 	const eventBytes = 256 // the memory for an event, without its texts
-	all := wire.Events{Schema: wire.SchemaEvents, Machines: len(ids), Dropped: map[string]wire.Time{}, Events: []wire.Event{}}
+	all := wire.Events{Schema: wire.SchemaEvents, MachinesCovered: len(ids), DroppedUntil: map[string]wire.Time{}, Events: []wire.Event{}}
 	memory := 0
 	for isFirst := true; isFirst || len(ids) > 0; isFirst = false {
 		asked := ids[:min(len(ids), wire.MaxPage)]
@@ -22,14 +22,14 @@ func (c *Client) Events(ctx context.Context, ids []string, since time.Time) (wir
 			return all, tooold.Plane("for events")
 		case err != nil:
 			return all, err
-		case page.Machines < min(1, len(asked)), page.Machines > len(asked):
+		case page.MachinesCovered < min(1, len(asked)), page.MachinesCovered > len(asked):
 			return all, c.incompleteError()
 		}
 
 		all.RecordedSince = page.RecordedSince
 		for _, id := range asked {
-			if until, dropped := page.Dropped[id]; dropped {
-				all.Dropped[id] = until
+			if until, dropped := page.DroppedUntil[id]; dropped {
+				all.DroppedUntil[id] = until
 			}
 		}
 
@@ -43,7 +43,7 @@ func (c *Client) Events(ctx context.Context, ids []string, since time.Time) (wir
 		if err := checkMemory(memory, "select fewer machines or a shorter time range"); err != nil {
 			return all, err
 		}
-		ids = ids[page.Machines:]
+		ids = ids[page.MachinesCovered:]
 	}
 
 	all.Sort()

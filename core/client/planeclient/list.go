@@ -108,9 +108,9 @@ func (c *Client) eachMachinePage(ctx context.Context, f wire.MachineFilter, each
 			return page.err
 		}
 
-		if page.More == 0 {
-			page.Similar = nil
-			page.Retired = false
+		if page.MoreMatches == 0 {
+			page.SimilarNames = nil
+			page.NameRetired = false
 			return each(page)
 		}
 	}

@@ -44,7 +44,7 @@ func (l *localFilter) match(m *wire.Machine) (bool, error) {
 		l.Readiness != "" && m.Readiness.State != l.Readiness,
 		l.Names != "" && !l.names.Has(m.Name, m.ID),
 		l.except.Has(m.Name, m.ID),
-		slices.ContainsFunc(l.releases, func(c wire.SelectorTerm) bool { return (m.Release(c.Key).Version == c.Value) == c.Not }),
+		slices.ContainsFunc(l.releases, func(c wire.SelectorTerm) bool { return (m.Release(c.Key).Version == c.Value) == c.Negated }),
 		slices.ContainsFunc(l.sets, func(s wire.LabelSet) bool { return !s.Match(m.Labels) }):
 		return false, nil
 	}

@@ -43,7 +43,7 @@ func (c *Client) WebLink(ctx context.Context) (wire.WebLink, error) {
 	l, err := request[wire.WebLink](ctx, c, "POST", wire.PathWebLinks, struct{}{})
 	if err == nil {
 		l.URL = c.rebaseURL(l.URL)
-		l.PagesURL, _ = wire.PlaneURL(l.PagesURL) // "" unless it is a valid URL
+		l.PagesURL, _ = wire.NormalizePlaneURL(l.PagesURL) // "" unless it is a valid URL
 	}
 	return l, err
 }

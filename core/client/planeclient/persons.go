@@ -38,7 +38,7 @@ func (c *Client) UnlockPerson(ctx context.Context, name string) (wire.PersonChan
 // UnlockPersonSince unlocks a person and removes the keys that were added since the given time, except those
 // whose fingerprints are in `keep`.
 func (c *Client) UnlockPersonSince(ctx context.Context, name string, since time.Time, keep []string) (wire.PersonChanged, error) {
-	return requestSigned[wire.PersonChanged](ctx, c, "POST", personPath(name)+"/unlock-since", wire.UnlockRequest{Since: wire.Time{Time: since}, Keep: keep})
+	return requestSigned[wire.PersonChanged](ctx, c, "POST", personPath(name)+"/unlock-since", wire.UnlockRequest{Since: wire.Time{Time: since}, KeepKeys: keep})
 }
 
 // SetRole gives a person another role.

@@ -61,7 +61,7 @@ func VerifyPinVia(ctx context.Context, plane, pin string, via proxy.Setting) (ro
 }
 
 func verifyPin(ctx context.Context, plane, pin string, via proxy.Setting, protocols []string) (rootsPEM string, err error) {
-	plane, err = wire.PlaneURL(plane)
+	plane, err = wire.NormalizePlaneURL(plane)
 	if err != nil {
 		return "", fault.Usagef("%s", err)
 	}

@@ -42,8 +42,8 @@ func (c *Client) Releases(ctx context.Context) (Unverified[wire.ReleaseReport], 
 		for i := range m.Orders {
 			clearLocalFields(&m.Orders[i])
 		}
-		for i := range m.Repeats {
-			clearLocalFields(&m.Repeats[i])
+		for i := range m.RepeatOrders {
+			clearLocalFields(&m.RepeatOrders[i])
 		}
 	}
 
@@ -51,7 +51,7 @@ func (c *Client) Releases(ctx context.Context) (Unverified[wire.ReleaseReport], 
 }
 
 // maxClockError is so small that a version from the fastest clock is not too far ahead for the slowest one.
-const maxClockError = wire.MaxOrderAhead / 2
+const maxClockError = wire.MaxOrderClockAhead / 2
 
 // checkClock compares the time with that of a response.
 func checkClock(h http.Header, now time.Time) error {

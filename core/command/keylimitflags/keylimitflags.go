@@ -92,7 +92,7 @@ func (n *Options) UpdateExpiry(keys []wire.Signer, now time.Time) (moved []wire.
 	}
 
 	for _, key := range keys {
-		if !key.End().IsZero() {
+		if !key.ExpiresAt().IsZero() {
 			key.Limits = new(*key.Limits)
 			key.Limits.Until = flags.Until
 			moved = append(moved, key)
@@ -112,18 +112,18 @@ func (n *Options) limits(now time.Time) (*wire.SignerLimits, error) {
 }
 
 func isEmpty(limits *wire.SignerLimits) bool {
-	return limits.Until.IsZero() && !wire.Signer{Limits: limits}.Confined()
+	return limits.Until.IsZero() && !wire.Signer{Limits: limits}.HasAllowlist()
 }
 
 // check refuses limits that contradict each other.
 func (n *Options) check(limits *wire.SignerLimits) error {
 	scripts := signerfile.RunnableScripts(limits)
 	confines := len(limits.Commands)+len(scripts) > 0
-	publishesFiles := limits.Files && len(limits.Releases) > 0
+	publishesFiles := limits.AllowFiles && len(limits.Releases) > 0
 	switch {
-	case limits.View && (confines || len(limits.Fetch) > 0 || n.ordersOnly):
+	case limits.ViewOnly && (confines || len(limits.FetchDirs) > 0 || n.ordersOnly):
 		return fault.Usagef("cannot combine --view with other permissions").WithHint("omit --view; every key in a team can already view status")
-	case limits.Files && len(scripts) == 0:
+	case limits.AllowFiles && len(scripts) == 0:
 		return fault.Usagef("--allow-files needs --allow-script")
 	case len(limits.Releases) > 0 && !confines:
 		return fault.Usagef("--allow-release needs --allow-script or --allow")
@@ -155,9 +155,9 @@ func (n *Options) Amend(key wire.Signer, now time.Time) (wire.Signer, error) {
 	}
 
 	replaceIfGiven(&limits.Releases, given.Releases)
-	replaceIfGiven(&limits.Fetch, given.Fetch)
-	limits.Files = limits.Files || given.Files
-	limits.View = limits.View || given.View
+	replaceIfGiven(&limits.FetchDirs, given.FetchDirs)
+	limits.AllowFiles = limits.AllowFiles || given.AllowFiles
+	limits.ViewOnly = limits.ViewOnly || given.ViewOnly
 	limits.Until = cmp.Or(given.Until, limits.Until)
 	key.OrdersOnly = true
 	key.Limits = &limits
@@ -172,19 +172,19 @@ func replaceIfGiven[T string | []string | wire.AllowedScript](values *[]T, given
 
 // parse returns the values of the flags. It does not check their combination.
 func (n *Options) parse(now time.Time) (*wire.SignerLimits, error) {
-	limits := &wire.SignerLimits{Files: n.allowFiles, Releases: slices.Compact(slices.Sorted(slices.Values(n.releases)))}
+	limits := &wire.SignerLimits{AllowFiles: n.allowFiles, Releases: slices.Compact(slices.Sorted(slices.Values(n.releases)))}
 	for _, name := range limits.Releases {
 		if err := wire.CheckReleaseName(name); err != nil {
 			return nil, fault.Usagef("--allow-release %q: %w", name, err)
 		}
 	}
 
-	limits.View = n.allowView
+	limits.ViewOnly = n.allowView
 	for _, dir := range n.allowFetch {
 		if err := signerfile.CheckFetchDir(filepath.Clean(dir)); err != nil {
 			return nil, fault.Usagef("--allow-fetch %q: %w", dir, err)
 		}
-		limits.Fetch = append(limits.Fetch, filepath.Clean(dir))
+		limits.FetchDirs = append(limits.FetchDirs, filepath.Clean(dir))
 	}
 
 	for _, text := range n.commands {

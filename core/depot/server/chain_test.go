@@ -30,7 +30,7 @@ func TestDepotVerifiesChain(t *testing.T) { // R49
 	f := newFixture(t)
 	laptop, dana, thief := f.signer, newSigner(t), newSigner(t)
 	admin := func(name string, key ssh.Signer) teamlist.Member {
-		return teamlist.Member{Name: name, Admin: true, Keys: []string{signerfile.Of(key.PublicKey()).Key}}
+		return teamlist.Member{Name: name, Admin: true, Keys: []string{signerfile.FullSigner(key.PublicKey()).Key}}
 	}
 
 	//lint:ignore SA1019 released programs accept only X25519 keys
@@ -45,21 +45,21 @@ func TestDepotVerifiesChain(t *testing.T) { // R49
 	must(t, err)
 	lost := ssh.FingerprintSHA256(laptop.PublicKey())
 	list.Members = list.Members[:1]
-	list.Former = []teamlist.Former{{Name: "ada", Fingerprint: lost, At: time.Now().UTC()}}
+	list.Former = []teamlist.FormerKey{{Name: "ada", Fingerprint: lost, At: time.Now().UTC()}}
 	second, err := teamlist.SignList(list, memberKey{dana}, first)
 	must(t, err)
 
-	added, err := teamlist.SignAddition(teamlist.KindKey, signerfile.Of(thief.PublicKey()).Key, first.Digest, memberKey{laptop})
+	added, err := teamlist.SignAddition(teamlist.KindKey, signerfile.FullSigner(thief.PublicKey()).Key, first.Digest, memberKey{laptop})
 	must(t, err)
-	flat := func(head *teamlist.Signed, additions ...teamlist.File) signerfile.TeamList {
-		inForce, err := teamlist.Begin(teamlist.Update{
+	flat := func(head *teamlist.SignedList, additions ...teamlist.File) signerfile.TeamList {
+		inForce, err := teamlist.FromFirstUpdate(teamlist.Update{
 			First:     first.Digest,
 			Head:      head.Digest,
 			Lists:     []teamlist.File{first.File, head.File},
 			Additions: additions,
 		})
 		must(t, err)
-		return inForce.Flat(inForce.ForNewParty())
+		return inForce.FlatList(inForce.InitialUpdate())
 	}
 
 	send := func(by ssh.Signer, list signerfile.TeamList) error {
@@ -110,20 +110,20 @@ func TestDepotTakesLongChainInSteps(t *testing.T) { // R49
 	teamKey, err := age.GenerateX25519Identity()
 	must(t, err)
 	list := teamlist.List{Team: rand.Text(), Number: 1, Key: teamKey.Recipient().String()}
-	list.Members = []teamlist.Member{{Name: "dana", Admin: true, Keys: []string{signerfile.Of(f.signer.PublicKey()).Key}}}
+	list.Members = []teamlist.Member{{Name: "dana", Admin: true, Keys: []string{signerfile.FullSigner(f.signer.PublicKey()).Key}}}
 	head, err := teamlist.SignList(list, memberKey{f.signer})
 	must(t, err)
 
 	all := teamlist.Update{First: head.Digest, Head: head.Digest, Lists: []teamlist.File{head.File}}
 	send := func(inForce *teamlist.InForce, u teamlist.Update) {
 		sign := func(text []byte) ([]byte, error) { return artifact.Sign(text, f.signer, wire.NamespaceDepotTeam) }
-		must(t, f.SendMemberList(t.Context(), inForce.Flat(u).Format(), sign))
+		must(t, f.SendMemberList(t.Context(), inForce.FlatList(u).Format(), sign))
 	}
 
-	start, err := teamlist.Begin(all)
+	start, err := teamlist.FromFirstUpdate(all)
 	must(t, err)
 	send(start, all)
-	longLine := signerfile.Of(member.PublicKey()).Key + " " + strings.Repeat("x", 100<<10)
+	longLine := signerfile.FullSigner(member.PublicKey()).Key + " " + strings.Repeat("x", 100<<10)
 	list.Members = append(list.Members, teamlist.Member{Name: "mo", Keys: []string{longLine}})
 
 	for range 20 {
@@ -133,9 +133,9 @@ func TestDepotTakesLongChainInSteps(t *testing.T) { // R49
 		all.Lists = append(all.Lists, head.File)
 	}
 
-	end, err := teamlist.Begin(all)
+	end, err := teamlist.FromFirstUpdate(all)
 	must(t, err)
-	route := end.Route(start.Head.Digest)
+	route := end.UpdatesToSend(start.Head.Digest)
 	for i, u := range route {
 		send(end, u)
 		_, err := f.Reserve(t.Context(), need(member, wire.NamespaceRoom, time.Hour, depot.MaxObject))

@@ -143,7 +143,7 @@ func (s *Server) addToDirectory(w http.ResponseWriter, r *http.Request) error {
 		return nil
 	}
 
-	return s.storeList(next.Flat(next.ForNewParty()), signer)
+	return s.storeList(next.FlatList(next.InitialUpdate()), signer)
 }
 
 func (s *Server) authorizeDirectoryWrite(r *http.Request) (team *chainedTeam, fingerprint string, err error) {
@@ -161,7 +161,7 @@ func (t *chainedTeam) withDeposit(deposit depot.Deposit) (*chainedTeam, error) {
 		pack = *deposit.Pack
 	}
 
-	update := teamlist.Update{First: t.Head.Identity(), Head: teamlist.Digest(deposit.List), Lists: toListFiles(pack.Lists), Additions: toListFiles(pack.Additions)}
+	update := teamlist.Update{First: t.Head.TeamDigest(), Head: teamlist.Digest(deposit.List), Lists: toListFiles(pack.Lists), Additions: toListFiles(pack.Additions)}
 	if deposit.List == "" && len(pack.SealedKeys)+len(pack.Sealed)+len(deposit.Envelopes) == 0 {
 		update.Head = t.Head.Digest
 	}
@@ -170,7 +170,7 @@ func (t *chainedTeam) withDeposit(deposit depot.Deposit) (*chainedTeam, error) {
 	switch {
 	case err != nil || next.Head.Digest != update.Head || next.Head.Carrier != teamlist.CarrierDepot:
 	case len(pack.Sealed) > 0 && pack.Key != next.Head.DirectoryKey:
-	case slices.ContainsFunc(update.Lists, func(f teamlist.File) bool { return !next.Has(f.Digest()) }):
+	case slices.ContainsFunc(update.Lists, func(f teamlist.File) bool { return !next.HasList(f.Digest()) }):
 	default:
 		return &chainedTeam{next, t.shelfID}, nil
 	}

@@ -26,13 +26,13 @@ const (
 	maxKeyLine = 16 << 10
 )
 
-func (s *Server) invitedFile(i invitation.AtDepot) string {
+func (s *Server) invitedFile(i invitation.DepotEntry) string {
 	return filepath.Join(s.invitedPath, i.Digest.Hex())
 }
 
 // invitedKeys returns the keys that have accepted the invitations in the file of signers.
 func (s *Server) invitedKeys(signers []byte) (keys []wire.Signer, err error) {
-	for _, i := range invitation.InSigners(signers) {
+	for _, i := range invitation.ParseDepotEntries(signers) {
 		invited, err := s.keysOfInvitation(i)
 		if err != nil {
 			return nil, err
@@ -43,7 +43,7 @@ func (s *Server) invitedKeys(signers []byte) (keys []wire.Signer, err error) {
 }
 
 // keysOfInvitation returns the key that an invitation stands for, or none.
-func (s *Server) keysOfInvitation(i invitation.AtDepot) ([]wire.Signer, error) {
+func (s *Server) keysOfInvitation(i invitation.DepotEntry) ([]wire.Signer, error) {
 	line, err := artifact.ReadFile(s.invitedFile(i), maxKeyLine)
 	if errors.Is(err, fs.ErrNotExist) {
 		return nil, nil
@@ -69,7 +69,7 @@ func (s *Server) revokeInvitedKeys(former []string) error {
 	}
 
 	isFormer := func(key wire.Signer) bool { return slices.Contains(former, key.Fingerprint) }
-	for _, i := range invitation.InSigners(signers) {
+	for _, i := range invitation.ParseDepotEntries(signers) {
 		keys, err := s.keysOfInvitation(i)
 		if err == nil && slices.ContainsFunc(keys, isFormer) {
 			err = durable.WriteFile(s.invitedFile(i), nil, 0o600)
@@ -94,8 +94,8 @@ func (s *Server) acceptInvitation(_ http.ResponseWriter, r *http.Request) error 
 	}
 
 	presented := bearerToken(r).Digest()
-	all := invitation.InSigners(signers)
-	n := slices.IndexFunc(all, func(i invitation.AtDepot) bool { return secret.Match(presented, i.Digest) == 0 })
+	all := invitation.ParseDepotEntries(signers)
+	n := slices.IndexFunc(all, func(i invitation.DepotEntry) bool { return secret.Match(presented, i.Digest) == 0 })
 	if n < 0 {
 		return refusal{http.StatusForbidden, "it does not recognize this invitation"}
 	}
@@ -108,7 +108,7 @@ func (s *Server) acceptInvitation(_ http.ResponseWriter, r *http.Request) error 
 	return s.storeInvitedKey(all[n], key)
 }
 
-func (s *Server) storeInvitedKey(i invitation.AtDepot, key ssh.PublicKey) error {
+func (s *Server) storeInvitedKey(i invitation.DepotEntry, key ssh.PublicKey) error {
 	s.signersMu.Lock()
 	defer s.signersMu.Unlock()
 

@@ -20,11 +20,11 @@ func TestInvitationAddsOneSignerWhileItsLineStays(t *testing.T) {
 	f := newFixture(t)
 	early, late := secret.New("fd_"), secret.New("fd_")
 	line := func(s secret.Text) string {
-		return invitation.AtDepot{Digest: s.Digest(), ExpiresAt: time.Now().Add(10 * time.Minute)}.Line()
+		return invitation.DepotEntry{Digest: s.Digest(), ExpiresAt: time.Now().Add(10 * time.Minute)}.Line()
 	}
 	must(t, os.WriteFile(f.config.SignersFile, []byte(line(early)+line(late)), 0o600))
 	accept := func(s secret.Text, by ssh.Signer) error {
-		return f.AcceptInvitation(t.Context(), s, signerfile.Of(by.PublicKey()).Key)
+		return f.AcceptInvitation(t.Context(), s, signerfile.FullSigner(by.PublicKey()).Key)
 	}
 	reserve := func(by ssh.Signer) error {
 		_, err := f.Reserve(t.Context(), need(by, wire.NamespaceRoom, time.Hour, 1))
@@ -44,7 +44,7 @@ func TestInvitationAddsOneSignerWhileItsLineStays(t *testing.T) {
 	must(t, accept(early, f.signer))
 	refused(accept(early, other), "another key")
 
-	must(t, os.WriteFile(f.config.SignersFile, []byte(invitation.EndUnused(line(early)+line(late))), 0o600))
+	must(t, os.WriteFile(f.config.SignersFile, []byte(invitation.ExpireAll(line(early)+line(late))), 0o600))
 	must(t, reserve(f.signer))
 	refused(accept(late, other), "expired")
 	must(t, os.WriteFile(f.config.SignersFile, []byte(line(early)+line(late)), 0o600))
@@ -65,12 +65,12 @@ func TestRemovalFromTeamEndsInvitedKey(t *testing.T) { // R46
 	f := newFixture(t)
 	stolen, colleague := f.signer, newSigner(t)
 	invite := secret.New("fd_")
-	must(t, os.WriteFile(f.config.SignersFile, []byte(invitation.AtDepot{Digest: invite.Digest(), ExpiresAt: time.Now().Add(time.Hour)}.Line()), 0o600))
+	must(t, os.WriteFile(f.config.SignersFile, []byte(invitation.DepotEntry{Digest: invite.Digest(), ExpiresAt: time.Now().Add(time.Hour)}.Line()), 0o600))
 	accept := func(by ssh.Signer) error {
-		return f.AcceptInvitation(t.Context(), invite, signerfile.Of(by.PublicKey()).Key)
+		return f.AcceptInvitation(t.Context(), invite, signerfile.FullSigner(by.PublicKey()).Key)
 	}
 	send := func(by ssh.Signer, number int64, former ...string) error {
-		list := signerfile.TeamList{Team: "T", Number: number, Keys: []wire.Signer{signerfile.Of(colleague.PublicKey())}, Former: former}
+		list := signerfile.TeamList{Team: "T", Number: number, Keys: []wire.Signer{signerfile.FullSigner(colleague.PublicKey())}, RemovedKeys: former}
 		return f.SendMemberList(t.Context(), list.Format(), func(text []byte) ([]byte, error) { return artifact.Sign(text, by, wire.NamespaceDepotTeam) })
 	}
 	must(t, accept(stolen))
@@ -92,9 +92,9 @@ func TestRemovalFromTeamEndsInvitedKey(t *testing.T) { // R46
 
 func TestInvitedKeyHasNoRightsOfItsOwnWhileConfined(t *testing.T) { // R49
 	f := newFixture(t)
-	founder := signerfile.Of(f.signer.PublicKey())
+	founder := signerfile.FullSigner(f.signer.PublicKey())
 	invite := secret.New("fd_")
-	must(t, os.WriteFile(f.config.SignersFile, []byte(invitation.AtDepot{Digest: invite.Digest(), ExpiresAt: time.Now().Add(time.Hour)}.Line()), 0o600))
+	must(t, os.WriteFile(f.config.SignersFile, []byte(invitation.DepotEntry{Digest: invite.Digest(), ExpiresAt: time.Now().Add(time.Hour)}.Line()), 0o600))
 	must(t, f.AcceptInvitation(t.Context(), invite, founder.Key))
 
 	for i, step := range []struct {
@@ -104,11 +104,11 @@ func TestInvitedKeyHasNoRightsOfItsOwnWhileConfined(t *testing.T) { // R49
 	}{
 		{"--until", &wire.SignerLimits{Until: wire.Time{Time: time.Now().Add(time.Hour)}}, true},
 		{"--allow", &wire.SignerLimits{Commands: [][]string{{"uptime"}}}, false},
-		{"--view", &wire.SignerLimits{View: true}, false},
+		{"--view", &wire.SignerLimits{ViewOnly: true}, false},
 		{"widened", nil, true},
 	} {
 		founder.Limits = step.limits
-		keys := []wire.Signer{signerfile.Of(newSigner(t).PublicKey()), founder}
+		keys := []wire.Signer{signerfile.FullSigner(newSigner(t).PublicKey()), founder}
 		must(t, f.server.storeList(signerfile.TeamList{Team: "T", Number: int64(i + 1), Keys: keys}, ""))
 
 		lists, err := f.server.teamLists()

@@ -149,7 +149,7 @@ func newDepotWithAllKeys(t *testing.T) *depotWithAllKeys {
 		d.keys[kind] = newSigner(t)
 	}
 
-	invited := invitation.AtDepot{Digest: d.invite.Digest(), ExpiresAt: d.until}
+	invited := invitation.DepotEntry{Digest: d.invite.Digest(), ExpiresAt: d.until}
 	signers := invited.Line() + d.key("signer").Key + "\n" + d.key("removed").Key + "\n"
 	must(t, os.WriteFile(d.config.SignersFile, []byte(signers), 0o600))
 	must(t, d.server.storeInvitedKey(invited, d.keys["founder"].PublicKey()))
@@ -164,15 +164,15 @@ func newDepotWithAllKeys(t *testing.T) *depotWithAllKeys {
 			d.member("expired", &wire.SignerLimits{Until: wire.Time{Time: time.Now().Add(-time.Hour)}}),
 			d.member("job", &wire.SignerLimits{Commands: uptime, Releases: []string{"app"}}),
 			d.member("founder", &wire.SignerLimits{Commands: uptime}),
-			d.member("viewer", &wire.SignerLimits{View: true}),
+			d.member("viewer", &wire.SignerLimits{ViewOnly: true}),
 		},
-		Former: []teamlist.Former{{Name: "removed", Fingerprint: d.key("removed").Fingerprint, At: time.Now()}},
+		Former: []teamlist.FormerKey{{Name: "removed", Fingerprint: d.key("removed").Fingerprint, At: time.Now()}},
 	})
 	return d
 }
 
 func (d *depotWithAllKeys) key(kind string) wire.Signer {
-	return signerfile.Of(d.keys[kind].PublicKey())
+	return signerfile.FullSigner(d.keys[kind].PublicKey())
 }
 
 func (d *depotWithAllKeys) member(kind string, limits *wire.SignerLimits) teamlist.Member {
@@ -189,9 +189,9 @@ func (d *depotWithAllKeys) storeTeam(admin string, roster teamlist.Roster) *team
 
 	first, err := teamlist.SignList(list, memberKey{d.keys[admin]})
 	must(d.t, err)
-	team, err := teamlist.Begin(teamlist.Update{First: first.Digest, Head: first.Digest, Lists: []teamlist.File{first.File}})
+	team, err := teamlist.FromFirstUpdate(teamlist.Update{First: first.Digest, Head: first.Digest, Lists: []teamlist.File{first.File}})
 	must(d.t, err)
-	must(d.t, d.server.storeList(team.Flat(team.ForNewParty()), ""))
+	must(d.t, d.server.storeList(team.FlatList(team.InitialUpdate()), ""))
 	return team
 }
 
@@ -282,7 +282,7 @@ func (a attempt) relay() call {
 }
 
 func (a attempt) memberList() call {
-	request := depot.TeamRequest{Pin: a.server.Pin(), List: string(a.team.Flat(a.team.ForNewParty()).Format())}
+	request := depot.TeamRequest{Pin: a.server.Pin(), List: string(a.team.FlatList(a.team.InitialUpdate()).Format())}
 	return call{values: []string{a.team.Head.Team}, body: signedBody(a.t, a.keys[a.kind], wire.NamespaceDepotTeam, request)}
 }
 
@@ -307,7 +307,7 @@ func (a attempt) removal() call {
 }
 
 func (a attempt) shelfCall(name string) call {
-	shelf := depot.ShelfID(string(a.team.Head.Identity()))
+	shelf := depot.ShelfID(string(a.team.Head.TeamDigest()))
 	return call{[]string{shelf, name}, a.token(depot.ShelfTokenScope(shelf)), []byte(name)}
 }
 

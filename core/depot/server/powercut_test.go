@@ -79,7 +79,7 @@ func TestSignersAreFlushed(t *testing.T) { // R46
 		must(t, f.server.storeList(signerfile.TeamList{Team: "T", Number: 1}, "dana"))
 		disk.Require(f.server.teamsPath)
 
-		must(t, f.server.storeInvitedKey(invitation.AtDepot{ExpiresAt: time.Now().Add(time.Hour)}, f.signer.PublicKey()))
+		must(t, f.server.storeInvitedKey(invitation.DepotEntry{ExpiresAt: time.Now().Add(time.Hour)}, f.signer.PublicKey()))
 		disk.Require(f.server.invitedPath)
 	})
 }

@@ -78,7 +78,7 @@ func (c cachedTeam) reloadIfChanged(path string) (cachedTeam, error) {
 	text, err := artifact.ReadFile(path, signerfile.MaxTeamText)
 	c = cachedTeam{fileInfo: file}
 	if inForce, _ := teamlist.Load(text); inForce != nil { // a damaged chain counts as none
-		c.team = &chainedTeam{inForce, depot.ShelfID(string(inForce.Head.Identity()))}
+		c.team = &chainedTeam{inForce, depot.ShelfID(string(inForce.Head.TeamDigest()))}
 	}
 	return c, err
 }

@@ -25,14 +25,14 @@ import (
 // storedTeam is a team that keeps its directory in the depot. Its job's key expires after ten minutes.
 type storedTeam struct {
 	*fixture
-	first                      *teamlist.Signed
+	first                      *teamlist.SignedList
 	admin, member, job, viewer ssh.Signer
 }
 
 func newStoredTeam(t *testing.T) storedTeam {
 	f := storedTeam{fixture: newFixture(t), admin: newSigner(t), member: newSigner(t), job: newSigner(t), viewer: newSigner(t)}
 	lines := func(key ssh.Signer, limits *wire.SignerLimits) []string {
-		signer := signerfile.Of(key.PublicKey())
+		signer := signerfile.FullSigner(key.PublicKey())
 		signer.Limits = limits
 		return []string{teamlist.Key{Signer: signer}.Line()}
 	}
@@ -46,14 +46,14 @@ func newStoredTeam(t *testing.T) storedTeam {
 		{Name: "dana", Admin: true, Keys: lines(f.admin, nil)},
 		{Name: "mo", Keys: lines(f.member, nil)},
 		{Name: "ci", Keys: lines(f.job, &wire.SignerLimits{Until: wire.Time{Time: time.Now().Add(10 * time.Minute)}})},
-		{Name: "board", Keys: lines(f.viewer, &wire.SignerLimits{View: true})},
+		{Name: "board", Keys: lines(f.viewer, &wire.SignerLimits{ViewOnly: true})},
 	}
 
 	f.first, err = teamlist.SignList(list, memberKey{f.admin})
 	must(t, err)
-	inForce, err := teamlist.Begin(teamlist.Update{First: f.first.Digest, Head: f.first.Digest, Lists: []teamlist.File{f.first.File}})
+	inForce, err := teamlist.FromFirstUpdate(teamlist.Update{First: f.first.Digest, Head: f.first.Digest, Lists: []teamlist.File{f.first.File}})
 	must(t, err)
-	must(t, f.server.storeList(inForce.Flat(inForce.ForNewParty()), ""))
+	must(t, f.server.storeList(inForce.FlatList(inForce.InitialUpdate()), ""))
 	return f
 }
 

@@ -20,7 +20,7 @@ import (
 
 // checkRestoreAccess refuses a key that a restored depot does not serve.
 func (s *Server) checkRestoreAccess(fingerprint string) error {
-	return restoreRefusal(s.restoreMark.Check(fingerprint))
+	return restoreRefusal(s.restoreMark.CheckKey(fingerprint))
 }
 
 // checkSignerRestoreAccess is checkRestoreAccess for the key that has signed a request, which need not be in the depot's list.
@@ -37,7 +37,7 @@ func restoreRefusal(err error) error {
 	switch {
 	case errors.Is(err, restoremark.ErrRestored):
 		return refusal{depot.StatusRestored, err.Error()}
-	case errors.Is(err, restoremark.ErrSecret):
+	case errors.Is(err, restoremark.ErrWrongSecret):
 		return refusal{http.StatusForbidden, err.Error()}
 	}
 	return err
@@ -67,7 +67,7 @@ func (s *Server) claimRestore(w http.ResponseWriter, r *http.Request) error {
 		return err
 	}
 
-	state, err := s.restoreMark.Claim(bearerToken(r), key)
+	state, err := s.restoreMark.AdmitKey(bearerToken(r), key)
 	if err != nil {
 		return restoreRefusal(err)
 	}
@@ -93,7 +93,7 @@ func keyInBody(r *http.Request) (ssh.PublicKey, error) {
 }
 
 func (s *Server) endRestore(_ http.ResponseWriter, r *http.Request) error {
-	if state, err := s.restoreMark.Verify(bearerToken(r)); state == nil {
+	if state, err := s.restoreMark.VerifySecret(bearerToken(r)); state == nil {
 		return restoreRefusal(err)
 	}
 	s.log.Info("the restored depot is up to date")

@@ -129,7 +129,7 @@ func (s *Server) grantReservation(w http.ResponseWriter, r *http.Request) error 
 	s.unauthenticated.markAuthenticated(r)
 	now := s.now()
 	switch {
-	case !hasRight(keys, signer, func(key wire.Signer) bool { return !key.ViewsOnly() }):
+	case !hasRight(keys, signer, func(key wire.Signer) bool { return !key.IsViewOnly() }):
 		return refusal{http.StatusForbidden, "your SSH key may only read status"}
 	case r.URL.Path == depot.PathRelays && !mayRelay(keys, signer):
 		return errNoRelay
@@ -173,14 +173,14 @@ func (s *Server) refusalForPut(err error) error {
 	}
 
 	refused, _ := errors.AsType[refusal](err)
-	if wire.DiskFull(err) || refused.status == http.StatusInsufficientStorage {
+	if wire.IsDiskFull(err) || refused.status == http.StatusInsufficientStorage {
 		s.log.Warn("cannot store an object", "error", err)
 	}
 
 	switch {
-	case wire.DiskFull(err) && s.store.statDisk().HasFewerInodes(1):
+	case wire.IsDiskFull(err) && s.store.statDisk().HasFewerInodes(1):
 		return errNoInodes
-	case wire.DiskFull(err):
+	case wire.IsDiskFull(err):
 		return errNoBytes
 	}
 	return err

@@ -84,12 +84,12 @@ func (s *Server) signersFileKeys(lists []signerfile.TeamList) ([]wire.Signer, er
 	}
 
 	for _, list := range lists {
-		invited = slices.DeleteFunc(invited, func(key wire.Signer) bool { return hasRight(list.Keys, key.Fingerprint, wire.Signer.Confined) })
+		invited = slices.DeleteFunc(invited, func(key wire.Signer) bool { return hasRight(list.Keys, key.Fingerprint, wire.Signer.HasAllowlist) })
 	}
 
 	keys = append(keys, invited...)
 	for _, list := range lists {
-		keys = slices.DeleteFunc(keys, func(key wire.Signer) bool { return slices.Contains(list.Former, key.Fingerprint) })
+		keys = slices.DeleteFunc(keys, func(key wire.Signer) bool { return slices.Contains(list.RemovedKeys, key.Fingerprint) })
 	}
 
 	restoring, err := s.restoringKeys()
@@ -252,11 +252,11 @@ func (s *Server) storeList(list signerfile.TeamList, signer string) error {
 
 	os.Remove(filepath.Join(s.stagedPath, list.Team)) // a file that stays grants nothing
 	s.log.Info("stored a team's list", "team", list.Team, "number", list.Number, "signer", signer)
-	return errors.Join(durable.SyncDir(filepath.Dir(s.teamsPath)), s.revokeInvitedKeys(list.Former))
+	return errors.Join(durable.SyncDir(filepath.Dir(s.teamsPath)), s.revokeInvitedKeys(list.RemovedKeys))
 }
 
 // storeStaged does nothing if "staged" is nil.
-func (s *Server) storeStaged(team string, staged *teamlist.Staged) error {
+func (s *Server) storeStaged(team string, staged *teamlist.StagedLists) error {
 	if staged == nil {
 		return nil
 	}
@@ -317,7 +317,7 @@ func (s *Server) getTeamState(w http.ResponseWriter, r *http.Request) error {
 			state.List = string(update.Head)
 		}
 		for _, key := range own {
-			if slices.Contains(list.Former, key.Fingerprint) {
+			if slices.Contains(list.RemovedKeys, key.Fingerprint) {
 				state.InSigners = append(state.InSigners, key.Fingerprint)
 			}
 		}
@@ -342,7 +342,7 @@ func (s *Server) getFormerKeys(w http.ResponseWriter, r *http.Request) error {
 	lists, err := s.teamLists()
 	for _, list := range lists {
 		if list.Team == r.PathValue("id") {
-			io.WriteString(w, strings.Join(slices.DeleteFunc(list.Former, accepted), "\n"))
+			io.WriteString(w, strings.Join(slices.DeleteFunc(list.RemovedKeys, accepted), "\n"))
 		}
 	}
 

@@ -23,7 +23,7 @@ func (s *Server) getUsage(w http.ResponseWriter, r *http.Request) error {
 func (s *Server) sharesOf(team *chainedTeam) (shares []depot.Share, _ error) {
 	keys, err := s.authorizedKeys()
 	for _, key := range team.Keys {
-		if !key.Confined() || key.ViewsOnly() || !isLimited(keys, key.Fingerprint) {
+		if !key.HasAllowlist() || key.IsViewOnly() || !isLimited(keys, key.Fingerprint) {
 			continue
 		}
 		shares = append(shares, s.store.shareOf(key.Fingerprint, s.usedBy(key.Fingerprint)))

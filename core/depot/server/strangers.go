@@ -162,7 +162,7 @@ func (s *Server) readTeamRequest(r *http.Request) (request depot.TeamRequest, si
 		defer release()
 
 		size, err := io.Copy(io.MultiWriter(counter, file), body)
-		if wire.DiskFull(err) {
+		if wire.IsDiskFull(err) {
 			return request, "", s.refusalForPut(err)
 		}
 		if err != nil {

@@ -50,7 +50,7 @@ func (f *fixture) receive(files *wire.OrderFiles, dir string) (archive []byte, l
 
 	tell := func(d wire.OrderDownload) {
 		last = d
-		if d.Stuck != "" {
+		if d.StuckReason != "" {
 			cancel()
 		}
 	}
@@ -102,7 +102,7 @@ func TestDownloadContinuesInAnotherProcess(t *testing.T) {
 			link := f.behindLink(badlink.Faults{OutageAfter: 5e6})
 
 			dir := t.TempDir()
-			if _, last, err := f.receive(files, dir); err == nil || last.Stuck != wire.StuckUnreachable || last.Percent() < 70 {
+			if _, last, err := f.receive(files, dir); err == nil || last.StuckReason != wire.StuckUnreachable || last.Percent() < 70 {
 				t.Fatalf("want a download that is stuck near its end, got %+v and %v", last, err)
 			}
 			if damaged {

@@ -106,7 +106,7 @@ func (c Contents) String() string {
 	if len(c.Plugins) == 0 {
 		return c.Version
 	}
-	return c.Version + " with " + wire.PluginList(c.Plugins)
+	return c.Version + " with " + wire.FormatPlugins(c.Plugins)
 }
 
 // Changes lists the differences between c and next. Another build of the same version of a plugin is a difference too.

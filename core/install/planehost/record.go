@@ -162,7 +162,7 @@ const (
 )
 
 // ChooseURLs sets the record's URLs. Each is the given one, or else that of an earlier run, or else one with a free port. The given
-// URLs are "" or results of wire.PlaneURL.
+// URLs are "" or results of wire.NormalizePlaneURL.
 func (r *Record) ChooseURLs(plane, depot, hostName string, taken map[int]bool) (err error) {
 	firstFree := func(port, except int) int {
 		for taken[port] || port == except {
@@ -197,7 +197,7 @@ func (r *Record) ChooseURLs(plane, depot, hostName string, taken map[int]bool) (
 }
 
 func joinURL(host string, port int) (string, error) {
-	return wire.PlaneURL("https://" + strings.TrimSuffix(net.JoinHostPort(host, strconv.Itoa(port)), ":443"))
+	return wire.NormalizePlaneURL("https://" + strings.TrimSuffix(net.JoinHostPort(host, strconv.Itoa(port)), ":443"))
 }
 
 // SplitURL returns the host and the port of a server's URL.

@@ -63,7 +63,7 @@ func (h Host) Installation(ctx context.Context, s State) (Installation, error) {
 		case "depotd":
 			in.DepotdVersion = value
 		case "depot-url":
-			in.DepotURL, _ = wire.PlaneURL(strings.Trim(value, `"'`)) // planed setup replaces an invalid one
+			in.DepotURL, _ = wire.NormalizePlaneURL(strings.Trim(value, `"'`)) // planed setup replaces an invalid one
 		case "source":
 			in.installedBy = value
 		case "stopped":

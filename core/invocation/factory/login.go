@@ -166,7 +166,7 @@ func hasFreshSession(c *command.Call, p *localstate.Plane, client *planeclient.C
 
 func logIn(c *command.Call, p *localstate.Plane, client *planeclient.Client, key ssh.Signer) error {
 	ctx := c.Context()
-	public := signerfile.Of(key.PublicKey())
+	public := signerfile.FullSigner(key.PublicKey())
 	challenge, err := client.Challenge(ctx)
 	if err != nil {
 		return err
@@ -281,7 +281,7 @@ func explainRefusal(f *fault.Error, p *localstate.Plane, fingerprint string) err
 	case !listed:
 		return f.WithSteps(remedy.Fix("the key " + fingerprint + " is not in the team; an administrator can grant it access with fleet team add"))
 	case key.Expired(time.Now()):
-		return f.WithSteps(remedy.Fix("the key expired at " + key.Limits.Until.Shown() + "; to extend it, an administrator can run").
+		return f.WithSteps(remedy.Fix("the key expired at " + key.Limits.Until.Display() + "; to extend it, an administrator can run").
 			WithCommandLine(team.ExpiryOf(p.Team(), key).ExtendCommand(time.Now().AddDate(0, 1, 0))))
 	default: // the administrator may still have the file of the first invitation
 		return f.WithSteps(remedy.Fix("the team may have revoked your access; if not, an administrator can run",

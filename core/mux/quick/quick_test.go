@@ -180,7 +180,7 @@ func rejoined(state string) []string {
 func TestOutputAndExitCodeArrive(t *testing.T) {
 	large := strings.Repeat("x", 3*spliceThreshold+1)
 	c := served(t, func(h *host) {
-		if r := h.req; !sessionid.Is(r.Session) || !cmp.Equal(r.Args, words) || r.Getenv("HOME") != os.Getenv("HOME") || r.Width != 0 {
+		if r := h.req; !sessionid.IsValid(r.Session) || !cmp.Equal(r.Args, words) || r.Getenv("HOME") != os.Getenv("HOME") || r.Width != 0 {
 			t.Errorf("request: got %+v, want a session ID, the client's arguments and HOME, and width 0", r)
 		}
 		h.expect(Go, 0)

@@ -286,7 +286,7 @@ func (a *requester) serveControl(ctx context.Context) {
 // controlScript starts or stops the agent. It is safe to repeat.
 const controlScript = `
 [ -x "$1/current/agentd" ] || { [ -e "$1/credential" ] && exit 96; exit 94; }
-export ` + wire.ClaimedPersonVariable + `="$3"
+export ` + wire.ClaimedPersonEnvVar + `="$3"
 if [ "$2" = restart ]; then
   "$1/current/agentd" start --unless-stopped --data "$1" --json
   r=$?

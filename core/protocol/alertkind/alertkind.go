@@ -19,34 +19,34 @@ import (
 
 // Kind is one kind of problem. It has exactly one of Machines, describe and count.
 type Kind struct {
-	Name     string // as in JSON and metrics
-	Critical bool   // work or service is lost now; other kinds are warnings
-	Notice   Notice
-	// Delay is how long a problem lasts before it causes wire.NotifyProblem. Until then, it often ends by itself.
-	Delay time.Duration
+	Name       string // as in JSON and metrics
+	Critical   bool   // work or service is lost now; other kinds are warnings
+	NotifyMode NotifyMode
+	// NotifyDelay is how long a problem lasts before it causes wire.NotifyProblem. Until then, it often ends by itself.
+	NotifyDelay time.Duration
 	// Machines is set for a wire.Concern.
 	Machines *Machines
-	// Detailed means that fleet knows more than the plane, and so writes its own text and steps.
-	Detailed bool
+	// DescribedByClient means that fleet knows more than the plane, and so writes its own text and steps.
+	DescribedByClient bool
 
 	describe func(doc *wire.Overview, now time.Time) []Problem
 	count    func(doc *wire.Overview) int // for a kind with OwnEvents, which the overviews list in detail
 }
 
-// Notice says which notifications a kind causes.
-type Notice int
+// NotifyMode says which notifications a kind causes.
+type NotifyMode int
 
-// Values of Notice.
+// Values of NotifyMode.
 const (
-	StartAndEnd Notice = iota // wire.NotifyProblem and wire.NotifyResolved
-	StartOnly                 // the end need not be good news
-	OwnEvents                 // one event for each machine, batch or certificate
+	StartAndEnd NotifyMode = iota // wire.NotifyProblem and wire.NotifyResolved
+	StartOnly                     // the end need not be good news
+	OwnEvents                     // one event for each machine, batch or certificate
 )
 
 // Machines describes the machines that have one kind of concern.
 type Machines struct {
-	Title string // a heading
-	State string // follows a number of machines
+	Title       string // a heading
+	StatePhrase string // follows a number of machines
 	// The other fields select the machines that can have the concern.
 	Presence, Lifecycle, Readiness, Blocker string
 	Clone                                   bool
@@ -64,14 +64,14 @@ func (m *Machines) ListFlags() []string {
 
 // Problem is one occurrence of a kind.
 type Problem struct {
-	Subject string // tells the problems of one kind apart, and stays the same while the problem lasts
-	Summary string // one line
-	Steps   []remedy.Step
-	Delay   time.Duration // is added to Kind.Delay
+	Subject    string // tells the problems of one kind apart, and stays the same while the problem lasts
+	Summary    string // one line
+	Steps      []remedy.Step
+	ExtraDelay time.Duration // is added to Kind.NotifyDelay
 }
 
-// Named returns the kind with this name, or the zero value.
-func Named(name string) Kind {
+// ByName returns the kind with this name, or the zero value.
+func ByName(name string) Kind {
 	for _, k := range Kinds {
 		if k.Name == name {
 			return k
@@ -99,8 +99,8 @@ func (k Kind) Count(doc *wire.Overview, now time.Time) int {
 	return len(k.describe(doc, now))
 }
 
-// Find returns the present problems. All machines with one concern are one problem. A kind that is only counted has none.
-func (k Kind) Find(doc *wire.Overview, now time.Time) []Problem {
+// FindProblems returns the present problems. All machines with one concern are one problem. A kind that is only counted has none.
+func (k Kind) FindProblems(doc *wire.Overview, now time.Time) []Problem {
 	if k.describe != nil {
 		return k.describe(doc, now)
 	}
@@ -111,7 +111,7 @@ func (k Kind) Find(doc *wire.Overview, now time.Time) []Problem {
 	}
 
 	var names []string
-	for _, m := range c.First {
+	for _, m := range c.FirstMachines {
 		names = append(names, cmp.Or(m.Name, m.ID))
 	}
 
@@ -119,7 +119,7 @@ func (k Kind) Find(doc *wire.Overview, now time.Time) []Problem {
 		names = append(names, "and more")
 	}
 
-	return one(fmt.Sprintf("%d %s: %s", c.Count, k.Machines.State, strings.Join(names, ", ")))
+	return singleProblem(fmt.Sprintf("%d %s: %s", c.Count, k.Machines.StatePhrase, strings.Join(names, ", ")))
 }
 
 func (k Kind) concern(doc *wire.Overview) wire.Concern {
@@ -131,17 +131,17 @@ func (k Kind) concern(doc *wire.Overview) wire.Concern {
 	return wire.Concern{}
 }
 
-func one(summary string, steps ...remedy.Step) []Problem {
+func singleProblem(summary string, steps ...remedy.Step) []Problem {
 	return []Problem{{Summary: summary, Steps: steps}}
 }
 
-// AsPlane starts a command of planed under the account of its service.
-const AsPlane = "runuser -u fleet -- planed "
+// RunAsPlanePrefix starts a command of planed under the account of its service.
+const RunAsPlanePrefix = "runuser -u fleet -- planed "
 
 // PlaneAdmin is the remedy.Step.Who for work on the server.
 const PlaneAdmin = "root on the plane's host"
 
-// OnPlaneHost returns a step for the server's administrator.
-func OnPlaneHost(effect remedy.Effect, text, line string) remedy.Step {
+// PlaneHostStep returns a step for the server's administrator.
+func PlaneHostStep(effect remedy.Effect, text, line string) remedy.Step {
 	return remedy.Step{Effect: effect, Text: text, Command: line, Who: PlaneAdmin}
 }

@@ -31,7 +31,7 @@ func TestEveryKindIsCountedAndNotified(t *testing.T) {
 		if k.Count(&wrong, now) != 1 || k.Count(&well, now) != 0 {
 			t.Errorf("%s has a wrong count", k.Name)
 		}
-		if k.Notice != OwnEvents && len(k.Find(&wrong, now)) != 1 {
+		if k.NotifyMode != OwnEvents && len(k.FindProblems(&wrong, now)) != 1 {
 			t.Errorf("%s causes no notification", k.Name)
 		}
 	}

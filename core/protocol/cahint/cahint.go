@@ -20,28 +20,28 @@ const (
 	maxHints = 4
 )
 
-// OwnRootName begins the common name of each root that a plane creates.
-const OwnRootName = "fleet root "
+// OwnRootPrefix begins the common name of each root that a plane creates.
+const OwnRootPrefix = "fleet root "
 
 // IsOwnRoot reports whether a plane has created this root, judging by its name.
 func IsOwnRoot(root *x509.Certificate) bool {
-	return strings.HasPrefix(root.Subject.CommonName, OwnRootName)
+	return strings.HasPrefix(root.Subject.CommonName, OwnRootPrefix)
 }
 
-// Of returns the hint for the root with this subject key identifier.
-func Of(keyID []byte) string {
+// ForKeyID returns the hint for the root with this subject key identifier.
+func ForKeyID(keyID []byte) string {
 	return prefix + hex.EncodeToString(keyID[:min(len(keyID), 4)])
 }
 
 // IsHint reports whether an application protocol is a hint.
 func IsHint(protocol string) bool { return strings.HasPrefix(protocol, prefix) }
 
-// OfRoots returns the hints of a client that trusts these roots.
-func OfRoots(rootsPEM string) (hints []string) {
+// ForRoots returns the hints of a client that trusts these roots.
+func ForRoots(rootsPEM string) (hints []string) {
 	for block, rest := pem.Decode([]byte(rootsPEM)); block != nil && len(hints) < maxHints; block, rest = pem.Decode(rest) {
 		root, err := x509.ParseCertificate(block.Bytes)
 		if err == nil && IsOwnRoot(root) {
-			hints = append(hints, Of(root.SubjectKeyId))
+			hints = append(hints, ForKeyID(root.SubjectKeyId))
 		}
 	}
 	return hints

@@ -14,7 +14,7 @@ import (
 
 // Checkpoint says that a group's leading items are on the disk, except for their reported problems. A retry can omit them.
 type Checkpoint struct {
-	Next     string // the first item that is not included
+	NextItem string // the first item that is not included
 	Totals   Result // of the included items
 	Problems int64  // how many problems they had; those were reported before any others
 }
@@ -28,8 +28,8 @@ func (f CheckpointFunc) report(c Checkpoint) {
 	}
 }
 
-// hear handles a Flushed frame.
-func (f CheckpointFunc) hear(p []byte) error {
+// handleFlushed handles a Flushed frame.
+func (f CheckpointFunc) handleFlushed(p []byte) error {
 	c, err := parseCheckpoint(p)
 	if err == nil {
 		f.report(c)
@@ -54,113 +54,113 @@ func (c Checkpoint) append(b []byte) []byte { return appendRaw(b, Flushed, c.pay
 func (c Checkpoint) payload() []byte {
 	var p []byte
 	for _, n := range []int64{c.Totals.Files, c.Totals.Directories, c.Totals.Links, c.Totals.Bytes, c.Totals.Kept, c.Problems} {
-		p = u64(p, uint64(n))
+		p = appendU64(p, uint64(n))
 	}
-	return append(p, c.Next...)
+	return append(p, c.NextItem...)
 }
 
 func parseCheckpoint(p []byte) (c Checkpoint, err error) {
-	f := fields{p: p}
+	f := fieldReader{p: p}
 	c.Totals = Result{Files: f.count(), Directories: f.count(), Links: f.count(), Bytes: f.count(), Kept: f.count()}
 	c.Problems = f.count()
-	c.Next = string(f.rest())
-	if err := f.end(); err != nil {
+	c.NextItem = string(f.rest())
+	if err := f.finish(); err != nil {
 		return c, err
 	}
-	return c, checkName(1, c.Next)
+	return c, checkName(1, c.NextItem)
 }
 
-// dueCheckpoint is a checkpoint whose flush has not begun. Next is empty if there is none.
-type dueCheckpoint struct {
+// pendingCheckpoint is a checkpoint whose flush has not begun. NextItem is empty if there is none.
+type pendingCheckpoint struct {
 	Checkpoint
-	written fileSystems
-	dirtied int64
+	fileSystems fileSystems
+	dirtyBytes  int64
 }
 
-// checkpoints flushes what a receiver has written: finished items in the background, and the rest at the end. It is safe
+// checkpointer flushes what a receiver has written: finished items in the background, and the rest at the end. It is safe
 // for concurrent use.
-type checkpoints struct {
-	dst       *Destination
-	flushed   func(Checkpoint)
-	failed    func(error)             // called if a background flush fails
-	unwritten func(fileSystems) int64 // see unwrittenBytes
+type checkpointer struct {
+	dst            *Destination
+	onFlushed      func(Checkpoint)
+	onFailure      func(error)             // called if a background flush fails
+	unwrittenBytes func(fileSystems) int64 // see unwrittenBytes
 
-	own     ownEntries
-	dirtied atomic.Int64 // bytes of finished files that were written, rather than skipped, since the last checkpoint
+	entries    entryTracker
+	dirtyBytes atomic.Int64 // bytes of finished files that were written, rather than skipped, since the last checkpoint
 
-	flushing    sync.WaitGroup // waits for flushDue
+	flushing    sync.WaitGroup // waits for flushPending
 	writersIdle chan struct{}  // closed by wait
 	idleOnce    sync.Once
 
 	mu         sync.Mutex
-	due        dueCheckpoint
-	isFlushing bool  // flushDue is running, or has failed
+	pending    pendingCheckpoint
+	isFlushing bool  // flushPending is running, or has failed
 	err        error // see failure
 }
 
-func newCheckpoints(dst *Destination, flushed func(Checkpoint), failed func(error)) *checkpoints {
-	c := &checkpoints{dst: dst, flushed: flushed, failed: failed, unwritten: unwrittenBytes, writersIdle: make(chan struct{})}
-	c.own.current = newEntryBatch()
-	c.own.finished = newEntryBatch()
+func newCheckpointer(dst *Destination, flushed func(Checkpoint), failed func(error)) *checkpointer {
+	c := &checkpointer{dst: dst, onFlushed: flushed, onFailure: failed, unwrittenBytes: unwrittenBytes, writersIdle: make(chan struct{})}
+	c.entries.current = newEntryBatch()
+	c.entries.finished = newEntryBatch()
 	return c
 }
 
 // queue schedules a flush of everything that was written so far.
-func (c *checkpoints) queue(checkpoint Checkpoint, written fileSystems) {
+func (c *checkpointer) queue(checkpoint Checkpoint, written fileSystems) {
 	c.mu.Lock()
 	defer c.mu.Unlock()
 
-	c.own.finishItem()
-	c.due.Checkpoint = checkpoint
-	c.due.written = written
-	c.due.dirtied += c.dirtied.Swap(0)
+	c.entries.finishItem()
+	c.pending.Checkpoint = checkpoint
+	c.pending.fileSystems = written
+	c.pending.dirtyBytes += c.dirtyBytes.Swap(0)
 
 	if !c.isFlushing {
 		c.isFlushing = true
-		c.flushing.Go(c.flushDue)
+		c.flushing.Go(c.flushPending)
 	}
 }
 
-// flushDue flushes and reports checkpoints until none is due. It continues after a lost connection, because the retry
+// flushPending flushes and reports checkpoints until none is due. It continues after a lost connection, because the retry
 // starts from the last one.
-func (c *checkpoints) flushDue() {
+func (c *checkpointer) flushPending() {
 	for {
 		c.mu.Lock()
-		due, batch := c.due, c.own.takeFinished()
-		c.due = dueCheckpoint{}
-		c.isFlushing = due.Next != ""
+		due, batch := c.pending, c.entries.takeFinished()
+		c.pending = pendingCheckpoint{}
+		c.isFlushing = due.NextItem != ""
 		c.mu.Unlock()
 
-		if due.Next == "" {
+		if due.NextItem == "" {
 			return
 		}
 
-		err := c.flushBatch(batch, due.written, due.dirtied)
-		c.own.release(batch)
+		err := c.flushBatch(batch, due.fileSystems, due.dirtyBytes)
+		c.entries.release(batch)
 		if err != nil {
-			c.failed(c.recordFailure(err, c.dst.path))
+			c.onFailure(c.recordFailure(err, c.dst.path))
 			return // isFlushing stays set, because any later checkpoint would include this batch
 		}
 
-		c.flushed(due.Checkpoint)
+		c.onFlushed(due.Checkpoint)
 	}
 }
 
 // wait waits for the background flush. Call it only after the last write.
-func (c *checkpoints) wait() {
+func (c *checkpointer) wait() {
 	c.idleOnce.Do(func() { close(c.writersIdle) })
 	c.flushing.Wait()
 }
 
 // flushRest flushes the entries that no checkpoint includes. Call it after wait.
-func (c *checkpoints) flushRest(written fileSystems) error {
-	return c.flushBatch(c.own.current, written, c.dirtied.Load())
+func (c *checkpointer) flushRest(written fileSystems) error {
+	return c.flushBatch(c.entries.current, written, c.dirtyBytes.Load())
 }
 
 // recordFailure returns the error to report for a failed flush, and keeps the first one. Even for EROFS, its code is never one
 // that tells the client to continue with other sources.
-func (c *checkpoints) recordFailure(cause error, path string) error {
-	failure := refusal(cause, "cannot flush "+path)
+func (c *checkpointer) recordFailure(cause error, path string) error {
+	failure := newRefusal(cause, "cannot flush "+path)
 	if failure.Code != wire.CodeDiskFull {
 		failure.Code = wire.CodeInternal
 	}
@@ -175,7 +175,7 @@ func (c *checkpoints) recordFailure(cause error, path string) error {
 }
 
 // failure returns why a flush has failed, or nil.
-func (c *checkpoints) failure() error {
+func (c *checkpointer) failure() error {
 	c.mu.Lock()
 	defer c.mu.Unlock()
 	return c.err
@@ -183,6 +183,6 @@ func (c *checkpoints) failure() error {
 
 // reportCheckpoint tells both sides that a checkpoint is on the disk.
 func (r *Receiver) reportCheckpoint(c Checkpoint) {
-	r.o.Flushed.report(c)
-	r.main.put(c.append) // the lane's other users report an error
+	r.opts.OnCheckpoint.report(c)
+	r.mainLane.putFrame(c.append) // the lane's other users report an error
 }

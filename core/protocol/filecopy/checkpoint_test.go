@@ -26,15 +26,15 @@ func TestCheckpointIncludesOnlyFlushedItems(t *testing.T) {
 		var last Checkpoint
 		check := func(c Checkpoint) {
 			last = c
-			for i := 0; fmt.Sprint(i) < c.Next; i++ {
+			for i := 0; fmt.Sprint(i) < c.NextItem; i++ {
 				if err := disk.Check(fmt.Sprint(dir, "/", i)); err != nil {
-					t.Errorf("before member %s: %v", c.Next, err)
+					t.Errorf("before member %s: %v", c.NextItem, err)
 				}
 			}
 		}
-		_, _, err := sent.receivedAt(t, groupDestination(t, dir, 5), ReceiveOptions{Recursive: true, Flushed: check})
+		_, _, err := sent.receivedAt(t, groupDestination(t, dir, 5), ReceiveOptions{Recursive: true, OnCheckpoint: check})
 
-		want := Checkpoint{Next: "4", Totals: Result{Files: 3, Directories: 1, Bytes: 6}, Problems: 1}
+		want := Checkpoint{NextItem: "4", Totals: Result{Files: 3, Directories: 1, Bytes: 6}, Problems: 1}
 		if err == nil || last != want {
 			t.Errorf("got %+v and the error %v, want %+v and an interrupted copy", last, err, want)
 		}
@@ -50,8 +50,8 @@ func TestFailedFlushOutranksLostConnection(t *testing.T) {
 		}
 	}
 	r := NewReceiver(t.Context(), y, groupDestination(t, t.TempDir(), 2), ReceiveOptions{Recursive: true, OnItem: lose})
-	r.checkpoints.unwritten = func(written fileSystems) int64 {
-		<-r.checkpoints.writersIdle // Run has noticed the loss
+	r.checkpointer.unwrittenBytes = func(written fileSystems) int64 {
+		<-r.checkpointer.writersIdle // Run has noticed the loss
 		written.close()
 		return 0
 	}

@@ -23,8 +23,8 @@ const (
 	MaxSegment = 256 << 10
 	// MaxCompressedSegment leaves room for a codec's overhead on incompressible data.
 	MaxCompressedSegment = MaxSegment + 4<<10
-	// compressAfter is how many bytes a lane carries before it starts a codec, so that short copies do not pay for one.
-	compressAfter = 16 << 10
+	// compressThreshold is how many bytes a lane carries before it starts a codec, so that short copies do not pay for one.
+	compressThreshold = 16 << 10
 	// minCompressed is the shortest write that is worth compressing, in bytes.
 	minCompressed = 256
 )
@@ -56,7 +56,7 @@ func newCompression(newCodec NewCodec) *compression {
 
 // lazyCodec starts its codec on first use. close may be called while another goroutine is using it.
 type lazyCodec struct {
-	start NewCodec
+	newCodec NewCodec
 
 	mu     sync.Mutex
 	codec  Codec
@@ -72,7 +72,7 @@ func (c *lazyCodec) use(call func(Codec) ([]byte, error)) ([]byte, error) {
 	}
 
 	if c.codec == nil {
-		codec, err := c.start()
+		codec, err := c.newCodec()
 		if err != nil {
 			return nil, err
 		}
@@ -97,18 +97,18 @@ type segmentWriter struct {
 	gauge *linkGauge
 	codec lazyCodec
 
-	total  int64 // plain bytes so far
-	failed bool  // the codec failed, so the rest is sent uncompressed
-	buf    []byte
+	plainBytes  int64 // plain bytes so far
+	codecFailed bool  // the codec failed, so the rest is sent uncompressed
+	buf         []byte
 }
 
 func (w *segmentWriter) Write(p []byte) (int, error) {
-	w.total += int64(len(p))
+	w.plainBytes += int64(len(p))
 	compresses := w.shouldCompress(p)
 	for rest := p; len(rest) > 0; {
 		plain := rest
 		var compressed []byte
-		if compresses && !w.failed {
+		if compresses && !w.codecFailed {
 			plain = rest[:min(len(rest), MaxSegment)]
 			compressed = w.compress(plain)
 		}
@@ -122,7 +122,7 @@ func (w *segmentWriter) Write(p []byte) (int, error) {
 }
 
 func (w *segmentWriter) shouldCompress(p []byte) bool {
-	if len(p) < minCompressed || w.total < compressAfter {
+	if len(p) < minCompressed || w.plainBytes < compressThreshold {
 		return false
 	}
 	return w.gauge.favorsCompression(time.Now()) && !looksRandom(p)
@@ -133,7 +133,7 @@ func (w *segmentWriter) compress(plain []byte) []byte {
 	began := time.Now()
 	compressed, err := w.codec.use(func(c Codec) ([]byte, error) { return c.Compress(plain) })
 	if err != nil {
-		w.failed = true
+		w.codecFailed = true
 		return nil
 	}
 	w.gauge.recordCompression(len(plain), len(compressed), time.Since(began))
@@ -146,8 +146,8 @@ func (w *segmentWriter) writeSegment(plain, compressed []byte) error {
 		content = compressed
 	}
 
-	w.buf = u32(u32(w.buf[:0], uint32(len(plain))), uint32(len(compressed)))
-	if len(content) <= 2*gathered { // copying a short segment is cheaper than a second write
+	w.buf = appendU32(appendU32(w.buf[:0], uint32(len(plain))), uint32(len(compressed)))
+	if len(content) <= 2*gatherSize { // copying a short segment is cheaper than a second write
 		w.buf = append(w.buf, content...)
 		content = nil
 	}

@@ -20,7 +20,7 @@ func (repeatCodec) Close() {}
 
 func readSegments(stream []byte) *segmentReader {
 	start := func() (Codec, error) { return repeatCodec{}, nil }
-	return &segmentReader{conn: bufio.NewReader(bytes.NewReader(stream)), codec: lazyCodec{start: start}}
+	return &segmentReader{conn: bufio.NewReader(bytes.NewReader(stream)), codec: lazyCodec{newCodec: start}}
 }
 
 func TestSegmentsStartCodecOnlyWhenUseful(t *testing.T) {
@@ -31,7 +31,7 @@ func TestSegmentsStartCodecOnlyWhenUseful(t *testing.T) {
 		startErr           error
 		starts, compressed bool
 	}{
-		"short":        {content: make([]byte, compressAfter-1)},
+		"short":        {content: make([]byte, compressThreshold-1)},
 		"random":       {content: random},
 		"compressible": {content: make([]byte, 3*MaxSegment+1), starts: true, compressed: true},
 		"broken codec": {content: make([]byte, 3*MaxSegment), startErr: errors.New("no memory"), starts: true},
@@ -39,7 +39,7 @@ func TestSegmentsStartCodecOnlyWhenUseful(t *testing.T) {
 		var stream bytes.Buffer
 		started := false
 		w := &segmentWriter{conn: &stream, gauge: new(linkGauge)}
-		w.codec.start = func() (Codec, error) {
+		w.codec.newCodec = func() (Codec, error) {
 			started = true
 			return repeatCodec{}, c.startErr
 		}
@@ -58,7 +58,7 @@ func TestSegmentsStartCodecOnlyWhenUseful(t *testing.T) {
 
 func FuzzSegments(f *testing.F) {
 	for _, sizes := range [][2]uint32{{0, 0}, {1, 0}, {1 << 31, 0}, {MaxSegment, 1}, {MaxSegment + 1, 1}, {1, MaxCompressedSegment + 1}} {
-		f.Add(append(u32(u32(nil, sizes[0]), sizes[1]), 'x'))
+		f.Add(append(appendU32(appendU32(nil, sizes[0]), sizes[1]), 'x'))
 	}
 
 	f.Fuzz(func(t *testing.T, stream []byte) {

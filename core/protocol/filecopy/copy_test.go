@@ -55,7 +55,7 @@ type attempt struct {
 	as             string
 	again, plain   bool
 	lanes          int
-	sum            Sum
+	sum            Checksum
 	cut            int64 // the sender's connections break after this many bytes in total; 0: they do not break
 	inPlace        bool
 	anyTime        bool
@@ -67,13 +67,13 @@ type attempt struct {
 
 func (a attempt) run(t testing.TB) (o outcome) {
 	t.Helper()
-	src, err := OpenSource(Local{}, a.from, !a.plain)
+	src, err := OpenSource(LocalFS{}, a.from, !a.plain)
 	if err != nil {
 		t.Fatal(err)
 	}
 	defer src.Close()
 
-	dst, err := OpenDestination(Local{}, a.to, a.base, a.as)
+	dst, err := OpenDestination(LocalFS{}, a.to, a.base, a.as)
 	if err != nil {
 		t.Fatal(err)
 	}
@@ -97,14 +97,14 @@ func (a attempt) run(t testing.TB) (o outcome) {
 
 	x, y := ends()
 	var mu sync.Mutex
-	s := NewSender(ctx, x, src, SendOptions{Sum: a.sum, Skip: a.again, Samples: a.anyTime, Lookahead: a.lookahead})
+	s := NewSender(ctx, x, src, SendOptions{Sum: a.sum, SkipExisting: a.again, SendSamples: a.anyTime, Lookahead: a.lookahead})
 
 	r := NewReceiver(ctx, y, dst, ReceiveOptions{
-		Sum:         a.sum,
-		Recursive:   !a.plain,
-		Resume:      a.again,
-		InPlace:     a.inPlace,
-		SkipAnyTime: a.anyTime,
+		Sum:              a.sum,
+		Recursive:        !a.plain,
+		Resume:           a.again,
+		InPlace:          a.inPlace,
+		SkipIgnoresMtime: a.anyTime,
 		OnProblem: func(p Problem) {
 			mu.Lock()
 			defer mu.Unlock()
@@ -112,9 +112,9 @@ func (a attempt) run(t testing.TB) (o outcome) {
 		},
 	})
 
-	r.checkpoints.unwritten = func(fileSystems) int64 { return a.unwritten }
+	r.checkpointer.unwrittenBytes = func(fileSystems) int64 { return a.unwritten }
 	if a.ignoresCase {
-		r.names.ignoresCase = func(*os.File) bool { return true }
+		r.caseGuard.ignoresCase = func(*os.File) bool { return true }
 	}
 
 	for range a.lanes {
@@ -158,8 +158,8 @@ type entry struct {
 	content string // the target, for a symbolic link
 }
 
-// look returns everything below root. The keys are paths relative to root.
-func look(t testing.TB, root string) map[string]entry {
+// readTree returns everything below root. The keys are paths relative to root.
+func readTree(t testing.TB, root string) map[string]entry {
 	t.Helper()
 	all := map[string]entry{}
 	var walk func(dir, at string)
@@ -202,7 +202,7 @@ func look(t testing.TB, root string) map[string]entry {
 // difference returns the first difference between two trees.
 func difference(t testing.TB, from, to string) string {
 	t.Helper()
-	a, b := look(t, from), look(t, to)
+	a, b := readTree(t, from), readTree(t, to)
 	for p, e := range a {
 		if got, ok := b[p]; !ok {
 			return fmt.Sprintf("%q is missing", p)
@@ -302,7 +302,7 @@ func TestRandomTreesArriveUnchanged(t *testing.T) {
 
 		must(rt, os.MkdirAll(dir+"/from", 0o700))
 		grow(rt, dir+"/from", 3)
-		a := attempt{from: dir + "/from", to: dir + "/to", sum: Sum(rapid.Bool().Draw(rt, "sum")), lanes: rapid.IntRange(0, 3).Draw(rt, "lanes")}
+		a := attempt{from: dir + "/from", to: dir + "/to", sum: Checksum(rapid.Bool().Draw(rt, "sum")), lanes: rapid.IntRange(0, 3).Draw(rt, "lanes")}
 		for range rapid.IntRange(0, 3).Draw(rt, "cuts") {
 			a.cut = rapid.Int64Range(1, 1<<20).Draw(rt, "cut")
 			a.run(t)
@@ -315,7 +315,7 @@ func TestRandomTreesArriveUnchanged(t *testing.T) {
 			rt.Fatalf("run: got o.sent %v, o.received %v, o.problems %v; want no o.sent, no o.received and no o.problems", o.sent, o.received, o.problems)
 		}
 
-		want := look(t, dir+"/from")
+		want := readTree(t, dir+"/from")
 		if d := difference(t, dir+"/from", dir+"/to"); d != "" {
 			rt.Errorf(`difference(dir + "/from", dir + "/to"): got %q, want ""`, d)
 		}
@@ -365,7 +365,7 @@ func TestReplacedFileKeepsItsMode(t *testing.T) {
 	if to, err := os.Readlink(dir + "/link"); err != nil || to != "there-small" {
 		t.Errorf(`os.Readlink(dir + "/link"): got %q, error %v; want to "there-small" and no error`, to, err)
 	}
-	if left, _ := filepath.Glob(dir + "/" + tempName + "*"); len(left) > 0 {
+	if left, _ := filepath.Glob(dir + "/" + tempPrefix + "*"); len(left) > 0 {
 		t.Errorf("%v are left", left)
 	}
 }
@@ -455,7 +455,7 @@ func TestSpecialFilesAreReported(t *testing.T) {
 	}
 
 	for _, name := range []string{"pipe", "socket"} {
-		if _, err := OpenSource(Local{}, dir+"/from/"+name, true); err == nil {
+		if _, err := OpenSource(LocalFS{}, dir+"/from/"+name, true); err == nil {
 			t.Errorf("%s can be copied", name)
 		}
 	}
@@ -473,13 +473,13 @@ func TestFileThatChangesIsNotCopied(t *testing.T) {
 	write(t, dir+"/from", string(make([]byte, 8<<20)), 0o600)
 	write(t, dir+"/to", "old", 0o600)
 
-	src, err := OpenSource(Local{}, dir+"/from", false)
+	src, err := OpenSource(LocalFS{}, dir+"/from", false)
 	if err != nil {
 		t.Fatal(err)
 	}
 	defer src.Close()
 
-	dst, err := OpenDestination(Local{}, dir+"/to", "from", "")
+	dst, err := OpenDestination(LocalFS{}, dir+"/to", "from", "")
 	if err != nil {
 		t.Fatal(err)
 	}
@@ -502,7 +502,7 @@ func TestFileThatChangesIsNotCopied(t *testing.T) {
 		t.Errorf("%q, %v, %+v, %v", b, err, result, problems)
 	}
 
-	if left, _ := filepath.Glob(dir + "/" + tempName + "*"); len(left) > 0 {
+	if left, _ := filepath.Glob(dir + "/" + tempPrefix + "*"); len(left) > 0 {
 		t.Errorf("%v are left", left)
 	}
 }
@@ -523,7 +523,7 @@ func TestInterruptedCopyOfLargeFileContinues(t *testing.T) {
 	t.Run("xxh64", func(t *testing.T) { testContinue(t, XXH64) })
 }
 
-func testContinue(t *testing.T, sum Sum) {
+func testContinue(t *testing.T, sum Checksum) {
 	dir := t.TempDir()
 	content := make([]byte, 10<<20+5)
 	rand.NewChaCha8([32]byte{1}).Read(content)
@@ -534,7 +534,7 @@ func testContinue(t *testing.T, sum Sum) {
 		t.Fatalf("run: got %+v, want o.received set and o.sent set", o)
 	}
 
-	left, _ := filepath.Glob(dir + "/" + tempName + "*")
+	left, _ := filepath.Glob(dir + "/" + tempPrefix + "*")
 	if len(left) != 1 {
 		t.Fatalf("%v are left", left)
 	}
@@ -556,7 +556,7 @@ func testContinue(t *testing.T, sum Sum) {
 		t.Errorf("%d bytes were kept of %d", o.result.Kept, len(content))
 	}
 
-	if left, _ := filepath.Glob(dir + "/" + tempName + "*"); len(left) > 0 {
+	if left, _ := filepath.Glob(dir + "/" + tempPrefix + "*"); len(left) > 0 {
 		t.Errorf("%v are left", left)
 	}
 }

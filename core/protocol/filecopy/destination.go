@@ -15,11 +15,11 @@ import (
 // Destination is the target of a copy: an open parent directory and a name inside it. If the name is empty, the
 // source's contents are copied directly into the directory.
 type Destination struct {
-	path    string // the path of the copy, for messages
-	dir     *os.File
-	name    string
-	dirOnly bool   // the path ended in a slash, so the copy must be a directory
-	as      string // wire.TreeInside or wire.TreeNamed
+	path      string // the path of the copy, for messages
+	dir       *os.File
+	name      string
+	dirOnly   bool   // the path ended in a slash, so the copy must be a directory
+	placement string // wire.TreeInside or wire.TreeNamed
 
 	itemNames map[string]bool // the names in a group; nil for a single source
 }
@@ -42,9 +42,9 @@ func (d *Destination) Exists() bool {
 // Close closes the directory.
 func (d *Destination) Close() error { return d.dir.Close() }
 
-// Within reports whether the destination is inside the source. Copying a directory into
+// IsInside reports whether the destination is inside the source. Copying a directory into
 // itself would never end.
-func (d *Destination) Within(s *Source) bool {
+func (d *Destination) IsInside(s *Source) bool {
 	sources := s.directories()
 	if len(sources) == 0 {
 		return false
@@ -57,7 +57,7 @@ func (d *Destination) Within(s *Source) bool {
 		}
 	}()
 
-	for last := (version{}); ; {
+	for last := (fileVersion{}); ; {
 		st, err := statFile(at)
 		if err != nil {
 			return false
@@ -84,9 +84,9 @@ func (d *Destination) Within(s *Source) bool {
 	}
 }
 
-// As reports how OpenDestination interpreted the path: wire.TreeInside if the copy is stored inside
+// Placement reports how OpenDestination interpreted the path: wire.TreeInside if the copy is stored inside
 // the directory at this path, and wire.TreeNamed if the copy itself gets this path.
-func (d *Destination) As() string { return d.as }
+func (d *Destination) Placement() string { return d.placement }
 
 // Path returns the path of the copy, for messages.
 func (d *Destination) Path() string { return d.path }
@@ -100,9 +100,9 @@ func (d *Destination) Path() string { return d.path }
 //     links are followed.
 //
 // The first attempt of a copy can create a directory at the destination path. Later attempts must still
-// treat the path as the first one did, so they pass the value that Destination.As returned then. The first
+// treat the path as the first one did, so they pass the value that Destination.Placement returned then. The first
 // attempt passes "".
-func OpenDestination(t Files, at, base, as string) (*Destination, error) {
+func OpenDestination(t FS, at, base, as string) (*Destination, error) {
 	st, err := t.Stat(at)
 	switch {
 	case err == nil && st.IsDir() && as != wire.TreeNamed:
@@ -111,25 +111,25 @@ func OpenDestination(t Files, at, base, as string) (*Destination, error) {
 			return nil, err
 		}
 
-		d := &Destination{path: strings.TrimRight(at, "/") + "/" + base, dir: dir, name: base, as: wire.TreeInside}
+		d := &Destination{path: strings.TrimRight(at, "/") + "/" + base, dir: dir, name: base, placement: wire.TreeInside}
 		if base == "" || base == "." || base == ".." || base == "/" {
 			d.name, d.path = "", at
 		} else if err := checkName(1, base); err != nil {
 			dir.Close()
-			return nil, wire.Refuse(wire.CodeBadRequest, "%q is not a file name", base)
+			return nil, wire.NewRefusal(wire.CodeBadRequest, "%q is not a file name", base)
 		}
 
 		return d, nil
 	case as == wire.TreeInside:
-		return nil, wire.Refuse(wire.CodeNotADir, "%s is no longer a directory", at)
+		return nil, wire.NewRefusal(wire.CodeNotADir, "%s is no longer a directory", at)
 	case err == nil, errors.Is(err, fs.ErrNotExist):
 	default:
-		return nil, refusal(err, at)
+		return nil, newRefusal(err, at)
 	}
 
-	at, err = target(t, at)
+	at, err = resolveSymlinks(t, at)
 	if err != nil {
-		return nil, refusal(err, at)
+		return nil, newRefusal(err, at)
 	}
 
 	name, parent := path.Base(strings.TrimRight(at, "/")), "."
@@ -137,7 +137,7 @@ func OpenDestination(t Files, at, base, as string) (*Destination, error) {
 		parent = at[:i+1]
 	}
 	if checkName(1, name) != nil {
-		return nil, wire.Refuse(wire.CodeNotFound, "%s: no such directory", at)
+		return nil, wire.NewRefusal(wire.CodeNotFound, "%s: no such directory", at)
 	}
 
 	dir, err := openDirectory(t, parent)
@@ -145,19 +145,19 @@ func OpenDestination(t Files, at, base, as string) (*Destination, error) {
 		return nil, err
 	}
 
-	return &Destination{path: at, dir: dir, name: name, dirOnly: strings.HasSuffix(at, "/"), as: wire.TreeNamed}, nil
+	return &Destination{path: at, dir: dir, name: name, dirOnly: strings.HasSuffix(at, "/"), placement: wire.TreeNamed}, nil
 }
 
-func openDirectory(t Files, at string) (*os.File, error) {
+func openDirectory(t FS, at string) (*os.File, error) {
 	dir, err := t.OpenFile(at, os.O_RDONLY|unix.O_DIRECTORY|unix.O_NONBLOCK, 0)
 	if err != nil {
-		return nil, refusal(err, at)
+		return nil, newRefusal(err, at)
 	}
 	return dir, nil
 }
 
-// target follows the symbolic links in the last element of a path.
-func target(t Files, at string) (string, error) {
+// resolveSymlinks follows the symbolic links in the last element of a path.
+func resolveSymlinks(t FS, at string) (string, error) {
 	for range 40 { // Linux follows at most 40 symbolic links
 		st, err := t.Lstat(strings.TrimRight(at, "/"))
 		if errors.Is(err, fs.ErrNotExist) || (err == nil && st.Mode()&fs.ModeSymlink == 0) {

@@ -38,9 +38,9 @@ func TestOpenDestinationFollowsRulesOfCp(t *testing.T) {
 		{at: "f/new", base: "x", code: wire.CodeNotADir},
 		{at: "none/..", base: "x", code: wire.CodeNotFound},
 	} {
-		d, err := OpenDestination(Local{}, dir+"/"+x.at, x.base, x.as)
+		d, err := OpenDestination(LocalFS{}, dir+"/"+x.at, x.base, x.as)
 		if err != nil {
-			if got := refusal(err, "").Code; got != x.code || x.code == "" {
+			if got := newRefusal(err, "").Code; got != x.code || x.code == "" {
 				t.Errorf("%+v: got %s, error %v; want %q and non-empty x.code", x, got, err, x.code)
 			}
 			continue

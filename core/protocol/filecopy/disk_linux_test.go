@@ -39,7 +39,7 @@ func TestFullDiskKeepsOldContentAndNoTemporaryFile(t *testing.T) {
 		if b, _ := os.ReadFile(dir + "/disk/to"); string(b) != "old" {
 			t.Errorf("destination: got %q, want its old content", b)
 		}
-		if left, _ := filepath.Glob(dir + "/disk/" + tempName + "*"); len(left) > 0 {
+		if left, _ := filepath.Glob(dir + "/disk/" + tempPrefix + "*"); len(left) > 0 {
 			t.Errorf("%v are left", left)
 		}
 	}

@@ -44,46 +44,46 @@ const (
 	maxSmallTree = 256
 	// flushCost is about how many bytes a disk with slow flushes can write in the time that flushing one more entry takes.
 	flushCost = 1 << 20
-	// flushers stays below the number of threads that the agent reserves for work at a task limit.
-	flushers = 6
+	// flushWorkers stays below the number of threads that the agent reserves for work at a task limit.
+	flushWorkers = 6
 )
 
-// ownEntries lists the files and directories of a copy. It includes skipped files, which an interrupted copy may have left
+// entryTracker lists the files and directories of a copy. It includes skipped files, which an interrupted copy may have left
 // unflushed. It is safe for concurrent use.
-type ownEntries struct {
-	mu       sync.Mutex
-	current  entryBatch
-	finished entryBatch // of the items that await a checkpoint
-	holding  int        // number of held files, including those of a batch that is being flushed
+type entryTracker struct {
+	mu        sync.Mutex
+	current   entryBatch
+	finished  entryBatch // of the items that await a checkpoint
+	heldCount int        // number of held files, including those of a batch that is being flushed
 }
 
 // entryBatch is a set of entries that are flushed together.
 type entryBatch struct {
-	paths   map[string]bool // relative to Destination.dir
-	inTrees int             // how many of them are below the sources that the user named
-	// held keeps a group's files open, because a consumer may move them before they are flushed.
-	held map[string]*os.File
+	paths       map[string]bool // relative to Destination.dir
+	treeEntries int             // how many of them are below the sources that the user named
+	// heldFiles keeps a group's files open, because a consumer may move them before they are flushed.
+	heldFiles map[string]*os.File
 }
 
 func newEntryBatch() entryBatch {
-	return entryBatch{paths: map[string]bool{".": true}, held: map[string]*os.File{}}
+	return entryBatch{paths: map[string]bool{".": true}, heldFiles: map[string]*os.File{}}
 }
 
 // finishItem moves the current entries to the finished ones.
-func (e *ownEntries) finishItem() {
+func (e *entryTracker) finishItem() {
 	e.mu.Lock()
 	defer e.mu.Unlock()
 
-	e.finished.inTrees += e.current.inTrees
-	if e.finished.inTrees <= maxSmallTree {
+	e.finished.treeEntries += e.current.treeEntries
+	if e.finished.treeEntries <= maxSmallTree {
 		maps.Copy(e.finished.paths, e.current.paths)
 	}
-	maps.Copy(e.finished.held, e.current.held)
+	maps.Copy(e.finished.heldFiles, e.current.heldFiles)
 	e.current = newEntryBatch()
 }
 
 // takeFinished removes and returns the finished entries. The caller must release them.
-func (e *ownEntries) takeFinished() entryBatch {
+func (e *entryTracker) takeFinished() entryBatch {
 	e.mu.Lock()
 	defer e.mu.Unlock()
 
@@ -92,66 +92,66 @@ func (e *ownEntries) takeFinished() entryBatch {
 	return batch
 }
 
-// hold opens an item, if it is a regular file and descriptors are plentiful. The caller holds e.mu.
-func (e *ownEntries) hold(dir *os.File, name string) {
+// holdOpen opens an item, if it is a regular file and descriptors are plentiful. The caller holds e.mu.
+func (e *entryTracker) holdOpen(dir *os.File, name string) {
 	const concurrentCopies = 4
-	if e.holding >= Lookahead(concurrentCopies) || e.finished.held[name] != nil {
+	if e.heldCount >= Lookahead(concurrentCopies) || e.finished.heldFiles[name] != nil {
 		return
 	}
 	if file, _, err := openRegularAt(dir, name); err == nil {
-		e.current.held[name] = file
-		e.holding++
+		e.current.heldFiles[name] = file
+		e.heldCount++
 	}
 }
 
 // release closes a batch's held files.
-func (e *ownEntries) release(batch entryBatch) {
-	for _, file := range batch.held {
+func (e *entryTracker) release(batch entryBatch) {
+	for _, file := range batch.heldFiles {
 		file.Close()
 	}
 
 	e.mu.Lock()
 	defer e.mu.Unlock()
-	e.holding -= len(batch.held)
+	e.heldCount -= len(batch.heldFiles)
 }
 
-func (e *ownEntries) close() {
+func (e *entryTracker) close() {
 	e.release(e.current)
 	e.release(e.finished)
 }
 
-// with passes an entry to use().
-func (e *entryBatch) with(root *os.File, at string, use func(*os.File) error) error {
-	if file := e.held[at]; file != nil {
+// withFile passes an entry to use().
+func (e *entryBatch) withFile(root *os.File, at string, use func(*os.File) error) error {
+	if file := e.heldFiles[at]; file != nil {
 		return use(file)
 	}
 	return withEntry(root, at, use)
 }
 
 // add records an entry, and returns its path. Once the source is too large, it returns "".
-func (e *ownEntries) add(parent *inDir, name string) string {
+func (e *entryTracker) add(parent *inDir, name string) string {
 	e.mu.Lock()
 	defer e.mu.Unlock()
 
-	if e.current.inTrees > maxSmallTree {
+	if e.current.treeEntries > maxSmallTree {
 		return ""
 	}
 
-	at := path.Join(parent.ownPath, name)
+	at := path.Join(parent.trackedPath, name)
 	if !e.current.paths[at] && !parent.holdsSources {
-		e.current.inTrees++
+		e.current.treeEntries++
 	}
 	if !e.current.paths[at] && parent.isGroup() {
-		e.hold(parent.fd, name)
+		e.holdOpen(parent.fd, name)
 	}
 	e.current.paths[at] = true
 	return at
 }
 
-// areCheaper reports whether to flush the entries rather than their file systems. Files that the user named never wait
+// isCheaperByEntry reports whether to flush the entries rather than their file systems. Files that the user named never wait
 // for other programs.
-func (e *entryBatch) areCheaper(unwritten func() int64) bool {
-	return e.inTrees == 0 || (e.inTrees <= maxSmallTree && unwritten() >= int64(e.inTrees)*flushCost)
+func (e *entryBatch) isCheaperByEntry(unwritten func() int64) bool {
+	return e.treeEntries == 0 || (e.treeEntries <= maxSmallTree && unwritten() >= int64(e.treeEntries)*flushCost)
 }
 
 // errCannotReopen means that an entry is unreadable, or that another program has moved it.
@@ -162,7 +162,7 @@ var errCannotReopen = errors.New("cannot reopen a copied file")
 func (e *entryBatch) flush(root *os.File, writersIdle <-chan struct{}) error {
 	paths := make(chan string, len(e.paths))
 	for _, at := range slices.Sorted(maps.Keys(e.paths)) {
-		if err := e.with(root, at, startWriting); err != nil {
+		if err := e.withFile(root, at, startWriteback); err != nil {
 			return err
 		}
 		paths <- at
@@ -172,9 +172,9 @@ func (e *entryBatch) flush(root *os.File, writersIdle <-chan struct{}) error {
 	ending, end := context.WithCancel(context.Background())
 	defer end()
 
-	var errs [flushers]error
+	var errs [flushWorkers]error
 	var wg sync.WaitGroup
-	for n := range flushers {
+	for n := range flushWorkers {
 		wg.Go(func() {
 			defer end()
 			if n < smallWriters {
@@ -186,7 +186,7 @@ func (e *entryBatch) flush(root *os.File, writersIdle <-chan struct{}) error {
 			}
 
 			for at := range paths {
-				if errs[n] = unlessUnsupported(e.with(root, at, flushInOrder)); errs[n] != nil {
+				if errs[n] = ignoreUnsupported(e.withFile(root, at, flushInOrder)); errs[n] != nil {
 					return
 				}
 			}
@@ -231,23 +231,23 @@ func withEntry(dir *os.File, at string, use func(*os.File) error) error {
 
 // flush writes the finished copy to disk.
 func (r *Receiver) flush() error {
-	r.checkpoints.wait()
-	if !r.began {
+	r.checkpointer.wait()
+	if !r.gotTopEntry {
 		return nil
 	}
 
-	if err := r.written.add(r.dst.dir); err != nil {
+	if err := r.fileSystems.add(r.dst.dir); err != nil {
 		return err
 	}
 
-	return r.checkpoints.flushRest(r.written)
+	return r.checkpointer.flushRest(r.fileSystems)
 }
 
 // flushBatch writes entries to disk. The copy has written `dirtied` bytes to them.
-func (c *checkpoints) flushBatch(batch entryBatch, written fileSystems, dirtied int64) error {
+func (c *checkpointer) flushBatch(batch entryBatch, written fileSystems, dirtied int64) error {
 	finish := flushFileSystem
-	ofOthers := func() int64 { return c.unwritten(written) - dirtied }
-	if batch.areCheaper(ofOthers) {
+	ofOthers := func() int64 { return c.unwrittenBytes(written) - dirtied }
+	if batch.isCheaperByEntry(ofOthers) {
 		if err := batch.flush(c.dst.dir, c.writersIdle); err == nil {
 			finish = emptyDriveCache
 		} else if err != errCannotReopen {
@@ -256,7 +256,7 @@ func (c *checkpoints) flushBatch(batch entryBatch, written fileSystems, dirtied 
 	}
 
 	for _, dir := range written {
-		if err := unlessUnsupported(finish(dir)); err != nil {
+		if err := ignoreUnsupported(finish(dir)); err != nil {
 			return err
 		}
 	}
@@ -264,8 +264,8 @@ func (c *checkpoints) flushBatch(batch entryBatch, written fileSystems, dirtied 
 	return nil
 }
 
-// unlessUnsupported drops the error of a file system that has no way to flush.
-func unlessUnsupported(err error) error {
+// ignoreUnsupported drops the error of a file system that has no way to flush.
+func ignoreUnsupported(err error) error {
 	if errors.Is(err, unix.EINVAL) || errors.Is(err, errors.ErrUnsupported) {
 		return nil
 	}

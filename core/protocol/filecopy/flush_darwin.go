@@ -21,14 +21,14 @@ func flushInOrder(file *os.File) error {
 	if _, err := unix.FcntlInt(file.Fd(), unix.F_BARRIERFSYNC, 0); err == nil {
 		return nil
 	}
-	return retry(func() error { return unix.Fsync(int(file.Fd())) }) // not every file system has barriers
+	return retryOnEINTR(func() error { return unix.Fsync(int(file.Fd())) }) // not every file system has barriers
 }
 
 // emptyDriveCache completes the earlier calls of flushInOrder on a directory's drive (F_FULLFSYNC).
 func emptyDriveCache(dir *os.File) error { return dir.Sync() }
 
-// startWriting does nothing, because macOS has no such call.
-func startWriting(*os.File) error { return nil }
+// startWriteback does nothing, because macOS has no such call.
+func startWriteback(*os.File) error { return nil }
 
 // unwrittenBytes returns 0, because macOS does not report how much data is waiting for its disks.
 func unwrittenBytes(fileSystems) int64 { return 0 }

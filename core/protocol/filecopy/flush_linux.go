@@ -16,8 +16,8 @@ func flushInOrder(file *os.File) error { return file.Sync() }
 // emptyDriveCache does nothing, because flushInOrder includes that.
 func emptyDriveCache(*os.File) error { return nil }
 
-// startWriting allocates a file's blocks early, so that many files share one commit of the journal.
-func startWriting(file *os.File) error {
+// startWriteback allocates a file's blocks early, so that many files share one commit of the journal.
+func startWriteback(file *os.File) error {
 	unix.SyncFileRange(int(file.Fd()), 0, 0, unix.SYNC_FILE_RANGE_WRITE) // the flush reports any error
 	return nil
 }

@@ -10,11 +10,11 @@ import (
 	"strings"
 )
 
-// Type is the first byte of a frame. It is followed by the length of the payload (four bytes, at most
+// FrameType is the first byte of a frame. It is followed by the length of the payload (four bytes, at most
 // MaxPayload) and the payload. All numbers are big-endian. Times are in Unix nanoseconds. Modes have the
 // nine permission bits of chmod(2). A "sum" is a 32-byte checksum. Both sides agree on its algorithm before
 // the copy starts (see Sum).
-type Type byte
+type FrameType byte
 
 // The sender sends these frames. Directories and large files are numbered separately, each starting at 1, in
 // the order sent. In the fields below, "u32 directory" and "u32 file" are these numbers. "u32 parent" is the
@@ -24,49 +24,49 @@ type Type byte
 // Directory 0 is the directory that the receiver has opened as the destination. It gets a single
 // entry. The frame of this entry contains no name, because the receiver chooses the name.
 const (
-	Dir     Type = 'D' // u32 directory, u32 parent, u32 mode, i64 time, name
-	DirUp   Type = 'X' // u32 directory: all its entries were sent
-	Symlink Type = 'L' // u32 parent, i64 time, u16 length of the name, name, target
-	Small   Type = 'F' // u32 parent, u32 mode, i64 time, sum, u16 length of the name, name, content
-	Large   Type = 'Q' // u32 file, u32 parent, u32 mode, i64 time, u64 size, u8 1 if it has holes, name
-	Revise  Type = 'U' // as Large: the file has changed since then, and this is its mode, time and size (see live.go)
-	Ask     Type = 'R' // u32 file, u64 block: requests the hashes of the receiver's existing blocks, from this one on
-	Block   Type = 'B' // u32 file, u64 block, sum, content
-	Keep    Type = 'K' // u32 file, u64 block, u64 count: the receiver's existing blocks are correct
-	Hole    Type = 'Z' // u32 file, u64 block, u64 count: the blocks contain only zeros
-	End     Type = 'E' // u32 file: all its blocks were sent
-	Drop    Type = 'A' // u32 file: it will not be copied
-	Query   Type = 'W' // u32 parent, i64 time, u64 size, name: requests the hash of an existing file (see resume.go)
-	Sampled Type = 'V' // the SHA-256 of a file's samples, and then as Query: requests the hash only if the samples match
-	Same    Type = 'S' // u8 1 if the file was announced, and then as Query: the existing file is correct
-	Turn    Type = 'M' // a name, or nothing: the previous item of the group was sent, and this one begins (see turn.go)
-	Over    Type = 'T' // the whole copy was sent
+	Dir     FrameType = 'D' // u32 directory, u32 parent, u32 mode, i64 time, name
+	DirUp   FrameType = 'X' // u32 directory: all its entries were sent
+	Symlink FrameType = 'L' // u32 parent, i64 time, u16 length of the name, name, target
+	Small   FrameType = 'F' // u32 parent, u32 mode, i64 time, sum, u16 length of the name, name, content
+	Large   FrameType = 'Q' // u32 file, u32 parent, u32 mode, i64 time, u64 size, u8 1 if it has holes, name
+	Revise  FrameType = 'U' // as Large: the file has changed since then, and this is its mode, time and size (see live.go)
+	Ask     FrameType = 'R' // u32 file, u64 block: requests the hashes of the receiver's existing blocks, from this one on
+	Block   FrameType = 'B' // u32 file, u64 block, sum, content
+	Keep    FrameType = 'K' // u32 file, u64 block, u64 count: the receiver's existing blocks are correct
+	Hole    FrameType = 'Z' // u32 file, u64 block, u64 count: the blocks contain only zeros
+	End     FrameType = 'E' // u32 file: all its blocks were sent
+	Drop    FrameType = 'A' // u32 file: it will not be copied
+	Query   FrameType = 'W' // u32 parent, i64 time, u64 size, name: requests the hash of an existing file (see resume.go)
+	Sampled FrameType = 'V' // the SHA-256 of a file's samples, and then as Query: requests the hash only if the samples match
+	Same    FrameType = 'S' // u8 1 if the file was announced, and then as Query: the existing file is correct
+	Turn    FrameType = 'M' // a name, or nothing: the previous item of the group was sent, and this one begins (see turn.go)
+	Over    FrameType = 'T' // the whole copy was sent
 )
 
 // The receiver sends these frames.
 const (
-	Go      Type = 'g' // u32 file, u8 verdict, u64 number of blocks that an earlier attempt wrote; answers Large
-	Have    Type = 'h' // u32 file, u64 block, the SHA-256 of each block from this one on; answers Ask
-	Hash    Type = 'w' // the SHA-256 of a file, or nothing; answers Query and Sampled
-	Ack     Type = 'k' // u64 files, u64 bytes: how many the receiver has written so far
-	Got     Type = 'r' // u64 bytes: how many the receiver has read from this connection (see pace.go)
-	Yield   Type = 'y' // u64 1 or 0: the new value of Pacing.Yields
-	Taken   Type = 'm' // no payload: the previous item has arrived, or its problems were reported; answers Turn
-	Flushed Type = 'f' // u64 each: files, directories, links, bytes, kept bytes, problems; then a name (see Checkpoint)
-	Done    Type = 'd' // JSON Result; the last frame
+	Go      FrameType = 'g' // u32 file, u8 verdict, u64 number of blocks that an earlier attempt wrote; answers Large
+	Have    FrameType = 'h' // u32 file, u64 block, the SHA-256 of each block from this one on; answers Ask
+	Hash    FrameType = 'w' // the SHA-256 of a file, or nothing; answers Query and Sampled
+	Ack     FrameType = 'k' // u64 files, u64 bytes: how many the receiver has written so far
+	Got     FrameType = 'r' // u64 bytes: how many the receiver has read from this connection (see pace.go)
+	Yield   FrameType = 'y' // u64 1 or 0: the new value of Pacing.Yields
+	Taken   FrameType = 'm' // no payload: the previous item has arrived, or its problems were reported; answers Turn
+	Flushed FrameType = 'f' // u64 each: files, directories, links, bytes, kept bytes, problems; then a name (see Checkpoint)
+	Done    FrameType = 'd' // JSON Result; the last frame
 )
 
 // Both sides send these frames.
 const (
-	ProblemReport Type = 'P' // JSON Problem: a file or directory that is not copied
-	Noop          Type = 'N' // no payload; shows that the connection still works
+	ProblemReport FrameType = 'P' // JSON Problem: a file or directory that is not copied
+	Noop          FrameType = 'N' // no payload; shows that the connection still works
 )
 
 // A Go frame contains one of these verdicts.
 const (
-	Send    = 0 // send the content
-	There   = 1 // the file is already there; only older receivers send this, and only after wire.TreeRequest.Again
-	Refused = 2 // the file cannot be copied; a ProblemReport frame contains the reason
+	VerdictSend    = 0 // send the content
+	VerdictExists  = 1 // the file is already there; only older receivers send this, and only after wire.TreeRequest.Again
+	VerdictRefused = 2 // the file cannot be copied; a ProblemReport frame contains the reason
 )
 
 const (
@@ -76,14 +76,14 @@ const (
 	MaxSmall = 128 << 10
 	// MaxPayload is the longest payload in bytes.
 	MaxPayload = BlockSize + 64
-	// haveAtOnce is the maximum number of hashes that the receiver sends for one Ask.
-	haveAtOnce = 4096
-	maxName    = 255
-	maxSize    = 1 << 60
-	maxTarget  = 4096
-	maxDoc     = 64 << 10
-	headerLen  = 5
-	hashLen    = sha256.Size
+	// maxHashesPerAsk is the maximum number of hashes that the receiver sends for one Ask.
+	maxHashesPerAsk = 4096
+	maxName         = 255
+	maxSize         = 1 << 60
+	maxLinkTarget   = 4096
+	maxJSONPayload  = 64 << 10
+	headerLen       = 5
+	hashLen         = sha256.Size
 )
 
 // ErrMalformed is wrapped by every error about an invalid frame from the other side.
@@ -105,7 +105,7 @@ func NewReader(r io.Reader) *Reader { return &Reader{r: r} }
 
 // Next returns the next frame. If the stream ends between two frames, the error is io.EOF.
 // If it ends within a frame, the error is io.ErrUnexpectedEOF.
-func (r *Reader) Next() (Type, []byte, error) {
+func (r *Reader) Next() (FrameType, []byte, error) {
 	if _, err := io.ReadFull(r.r, r.head[:]); err != nil {
 		return 0, nil, err
 	}
@@ -126,18 +126,18 @@ func (r *Reader) Next() (Type, []byte, error) {
 		return 0, nil, err
 	}
 
-	return Type(r.head[0]), p, nil
+	return FrameType(r.head[0]), p, nil
 }
 
-// swap gives the Reader a new buffer. The payload that Next last returned remains in the old buffer, so the next call
+// swapBuffer gives the Reader a new buffer. The payload that Next last returned remains in the old buffer, so the next call
 // of Next does not overwrite it.
-func (r *Reader) swap(buf []byte) { r.buf = buf }
+func (r *Reader) swapBuffer(buf []byte) { r.buf = buf }
 
-// begin appends the type of a frame and leaves room for its length.
-func begin(b []byte, t Type) []byte { return append(b, byte(t), 0, 0, 0, 0) }
+// beginFrame appends the type of a frame and leaves room for its length.
+func beginFrame(b []byte, t FrameType) []byte { return append(b, byte(t), 0, 0, 0, 0) }
 
-// finish fills in the length of the frame that starts at b[at].
-func finish(b []byte, at int) []byte {
+// finishFrame fills in the length of the frame that starts at b[at].
+func finishFrame(b []byte, at int) []byte {
 	n := len(b) - at - headerLen
 	if n > MaxPayload {
 		panic("tree: payload too long")
@@ -147,13 +147,13 @@ func finish(b []byte, at int) []byte {
 }
 
 // appendRaw appends a frame with the given type and payload to b.
-func appendRaw(b []byte, t Type, payload []byte) []byte {
+func appendRaw(b []byte, t FrameType, payload []byte) []byte {
 	at := len(b)
-	return finish(append(begin(b, t), payload...), at)
+	return finishFrame(append(beginFrame(b, t), payload...), at)
 }
 
-func u32(b []byte, n uint32) []byte { return binary.BigEndian.AppendUint32(b, n) }
-func u64(b []byte, n uint64) []byte { return binary.BigEndian.AppendUint64(b, n) }
+func appendU32(b []byte, n uint32) []byte { return binary.BigEndian.AppendUint32(b, n) }
+func appendU64(b []byte, n uint64) []byte { return binary.BigEndian.AppendUint64(b, n) }
 
 // dirFrame is the payload of Dir.
 type dirFrame struct {
@@ -165,8 +165,8 @@ type dirFrame struct {
 
 func (f dirFrame) append(b []byte) []byte {
 	at := len(b)
-	b = u64(u32(u32(u32(begin(b, Dir), f.id), f.parent), f.mode), uint64(f.mtime))
-	return finish(append(b, f.name...), at)
+	b = appendU64(appendU32(appendU32(appendU32(beginFrame(b, Dir), f.id), f.parent), f.mode), uint64(f.mtime))
+	return finishFrame(append(b, f.name...), at)
 }
 
 // symlinkFrame is the payload of Symlink.
@@ -178,9 +178,9 @@ type symlinkFrame struct {
 
 func (f symlinkFrame) append(b []byte) []byte {
 	at := len(b)
-	b = u64(u32(begin(b, Symlink), f.dir), uint64(f.mtime))
+	b = appendU64(appendU32(beginFrame(b, Symlink), f.dir), uint64(f.mtime))
 	b = binary.BigEndian.AppendUint16(b, uint16(len(f.name)))
-	return finish(append(append(b, f.name...), f.target...), at)
+	return finishFrame(append(append(b, f.name...), f.target...), at)
 }
 
 // smallFrame is the payload of Small. `content` is valid until the next frame is read.
@@ -195,10 +195,10 @@ type smallFrame struct {
 
 func (f smallFrame) append(b []byte) []byte {
 	at := len(b)
-	b = u64(u32(u32(begin(b, Small), f.dir), f.mode), uint64(f.mtime))
+	b = appendU64(appendU32(appendU32(beginFrame(b, Small), f.dir), f.mode), uint64(f.mtime))
 	b = append(b, f.sum[:]...)
 	b = binary.BigEndian.AppendUint16(b, uint16(len(f.name)))
-	return finish(append(append(b, f.name...), f.content...), at)
+	return finishFrame(append(append(b, f.name...), f.content...), at)
 }
 
 // largeFrame is the payload of Large and Revise.
@@ -213,59 +213,59 @@ type largeFrame struct {
 
 func (f largeFrame) append(b []byte) []byte { return f.appendAs(b, Large) }
 
-func (f largeFrame) appendAs(b []byte, t Type) []byte {
+func (f largeFrame) appendAs(b []byte, t FrameType) []byte {
 	at := len(b)
-	b = u64(u64(u32(u32(u32(begin(b, t), f.id), f.dir), f.mode), uint64(f.mtime)), uint64(f.size))
+	b = appendU64(appendU64(appendU32(appendU32(appendU32(beginFrame(b, t), f.id), f.dir), f.mode), uint64(f.mtime)), uint64(f.size))
 	sparse := byte(0)
 	if f.sparse {
 		sparse = 1
 	}
-	return finish(append(append(b, sparse), f.name...), at)
+	return finishFrame(append(append(b, sparse), f.name...), at)
 }
 
-// blocks returns how many blocks a file of this size has.
-func blocks(size int64) int64 { return (size + BlockSize - 1) / BlockSize }
+// blockCount returns how many blocks a file of this size has.
+func blockCount(size int64) int64 { return (size + BlockSize - 1) / BlockSize }
 
 func appendBlock(b []byte, id uint32, index int64, sum [hashLen]byte, data []byte) []byte {
 	at := len(b)
-	b = u64(u32(begin(b, Block), id), uint64(index))
-	return finish(append(append(b, sum[:]...), data...), at)
+	b = appendU64(appendU32(beginFrame(b, Block), id), uint64(index))
+	return finishFrame(append(append(b, sum[:]...), data...), at)
 }
 
 // appendRange appends a Keep, Hole or Ask. An Ask has no count.
-func appendRange(b []byte, t Type, id uint32, first, count int64) []byte {
+func appendRange(b []byte, t FrameType, id uint32, first, count int64) []byte {
 	at := len(b)
-	b = u64(u32(begin(b, t), id), uint64(first))
+	b = appendU64(appendU32(beginFrame(b, t), id), uint64(first))
 	if t != Ask {
-		b = u64(b, uint64(count))
+		b = appendU64(b, uint64(count))
 	}
-	return finish(b, at)
+	return finishFrame(b, at)
 }
 
 // appendID appends a frame whose only payload is a file or directory number.
-func appendID(b []byte, t Type, id uint32) []byte {
+func appendID(b []byte, t FrameType, id uint32) []byte {
 	at := len(b)
-	return finish(u32(begin(b, t), id), at)
+	return finishFrame(appendU32(beginFrame(b, t), id), at)
 }
 
-func appendGo(b []byte, id uint32, verdict byte, there int64) []byte {
+func appendGo(b []byte, id uint32, verdict byte, existingBlocks int64) []byte {
 	at := len(b)
-	return finish(u64(append(u32(begin(b, Go), id), verdict), uint64(there)), at)
+	return finishFrame(appendU64(append(appendU32(beginFrame(b, Go), id), verdict), uint64(existingBlocks)), at)
 }
 
 func appendHave(b []byte, id uint32, first int64, sums []byte) []byte {
 	at := len(b)
-	return finish(append(u64(u32(begin(b, Have), id), uint64(first)), sums...), at)
+	return finishFrame(append(appendU64(appendU32(beginFrame(b, Have), id), uint64(first)), sums...), at)
 }
 
 func appendAck(b []byte, files, bytes int64) []byte {
 	at := len(b)
-	return finish(u64(u64(begin(b, Ack), uint64(files)), uint64(bytes)), at)
+	return finishFrame(appendU64(appendU64(beginFrame(b, Ack), uint64(files)), uint64(bytes)), at)
 }
 
-func appendCount(b []byte, t Type, n int64) []byte {
+func appendCount(b []byte, t FrameType, n int64) []byte {
 	at := len(b)
-	return finish(u64(begin(b, t), uint64(n)), at)
+	return finishFrame(appendU64(beginFrame(b, t), uint64(n)), at)
 }
 
 func appendYield(b []byte, yields bool) []byte {
@@ -275,7 +275,7 @@ func appendYield(b []byte, yields bool) []byte {
 	return appendCount(b, Yield, 0)
 }
 
-func appendJSON(b []byte, t Type, v any) []byte {
+func appendJSON(b []byte, t FrameType, v any) []byte {
 	doc, err := json.Marshal(v)
 	if err != nil {
 		panic(err) // cannot happen: the value contains only strings and numbers
@@ -283,14 +283,14 @@ func appendJSON(b []byte, t Type, v any) []byte {
 	return appendRaw(b, t, doc)
 }
 
-// fields reads the fields of a payload in order. If the payload is too short, the missing
+// fieldReader reads the fields of a payload in order. If the payload is too short, the missing
 // fields are zero and err is set.
-type fields struct {
+type fieldReader struct {
 	p   []byte
 	err error
 }
 
-func (f *fields) take(n int) []byte {
+func (f *fieldReader) take(n int) []byte {
 	if f.err != nil || len(f.p) < n {
 		if f.err == nil {
 			f.err = malformed("frame is too short")
@@ -302,28 +302,28 @@ func (f *fields) take(n int) []byte {
 	return b
 }
 
-func (f *fields) u8() byte {
+func (f *fieldReader) u8() byte {
 	if b := f.take(1); b != nil {
 		return b[0]
 	}
 	return 0
 }
 
-func (f *fields) u16() int {
+func (f *fieldReader) u16() int {
 	if b := f.take(2); b != nil {
 		return int(binary.BigEndian.Uint16(b))
 	}
 	return 0
 }
 
-func (f *fields) u32() uint32 {
+func (f *fieldReader) u32() uint32 {
 	if b := f.take(4); b != nil {
 		return binary.BigEndian.Uint32(b)
 	}
 	return 0
 }
 
-func (f *fields) i64() int64 {
+func (f *fieldReader) i64() int64 {
 	if b := f.take(8); b != nil {
 		return int64(binary.BigEndian.Uint64(b))
 	}
@@ -331,7 +331,7 @@ func (f *fields) i64() int64 {
 }
 
 // count reads a number that must not be negative.
-func (f *fields) count() int64 {
+func (f *fieldReader) count() int64 {
 	n := f.i64()
 	if n < 0 && f.err == nil {
 		f.err = malformed("negative number")
@@ -340,19 +340,19 @@ func (f *fields) count() int64 {
 	return n
 }
 
-func (f *fields) hash() (h [hashLen]byte) {
+func (f *fieldReader) hash() (h [hashLen]byte) {
 	copy(h[:], f.take(hashLen))
 	return h
 }
 
-func (f *fields) rest() []byte {
+func (f *fieldReader) rest() []byte {
 	b := f.p
 	f.p = nil
 	return b
 }
 
-// end returns the first error. Unread bytes at the end of the payload are an error too.
-func (f *fields) end() error {
+// finish returns the first error. Unread bytes at the end of the payload are an error too.
+func (f *fieldReader) finish() error {
 	if f.err == nil && len(f.p) > 0 {
 		f.err = malformed("frame has %d extra bytes", len(f.p))
 	}
@@ -360,31 +360,31 @@ func (f *fields) end() error {
 }
 
 func parseDir(p []byte) (d dirFrame, err error) {
-	f := fields{p: p}
+	f := fieldReader{p: p}
 	d = dirFrame{id: f.u32(), parent: f.u32(), mode: f.u32() & 0o777, mtime: f.i64(), name: string(f.rest())}
-	return d, errors.Join(f.end(), checkName(d.parent, d.name))
+	return d, errors.Join(f.finish(), checkName(d.parent, d.name))
 }
 
 func parseSymlink(p []byte) (l symlinkFrame, err error) {
-	f := fields{p: p}
+	f := fieldReader{p: p}
 	l.dir, l.mtime = f.u32(), f.i64()
 	l.name = string(f.take(f.u16()))
 	l.target = string(f.rest())
-	if err := errors.Join(f.end(), checkName(l.dir, l.name)); err != nil {
+	if err := errors.Join(f.finish(), checkName(l.dir, l.name)); err != nil {
 		return l, err
 	}
-	if l.target == "" || len(l.target) > maxTarget || strings.ContainsRune(l.target, 0) {
+	if l.target == "" || len(l.target) > maxLinkTarget || strings.ContainsRune(l.target, 0) {
 		return l, malformed("invalid symbolic link target %q", l.target)
 	}
 	return l, nil
 }
 
 func parseSmall(p []byte) (s smallFrame, err error) {
-	f := fields{p: p}
+	f := fieldReader{p: p}
 	s.dir, s.mode, s.mtime, s.sum = f.u32(), f.u32()&0o777, f.i64(), f.hash()
 	s.name = string(f.take(f.u16()))
 	s.content = f.rest()
-	if err := errors.Join(f.end(), checkName(s.dir, s.name)); err != nil {
+	if err := errors.Join(f.finish(), checkName(s.dir, s.name)); err != nil {
 		return s, err
 	}
 	if len(s.content) > MaxSmall {
@@ -394,28 +394,28 @@ func parseSmall(p []byte) (s smallFrame, err error) {
 }
 
 func parseLarge(p []byte) (l largeFrame, err error) {
-	f := fields{p: p}
+	f := fieldReader{p: p}
 	l = largeFrame{id: f.u32(), dir: f.u32(), mode: f.u32() & 0o777, mtime: f.i64(), size: f.count(), sparse: f.u8() != 0, name: string(f.rest())}
 	if l.size > maxSize {
 		return l, malformed("file of %d bytes is too long", l.size)
 	}
-	return l, errors.Join(f.end(), checkName(l.dir, l.name))
+	return l, errors.Join(f.finish(), checkName(l.dir, l.name))
 }
 
 // parseRange reads the payload of Ask, Keep or Hole. The caller checks the range.
-func parseRange(t Type, p []byte) (id uint32, first, count int64, err error) {
-	f := fields{p: p}
+func parseRange(t FrameType, p []byte) (id uint32, first, count int64, err error) {
+	f := fieldReader{p: p}
 	id, first = f.u32(), f.count()
 	if t != Ask {
 		count = f.count()
 	}
-	return id, first, count, f.end()
+	return id, first, count, f.finish()
 }
 
 func parseID(p []byte) (uint32, error) {
-	f := fields{p: p}
+	f := fieldReader{p: p}
 	id := f.u32()
-	return id, f.end()
+	return id, f.finish()
 }
 
 // checkName returns an error if name is not a plain file name, for example because it contains a

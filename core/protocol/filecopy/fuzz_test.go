@@ -13,9 +13,9 @@ import (
 func FuzzFrames(f *testing.F) {
 	all := frames(nil).dir(1, 0, "").small(1, "a", "x").link(1, "l", "..").large(1, 1, "big", 300000).block(1, 0, "x").up(1).over()
 	f.Add([]byte(all))
-	f.Add(Checkpoint{Next: "a", Problems: 1}.append(nil))
+	f.Add(Checkpoint{NextItem: "a", Problems: 1}.append(nil))
 	f.Add(appendRange(appendRange(appendRange(nil, Hole, 1, 1, 2), Ask, 1, 0, 0), Keep, 1, 0, 1))
-	f.Add(appendAck(appendHave(appendGo(appendID(nil, End, 1), 1, Send, 2), 1, 0, make([]byte, hashLen)), 1, 2))
+	f.Add(appendAck(appendHave(appendGo(appendID(nil, End, 1), 1, VerdictSend, 2), 1, 0, make([]byte, hashLen)), 1, 2))
 
 	f.Fuzz(func(t *testing.T, in []byte) {
 		r := NewReader(bytes.NewReader(in))
@@ -54,14 +54,14 @@ func FuzzFrames(f *testing.F) {
 				name, dir, back = s.name, s.dir, s.append(nil)
 			case Large, Revise:
 				var l largeFrame
-				if l, err = parseLarge(p); err == nil && (l.size < 0 || blocks(l.size) < 0) {
+				if l, err = parseLarge(p); err == nil && (l.size < 0 || blockCount(l.size) < 0) {
 					t.Errorf("%d bytes", l.size)
 				}
 				name, dir, back = l.name, l.dir, l.appendAs(nil, typ)
 			case Flushed:
 				var c Checkpoint
 				c, err = parseCheckpoint(p)
-				name, dir, back = c.Next, 1, c.append(nil)
+				name, dir, back = c.NextItem, 1, c.append(nil)
 			case Ask, Keep, Hole:
 				_, first, count, err := parseRange(typ, p)
 				if err == nil && (first < 0 || count < 0) {
@@ -90,7 +90,7 @@ func FuzzFrames(f *testing.F) {
 }
 
 func FuzzDecodeCheckpoint(f *testing.F) {
-	f.Add(Checkpoint{Next: "a\r\n", Totals: Result{Files: 2}, Problems: 1}.Encode())
+	f.Add(Checkpoint{NextItem: "a\r\n", Totals: Result{Files: 2}, Problems: 1}.Encode())
 	f.Add("not hexadecimal")
 
 	f.Fuzz(func(t *testing.T, in string) {

@@ -11,35 +11,35 @@ const (
 	trialBytes = 8 << 20
 	// probeBytes is the amount over which the link's speed is measured.
 	probeBytes = 8 << 20
-	// slowLink is the speed, in bytes per second, below which compression is worthwhile whatever it has saved so far.
-	slowLink = 4 << 20
-	// holdFactor is how much longer a link counts as slow than it took to measure that.
-	holdFactor = 10
+	// slowLinkSpeed is the speed, in bytes per second, below which compression is worthwhile whatever it has saved so far.
+	slowLinkSpeed = 4 << 20
+	// slowHoldFactor is how much longer a link counts as slow than it took to measure that.
+	slowHoldFactor = 10
 )
 
 // linkGauge decides whether to compress. Compression pays while the codec saves bytes faster than the link could carry them.
 // It is safe for concurrent use.
 type linkGauge struct {
-	mu        sync.Mutex
-	output    int64         // compressed bytes so far
-	saved     int64         // bytes that compression has saved
-	codecTime time.Duration // the time that this took
-	probed    int64         // bytes written during the current measurement
-	probeTime time.Duration // the time spent in those writes
-	slowUntil time.Time
+	mu              sync.Mutex
+	compressedBytes int64         // compressed bytes so far
+	savedBytes      int64         // bytes that compression has saved
+	codecTime       time.Duration // the time that this took
+	probedBytes     int64         // bytes written during the current measurement
+	probeTime       time.Duration // the time spent in those writes
+	slowUntil       time.Time
 }
 
 func (g *linkGauge) favorsCompression(now time.Time) bool {
 	g.mu.Lock()
 	defer g.mu.Unlock()
-	return g.output < trialBytes || now.Before(g.slowUntil)
+	return g.compressedBytes < trialBytes || now.Before(g.slowUntil)
 }
 
 func (g *linkGauge) recordCompression(plain, compressed int, took time.Duration) {
 	g.mu.Lock()
 	defer g.mu.Unlock()
-	g.output += int64(compressed)
-	g.saved += int64(plain - compressed)
+	g.compressedBytes += int64(compressed)
+	g.savedBytes += int64(plain - compressed)
 	g.codecTime += took
 }
 
@@ -47,16 +47,16 @@ func (g *linkGauge) recordWrite(bytes int64, took time.Duration, now time.Time) 
 	g.mu.Lock()
 	defer g.mu.Unlock()
 
-	g.probed += bytes
+	g.probedBytes += bytes
 	g.probeTime += took
-	breakEven := max(slowLink, float64(g.saved)/max(g.codecTime, time.Millisecond).Seconds())
+	breakEven := max(slowLinkSpeed, float64(g.savedBytes)/max(g.codecTime, time.Millisecond).Seconds())
 	isSlow := g.probeTime.Seconds() > probeBytes/breakEven
-	if until := now.Add(holdFactor * g.probeTime); isSlow && until.After(g.slowUntil) {
+	if until := now.Add(slowHoldFactor * g.probeTime); isSlow && until.After(g.slowUntil) {
 		g.slowUntil = until
 	}
 
-	if isSlow || g.probed >= probeBytes {
-		g.probed = 0
+	if isSlow || g.probedBytes >= probeBytes {
+		g.probedBytes = 0
 		g.probeTime = 0
 	}
 }

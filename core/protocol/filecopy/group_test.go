@@ -22,7 +22,7 @@ func numberedItems(n int) (items []wire.TreeMember) {
 
 func groupDestination(t *testing.T, dir string, items int) *Destination {
 	t.Helper()
-	dst, err := OpenGroupDestination(Local{}, dir, numberedItems(items))
+	dst, err := OpenGroupDestination(LocalFS{}, dir, numberedItems(items))
 	if err != nil {
 		t.Fatal(err)
 	}
@@ -49,7 +49,7 @@ func TestGroupAcceptsOnlyRequestedEntries(t *testing.T) {
 	} {
 		t.Run(c.name, func(t *testing.T) {
 			dir := t.TempDir()
-			_, _, err := c.sent.receivedAt(t, groupDestination(t, dir, 1), ReceiveOptions{Recursive: c.recursive, Skip: true})
+			_, _, err := c.sent.receivedAt(t, groupDestination(t, dir, 1), ReceiveOptions{Recursive: c.recursive, SkipExisting: true})
 			if written, _ := os.ReadDir(dir); !errors.Is(err, ErrMalformed) || len(written) > 0 {
 				t.Errorf("got %v and the entries %v, want ErrMalformed and none", err, written)
 			}
@@ -103,7 +103,7 @@ func TestConsumedItemDoesNotFlushFileSystem(t *testing.T) {
 		dir := disk.Watch(t.TempDir())
 		write(t, dir+"/backup", "other data", 0o600)
 
-		consume := ReceiveOptions{Written: func(path string) { os.Rename(path, path+".taken") }}
+		consume := ReceiveOptions{OnWritten: func(path string) { os.Rename(path, path+".taken") }}
 		sent := frames{}.dir(1, 0, "").small(1, "0", "job").small(1, "1", "job").up(1).over()
 		if _, _, err := sent.receivedAt(t, groupDestination(t, dir, 2), consume); err != nil {
 			t.Fatal(err)
@@ -148,7 +148,7 @@ func TestItemsAppearInOrder(t *testing.T) {
 				createItem(t, string(items[i].Path), kind)
 			}
 
-			src, err := OpenGroup(items, func(path string) (*Source, error) { return OpenSource(Local{}, path, true) })
+			src, err := OpenGroup(items, func(path string) (*Source, error) { return OpenSource(LocalFS{}, path, true) })
 			if err != nil {
 				t.Fatal(err)
 			}
@@ -164,8 +164,8 @@ func TestItemsAppearInOrder(t *testing.T) {
 			}
 
 			x, y := pair(t)
-			s := NewSender(t.Context(), x, src, SendOptions{Skip: true})
-			r := NewReceiver(t.Context(), y, dst, ReceiveOptions{Recursive: true, Skip: true, InPlace: name == "in place", Written: checkNext})
+			s := NewSender(t.Context(), x, src, SendOptions{SkipExisting: true})
+			r := NewReceiver(t.Context(), y, dst, ReceiveOptions{Recursive: true, SkipExisting: true, InPlace: name == "in place", OnWritten: checkNext})
 			x, y = pair(t)
 			if err := errors.Join(s.AddLane(x), r.AddLane(y)); err != nil {
 				t.Fatal(err)

@@ -9,7 +9,7 @@ import (
 )
 
 func TestWorkstationWaitsUntilSenderHasResult(t *testing.T) {
-	dst, err := OpenDestination(Local{}, t.TempDir(), "to", "")
+	dst, err := OpenDestination(LocalFS{}, t.TempDir(), "to", "")
 	if err != nil {
 		t.Fatal(err)
 	}
@@ -25,7 +25,7 @@ func TestWorkstationWaitsUntilSenderHasResult(t *testing.T) {
 			return Relay(t.Context(), from, to, RelayOptions{})
 		},
 	} {
-		for hangsUp, want := range map[time.Duration]time.Duration{time.Second: time.Second, time.Hour: resultDelay} {
+		for hangsUp, want := range map[time.Duration]time.Duration{time.Second: time.Second, time.Hour: resultTimeout} {
 			synctest.Test(t, func(t *testing.T) {
 				sender, from := net.Pipe()
 				go sender.Write(appendRaw(nil, Over, nil))

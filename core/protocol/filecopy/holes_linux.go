@@ -8,8 +8,8 @@ import (
 	"golang.org/x/sys/unix"
 )
 
-// sparseSpans is Sender.spans for a sparse file of count blocks.
-func (o *outFile) sparseSpans(count int64, each func(hole bool, first, count int64) error) error {
+// forEachSparseSpan is Sender.forEachSpan for a sparse file of count blocks.
+func (o *outFile) forEachSparseSpan(count int64, each func(hole bool, first, count int64) error) error {
 	for at := int64(0); at < count; {
 		data, err := unix.Seek(int(o.file.Fd()), at*BlockSize, unix.SEEK_DATA)
 		switch {
@@ -35,7 +35,7 @@ func (o *outFile) sparseSpans(count int64, each func(hole bool, first, count int
 			return each(false, at, count-at)
 		}
 
-		next := min(max(blocks(hole), at+1), count)
+		next := min(max(blockCount(hole), at+1), count)
 		if err := each(false, at, next-at); err != nil {
 			return err
 		}

@@ -2,8 +2,8 @@
 
 package filecopy
 
-// sparseSpans reports every block as data. SEEK_DATA on macOS can skip data that is not flushed yet, which is why
+// forEachSparseSpan reports every block as data. SEEK_DATA on macOS can skip data that is not flushed yet, which is why
 // gnulib disables it there. The receiver still turns zeros into holes.
-func (*outFile) sparseSpans(count int64, each func(hole bool, first, count int64) error) error {
+func (*outFile) forEachSparseSpan(count int64, each func(hole bool, first, count int64) error) error {
 	return each(false, 0, count)
 }

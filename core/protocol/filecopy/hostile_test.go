@@ -52,7 +52,7 @@ func (f frames) over() frames { return appendRaw(f, Over, nil) }
 // received sends the frames to a receiver and returns the receiver's result.
 func (f frames) received(t *testing.T, to, base string, o ReceiveOptions) (Result, []Problem, error) {
 	t.Helper()
-	dst, err := OpenDestination(Local{}, to, base, "")
+	dst, err := OpenDestination(LocalFS{}, to, base, "")
 	if err != nil {
 		t.Fatal(err)
 	}
@@ -134,7 +134,7 @@ func TestHostileSenderCannotLeaveDestination(t *testing.T) {
 
 			// A single file needs a name at the destination, or the receiver refuses it before it reads the next frame.
 			base := ""
-			if len(bad) > 0 && (Type(bad[0]) == Small || Type(bad[0]) == Large) {
+			if len(bad) > 0 && (FrameType(bad[0]) == Small || FrameType(bad[0]) == Large) {
 				base = "file"
 			}
 
@@ -173,7 +173,7 @@ func intact(t *testing.T, dir string) {
 	if list, _ := os.ReadDir(dir); len(list) != 2 {
 		t.Errorf("there are %v", list)
 	}
-	if left, _ := filepath.Glob(dir + "/to/" + tempName + "*"); len(left) > 0 {
+	if left, _ := filepath.Glob(dir + "/to/" + tempPrefix + "*"); len(left) > 0 {
 		t.Errorf("%v are left", left)
 	}
 }
@@ -242,10 +242,10 @@ func TestDamagedContentKeepsOldFile(t *testing.T) {
 	large := frames(nil).large(1, 0, "", 3).block(1, 0, "new")
 	large[len(large)-1] ^= 1
 
-	quick := frames(appendBlock(frames(nil).large(1, 0, "", 3), 1, 0, XXH64.of([]byte("new")), []byte("nEw")))
+	quick := frames(appendBlock(frames(nil).large(1, 0, "", 3), 1, 0, XXH64.compute([]byte("new")), []byte("nEw")))
 	for _, bad := range []struct {
 		frames frames
-		sum    Sum
+		sum    Checksum
 	}{{small.over(), SHA256}, {frames(appendID(large, End, 1)).over(), SHA256}, {frames(appendID(quick, End, 1)).over(), XXH64}} {
 		result, problems, err := bad.frames.received(t, dir+"/to", "", ReceiveOptions{Sum: bad.sum})
 		if err != nil || result.Files != 0 || len(problems) != 1 || problems[0].Code != "damaged" {
@@ -294,11 +294,11 @@ func TestInvalidFramesOfReceiverEndTheCopy(t *testing.T) {
 	dir := t.TempDir()
 	write(t, dir+"/from", string(make([]byte, 1<<20)), 0o600)
 	for name, bad := range map[string][]byte{
-		"answer to nothing":  appendGo(nil, 7, Send, 0),
-		"answered twice":     appendGo(appendGo(nil, 1, Send, 0), 1, Send, 0),
-		"has more than all":  appendGo(nil, 1, Send, 1000),
+		"answer to nothing":  appendGo(nil, 7, VerdictSend, 0),
+		"answered twice":     appendGo(appendGo(nil, 1, VerdictSend, 0), 1, VerdictSend, 0),
+		"has more than all":  appendGo(nil, 1, VerdictSend, 1000),
 		"odd verdict":        appendGo(nil, 1, 9, 0),
-		"unasked hashes":     appendHave(appendGo(nil, 1, Send, 4), 1, 1, make([]byte, hashLen)),
+		"unasked hashes":     appendHave(appendGo(nil, 1, VerdictSend, 4), 1, 1, make([]byte, hashLen)),
 		"hashes of nothing":  appendHave(nil, 9, 0, make([]byte, hashLen)),
 		"unasked file hash":  appendRaw(nil, Hash, nil),
 		"half a hash":        appendHave(nil, 1, 0, make([]byte, 7)),
@@ -310,7 +310,7 @@ func TestInvalidFramesOfReceiverEndTheCopy(t *testing.T) {
 		"trouble that is no": appendRaw(nil, ProblemReport, []byte("{")),
 	} {
 		t.Run(name, func(t *testing.T) {
-			src, err := OpenSource(Local{}, dir+"/from", false)
+			src, err := OpenSource(LocalFS{}, dir+"/from", false)
 			if err != nil {
 				t.Fatal(err)
 			}
@@ -340,7 +340,7 @@ func TestInvalidFramesOfReceiverEndTheCopy(t *testing.T) {
 func TestHintOfReceiverIsIgnored(t *testing.T) {
 	dir := t.TempDir()
 	write(t, dir+"/from", "x", 0o600)
-	src, err := OpenSource(Local{}, dir+"/from", false)
+	src, err := OpenSource(LocalFS{}, dir+"/from", false)
 	if err != nil {
 		t.Fatal(err)
 	}
@@ -359,13 +359,13 @@ func TestHintOfReceiverIsIgnored(t *testing.T) {
 func TestRelayForwardsCopyAndRefusesInvalidFrames(t *testing.T) {
 	dir := t.TempDir()
 	write(t, dir+"/from", string(make([]byte, 5<<20)), 0o600)
-	src, err := OpenSource(Local{}, dir+"/from", false)
+	src, err := OpenSource(LocalFS{}, dir+"/from", false)
 	if err != nil {
 		t.Fatal(err)
 	}
 	defer src.Close()
 
-	dst, err := OpenDestination(Local{}, dir+"/to", "from", "")
+	dst, err := OpenDestination(LocalFS{}, dir+"/to", "from", "")
 	if err != nil {
 		t.Fatal(err)
 	}
@@ -384,7 +384,7 @@ func TestRelayForwardsCopyAndRefusesInvalidFrames(t *testing.T) {
 	wg.Go(func() { _, received = r.Run() })
 
 	wide := false
-	result, err := Relay(ctx, b, c, RelayOptions{WantsLanes: func() { wide = true }})
+	result, err := Relay(ctx, b, c, RelayOptions{OnLanesWanted: func() { wide = true }})
 	wg.Wait()
 	if err != nil || sent != nil || received != nil || result.Bytes != 5<<20 || !wide {
 		t.Errorf("%+v, %v, %v, %v", result, err, sent, received)
@@ -431,14 +431,14 @@ func FuzzReceiver(f *testing.F) {
 
 // FuzzSender checks that no answer makes a sender panic or hang.
 func FuzzSender(f *testing.F) {
-	f.Add(appendGo(nil, 1, Send, 1))
-	f.Add(appendHave(appendGo(nil, 1, Send, 2), 1, 0, make([]byte, 2*hashLen)))
+	f.Add(appendGo(nil, 1, VerdictSend, 1))
+	f.Add(appendHave(appendGo(nil, 1, VerdictSend, 2), 1, 0, make([]byte, 2*hashLen)))
 	f.Add(appendRaw(nil, Done, []byte("{}")))
 
 	f.Fuzz(func(t *testing.T, in []byte) {
 		dir := t.TempDir()
 		write(t, dir+"/from", string(make([]byte, 2*BlockSize+1)), 0o600)
-		src, err := OpenSource(Local{}, dir+"/from", false)
+		src, err := OpenSource(LocalFS{}, dir+"/from", false)
 		if err != nil {
 			t.Fatal(err)
 		}

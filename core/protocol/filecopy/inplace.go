@@ -28,14 +28,14 @@ func RenameRefused(err error) bool {
 
 // suggestInPlace returns the error for a file that was not written. It names --in-place if that would work.
 func (r *Receiver) suggestInPlace(d *inDir, name string, err error) error {
-	if r.o.InPlace || !RenameRefused(err) {
+	if r.opts.InPlace || !RenameRefused(err) {
 		return err
 	}
-	old, _ := replaceable(d.fd, name)
+	old, _ := statReplaceable(d.fd, name)
 	if old == nil || unix.Faccessat(int(d.fd.Fd()), name, unix.W_OK, 0) != nil {
 		return err
 	}
-	return wire.Refuse(wire.CodeForbidden, "%s; %s", refusal(err, "cannot replace "+pathOf(d, name)).Msg, InPlaceHint)
+	return wire.NewRefusal(wire.CodeForbidden, "%s; %s", newRefusal(err, "cannot replace "+pathOf(d, name)).Msg, InPlaceHint)
 }
 
 // openInPlace opens an existing regular file for writing, and returns its size.
@@ -57,14 +57,14 @@ func openInPlace(dir *os.File, name string) (*os.File, int64, error) {
 	return file, st.Size, nil
 }
 
-// openExisting makes f write into the existing file. The old content counts as an earlier attempt, so equal blocks
+// openForOverwrite makes f write into the existing file. The old content counts as an earlier attempt, so equal blocks
 // are not sent, and holes overwrite it.
-func (f *inFile) openExisting() error {
-	file, size, err := openInPlace(f.dir.fd, f.to)
+func (f *inFile) openForOverwrite() error {
+	file, size, err := openInPlace(f.dir.fd, f.finalName)
 	f.file = file
 	f.inPlace = true
-	f.existing = blocks(size)
-	f.there = min(f.existing, f.count)
+	f.inPlaceBlocks = blockCount(size)
+	f.existingBlocks = min(f.inPlaceBlocks, f.blockCount)
 	return err
 }
 
@@ -74,12 +74,12 @@ func overwriteSmall(d *inDir, name string, f smallFrame, turn func() error) erro
 		return err
 	}
 
-	old, err := replaceable(d.fd, name)
+	old, err := statReplaceable(d.fd, name)
 	if err != nil {
 		return err
 	}
 	if old == nil {
-		return placeSmall(d, name, f, nil)
+		return writeSmallFile(d, name, f, nil)
 	}
 
 	file, _, err := openInPlace(d.fd, name)
@@ -102,7 +102,7 @@ func overwriteSmall(d *inDir, name string, f smallFrame, turn func() error) erro
 // file that is mounted from another file system.
 func finishInPlace(dir, file *os.File, name string, mtime int64) error {
 	setTimeAt(dir, name, mtime) // ignore the error: only the owner may set the time
-	if err := errors.Join(unlessUnsupported(flushInOrder(file)), file.Close()); err != nil {
+	if err := errors.Join(ignoreUnsupported(flushInOrder(file)), file.Close()); err != nil {
 		return &inPlaceFlushError{err}
 	}
 	return nil

@@ -10,8 +10,8 @@ import (
 	"fleet.example/fleet/core/protocol/wire"
 )
 
-// maxRemembered limits how many names of unfinished directories a receiver remembers.
-const maxRemembered = 1 << 18
+// maxTrackedNames limits how many names of unfinished directories a receiver remembers.
+const maxTrackedNames = 1 << 18
 
 // caseGuard keeps two entries of a source directory from overwriting each other on a file system that ignores case,
 // as those of macOS do. It asks the file system only after it has seen two such names. Only the goroutine that calls
@@ -27,16 +27,16 @@ func newCaseGuard() *caseGuard {
 	return &caseGuard{seed: maphash.MakeSeed(), names: map[uint32]map[uint64]bool{}, ignoresCase: ignoresCase}
 }
 
-// admit returns an error if the name would replace an entry that this copy has put into the directory.
-func (g *caseGuard) admit(d *inDir, name string) error {
+// checkAndAdd returns an error if the name would replace an entry that this copy has put into the directory.
+func (g *caseGuard) checkAndAdd(d *inDir, name string) error {
 	key := maphash.String(g.seed, strings.ToLower(name))
 	switch {
 	case g.names[d.id][key]:
 		if g.ignoresCase(d.fd) {
-			return wire.Refuse(wire.CodeExists,
+			return wire.NewRefusal(wire.CodeExists,
 				"%s is not copied: another name in the source differs only in case, and the destination ignores case", pathOf(d, name))
 		}
-	case g.count < maxRemembered:
+	case g.count < maxTrackedNames:
 		if g.names[d.id] == nil {
 			g.names[d.id] = map[uint64]bool{}
 		}
@@ -47,8 +47,8 @@ func (g *caseGuard) admit(d *inDir, name string) error {
 	return nil
 }
 
-// forget drops the names of a directory whose entries have all arrived.
-func (g *caseGuard) forget(id uint32) {
+// forgetDir drops the names of a directory whose entries have all arrived.
+func (g *caseGuard) forgetDir(id uint32) {
 	g.count -= len(g.names[id])
 	delete(g.names, id)
 }

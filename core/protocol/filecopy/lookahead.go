@@ -12,8 +12,8 @@ const (
 	// minLookahead also applies if the other side states no limit.
 	minLookahead = 64
 	maxLookahead = 1024
-	// maxAnnounced limits the large files in the queue, for each of which the receiver creates a temporary file.
-	maxAnnounced = 64
+	// maxAnnouncedFiles limits the large files in the queue, for each of which the receiver creates a temporary file.
+	maxAnnouncedFiles = 64
 )
 
 // Lookahead returns the lookahead that this process can afford for a new copy. `running` counts its copies, including that one.

@@ -58,7 +58,7 @@ func TestSenderAsksAheadWithoutAnswers(t *testing.T) {
 	} {
 		t.Run(c.name, func(t *testing.T) {
 			synctest.Test(t, func(t *testing.T) {
-				src, err := OpenSource(Local{}, tree, true)
+				src, err := OpenSource(LocalFS{}, tree, true)
 				if err != nil {
 					t.Fatal(err)
 				}
@@ -66,7 +66,9 @@ func TestSenderAsksAheadWithoutAnswers(t *testing.T) {
 
 				near, far := net.Pipe()
 				var wg sync.WaitGroup
-				wg.Go(func() { NewSender(t.Context(), near, src, SendOptions{Skip: true, Lookahead: c.lookahead}).Run() })
+				wg.Go(func() {
+					NewSender(t.Context(), near, src, SendOptions{SkipExisting: true, Lookahead: c.lookahead}).Run()
+				})
 				queries := 0
 				wg.Go(func() {
 					reader := NewReader(far)
@@ -89,12 +91,12 @@ func TestSenderAsksAheadWithoutAnswers(t *testing.T) {
 }
 
 func TestReceiverAcceptsFullLookaheadOfLargeFiles(t *testing.T) {
-	a := attempt{from: treeOfDirectories(t, 2*maxAnnounced, MaxSmall+1), to: t.TempDir(), as: wire.TreeNamed}
+	a := attempt{from: treeOfDirectories(t, 2*maxAnnouncedFiles, MaxSmall+1), to: t.TempDir(), as: wire.TreeNamed}
 	a.again = true
 	a.lanes = 3
 	a.lookahead = maxLookahead
 
-	if o := a.run(t); o.sent != nil || o.received != nil || o.result.Files != 2*maxAnnounced {
-		t.Errorf("got %+v, want %d files", o, 2*maxAnnounced)
+	if o := a.run(t); o.sent != nil || o.received != nil || o.result.Files != 2*maxAnnouncedFiles {
+		t.Errorf("got %+v, want %d files", o, 2*maxAnnouncedFiles)
 	}
 }

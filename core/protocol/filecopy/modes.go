@@ -24,7 +24,7 @@ func (exposedError) Unwrap() error { return fs.ErrPermission }
 
 // chmod sets a mode. If the file system refuses, chmod also returns the mode that the file has instead.
 func chmod(fd int, mode uint32) (fixed *uint32, err error) {
-	err = retry(func() error { return unix.Fchmod(fd, mode) })
+	err = retryOnEINTR(func() error { return unix.Fchmod(fd, mode) })
 	var st unix.Stat_t
 	if !durable.IsUnsupported(err) || unix.Fstat(fd, &st) != nil {
 		return nil, err
@@ -44,8 +44,8 @@ func setNewMode(fd int, mode uint32) error {
 	return nil
 }
 
-// keepMode gives a file the mode of the file that it replaces.
-func keepMode(fd int, mode uint32) error {
+// copyMode gives a file the mode of the file that it replaces.
+func copyMode(fd int, mode uint32) error {
 	fixed, err := chmod(fd, mode)
 	if fixed != nil && *fixed == mode {
 		return nil
@@ -61,8 +61,8 @@ func setNewTime(dir *os.File, name string, mtime int64) error {
 	return nil
 }
 
-// permitDir sets the mode of a new directory. It keeps the setgid bit, which the directory inherits from its parent.
-func permitDir(fd *os.File, mode uint32) error {
+// setDirMode sets the mode of a new directory. It keeps the setgid bit, which the directory inherits from its parent.
+func setDirMode(fd *os.File, mode uint32) error {
 	st, err := statFile(fd)
 	if err != nil || permOf(st)&^unix.S_ISGID == mode { // even a chmod that changes nothing can drop the bit: see durable.MakeDir
 		return err

@@ -11,7 +11,7 @@ import (
 // The functions in this file act on one name in an open directory. They never follow a
 // symbolic link, and the name is never a path (see checkName).
 
-func retry(do func() error) error {
+func retryOnEINTR(do func() error) error {
 	for {
 		if err := do(); err != unix.EINTR {
 			return err
@@ -20,7 +20,7 @@ func retry(do func() error) error {
 }
 
 func openFD(dir *os.File, name string, flags int, perm uint32) (fd int, err error) {
-	err = retry(func() (err error) {
+	err = retryOnEINTR(func() (err error) {
 		fd, err = unix.Openat(int(dir.Fd()), name, flags|unix.O_NOFOLLOW|unix.O_CLOEXEC|unix.O_NOCTTY, perm)
 		return err
 	})
@@ -75,7 +75,7 @@ func readSmall(fd int, was *unix.Stat_t, buf []byte) (content []byte, st *unix.S
 	for attempt := range 2 { // retry once, in case the file has changed since the sender found it
 		n, err := readAll(fd, buf, was.Size)
 		var now unix.Stat_t
-		if err := retry(func() error { return unix.Fstat(fd, &now) }); err != nil {
+		if err := retryOnEINTR(func() error { return unix.Fstat(fd, &now) }); err != nil {
 			return nil, nil, err
 		}
 		if kindOf(&now) != unix.S_IFREG {
@@ -109,7 +109,7 @@ func readSmall(fd int, was *unix.Stat_t, buf []byte) (content []byte, st *unix.S
 func readAll(fd int, buf []byte, size int64) (n int, err error) {
 	for n < len(buf) {
 		var more int
-		err := retry(func() (err error) { more, err = unix.Pread(fd, buf[n:], int64(n)); return err })
+		err := retryOnEINTR(func() (err error) { more, err = unix.Pread(fd, buf[n:], int64(n)); return err })
 		if err != nil {
 			return n, err
 		}
@@ -123,7 +123,7 @@ func readAll(fd int, buf []byte, size int64) (n int, err error) {
 func writeAll(fd int, content []byte) error {
 	for len(content) > 0 {
 		var n int
-		if err := retry(func() (err error) { n, err = unix.Write(fd, content); return err }); err != nil {
+		if err := retryOnEINTR(func() (err error) { n, err = unix.Write(fd, content); return err }); err != nil {
 			return err
 		}
 		content = content[n:]
@@ -139,47 +139,47 @@ var errNotRegular = errors.New("is no longer a regular file")
 
 func statAt(dir *os.File, name string) (*unix.Stat_t, error) {
 	var st unix.Stat_t
-	err := retry(func() error { return unix.Fstatat(int(dir.Fd()), name, &st, unix.AT_SYMLINK_NOFOLLOW) })
+	err := retryOnEINTR(func() error { return unix.Fstatat(int(dir.Fd()), name, &st, unix.AT_SYMLINK_NOFOLLOW) })
 	return &st, err
 }
 
 func statFile(f *os.File) (*unix.Stat_t, error) {
 	var st unix.Stat_t
-	err := retry(func() error { return unix.Fstat(int(f.Fd()), &st) })
+	err := retryOnEINTR(func() error { return unix.Fstat(int(f.Fd()), &st) })
 	return &st, err
 }
 
 func mkdirAt(dir *os.File, name string, perm uint32) error {
-	return retry(func() error { return unix.Mkdirat(int(dir.Fd()), name, perm) })
+	return retryOnEINTR(func() error { return unix.Mkdirat(int(dir.Fd()), name, perm) })
 }
 
 func symlinkAt(dir *os.File, name, target string) error {
-	return retry(func() error { return unix.Symlinkat(target, int(dir.Fd()), name) })
+	return retryOnEINTR(func() error { return unix.Symlinkat(target, int(dir.Fd()), name) })
 }
 
 func readlinkAt(dir *os.File, name string) (string, error) {
-	b := make([]byte, maxTarget+1)
+	b := make([]byte, maxLinkTarget+1)
 	var n int
-	err := retry(func() (err error) { n, err = unix.Readlinkat(int(dir.Fd()), name, b); return err })
-	if err == nil && n > maxTarget {
+	err := retryOnEINTR(func() (err error) { n, err = unix.Readlinkat(int(dir.Fd()), name, b); return err })
+	if err == nil && n > maxLinkTarget {
 		err = unix.ENAMETOOLONG
 	}
 	return string(b[:max(n, 0)]), err
 }
 
 func renameAt(dir *os.File, from, to string) error {
-	return retry(func() error { return unix.Renameat(int(dir.Fd()), from, int(dir.Fd()), to) })
+	return retryOnEINTR(func() error { return unix.Renameat(int(dir.Fd()), from, int(dir.Fd()), to) })
 }
 
 func removeAt(dir *os.File, name string) error {
-	return retry(func() error { return unix.Unlinkat(int(dir.Fd()), name, 0) })
+	return retryOnEINTR(func() error { return unix.Unlinkat(int(dir.Fd()), name, 0) })
 }
 
 // setTimeAt sets the modification time in Unix nanoseconds. It does not follow a
 // symbolic link.
 func setTimeAt(dir *os.File, name string, mtime int64) error {
 	ts := []unix.Timespec{unix.NsecToTimespec(time.Now().UnixNano()), unix.NsecToTimespec(mtime)}
-	return retry(func() error { return unix.UtimesNanoAt(int(dir.Fd()), name, ts, unix.AT_SYMLINK_NOFOLLOW) })
+	return retryOnEINTR(func() error { return unix.UtimesNanoAt(int(dir.Fd()), name, ts, unix.AT_SYMLINK_NOFOLLOW) })
 }
 
 func kindOf(st *unix.Stat_t) uint32 { return uint32(st.Mode) & unix.S_IFMT }
@@ -204,17 +204,17 @@ func typeName(kind uint32) string {
 	return "device"
 }
 
-// version identifies a file and its state. Any change to the content or the attributes changes
+// fileVersion identifies a file and its state. Any change to the content or the attributes changes
 // the version, because it contains ctime, which only the kernel can set.
-type version struct {
+type fileVersion struct {
 	dev, ino     uint64
 	size         int64
 	mtime, ctime int64
 }
 
-func versionOf(st *unix.Stat_t) version {
-	return version{uint64(st.Dev), uint64(st.Ino), st.Size, mtimeOf(st), ctimeOf(st)}
+func versionOf(st *unix.Stat_t) fileVersion {
+	return fileVersion{uint64(st.Dev), uint64(st.Ino), st.Size, mtimeOf(st), ctimeOf(st)}
 }
 
 // identityOf returns the part of a file's version that never changes.
-func identityOf(st *unix.Stat_t) version { return version{dev: uint64(st.Dev), ino: st.Ino} }
+func identityOf(st *unix.Stat_t) fileVersion { return fileVersion{dev: uint64(st.Dev), ino: st.Ino} }

@@ -56,7 +56,7 @@ func TestNameClashIsReportedInItsTurn(t *testing.T) {
 	for name, connected := range map[string]time.Duration{"connected": 2 * time.Second, "connection lost": time.Second / 2} {
 		t.Run(name, func(t *testing.T) {
 			synctest.Test(t, func(t *testing.T) {
-				dst, err := OpenGroupDestination(Local{}, t.TempDir(), []wire.TreeMember{{Name: "a"}, {Name: "A"}})
+				dst, err := OpenGroupDestination(LocalFS{}, t.TempDir(), []wire.TreeMember{{Name: "a"}, {Name: "A"}})
 				if err != nil {
 					t.Fatal(err)
 				}
@@ -65,8 +65,8 @@ func TestNameClashIsReportedInItsTurn(t *testing.T) {
 				var log eventLog
 				x, y := net.Pipe()
 				slowly := func(string) { time.Sleep(time.Second) }
-				r := NewReceiver(t.Context(), y, dst, ReceiveOptions{OnProblem: log.onProblem, OnItem: log.onItem, Written: slowly})
-				r.names.ignoresCase = func(*os.File) bool { return true }
+				r := NewReceiver(t.Context(), y, dst, ReceiveOptions{OnProblem: log.onProblem, OnItem: log.onItem, OnWritten: slowly})
+				r.caseGuard.ignoresCase = func(*os.File) bool { return true }
 
 				go sendAndHangUp(x, frames{}.dir(1, 0, "").turn("a").small(1, "a", "x").turn("A").small(1, "A", "y"), connected)
 				r.Run()
@@ -90,7 +90,7 @@ func TestTurnWaitsForTreesLastDirectory(t *testing.T) {
 		}
 
 		x, y := net.Pipe()
-		r = NewReceiver(t.Context(), y, dst, ReceiveOptions{Recursive: true, OnProblem: reportSlowly, OnItem: log.onItem, Written: breakDirectory})
+		r = NewReceiver(t.Context(), y, dst, ReceiveOptions{Recursive: true, OnProblem: reportSlowly, OnItem: log.onItem, OnWritten: breakDirectory})
 		lane, y := net.Pipe()
 		if err := r.AddLane(y); err != nil {
 			t.Fatal(err)

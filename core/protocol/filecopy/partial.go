@@ -16,37 +16,37 @@ import (
 // A destination file has at most one partial file, whatever the source's size and time. Only the copy that holds its lock
 // may write, rename or remove it. A concurrent copy to the same name uses a random name, which it never leaves behind.
 
-// tempName is the prefix of temporary file names.
-const tempName = ".fleet-tmp-"
+// tempPrefix is the prefix of temporary file names.
+const tempPrefix = ".fleet-tmp-"
 
 func randomName() string {
 	b := make([]byte, 8)
 	rand.Read(b)
-	return tempName + hex.EncodeToString(b)
+	return tempPrefix + hex.EncodeToString(b)
 }
 
 // partName returns the name of a destination's partial file.
 func partName(name string) string {
 	sum := sha256.Sum256([]byte(name))
-	return tempName + hex.EncodeToString(sum[:10])
+	return tempPrefix + hex.EncodeToString(sum[:10])
 }
 
-// olderPartName returns the name that older versions of fleet give to a partial file.
-func olderPartName(f largeFrame, name string) string {
+// legacyPartName returns the name that older versions of fleet give to a partial file.
+func legacyPartName(f largeFrame, name string) string {
 	return partName(fmt.Sprintf("%d %d %s", f.size, f.mtime, name))
 }
 
 // open opens the partial file that an earlier attempt left, or creates a temporary file.
 func (f *inFile) open() (err error) {
 	const create = unix.O_RDWR | unix.O_CREAT | unix.O_EXCL
-	if f.reopen(partName(f.to)) || f.reopen(olderPartName(f.largeFrame, f.to)) {
+	if f.resumePartial(partName(f.finalName)) || f.resumePartial(legacyPartName(f.largeFrame, f.finalName)) {
 		return nil
 	}
 
-	f.tmp = partName(f.to)
-	f.file, err = openAt(f.dir.fd, f.tmp, create, 0o600)
+	f.tmpName = partName(f.finalName)
+	f.file, err = openAt(f.dir.fd, f.tmpName, create, 0o600)
 	if err == nil {
-		if err := lockPartial(f.dir.fd, f.tmp, f.file); !errors.Is(err, filelock.ErrHeld) { // some file systems have no locks
+		if err := lockPartial(f.dir.fd, f.tmpName, f.file); !errors.Is(err, filelock.ErrHeld) { // some file systems have no locks
 			return f.keepLock()
 		}
 		f.file.Close()
@@ -54,13 +54,13 @@ func (f *inFile) open() (err error) {
 		return err
 	}
 
-	f.tmp = randomName()
-	f.file, err = openAt(f.dir.fd, f.tmp, create, 0o600)
+	f.tmpName = randomName()
+	f.file, err = openAt(f.dir.fd, f.tmpName, create, 0o600)
 	return err
 }
 
-// reopen reports whether it could take over the partial file with this name.
-func (f *inFile) reopen(name string) bool {
+// resumePartial reports whether it could take over the partial file with this name.
+func (f *inFile) resumePartial(name string) bool {
 	file, size := openPartial(f.dir.fd, name)
 	if file == nil {
 		return false
@@ -71,24 +71,24 @@ func (f *inFile) reopen(name string) bool {
 		return false
 	}
 
-	f.tmp = name
+	f.tmpName = name
 	f.file = file
 	if f.keepLock() != nil {
 		return false
 	}
 
-	f.there = blocks(min(size, f.size))
+	f.existingBlocks = blockCount(min(size, f.size))
 	return true
 }
 
-// keepLock sets f.lock, because place closes f.file before the rename. After an error, f.file is closed.
+// keepLock sets f.lock, because commit closes f.file before the rename. After an error, f.file is closed.
 func (f *inFile) keepLock() error {
 	fd, err := unix.FcntlInt(f.file.Fd(), unix.F_DUPFD_CLOEXEC, 0)
 	if err != nil {
 		f.file.Close()
 		return err
 	}
-	f.lock = os.NewFile(uintptr(fd), f.tmp)
+	f.lock = os.NewFile(uintptr(fd), f.tmpName)
 	return nil
 }
 
@@ -139,13 +139,13 @@ func removePartial(d *inDir, name string) {
 	}
 }
 
-// leave closes an unfinished file. It deletes the temporary file unless a retry could usefully resume from it.
-func (f *inFile) leave() {
+// abandon closes an unfinished file. It deletes the temporary file unless a retry could usefully resume from it.
+func (f *inFile) abandon() {
 	f.file.Close()
 	defer f.lock.Close() // a nil file only returns an error
-	isWorthKeeping := f.written >= worthKeeping || f.there*BlockSize >= worthKeeping
+	isWorthKeeping := f.writtenBytes >= minPartialSize || f.existingBlocks*BlockSize >= minPartialSize
 	if f.inPlace || (f.lock != nil && !f.dropped && isWorthKeeping) {
 		return
 	}
-	removeAt(f.dir.fd, f.tmp)
+	removeAt(f.dir.fd, f.tmpName)
 }

@@ -74,7 +74,7 @@ func writeDated(t *testing.T, path string) {
 func TestFileMovedBeforeFlushIsFlushed(t *testing.T) {
 	flushtest.Run(t, func(disk *flushtest.Disk) {
 		dir := disk.Watch(t.TempDir())
-		consume := ReceiveOptions{Written: func(path string) { os.Rename(path, dir+"/moved") }}
+		consume := ReceiveOptions{OnWritten: func(path string) { os.Rename(path, dir+"/moved") }}
 		if _, _, err := (frames{}).small(0, "", "new").over().received(t, dir, "file", consume); err != nil {
 			t.Fatal(err)
 		}

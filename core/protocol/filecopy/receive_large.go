@@ -10,86 +10,86 @@ import (
 )
 
 const (
-	// aheadBlocks limits how many out-of-order block ranges the receiver tracks for one file.
-	aheadBlocks = 4096
-	// worthKeeping is the minimum size, in bytes, at which a partial file is kept so that a retry can resume
+	// maxAheadRanges limits how many out-of-order block ranges the receiver tracks for one file.
+	maxAheadRanges = 4096
+	// minPartialSize is the minimum size, in bytes, at which a partial file is kept so that a retry can resume
 	// it.
-	worthKeeping = 1 << 20
-	// lanesFrom is the minimum file size, in bytes, for which extra connections speed up a copy.
-	lanesFrom = 4 << 20
-	page      = 4 << 10
-	// writeAtOnce is how many bytes one system call writes. Linux serves a write of this size from its
+	minPartialSize = 1 << 20
+	// minSizeForLanes is the minimum file size, in bytes, for which extra connections speed up a copy.
+	minSizeForLanes = 4 << 20
+	pageSize        = 4 << 10
+	// writeChunkSize is how many bytes one system call writes. Linux serves a write of this size from its
 	// per-CPU list of free pages. A larger write needs contiguous memory, which has often been idle for a
 	// long time. In a virtual machine, the hypervisor may first have to map that memory again, which takes
 	// several times as long as the copy itself.
-	writeAtOnce = 32 << 10
+	writeChunkSize = 32 << 10
 )
 
 // inFile is a large file that is being received.
 type inFile struct {
 	largeFrame
-	dir      *inDir
-	to       string // the final name
-	tmp      string // the temporary name
-	inPlace  bool   // the file is the existing one, and there is no temporary file
-	file     *os.File
-	lock     *os.File        // a second descriptor of a partial file, which keeps it locked until it is renamed or removed
-	count    int64           // number of blocks
-	there    int64           // number of blocks already on disk from an earlier attempt
-	existing int64           // number of blocks of a file that is written in place, including those beyond its new size
-	hashed   int64           // hashes were sent for all existing blocks below this index
-	next     int64           // all blocks below this index are finished
-	ahead    map[int64]int64 // finished ranges beyond `next`: first block → count
-	written  int64           // bytes that this attempt has written
-	kept     int64           // bytes that an earlier attempt had written
-	busy     int             // number of blocks that are being written now
-	ended    bool            // the sender has sent End or Drop
-	bad      error           // why the file cannot be written
-	dropped  bool            // the sender has sent Drop, or the file failed
+	dir            *inDir
+	finalName      string // the final name
+	tmpName        string // the temporary name
+	inPlace        bool   // the file is the existing one, and there is no temporary file
+	file           *os.File
+	lock           *os.File        // a second descriptor of a partial file, which keeps it locked until it is renamed or removed
+	blockCount     int64           // number of blocks
+	existingBlocks int64           // number of blocks already on disk from an earlier attempt
+	inPlaceBlocks  int64           // number of blocks of a file that is written in place, including those beyond its new size
+	hashedUpTo     int64           // hashes were sent for all existing blocks below this index
+	nextBlock      int64           // all blocks below this index are finished
+	aheadRanges    map[int64]int64 // finished ranges beyond nextBlock: first block → count
+	writtenBytes   int64           // bytes that this attempt has written
+	keptBytes      int64           // bytes that an earlier attempt had written
+	blocksWriting  int             // number of blocks that are being written now
+	senderDone     bool            // the sender has sent End or Drop
+	err            error           // why the file cannot be written
+	dropped        bool            // the sender has sent Drop, or the file failed
 }
 
-// large handles a Large frame.
-func (r *Receiver) large(p []byte) error {
+// handleLarge handles a Large frame.
+func (r *Receiver) handleLarge(p []byte) error {
 	f, err := parseLarge(p)
 	if err != nil {
 		return err
 	}
 
-	d, name, err := r.parent(f.dir, f.name)
+	d, name, err := r.resolveParent(f.dir, f.name)
 	if err == nil {
-		err = r.notFile(d)
+		err = r.checkFileAllowed(d)
 	}
 	if err != nil {
 		return err
 	}
 
 	r.mu.Lock()
-	bad := f.id != r.lastFile+1 || len(r.files) >= maxFiles
-	r.lastFile = f.id
+	bad := f.id != r.lastFileID+1 || len(r.files) >= maxFiles
+	r.lastFileID = f.id
 	r.mu.Unlock()
 
 	if bad {
 		return malformed("file %d is out of order, or too many files are open", f.id)
 	}
 	if d.fd == nil {
-		return r.verdict(f.id, Refused, 0)
+		return r.sendVerdict(f.id, VerdictRefused, 0)
 	}
 
-	old, err := replaceable(d.fd, name)
+	old, err := statReplaceable(d.fd, name)
 	if err == nil {
-		err = r.names.admit(d, name)
+		err = r.caseGuard.checkAndAdd(d, name)
 	}
 
-	in := &inFile{largeFrame: f, dir: d, to: name, count: blocks(f.size), ahead: map[int64]int64{}}
+	in := &inFile{largeFrame: f, dir: d, finalName: name, blockCount: blockCount(f.size), aheadRanges: map[int64]int64{}}
 	switch {
 	case err != nil:
-	case r.o.InPlace && old != nil:
-		err = in.openExisting()
+	case r.opts.InPlace && old != nil:
+		err = in.openForOverwrite()
 	default:
 		err = in.open()
 	}
 	if err != nil {
-		if err := r.verdict(f.id, Refused, 0); err != nil {
+		if err := r.sendVerdict(f.id, VerdictRefused, 0); err != nil {
 			return err
 		}
 		return r.failInTurn(d, name, r.suggestInPlace(d, name, err))
@@ -97,50 +97,50 @@ func (r *Receiver) large(p []byte) error {
 
 	r.mu.Lock()
 	r.files[f.id] = in
-	d.left++
-	want := !r.wanted && f.size >= lanesFrom && r.o.WantsLanes != nil
-	r.wanted = r.wanted || want
+	d.pendingEntries++
+	want := !r.lanesRequested && f.size >= minSizeForLanes && r.opts.OnLanesWanted != nil
+	r.lanesRequested = r.lanesRequested || want
 	r.mu.Unlock()
 
 	if want {
-		r.o.WantsLanes()
+		r.opts.OnLanesWanted()
 	}
 
-	return r.verdict(f.id, Send, in.there)
+	return r.sendVerdict(f.id, VerdictSend, in.existingBlocks)
 }
 
 // oldBlocks returns how many blocks may contain earlier data, which a hole must overwrite.
-func (f *inFile) oldBlocks() int64 { return max(f.there, f.existing) }
+func (f *inFile) oldBlocks() int64 { return max(f.existingBlocks, f.inPlaceBlocks) }
 
-// verdict answers a Large frame.
-func (r *Receiver) verdict(id uint32, v byte, there int64) error {
-	return r.main.put(func(b []byte) []byte { return appendGo(b, id, v, there) })
+// sendVerdict answers a Large frame.
+func (r *Receiver) sendVerdict(id uint32, v byte, existingBlocks int64) error {
+	return r.mainLane.putFrame(func(b []byte) []byte { return appendGo(b, id, v, existingBlocks) })
 }
 
-// length returns the size of a block in bytes.
-func (f *largeFrame) length(index int64) int {
+// blockLen returns the size of a block in bytes.
+func (f *largeFrame) blockLen(index int64) int {
 	return int(min(BlockSize, f.size-index*BlockSize))
 }
 
-// file returns the open file with this number. The caller holds r.mu.
-func (r *Receiver) file(id uint32) (*inFile, error) {
+// fileByID returns the open file with this number. The caller holds r.mu.
+func (r *Receiver) fileByID(id uint32) (*inFile, error) {
 	f := r.files[id]
-	if f == nil || f.ended {
+	if f == nil || f.senderDone {
 		return nil, malformed("file %d is not open", id)
 	}
 	return f, nil
 }
 
-// ask handles an Ask frame: it sends the hashes of blocks that an earlier attempt wrote.
-func (r *Receiver) ask(p []byte) error {
+// handleAsk handles an Ask frame: it sends the hashes of blocks that an earlier attempt wrote.
+func (r *Receiver) handleAsk(p []byte) error {
 	id, first, _, err := parseRange(Ask, p)
 	if err != nil {
 		return err
 	}
 
 	r.mu.Lock()
-	f, err := r.file(id)
-	if err == nil && first >= f.there {
+	f, err := r.fileByID(id)
+	if err == nil && first >= f.existingBlocks {
 		err = malformed("block %d does not exist", first)
 	}
 	r.mu.Unlock()
@@ -148,10 +148,10 @@ func (r *Receiver) ask(p []byte) error {
 		return err
 	}
 
-	buf, block := make([]byte, 0, haveAtOnce*hashLen), make([]byte, BlockSize)
-	upTo := min(first+haveAtOnce, f.there)
+	buf, block := make([]byte, 0, maxHashesPerAsk*hashLen), make([]byte, BlockSize)
+	upTo := min(first+maxHashesPerAsk, f.existingBlocks)
 	for i := first; i < upTo; i++ {
-		b := block[:f.length(i)]
+		b := block[:f.blockLen(i)]
 		n, err := f.file.ReadAt(b, i*BlockSize)
 		if err != nil && err != io.EOF {
 			n = 0
@@ -162,13 +162,13 @@ func (r *Receiver) ask(p []byte) error {
 	}
 
 	r.mu.Lock()
-	f.hashed = max(f.hashed, upTo)
+	f.hashedUpTo = max(f.hashedUpTo, upTo)
 	r.mu.Unlock()
 
 	for at := first; at < upTo; {
 		n := min(upTo-at, (MaxPayload-64)/hashLen)
 		part := buf[(at-first)*hashLen : (at-first+n)*hashLen]
-		if err := r.main.put(func(b []byte) []byte { return appendHave(b, id, at, part) }); err != nil {
+		if err := r.mainLane.putFrame(func(b []byte) []byte { return appendHave(b, id, at, part) }); err != nil {
 			return err
 		}
 		at += n
@@ -179,20 +179,20 @@ func (r *Receiver) ask(p []byte) error {
 
 // blockJob is a block that must be written.
 type blockJob struct {
-	f     *inFile
-	index int64
-	sum   [hashLen]byte
-	holes bool   // all-zero pages need not be written
-	data  []byte // the content of the block; a subslice of `frame`
-	frame []byte // the payload of the Block frame
+	f         *inFile
+	index     int64
+	sum       [hashLen]byte
+	skipZeros bool   // all-zero pages need not be written
+	data      []byte // the content of the block; a subslice of `frame`
+	frame     []byte // the payload of the Block frame
 }
 
-// expect parses and checks a Block frame. If the block belongs to a file that has already failed, the returned
+// parseBlock parses and checks a Block frame. If the block belongs to a file that has already failed, the returned
 // job is empty.
-func (r *Receiver) expect(p []byte) (j blockJob, err error) {
-	fl := fields{p: p}
+func (r *Receiver) parseBlock(p []byte) (j blockJob, err error) {
+	fl := fieldReader{p: p}
 	id, index, sum, data := fl.u32(), fl.count(), fl.hash(), fl.rest()
-	if err := fl.end(); err != nil {
+	if err := fl.finish(); err != nil {
 		return j, err
 	}
 
@@ -201,25 +201,25 @@ func (r *Receiver) expect(p []byte) (j blockJob, err error) {
 
 	f := r.files[id]
 	// Ignore blocks of a failed file. The sender may not have heard of the failure yet.
-	if r.fatal != nil || (f == nil && id <= r.lastFile) || (f != nil && (f.bad != nil || f.dropped)) {
+	if r.fatalErr != nil || (f == nil && id <= r.lastFileID) || (f != nil && (f.err != nil || f.dropped)) {
 		return j, nil
 	}
-	if f == nil || index >= f.count || len(data) != f.length(index) {
+	if f == nil || index >= f.blockCount || len(data) != f.blockLen(index) {
 		return j, malformed("unexpected block %d of file %d with %d bytes", index, id, len(data))
 	}
 
-	f.busy++
-	r.writing++
-	return blockJob{f: f, index: index, sum: sum, holes: f.sparse && index >= f.oldBlocks(), data: data, frame: p}, nil
+	f.blocksWriting++
+	r.blocksWriting++
+	return blockJob{f: f, index: index, sum: sum, skipZeros: f.sparse && index >= f.oldBlocks(), data: data, frame: p}, nil
 }
 
-// block handles a Block frame from an additional connection. It writes the block at once.
-func (r *Receiver) block(p []byte) error {
-	j, err := r.expect(p)
+// handleBlock handles a Block frame from an additional connection. It writes the block at once.
+func (r *Receiver) handleBlock(p []byte) error {
+	j, err := r.parseBlock(p)
 	if err != nil || j.f == nil {
 		return err
 	}
-	return r.write(j)
+	return r.writeBlock(j)
 }
 
 const (
@@ -227,72 +227,72 @@ const (
 	// while further blocks arrive. A second goroutine would not help: a file system handles only
 	// one write to a file at a time, and the waiting goroutine would waste processor time.
 	blockWriters = 1
-	// blocksAhead is how many blocks can wait for the writer.
-	blocksAhead = 2
+	// maxQueuedBlocks is how many blocks can wait for the writer.
+	maxQueuedBlocks = 2
 )
 
-// later queues a Block frame from the main connection for a writer goroutine, which takes ownership of the
+// queueBlock queues a Block frame from the main connection for a writer goroutine, which takes ownership of the
 // frame's buffer.
-func (r *Receiver) later(p []byte) error {
-	j, err := r.expect(p)
+func (r *Receiver) queueBlock(p []byte) error {
+	j, err := r.parseBlock(p)
 	if err != nil || j.f == nil {
 		return err
 	}
 
 	if r.blocks == nil {
-		r.blocks = make(chan blockJob, blocksAhead)
-		r.frames = make(chan []byte, blocksAhead+blockWriters+1)
-		for range blocksAhead + blockWriters + 1 {
-			r.frames <- nil
+		r.blocks = make(chan blockJob, maxQueuedBlocks)
+		r.freeBuffers = make(chan []byte, maxQueuedBlocks+blockWriters+1)
+		for range maxQueuedBlocks + blockWriters + 1 {
+			r.freeBuffers <- nil
 		}
 
 		for range blockWriters {
 			r.wg.Go(func() {
 				for j := range r.blocks {
-					err := r.write(j)
-					r.frames <- j.frame
+					err := r.writeBlock(j)
+					r.freeBuffers <- j.frame
 					if err != nil {
-						r.lost(err)
+						r.abortUnlessComplete(err)
 					}
 				}
 			})
 		}
 	}
 
-	r.main.swap((<-r.frames)[:0])
+	r.mainLane.swapBuffer((<-r.freeBuffers)[:0])
 	r.blocks <- j
 	return nil
 }
 
-// write verifies and writes a block. It returns an error only if the whole copy must end.
-func (r *Receiver) write(j blockJob) error {
+// writeBlock verifies and writes a block. It returns an error only if the whole copy must end.
+func (r *Receiver) writeBlock(j blockJob) error {
 	f := j.f
 	defer func() {
 		r.mu.Lock()
 		defer r.mu.Unlock()
-		r.writing--
+		r.blocksWriting--
 		r.workDone.Broadcast()
 	}()
 	var err error
-	if r.o.Sum.of(j.data) != j.sum {
-		err = wire.Refuse(wire.CodeDamaged, "%s: the content was damaged during the transfer", pathOf(f.dir, f.to))
+	if r.opts.Sum.compute(j.data) != j.sum {
+		err = wire.NewRefusal(wire.CodeDamaged, "%s: the content was damaged during the transfer", pathOf(f.dir, f.finalName))
 	} else {
-		err = f.write(j.index, j.data, j.holes)
+		err = f.writeBlock(j.index, j.data, j.skipZeros)
 	}
 
 	r.mu.Lock()
-	f.busy--
-	if err != nil && f.bad == nil {
-		f.bad = err
+	f.blocksWriting--
+	if err != nil && f.err == nil {
+		f.err = err
 	}
 	if err == nil {
-		f.written += int64(len(j.data))
-		r.bytes += int64(len(j.data))
-		err = f.done(j.index, 1)
-	} else if !wire.DiskFull(err) {
+		f.writtenBytes += int64(len(j.data))
+		r.bytesWritten += int64(len(j.data))
+		err = f.markDone(j.index, 1)
+	} else if !wire.IsDiskFull(err) {
 		err = nil // only this file fails
 	} else {
-		err = refusal(err, pathOf(f.dir, f.to))
+		err = newRefusal(err, pathOf(f.dir, f.finalName))
 	}
 
 	canFinalize := f.canFinalize(r)
@@ -304,18 +304,18 @@ func (r *Receiver) write(j blockJob) error {
 		return err
 	}
 
-	return r.ack()
+	return r.reportProgress()
 }
 
-// write writes one block. If the source file is sparse, all-zero pages are skipped to keep the copy sparse. A
+// writeBlock writes one block. If the source file is sparse, all-zero pages are skipped to keep the copy sparse. A
 // block that may hold data from an earlier attempt is always written in full.
-func (f *inFile) write(index int64, data []byte, holes bool) error {
+func (f *inFile) writeBlock(index int64, data []byte, holes bool) error {
 	at := index * BlockSize
 	for len(data) > 0 {
-		n := min(writeAtOnce, len(data))
+		n := min(writeChunkSize, len(data))
 		if holes {
-			for n = 0; n < min(writeAtOnce, len(data)) && !isZero(data[n:min(n+page, len(data))]); {
-				n = min(n+page, len(data))
+			for n = 0; n < min(writeChunkSize, len(data)) && !isZero(data[n:min(n+pageSize, len(data))]); {
+				n = min(n+pageSize, len(data))
 			}
 		}
 
@@ -324,7 +324,7 @@ func (f *inFile) write(index int64, data []byte, holes bool) error {
 				return err
 			}
 		} else {
-			n = min(page, len(data))
+			n = min(pageSize, len(data))
 		}
 		data, at = data[n:], at+int64(n)
 	}
@@ -336,63 +336,63 @@ var zeros [BlockSize]byte
 
 func isZero(b []byte) bool { return bytes.Equal(b, zeros[:len(b)]) }
 
-// done marks a range of blocks as finished. The caller holds Receiver.mu.
-func (f *inFile) done(first, count int64) error {
-	if _, twice := f.ahead[first]; twice || first < f.next {
+// markDone marks a range of blocks as finished. The caller holds Receiver.mu.
+func (f *inFile) markDone(first, count int64) error {
+	if _, twice := f.aheadRanges[first]; twice || first < f.nextBlock {
 		return malformed("block %d arrived twice", first)
 	}
 
-	if first != f.next {
-		if f.ahead[first] = count; len(f.ahead) > aheadBlocks {
-			return malformed("block %d is missing", f.next)
+	if first != f.nextBlock {
+		if f.aheadRanges[first] = count; len(f.aheadRanges) > maxAheadRanges {
+			return malformed("block %d is missing", f.nextBlock)
 		}
 		return nil
 	}
 
 	for more := true; more; {
-		f.next += count
-		if count, more = f.ahead[f.next]; more {
-			delete(f.ahead, f.next)
+		f.nextBlock += count
+		if count, more = f.aheadRanges[f.nextBlock]; more {
+			delete(f.aheadRanges, f.nextBlock)
 		}
 	}
 
 	return nil
 }
 
-// span handles Keep and Hole frames. Both describe a range of blocks without carrying its content.
-func (r *Receiver) span(t Type, p []byte) error {
+// handleKeepOrHole handles Keep and Hole frames. Both describe a range of blocks without carrying its content.
+func (r *Receiver) handleKeepOrHole(t FrameType, p []byte) error {
 	id, first, count, err := parseRange(t, p)
 	if err != nil {
 		return err
 	}
 
 	r.mu.Lock()
-	f, err := r.file(id)
+	f, err := r.fileByID(id)
 	switch {
 	case err != nil:
-	case count == 0 || first >= f.count || count > f.count-first:
+	case count == 0 || first >= f.blockCount || count > f.blockCount-first:
 		err = malformed("a range of %d blocks starting at block %d is empty or goes past the end of file %d", count, first, id)
-	case t == Keep && first+count > f.hashed:
+	case t == Keep && first+count > f.hashedUpTo:
 		err = malformed("the sender skipped block %d as unchanged before it had received the hash of that block", first)
 	}
-	if err != nil || f.bad != nil {
+	if err != nil || f.err != nil {
 		r.mu.Unlock()
 		return err
 	}
 
-	there := f.oldBlocks()
+	existingBlocks := f.oldBlocks()
 	r.mu.Unlock()
 
 	if t == Hole { // an earlier attempt may have left data in these blocks, so overwrite it with zeros
 		block := make([]byte, BlockSize)
-		for i := first; i < min(first+count, there); i++ {
-			b := block[:f.length(i)]
+		for i := first; i < min(first+count, existingBlocks); i++ {
+			b := block[:f.blockLen(i)]
 			n, err := f.file.ReadAt(b, i*BlockSize)
 			if (err == nil || err == io.EOF) && isZero(b[:n]) {
 				continue
 			}
 			if _, err := f.file.WriteAt(zeros[:len(b)], i*BlockSize); err != nil {
-				return r.spoil(f, err)
+				return r.failFile(f, err)
 			}
 		}
 	}
@@ -400,10 +400,10 @@ func (r *Receiver) span(t Type, p []byte) error {
 	size := min((first+count)*BlockSize, f.size) - first*BlockSize
 	r.mu.Lock()
 	if t == Keep {
-		f.kept += size
+		f.keptBytes += size
 	}
-	r.bytes += size
-	err = f.done(first, count)
+	r.bytesWritten += size
+	err = f.markDone(first, count)
 	canFinalize := f.canFinalize(r)
 	r.mu.Unlock()
 	if err == nil && canFinalize {
@@ -413,29 +413,29 @@ func (r *Receiver) span(t Type, p []byte) error {
 		return err
 	}
 
-	return r.ack()
+	return r.reportProgress()
 }
 
-// spoil marks a file as failed. It returns an error only if the disk is full.
-func (r *Receiver) spoil(f *inFile, err error) error {
-	if wire.DiskFull(err) {
-		return refusal(err, pathOf(f.dir, f.to))
+// failFile marks a file as failed. It returns an error only if the disk is full.
+func (r *Receiver) failFile(f *inFile, err error) error {
+	if wire.IsDiskFull(err) {
+		return newRefusal(err, pathOf(f.dir, f.finalName))
 	}
 	r.mu.Lock()
 	defer r.mu.Unlock()
-	f.bad = err
+	f.err = err
 	return nil
 }
 
-// ended handles End and Drop frames. Some of the file's blocks may arrive later, over other connections.
-func (r *Receiver) ended(t Type, p []byte) error {
+// handleEndOrDrop handles End and Drop frames. Some of the file's blocks may arrive later, over other connections.
+func (r *Receiver) handleEndOrDrop(t FrameType, p []byte) error {
 	id, err := parseID(p)
 	if err != nil {
 		return err
 	}
 
 	r.mu.Lock()
-	f, err := r.file(id)
+	f, err := r.fileByID(id)
 	r.mu.Unlock()
 	if err == nil {
 		err = r.awaitTurn(f.dir)
@@ -445,7 +445,7 @@ func (r *Receiver) ended(t Type, p []byte) error {
 	}
 
 	r.mu.Lock()
-	f.ended = true
+	f.senderDone = true
 	f.dropped = f.dropped || t == Drop
 	canFinalize := f.canFinalize(r)
 	r.mu.Unlock()
@@ -460,26 +460,26 @@ func (r *Receiver) ended(t Type, p []byte) error {
 // canFinalize reports whether a file is complete or has failed. If it returns true, the caller must
 // call finalize. The caller holds r.mu.
 func (f *inFile) canFinalize(r *Receiver) bool {
-	return r.files[f.id] == f && f.ended && f.busy == 0 && (f.next == f.count || f.bad != nil || f.dropped)
+	return r.files[f.id] == f && f.senderDone && f.blocksWriting == 0 && (f.nextBlock == f.blockCount || f.err != nil || f.dropped)
 }
 
 // finalize gives a complete file its final name, or closes a failed one.
 func (r *Receiver) finalize(f *inFile) error {
-	err := f.bad
+	err := f.err
 	if err == nil && !f.dropped {
-		err = f.place()
+		err = f.commit()
 	}
 	if err != nil || f.dropped {
 		f.dropped = true
-		f.leave()
-		err = r.suggestInPlace(f.dir, f.to, err)
+		f.abandon()
+		err = r.suggestInPlace(f.dir, f.finalName, err)
 	}
 	if err != nil {
-		err = r.fail(pathOf(f.dir, f.to), err)
+		err = r.failEntry(pathOf(f.dir, f.finalName), err)
 	}
 
-	if !f.dropped || (f.inPlace && f.written > 0) {
-		r.wrote(f.dir, f.to)
+	if !f.dropped || (f.inPlace && f.writtenBytes > 0) {
+		r.recordWritten(f.dir, f.finalName)
 	}
 
 	r.mu.Lock()
@@ -487,11 +487,11 @@ func (r *Receiver) finalize(f *inFile) error {
 	if !f.dropped {
 		r.result.Files++
 		r.result.Bytes += f.size
-		r.result.Kept += f.kept
-		r.checkpoints.dirtied.Add(f.written)
+		r.result.Kept += f.keptBytes
+		r.checkpointer.dirtyBytes.Add(f.writtenBytes)
 	}
 	d := f.dir
-	ready := r.leaves(d)
+	ready := r.finishEntry(d)
 	r.mu.Unlock()
 	if err != nil {
 		return err
@@ -504,21 +504,21 @@ func (r *Receiver) finalize(f *inFile) error {
 	return nil
 }
 
-// place gives a complete file its final name.
-func (f *inFile) place() error {
+// commit gives a complete file its final name.
+func (f *inFile) commit() error {
 	if err := f.file.Truncate(f.size); err != nil { // extends the file if it ends in a hole
 		return err
 	}
 	if f.inPlace {
-		return finishInPlace(f.dir.fd, f.file, f.to, f.mtime)
+		return finishInPlace(f.dir.fd, f.file, f.finalName, f.mtime)
 	}
 
-	old, err := replaceable(f.dir.fd, f.to)
+	old, err := statReplaceable(f.dir.fd, f.finalName)
 	if err != nil {
 		return err
 	}
 
-	if err := place(f.dir.fd, f.file, f.tmp, f.to, f.mode, f.mtime, old, nil); err != nil {
+	if err := renameIntoPlace(f.dir.fd, f.file, f.tmpName, f.finalName, f.mode, f.mtime, old, nil); err != nil {
 		return err
 	}
 

@@ -11,12 +11,12 @@ import (
 
 // RelayOptions holds Relay's callbacks. They must be safe for concurrent use.
 type RelayOptions struct {
-	OnProblem func(Problem)            // called for each file or directory that is not copied
-	Progress  func(files, bytes int64) // called with the number of files and bytes written so far
-	// WantsLanes is called once, when the sender announces the first file that is large enough to
+	OnProblem  func(Problem)            // called for each file or directory that is not copied
+	OnProgress func(files, bytes int64) // called with the number of files and bytes written so far
+	// OnLanesWanted is called once, when the sender announces the first file that is large enough to
 	// be copied faster over additional connections.
-	WantsLanes func()
-	Flushed    CheckpointFunc
+	OnLanesWanted func()
+	OnCheckpoint  CheckpointFunc
 	// Codec must be set if both machines have agreed on compression.
 	Codec NewCodec
 	// Pacing must be set if both machines have agreed on pacing.
@@ -30,13 +30,13 @@ func Relay(ctx context.Context, from, to net.Conn, o RelayOptions) (Result, erro
 	ctx, end := context.WithCancelCause(ctx)
 	defer end(nil)
 
-	y := &relaying{o: o}
+	y := &relayState{opts: o}
 	down := newLane(ctx, from, receiving, newCompression(o.Codec), o.Pacing)
 	up := newLane(ctx, to, sending, newCompression(o.Codec), o.Pacing)
 	var wg sync.WaitGroup
-	wg.Go(func() { end(pass(down, up, y.fromSender)) })
+	wg.Go(func() { end(forwardFrames(down, up, y.inspectSenderFrame)) })
 
-	err := pass(up, down, y.fromReceiver)
+	err := forwardFrames(up, down, y.inspectReceiverFrame)
 	if y.result == nil {
 		if ctx.Err() != nil {
 			err = context.Cause(ctx)
@@ -47,7 +47,7 @@ func Relay(ctx context.Context, from, to net.Conn, o RelayOptions) (Result, erro
 	// The sender hangs up when it has the result. If this process ended earlier, the result could be lost on its way.
 	select {
 	case <-ctx.Done():
-	case <-time.After(resultDelay):
+	case <-time.After(resultTimeout):
 	}
 
 	down.close() // close sends the result to the sender before it closes the connection
@@ -65,9 +65,9 @@ func Relay(ctx context.Context, from, to net.Conn, o RelayOptions) (Result, erro
 	return *y.result, nil
 }
 
-// pass forwards frames in one direction and calls look() for each of them. It returns when look()
+// forwardFrames forwards frames in one direction and calls inspect() for each of them. It returns when inspect()
 // returns an error or the connection ends.
-func pass(from, to *lane, look func(Type, []byte) error) error {
+func forwardFrames(from, to *lane, inspect func(FrameType, []byte) error) error {
 	for {
 		t, p, err := from.Next()
 		if err == io.EOF {
@@ -81,32 +81,32 @@ func pass(from, to *lane, look func(Type, []byte) error) error {
 		}
 
 		if t == Turn {
-			to.turns.Add(1)
+			to.pendingTurns.Add(1)
 		}
-		if err := to.put(func(b []byte) []byte { return appendRaw(b, t, p) }); err != nil {
+		if err := to.putFrame(func(b []byte) []byte { return appendRaw(b, t, p) }); err != nil {
 			return err
 		}
-		if err := look(t, p); err != nil {
+		if err := inspect(t, p); err != nil {
 			return err
 		}
 	}
 }
 
-type relaying struct {
-	o      RelayOptions
-	wanted bool // WantsLanes was called
-	result *Result
+type relayState struct {
+	opts           RelayOptions
+	lanesRequested bool // OnLanesWanted was called
+	result         *Result
 }
 
-func (y *relaying) fromSender(t Type, p []byte) error {
+func (y *relayState) inspectSenderFrame(t FrameType, p []byte) error {
 	switch t {
 	case ProblemReport:
 		return y.handleProblem(p)
 	case Large:
 		f, err := parseLarge(p)
-		if err == nil && f.size >= lanesFrom && !y.wanted && y.o.WantsLanes != nil {
-			y.wanted = true
-			y.o.WantsLanes()
+		if err == nil && f.size >= minSizeForLanes && !y.lanesRequested && y.opts.OnLanesWanted != nil {
+			y.lanesRequested = true
+			y.opts.OnLanesWanted()
 		}
 		return err
 	}
@@ -114,40 +114,40 @@ func (y *relaying) fromSender(t Type, p []byte) error {
 	return nil
 }
 
-func (y *relaying) fromReceiver(t Type, p []byte) error {
+func (y *relayState) inspectReceiverFrame(t FrameType, p []byte) error {
 	switch t {
 	case ProblemReport:
 		return y.handleProblem(p)
 	case Flushed:
-		return y.o.Flushed.hear(p)
+		return y.opts.OnCheckpoint.handleFlushed(p)
 	case Ack:
-		f := fields{p: p}
+		f := fieldReader{p: p}
 		files, bytes := f.count(), f.count()
-		if err := f.end(); err != nil {
+		if err := f.finish(); err != nil {
 			return err
 		}
-		if y.o.Progress != nil {
-			y.o.Progress(files, bytes)
+		if y.opts.OnProgress != nil {
+			y.opts.OnProgress(files, bytes)
 		}
 	case Done:
 		var r Result
-		if len(p) > maxDoc || json.Unmarshal(p, &r) != nil {
+		if len(p) > maxJSONPayload || json.Unmarshal(p, &r) != nil {
 			return malformed("result is not JSON")
 		}
 		y.result = &r
-		return errOver
+		return errCopyOver
 	}
 
 	return nil
 }
 
-func (y *relaying) handleProblem(p []byte) error {
+func (y *relayState) handleProblem(p []byte) error {
 	var problem Problem
-	if len(p) > maxDoc || json.Unmarshal(p, &problem) != nil {
+	if len(p) > maxJSONPayload || json.Unmarshal(p, &problem) != nil {
 		return malformed("problem report is not JSON")
 	}
-	if y.o.OnProblem != nil {
-		y.o.OnProblem(problem)
+	if y.opts.OnProblem != nil {
+		y.opts.OnProblem(problem)
 	}
 	return nil
 }

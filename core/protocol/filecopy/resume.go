@@ -17,11 +17,11 @@ import (
 // answers in the same order. When a file's turn comes, the sender skips it if its own hash is the same.
 //
 // The receiver hashes a file only if its size and time are those in the query. A sender thus learns nothing about other files.
-// With ReceiveOptions.SkipAnyTime, the size is enough, and a skipped file gets the source's time, as a replaced one would.
+// With ReceiveOptions.SkipIgnoresMtime, the size is enough, and a skipped file gets the source's time, as a replaced one would.
 // The query for a large file can then include samples. If they differ, neither side hashes the file. Equal samples prove nothing.
 
 // maxQueries is how many queries can be unanswered. It covers the sender's queue, and one task at each of its ends.
-const maxQueries = (maxLookahead + 2) * handful
+const maxQueries = (maxLookahead + 2) * smallFilesPerTask
 
 // queryFrame is the payload of Query.
 type queryFrame struct {
@@ -31,12 +31,12 @@ type queryFrame struct {
 }
 
 func (q queryFrame) payload(b []byte) []byte {
-	return append(u64(u64(u32(b, q.dir), uint64(q.mtime)), uint64(q.size)), q.name...)
+	return append(appendU64(appendU64(appendU32(b, q.dir), uint64(q.mtime)), uint64(q.size)), q.name...)
 }
 
-func parseQuery(f *fields) (queryFrame, error) {
+func parseQuery(f *fieldReader) (queryFrame, error) {
 	q := queryFrame{dir: f.u32(), mtime: f.i64(), size: f.count(), name: string(f.rest())}
-	return q, errors.Join(f.end(), checkName(q.dir, q.name))
+	return q, errors.Join(f.finish(), checkName(q.dir, q.name))
 }
 
 // outQuery is a query that was sent.
@@ -46,10 +46,10 @@ type outQuery struct {
 	hash     []byte
 }
 
-// query asks for the hash of a file. It returns nil unless the copy skips existing files. `samples` can be nil. Only the
+// sendQuery asks for the hash of a file. It returns nil unless the copy skips existing files. `samples` can be nil. Only the
 // walk calls it.
-func (s *Sender) query(f queryFrame, samples []byte) *outQuery {
-	if !s.o.Skip {
+func (s *Sender) sendQuery(f queryFrame, samples []byte) *outQuery {
+	if !s.opts.SkipExisting {
 		return nil
 	}
 
@@ -63,23 +63,23 @@ func (s *Sender) query(f queryFrame, samples []byte) *outQuery {
 	if samples != nil {
 		kind = Sampled
 	}
-	if err := s.main.gather(func(b []byte) []byte { return appendRaw(b, kind, f.payload(samples)) }); err != nil {
-		s.end(err)
+	if err := s.mainLane.putBatched(func(b []byte) []byte { return appendRaw(b, kind, f.payload(samples)) }); err != nil {
+		s.cancel(err)
 	}
 
 	return q
 }
 
-// samples returns the samples for a query, or nil.
-func (s *Sender) samples(file *os.File, st *unix.Stat_t) []byte {
-	if !s.o.Skip || !s.o.Samples {
+// sampleHash returns the samples for a query, or nil.
+func (s *Sender) sampleHash(file *os.File, st *unix.Stat_t) []byte {
+	if !s.opts.SkipExisting || !s.opts.SendSamples {
 		return nil
 	}
 	return hashSamples(file, st.Size)
 }
 
-// takeHash handles a Hash frame.
-func (s *Sender) takeHash(p []byte) error {
+// handleHash handles a Hash frame.
+func (s *Sender) handleHash(p []byte) error {
 	if len(s.queries) == 0 || (len(p) != 0 && len(p) != hashLen) {
 		return malformed("the receiver sent a hash that is invalid, or was not requested")
 	}
@@ -101,9 +101,9 @@ func (s *Sender) awaitHash(q *outQuery) []byte {
 	default:
 	}
 
-	s.awaiting.Store(true)
-	defer s.awaiting.Store(false)
-	s.main.flush()
+	s.awaitingHash.Store(true)
+	defer s.awaitingHash.Store(false)
+	s.mainLane.flush()
 
 	select {
 	case <-q.answered:
@@ -138,9 +138,9 @@ func (s *Sender) receiverHas(o *outFile) bool {
 	return err == nil && versionOf(now) == versionOf(o.st)
 }
 
-// same tells the receiver that it already has a file that was not announced.
-func (s *Sender) same(q *outQuery) error {
-	return s.main.gather(func(b []byte) []byte { return appendRaw(b, Same, q.payload([]byte{0})) })
+// sendSame tells the receiver that it already has a file that was not announced.
+func (s *Sender) sendSame(q *outQuery) error {
+	return s.mainLane.putBatched(func(b []byte) []byte { return appendRaw(b, Same, q.payload([]byte{0})) })
 }
 
 // hashFile returns nil if it cannot read `size` bytes.
@@ -163,7 +163,7 @@ func hashFile(ctx context.Context, file *os.File, size int64) []byte {
 
 // The samples of a file are its start, its end, and evenly spaced pieces in between. These constants are part of the protocol.
 const (
-	sampledFrom    = 2 << 20 // a smaller file is read in about the time of a seek
+	minSampledSize = 2 << 20 // a smaller file is read in about the time of a seek
 	sampleSize     = 16 << 10
 	bytesPerSample = 8 << 20
 	maxSamples     = 16
@@ -171,7 +171,7 @@ const (
 
 // hashSamples returns nil if the file is too small to sample, or cannot be read.
 func hashSamples(file *os.File, size int64) []byte {
-	if size < sampledFrom {
+	if size < minSampledSize {
 		return nil
 	}
 
@@ -195,8 +195,8 @@ type inQuery struct {
 	samples []byte // see hashSamples; can be nil
 }
 
-// locate reads the fields of a query, and finds its directory.
-func (r *Receiver) locate(f *fields) (q inQuery, err error) {
+// resolveQuery reads the fields of a query, and finds its directory.
+func (r *Receiver) resolveQuery(f *fieldReader) (q inQuery, err error) {
 	if q.queryFrame, err = parseQuery(f); err != nil {
 		return q, err
 	}
@@ -208,25 +208,25 @@ func (r *Receiver) locate(f *fields) (q inQuery, err error) {
 	defer r.mu.Unlock()
 
 	q.parent = r.dirs[q.dir]
-	if !r.o.Skip || q.parent == nil || q.parent.up {
+	if !r.opts.SkipExisting || q.parent == nil || q.parent.allReceived {
 		return q, malformed("unexpected query in directory %d", q.dir)
 	}
 
 	return q, r.checkItem(q.parent, q.name)
 }
 
-// query handles a Query or Sampled frame. A goroutine answers it, so that a very large file does not stall the connection.
-func (r *Receiver) query(t Type, p []byte) error {
-	f := fields{p: p}
+// handleQuery handles a Query or Sampled frame. A goroutine answers it, so that a very large file does not stall the connection.
+func (r *Receiver) handleQuery(t FrameType, p []byte) error {
+	f := fieldReader{p: p}
 	var samples []byte
 	if t == Sampled {
-		if !r.o.SkipAnyTime { // the sender could test guesses about parts of a file
+		if !r.opts.SkipIgnoresMtime { // the sender could test guesses about parts of a file
 			return malformed("unexpected query with samples")
 		}
 		samples = bytes.Clone(f.take(hashLen))
 	}
 
-	q, err := r.locate(&f)
+	q, err := r.resolveQuery(&f)
 	if err != nil {
 		return err
 	}
@@ -236,32 +236,32 @@ func (r *Receiver) query(t Type, p []byte) error {
 		r.queries = make(chan *inQuery, maxQueries)
 		r.wg.Go(func() {
 			for q := range r.queries {
-				if err := r.answer(*q); err != nil {
-					r.lost(err)
+				if err := r.answerQuery(*q); err != nil {
+					r.abortUnlessComplete(err)
 				}
 			}
 		})
 	}
 
 	r.mu.Lock()
-	q.parent.left++
-	r.pending++
+	q.parent.pendingEntries++
+	r.pendingEntries++
 	r.mu.Unlock()
 
 	r.queries <- &q
 	return nil
 }
 
-func (r *Receiver) answer(q inQuery) error {
+func (r *Receiver) answerQuery(q inQuery) error {
 	hash := r.hashExisting(q)
-	err := r.main.gather(func(b []byte) []byte { return appendRaw(b, Hash, hash) })
+	err := r.mainLane.putBatched(func(b []byte) []byte { return appendRaw(b, Hash, hash) })
 	if len(r.queries) == 0 {
-		r.main.flush()
+		r.mainLane.flush()
 	}
 
 	r.mu.Lock()
-	r.pending--
-	ready := r.leaves(q.parent)
+	r.pendingEntries--
+	ready := r.finishEntry(q.parent)
 	r.mu.Unlock()
 
 	if ready {
@@ -273,10 +273,10 @@ func (r *Receiver) answer(q inQuery) error {
 
 // hashExisting returns nil unless the file exists and could be skipped.
 func (r *Receiver) hashExisting(q inQuery) []byte {
-	if q.parent.fd == nil || q.parent.fresh {
+	if q.parent.fd == nil || q.parent.isNew {
 		return nil
 	}
-	old, _ := replaceable(q.parent.fd, q.name) // writing the file reports the error
+	old, _ := statReplaceable(q.parent.fd, q.name) // writing the file reports the error
 	if old == nil || old.Size != q.size {
 		return nil
 	}
@@ -294,16 +294,16 @@ func (r *Receiver) hashExisting(q inQuery) []byte {
 		return nil
 	}
 	if q.size > MaxSmall { // do not delay the earlier answers
-		r.main.flush()
+		r.mainLane.flush()
 	}
 	return hashFile(r.ctx, file, q.size)
 }
 
-// same handles a Same frame.
-func (r *Receiver) same(p []byte) error {
-	f := fields{p: p}
+// handleSame handles a Same frame.
+func (r *Receiver) handleSame(p []byte) error {
+	f := fieldReader{p: p}
 	wasAnnounced := f.u8() == 1
-	q, err := r.locate(&f)
+	q, err := r.resolveQuery(&f)
 	if err != nil || q.parent.fd == nil {
 		return err
 	}
@@ -311,50 +311,50 @@ func (r *Receiver) same(p []byte) error {
 		return err
 	}
 	if !wasAnnounced {
-		if err := r.names.admit(q.parent, q.name); err != nil {
-			return r.fail(pathOf(q.parent, q.name), err)
+		if err := r.caseGuard.checkAndAdd(q.parent, q.name); err != nil {
+			return r.failEntry(pathOf(q.parent, q.name), err)
 		}
 	}
 
-	if r.o.SkipAnyTime {
+	if r.opts.SkipIgnoresMtime {
 		if err := r.updateTime(q); err != nil {
-			return r.fail(pathOf(q.parent, q.name), err)
+			return r.failEntry(pathOf(q.parent, q.name), err)
 		}
 	}
 
-	r.checkpoints.own.add(q.parent, q.name)
+	r.checkpointer.entries.add(q.parent, q.name)
 	r.countSkipped(q.size)
-	return r.ack()
+	return r.reportProgress()
 }
 
-// sparseFrom is the size above which holes take noticeable time to hash. Smaller files often look sparse only because the
+// minSparseSize is the size above which holes take noticeable time to hash. Smaller files often look sparse only because the
 // file system compresses them.
-const sparseFrom = 64 << 20
+const minSparseSize = 64 << 20
 
 // maySetTime reports whether a file with the right content needs only a new time, rather than a new copy.
 func (r *Receiver) maySetTime(old *unix.Stat_t) bool {
 	uid := os.Geteuid()
 	isOwner := uid == 0 || uid == int(old.Uid)
 	hasOtherLinks := old.Nlink > 1
-	comparesBlocks := r.o.InPlace && old.Size > MaxSmall                  // see openExisting
-	isMostlyHoles := old.Size > sparseFrom && old.Blocks*512 < old.Size/2 // sending skips holes, but hashing reads them
-	return r.o.SkipAnyTime && isOwner && !hasOtherLinks && !comparesBlocks && !isMostlyHoles
+	comparesBlocks := r.opts.InPlace && old.Size > MaxSmall                  // see openForOverwrite
+	isMostlyHoles := old.Size > minSparseSize && old.Blocks*512 < old.Size/2 // sending skips holes, but hashing reads them
+	return r.opts.SkipIgnoresMtime && isOwner && !hasOtherLinks && !comparesBlocks && !isMostlyHoles
 }
 
 // updateTime gives a skipped file the source's time. It leaves a file alone that another program has since removed or resized.
 func (r *Receiver) updateTime(q inQuery) error {
-	old, _ := replaceable(q.parent.fd, q.name)
+	old, _ := statReplaceable(q.parent.fd, q.name)
 	if old == nil || old.Size != q.size || mtimeOf(old) == q.mtime {
 		return nil
 	}
 	if !r.maySetTime(old) {
-		return wire.Refuse(wire.CodeChanged, "%s changed during the copy", pathOf(q.parent, q.name))
+		return wire.NewRefusal(wire.CodeChanged, "%s changed during the copy", pathOf(q.parent, q.name))
 	}
 
-	if err := setTimeAt(q.parent.fd, q.name, q.mtime); err != nil && !r.o.InPlace { // as in finishInPlace
+	if err := setTimeAt(q.parent.fd, q.name, q.mtime); err != nil && !r.opts.InPlace { // as in finishInPlace
 		return err
 	}
-	r.wrote(q.parent, q.name)
+	r.recordWritten(q.parent, q.name)
 	return nil
 }
 
@@ -364,8 +364,8 @@ func (r *Receiver) countSkipped(size int64) {
 	defer r.mu.Unlock()
 	r.result.Files++
 	r.result.Bytes += size
-	if r.o.Resume {
+	if r.opts.Resume {
 		r.result.Kept += size
 	}
-	r.bytes += size
+	r.bytesWritten += size
 }

@@ -33,7 +33,7 @@ func TestResumedCopySendsOnlyFilesThatDiffer(t *testing.T) {
 		t.Fatal(err)
 	}
 
-	const count, small, large = 2 * (minLookahead + 2) * handful, 1000, 1 << 20
+	const count, small, large = 2 * (minLookahead + 2) * smallFilesPerTask, 1000, 1 << 20
 	for i := range count {
 		put(fmt.Sprint("/from/", i), "a", small)
 	}
@@ -98,7 +98,7 @@ func TestEqualContentWithAnotherTime(t *testing.T) {
 				if o.sent != nil || o.received != nil || o.result.Files != 1 || (o.result.Kept > 0) != c.wantSkipped {
 					t.Errorf("got %+v, want one file, skipped: %t", o, c.wantSkipped)
 				}
-				for name, got := range look(t, a.to) {
+				for name, got := range readTree(t, a.to) {
 					if got != want {
 						t.Errorf("%s: got mode %v and time %d, want %v, %d and the new content", name, got.mode, got.mtime, want.mode, want.mtime)
 					}
@@ -112,15 +112,15 @@ func TestEqualContentWithAnotherTime(t *testing.T) {
 }
 
 func TestLargeSparseFileIsNotHashedForItsTime(t *testing.T) {
-	r := &Receiver{o: ReceiveOptions{SkipAnyTime: true}}
+	r := &Receiver{opts: ReceiveOptions{SkipIgnoresMtime: true}}
 	for _, c := range []struct {
 		name            string
 		size, allocated int64
 		want            bool
 	}{
 		{"dense", 1 << 30, 1 << 30, true},
-		{"compressed", sparseFrom, 4096, true},
-		{"disk image", sparseFrom + 1, 4096, false},
+		{"compressed", minSparseSize, 4096, true},
+		{"disk image", minSparseSize + 1, 4096, false},
 	} {
 		t.Run(c.name, func(t *testing.T) {
 			old := &unix.Stat_t{Size: c.size, Blocks: c.allocated / 512, Nlink: 1, Uid: uint32(os.Geteuid())}
@@ -138,7 +138,7 @@ func FuzzResumedReceiver(f *testing.F) {
 	}
 	f.Fuzz(func(t *testing.T, sent []byte) {
 		dir := t.TempDir()
-		frames(sent).received(t, dir+"/to", "to", ReceiveOptions{Recursive: true, Resume: true, SkipAnyTime: true})
+		frames(sent).received(t, dir+"/to", "to", ReceiveOptions{Recursive: true, Resume: true, SkipIgnoresMtime: true})
 		if entries, _ := os.ReadDir(dir); len(entries) > 1 {
 			t.Errorf("the copy has left its destination: %v", entries)
 		}
@@ -166,13 +166,13 @@ func TestCutCopyOverOlderVersionEndsEqual(t *testing.T) {
 		a := attempt{from: dir + "/from", to: dir + "/to", as: wire.TreeNamed, sum: XXH64, inPlace: rapid.Bool().Draw(rt, "in place")}
 		buildFixedTimes(rt, a.to, sizes)
 		buildFixedTimes(rt, a.from, sizes)
-		log := bytes.Repeat([]byte("line\n"), worthKeeping/3)
+		log := bytes.Repeat([]byte("line\n"), minPartialSize/3)
 		must(rt, os.WriteFile(a.from+"/log", log, 0o600))
 
 		for range rapid.IntRange(1, 3).Draw(rt, "cuts") {
 			a.cut = 1 + rapid.Int64Range(0, 20).Draw(rt, "cut")*100_000 + rapid.Int64Range(0, 99_999).Draw(rt, "more")
 			a.run(t)
-			if partial, _ := filepath.Glob(a.to + "/" + tempName + "*"); len(partial) > 1 {
+			if partial, _ := filepath.Glob(a.to + "/" + tempPrefix + "*"); len(partial) > 1 {
 				rt.Fatalf("want at most the log's partial file, got %v", partial)
 			}
 
@@ -206,7 +206,7 @@ func interruptLog(t *testing.T) (a attempt, partial string) {
 	a = attempt{from: dir + "/from", to: dir + "/to", plain: true, sum: XXH64, cut: 3 << 20}
 	write(t, a.from, strings.Repeat("a", 4<<20), 0o600)
 	a.run(t)
-	left, _ := filepath.Glob(dir + "/" + tempName + "*")
+	left, _ := filepath.Glob(dir + "/" + tempPrefix + "*")
 	if len(left) != 1 {
 		t.Fatalf("want one partial file, got %v", left)
 	}
@@ -219,7 +219,7 @@ func TestPartialFileIsResumed(t *testing.T) {
 		"the source grew": func(a attempt, _ string) error { return os.Truncate(a.from, 5<<20) },
 		"an older fleet left it": func(a attempt, partial string) error {
 			st, _ := os.Stat(a.from)
-			return os.Rename(partial, filepath.Dir(partial)+"/"+olderPartName(largeFrame{size: st.Size(), mtime: st.ModTime().UnixNano()}, "to"))
+			return os.Rename(partial, filepath.Dir(partial)+"/"+legacyPartName(largeFrame{size: st.Size(), mtime: st.ModTime().UnixNano()}, "to"))
 		},
 	} {
 		a, partial := interruptLog(t)
@@ -227,7 +227,7 @@ func TestPartialFileIsResumed(t *testing.T) {
 			t.Fatal(err)
 		}
 		o := a.run(t)
-		if left, _ := filepath.Glob(filepath.Dir(partial) + "/" + tempName + "*"); o.received != nil || o.result.Kept < worthKeeping || len(left) > 0 {
+		if left, _ := filepath.Glob(filepath.Dir(partial) + "/" + tempPrefix + "*"); o.received != nil || o.result.Kept < minPartialSize || len(left) > 0 {
 			t.Errorf("%s: want a resumed copy and no partial file, got %+v and %v", name, o, left)
 		}
 	}
@@ -254,7 +254,7 @@ func TestPartialFileOfRunningCopyIsLeftAlone(t *testing.T) {
 }
 
 func TestSamplesOnlyRuleOutFiles(t *testing.T) { // R34
-	old := strings.Repeat("o", sampledFrom)
+	old := strings.Repeat("o", minSampledSize)
 	edited := func(at int) string { return old[:at] + "x" + old[at+1:] }
 	for _, c := range []struct {
 		name, content       string
@@ -284,8 +284,8 @@ func TestSamplesOnlyRuleOutFiles(t *testing.T) { // R34
 
 // receiverHashes reports whether a receiver answers a sender's first query with a hash.
 func receiverHashes(t *testing.T, from, to string) bool {
-	src, srcErr := OpenSource(Local{}, from, false)
-	dst, dstErr := OpenDestination(Local{}, to, "", "")
+	src, srcErr := OpenSource(LocalFS{}, from, false)
+	dst, dstErr := OpenDestination(LocalFS{}, to, "", "")
 	if err := errors.Join(srcErr, dstErr); err != nil {
 		t.Fatal(err)
 	}
@@ -299,8 +299,10 @@ func receiverHashes(t *testing.T, from, to string) bool {
 	receiver, answers := pair(t)
 	defer answers.Close()
 
-	wg.Go(func() { NewSender(t.Context(), sender, src, SendOptions{Skip: true, Samples: true}).Run() })
-	wg.Go(func() { NewReceiver(t.Context(), receiver, dst, ReceiveOptions{Skip: true, SkipAnyTime: true}).Run() })
+	wg.Go(func() { NewSender(t.Context(), sender, src, SendOptions{SkipExisting: true, SendSamples: true}).Run() })
+	wg.Go(func() {
+		NewReceiver(t.Context(), receiver, dst, ReceiveOptions{SkipExisting: true, SkipIgnoresMtime: true}).Run()
+	})
 	wg.Go(func() { io.Copy(answers, queries) })
 
 	for r := NewReader(answers); ; {
@@ -315,8 +317,8 @@ func receiverHashes(t *testing.T, from, to string) bool {
 }
 
 func TestDownloadRefusesSamples(t *testing.T) {
-	query := frames(appendRaw(nil, Sampled, queryFrame{size: sampledFrom}.payload(make([]byte, hashLen))))
-	if _, _, err := query.received(t, t.TempDir(), "file", ReceiveOptions{Skip: true}); !errors.Is(err, ErrMalformed) {
+	query := frames(appendRaw(nil, Sampled, queryFrame{size: minSampledSize}.payload(make([]byte, hashLen))))
+	if _, _, err := query.received(t, t.TempDir(), "file", ReceiveOptions{SkipExisting: true}); !errors.Is(err, ErrMalformed) {
 		t.Errorf("got %v, want ErrMalformed", err)
 	}
 }

@@ -21,22 +21,22 @@ type outFile struct {
 	name string
 	file *os.File
 	st   *unix.Stat_t // from before the file was read
-	// anyLaneBelow is the first block that must not overtake a Revise frame, and therefore uses the main lane.
-	anyLaneBelow int64
+	// mainLaneFrom is the first block that must not overtake a Revise frame, and therefore uses the main lane.
+	mainLaneFrom int64
 
-	generated *bytes.Reader // the content of a generated file; nil for other files
-	sent      blockDigest   // of the blocks that were read
+	generated  *bytes.Reader // the content of a generated file; nil for other files
+	sentDigest blockDigest   // of the blocks that were read
 
-	query   *outQuery     // nil unless the copy skips existing files
-	verdict chan byte     // the receiver's answer
-	haveAll chan struct{} // signals that all requested hashes have arrived
+	query         *outQuery     // nil unless the copy skips existing files
+	verdict       chan byte     // the receiver's answer
+	hashesArrived chan struct{} // signals that all requested hashes have arrived
 
 	// Sender.mu protects the fields below.
-	answered bool   // the receiver has answered
-	there    int64  // number of blocks that the receiver has from an earlier attempt
-	wanted   int64  // end (exclusive) of the block range requested by the last Ask frame
-	haveFrom int64  // index of the first block whose hash is in `have`
-	have     []byte // hashes of the receiver's blocks, one after the other
+	answered       bool   // the receiver has answered
+	existingBlocks int64  // number of blocks that the receiver has from an earlier attempt
+	askedUpTo      int64  // end (exclusive) of the block range requested by the last Ask frame
+	hashesFrom     int64  // index of the first block whose hash is in receiverHashes
+	receiverHashes []byte // hashes of the receiver's blocks, one after the other
 }
 
 func (o *outFile) release() {
@@ -48,13 +48,13 @@ func (o *outFile) release() {
 
 // send waits for the receiver's answer and sends the content.
 func (o *outFile) send(s *Sender) error {
-	defer func() { <-s.large }()
+	defer func() { <-s.announceSem }()
 	return s.sendAnnounced(o)
 }
 
 // sendUnannounced announces and sends a described file whose turn has come, which costs a round trip.
 func (s *Sender) sendUnannounced(o *outFile) error {
-	if err := s.register(o); err != nil {
+	if err := s.announce(o); err != nil {
 		return err
 	}
 	return s.sendAnnounced(o)
@@ -63,62 +63,62 @@ func (s *Sender) sendUnannounced(o *outFile) error {
 func (s *Sender) sendAnnounced(o *outFile) error {
 	defer func() {
 		s.mu.Lock()
-		delete(s.open, o.id)
+		delete(s.openFiles, o.id)
 		s.mu.Unlock()
 	}()
 
 	var verdict byte
-	s.main.flush()
+	s.mainLane.flush()
 	select {
 	case verdict = <-o.verdict:
 	case <-s.ctx.Done():
 		return context.Cause(s.ctx)
 	}
 
-	if verdict != Send {
+	if verdict != VerdictSend {
 		s.awaitHash(o.query) // keeps the unanswered queries within maxQueries
 		return nil
 	}
 
 	// The file's turn begins after these waits, which can be long.
 	isSame := s.receiverHas(o)
-	if !isSame && o.there > 0 {
-		if err := s.fetch(s.ctx, o, 0); err != nil {
+	if !isSame && o.existingBlocks > 0 {
+		if err := s.fetchHashes(s.ctx, o, 0); err != nil {
 			return err
 		}
 	}
 
-	changed, err := s.revise(o)
+	changed, err := s.reviseFile(o)
 	if err == nil && isSame && !changed {
-		return s.main.put(func(b []byte) []byte { return appendRaw(appendID(b, Drop, o.id), Same, o.query.payload([]byte{1})) })
+		return s.mainLane.putFrame(func(b []byte) []byte { return appendRaw(appendID(b, Drop, o.id), Same, o.query.payload([]byte{1})) })
 	}
 
 	if err == nil {
-		err = s.content(o)
+		err = s.sendBlocks(o)
 	}
 	if err == nil {
-		err = s.verify(o)
+		err = s.verifySent(o)
 	}
 	if err == nil {
-		return s.main.put(func(b []byte) []byte { return appendID(b, End, o.id) })
+		return s.mainLane.putFrame(func(b []byte) []byte { return appendID(b, End, o.id) })
 	}
 	if s.ctx.Err() != nil {
 		return context.Cause(s.ctx)
 	}
 
-	if err := s.main.put(func(b []byte) []byte { return appendID(b, Drop, o.id) }); err != nil {
+	if err := s.mainLane.putFrame(func(b []byte) []byte { return appendID(b, Drop, o.id) }); err != nil {
 		return err
 	}
 
-	return s.skip(o.path, err)
+	return s.reportSkipped(o.path, err)
 }
 
-// content sends the blocks of a file over all lanes.
-func (s *Sender) content(o *outFile) error {
+// sendBlocks sends the blocks of a file over all lanes.
+func (s *Sender) sendBlocks(o *outFile) error {
 	ctx, cancel := context.WithCancelCause(s.ctx)
 	defer cancel(nil)
 
-	jobs := make(chan job)
+	jobs := make(chan outBlock)
 	var workers sync.WaitGroup
 	n := 0
 
@@ -134,7 +134,7 @@ func (s *Sender) content(o *outFile) error {
 					if ctx.Err() != nil {
 						continue
 					}
-					if err := s.work(o, j, buf); err != nil {
+					if err := s.sendBlock(o, j, buf); err != nil {
 						cancel(err)
 					}
 				}
@@ -142,19 +142,19 @@ func (s *Sender) content(o *outFile) error {
 		}
 	}
 
-	err := s.spans(o, func(hole bool, first, count int64) error {
+	err := s.forEachSpan(o, func(hole bool, first, count int64) error {
 		if hole {
-			return s.main.put(func(b []byte) []byte { return appendRange(b, Hole, o.id, first, count) })
+			return s.mainLane.putFrame(func(b []byte) []byte { return appendRange(b, Hole, o.id, first, count) })
 		}
 
 		for i := first; i < first+count; i++ {
-			j := job{index: i}
-			if i < o.there {
-				if err := s.fetch(ctx, o, i); err != nil {
+			j := outBlock{index: i}
+			if i < o.existingBlocks {
+				if err := s.fetchHashes(ctx, o, i); err != nil {
 					return err
 				}
-				copy(j.have[:], o.have[(i-o.haveFrom)*hashLen:])
-				j.compare = true
+				copy(j.receiverHash[:], o.receiverHashes[(i-o.hashesFrom)*hashLen:])
+				j.hasReceiverHash = true
 			}
 
 			grow()
@@ -177,49 +177,49 @@ func (s *Sender) content(o *outFile) error {
 	return err
 }
 
-// job is a block to send. If `compare` is true, the receiver already has content for this block, and `have`
+// outBlock is a block to send. If hasReceiverHash is true, the receiver already has content for this block, and receiverHash
 // is the hash of that content.
-type job struct {
-	index   int64
-	compare bool
-	have    [hashLen]byte
+type outBlock struct {
+	index           int64
+	hasReceiverHash bool
+	receiverHash    [hashLen]byte
 }
 
-// work reads a block and sends it. If the receiver already has the same content, work sends only a
+// sendBlock reads a block and sends it. If the receiver already has the same content, it sends only a
 // Keep frame.
-func (s *Sender) work(o *outFile, j job, buf []byte) error {
-	data, err := o.read(j.index, buf)
+func (s *Sender) sendBlock(o *outFile, j outBlock, buf []byte) error {
+	data, err := o.readBlock(j.index, buf)
 	if err != nil {
 		return err
 	}
 
-	sum := s.o.Sum.of(data)
-	o.sent.add(j.index, sum)
-	if j.compare && sha256.Sum256(data) == j.have {
-		return s.main.put(func(b []byte) []byte { return appendRange(b, Keep, o.id, j.index, 1) })
+	sum := s.opts.Sum.compute(data)
+	o.sentDigest.add(j.index, sum)
+	if j.hasReceiverHash && sha256.Sum256(data) == j.receiverHash {
+		return s.mainLane.putFrame(func(b []byte) []byte { return appendRange(b, Keep, o.id, j.index, 1) })
 	}
 
-	via := s.main
-	if j.index < o.anyLaneBelow {
-		via = s.least()
+	via := s.mainLane
+	if j.index < o.mainLaneFrom {
+		via = s.leastBusyLane()
 	}
 
-	err = via.put(func(b []byte) []byte { return appendBlock(b, o.id, j.index, sum, data) })
+	err = via.putFrame(func(b []byte) []byte { return appendBlock(b, o.id, j.index, sum, data) })
 	if err != nil { // the connection failed, so the copy ends
-		s.end(err)
+		s.cancel(err)
 	}
 
 	return err
 }
 
-// read reads one block into buf.
-func (o *outFile) read(index int64, buf []byte) ([]byte, error) {
+// readBlock reads one block into buf.
+func (o *outFile) readBlock(index int64, buf []byte) ([]byte, error) {
 	var from io.ReaderAt = o.file
 	if o.generated != nil {
 		from = o.generated
 	}
 
-	data := buf[:o.length(index)]
+	data := buf[:o.blockLen(index)]
 	n, err := from.ReadAt(data, index*BlockSize)
 	switch {
 	case n == len(data):
@@ -240,8 +240,8 @@ func (o *outFile) readSmall(buf []byte) ([]byte, *unix.Stat_t, error) {
 	return buf[:o.size], o.st, err
 }
 
-// describe fills in the frame that announces the file, and reads a generated file.
-func (o *outFile) describe(st *unix.Stat_t) error {
+// prepareFrame fills in the frame that announces the file, and reads a generated file.
+func (o *outFile) prepareFrame(st *unix.Stat_t) error {
 	o.setStat(st)
 	if !mayBeGenerated(st) {
 		return nil
@@ -276,75 +276,75 @@ func (o *outFile) setStat(st *unix.Stat_t) {
 	}
 }
 
-// register gives a described file its number, and announces it. The walk and Run both call it.
-func (s *Sender) register(o *outFile) error {
+// announce gives a described file its number, and announces it. The walk and Run both call it.
+func (s *Sender) announce(o *outFile) error {
 	o.verdict = make(chan byte, 1)
-	o.haveAll = make(chan struct{}, 1)
-	o.sent.seed = maphash.MakeSeed()
-	o.anyLaneBelow = math.MaxInt64
+	o.hashesArrived = make(chan struct{}, 1)
+	o.sentDigest.seed = maphash.MakeSeed()
+	o.mainLaneFrom = math.MaxInt64
 
-	s.numbering <- struct{}{}
-	defer func() { <-s.numbering }()
+	s.announceLock <- struct{}{}
+	defer func() { <-s.announceLock }()
 
-	s.lastFile++
-	o.id = s.lastFile
+	s.lastFileID++
+	o.id = s.lastFileID
 
 	s.mu.Lock()
-	s.open[o.id] = o
+	s.openFiles[o.id] = o
 	s.mu.Unlock()
 
-	if err := s.main.put(o.largeFrame.append); err != nil {
+	if err := s.mainLane.putFrame(o.largeFrame.append); err != nil {
 		return err
 	}
 
-	if !s.wanted && o.size >= lanesFrom && s.o.WantsLanes != nil {
-		s.wanted = true
-		s.o.WantsLanes()
+	if !s.lanesRequested && o.size >= minSizeForLanes && s.opts.OnLanesWanted != nil {
+		s.lanesRequested = true
+		s.opts.OnLanesWanted()
 	}
 	return nil
 }
 
-// least returns the lane with the fewest bytes waiting to be sent.
-func (s *Sender) least() *lane {
+// leastBusyLane returns the lane with the fewest bytes waiting to be sent.
+func (s *Sender) leastBusyLane() *lane {
 	s.mu.Lock()
 	defer s.mu.Unlock()
-	best, least := s.lanes[0], s.lanes[0].waiting()
+	best, least := s.lanes[0], s.lanes[0].bufferedBytes()
 	for _, l := range s.lanes[1:] {
-		if n := l.waiting(); n < least {
+		if n := l.bufferedBytes(); n < least {
 			best, least = l, n
 		}
 	}
 	return best
 }
 
-// fetch requests the hashes of the receiver's blocks, starting at `index`, unless the sender already has
+// fetchHashes requests the hashes of the receiver's blocks, starting at `index`, unless the sender already has
 // that block's hash.
-func (s *Sender) fetch(ctx context.Context, o *outFile, index int64) error {
+func (s *Sender) fetchHashes(ctx context.Context, o *outFile, index int64) error {
 	s.mu.Lock()
-	if index < o.haveFrom+int64(len(o.have)/hashLen) && index >= o.haveFrom && o.wanted > index {
+	if index < o.hashesFrom+int64(len(o.receiverHashes)/hashLen) && index >= o.hashesFrom && o.askedUpTo > index {
 		s.mu.Unlock()
 		return nil
 	}
-	o.haveFrom, o.have, o.wanted = index, o.have[:0], min(index+haveAtOnce, o.there)
+	o.hashesFrom, o.receiverHashes, o.askedUpTo = index, o.receiverHashes[:0], min(index+maxHashesPerAsk, o.existingBlocks)
 	s.mu.Unlock()
 
-	if err := s.main.put(func(b []byte) []byte { return appendRange(b, Ask, o.id, index, 0) }); err != nil {
+	if err := s.mainLane.putFrame(func(b []byte) []byte { return appendRange(b, Ask, o.id, index, 0) }); err != nil {
 		return err
 	}
 
 	select {
-	case <-o.haveAll:
+	case <-o.hashesArrived:
 		return nil
 	case <-ctx.Done():
 		return context.Cause(ctx)
 	}
 }
 
-// spans splits a file into runs of holes and runs of data blocks, and calls each() for every run in order.
-func (s *Sender) spans(o *outFile, each func(hole bool, first, count int64) error) error {
-	count := blocks(o.size)
+// forEachSpan splits a file into runs of holes and runs of data blocks, and calls each() for every run in order.
+func (s *Sender) forEachSpan(o *outFile, each func(hole bool, first, count int64) error) error {
+	count := blockCount(o.size)
 	if !o.sparse {
 		return each(false, 0, count)
 	}
-	return o.sparseSpans(count, each)
+	return o.forEachSparseSpan(count, each)
 }

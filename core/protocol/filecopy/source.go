@@ -9,39 +9,39 @@ import (
 	"fleet.example/fleet/core/protocol/wire"
 )
 
-// Files opens the top-level path of a source or destination, following symbolic links. Use Local for
+// FS opens the top-level path of a source or destination, following symbolic links. Use LocalFS for
 // unrestricted access, or an *os.Root to confine paths to one directory. Entries below the top level do not go
-// through Files: they are opened relative to their parent directory, without following links.
-type Files interface {
+// through FS: they are opened relative to their parent directory, without following links.
+type FS interface {
 	Lstat(name string) (fs.FileInfo, error)
 	Stat(name string) (fs.FileInfo, error)
 	OpenFile(name string, flag int, perm fs.FileMode) (*os.File, error)
 	Readlink(name string) (string, error)
 }
 
-// Local opens any path that the process can access.
-type Local struct{}
+// LocalFS opens any path that the process can access.
+type LocalFS struct{}
 
 // Lstat calls os.Lstat.
-func (Local) Lstat(name string) (fs.FileInfo, error) { return os.Lstat(name) }
+func (LocalFS) Lstat(name string) (fs.FileInfo, error) { return os.Lstat(name) }
 
 // Stat calls os.Stat.
-func (Local) Stat(name string) (fs.FileInfo, error) { return os.Stat(name) }
+func (LocalFS) Stat(name string) (fs.FileInfo, error) { return os.Stat(name) }
 
 // OpenFile calls os.OpenFile.
-func (Local) OpenFile(name string, flag int, perm fs.FileMode) (*os.File, error) {
+func (LocalFS) OpenFile(name string, flag int, perm fs.FileMode) (*os.File, error) {
 	return os.OpenFile(name, flag, perm)
 }
 
 // Readlink calls os.Readlink.
-func (Local) Readlink(name string) (string, error) { return os.Readlink(name) }
+func (LocalFS) Readlink(name string) (string, error) { return os.Readlink(name) }
 
 // Source is what a copy reads: an open file or directory, a symbolic link, or a group of those.
 type Source struct {
-	path string
-	file *os.File // nil for a symbolic link
-	st   *unix.Stat_t
-	link string // the target of a symbolic link
+	path       string
+	file       *os.File // nil for a symbolic link
+	st         *unix.Stat_t
+	linkTarget string // the target of a symbolic link
 
 	group *group // if set, the other fields are empty
 }
@@ -58,12 +58,12 @@ func (s *Source) Size() int64 {
 }
 
 // directories returns the identity of each top-level directory.
-func (s *Source) directories() map[version]bool {
+func (s *Source) directories() map[fileVersion]bool {
 	switch {
 	case s.group != nil:
 		return s.group.dirs
 	case kindOf(s.st) == unix.S_IFDIR:
-		return map[version]bool{identityOf(s.st): true}
+		return map[fileVersion]bool{identityOf(s.st): true}
 	}
 	return nil
 }
@@ -79,39 +79,39 @@ func (s *Source) Close() error {
 // OpenSource opens the source of a copy. If `recursive` is false, the source must be a regular file or a
 // symbolic link to one. Otherwise the source can also be a directory, and a symbolic link is copied as a link
 // unless a slash follows its name.
-func OpenSource(t Files, at string, recursive bool) (*Source, error) {
-	look := t.Stat
+func OpenSource(t FS, at string, recursive bool) (*Source, error) {
+	stat := t.Stat
 	if recursive {
-		look = t.Lstat
+		stat = t.Lstat
 	}
 
-	st, err := look(at)
+	st, err := stat(at)
 	if err != nil {
-		return nil, refusal(err, at)
+		return nil, newRefusal(err, at)
 	}
 
 	s := &Source{path: at}
 	switch m := st.Mode(); {
 	case m.IsDir() && !recursive:
-		e := wire.Refuse(wire.CodeNotAFile, "%s is a directory", at)
+		e := wire.NewRefusal(wire.CodeNotAFile, "%s is a directory", at)
 		e.Hint = "use -r to copy a directory and everything in it"
 		return nil, e
 	case m.IsDir():
 		s.file, err = t.OpenFile(at, os.O_RDONLY|unix.O_DIRECTORY|unix.O_NONBLOCK, 0)
 	case m&fs.ModeSymlink != 0:
-		s.link, err = t.Readlink(at)
+		s.linkTarget, err = t.Readlink(at)
 		s.st = &unix.Stat_t{Mode: unix.S_IFLNK, Mtim: unix.NsecToTimespec(st.ModTime().UnixNano())}
 		if err != nil {
-			return nil, refusal(err, at)
+			return nil, newRefusal(err, at)
 		}
 		return s, nil
 	case m.IsRegular():
 		s.file, err = t.OpenFile(at, os.O_RDONLY|unix.O_NONBLOCK|unix.O_NOCTTY, 0)
 	default:
-		return nil, wire.Refuse(wire.CodeNotAFile, "%s is a %s, not a file", at, modeName(m))
+		return nil, wire.NewRefusal(wire.CodeNotAFile, "%s is a %s, not a file", at, modeName(m))
 	}
 	if err != nil {
-		return nil, refusal(err, at)
+		return nil, newRefusal(err, at)
 	}
 
 	s.st, err = statFile(s.file)
@@ -123,7 +123,7 @@ func OpenSource(t Files, at string, recursive bool) (*Source, error) {
 	}
 	if err != nil {
 		s.file.Close()
-		return nil, refusal(err, at)
+		return nil, newRefusal(err, at)
 	}
 
 	return s, nil

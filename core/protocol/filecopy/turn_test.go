@@ -31,7 +31,7 @@ func groupOf(t *testing.T, kinds string) (*Source, *Destination) {
 		}
 	}
 
-	src, err := OpenGroup(items, func(path string) (*Source, error) { return OpenSource(Local{}, path, true) })
+	src, err := OpenGroup(items, func(path string) (*Source, error) { return OpenSource(LocalFS{}, path, true) })
 	if err != nil {
 		t.Fatal(err)
 	}
@@ -154,7 +154,7 @@ func TestNextItemWaitsForSlowFlush(t *testing.T) {
 				}
 			}
 			err := runBoth(NewSender(ctx, x, src, SendOptions{Pacing: NewPacing(c.yields)}),
-				NewReceiver(ctx, y, dst, ReceiveOptions{Pacing: NewPacing(c.yields), Written: flushSlowly}))
+				NewReceiver(ctx, y, dst, ReceiveOptions{Pacing: NewPacing(c.yields), OnWritten: flushSlowly}))
 			if err != nil {
 				t.Errorf("%s: got %v", c.name, err)
 			}

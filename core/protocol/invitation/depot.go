@@ -8,47 +8,47 @@ import (
 	"fleet.example/fleet/core/secret"
 )
 
-// AtDepot is what a depot knows of an invitation. It is one line in the depot's file of signers:
+// DepotEntry is what a depot knows of an invitation. It is one line in the depot's file of signers:
 //
 //	#invitation DIGEST EXPIRES
 //
 // The first key that presents the secret in time is a signer for as long as the line stays. The line has the form of a
 // comment, so that every other reader of the file skips it.
-type AtDepot struct {
+type DepotEntry struct {
 	Digest    secret.Digest // of Servers.DepotSecret
 	ExpiresAt time.Time
 }
 
-const lineStart = "#invitation"
+const linePrefix = "#invitation"
 
 // Line returns the line for the file of signers, with its line break.
-func (a AtDepot) Line() string {
-	return fmt.Sprintf("%s %s %s\n", lineStart, a.Digest.Hex(), a.ExpiresAt.UTC().Format(time.RFC3339))
+func (a DepotEntry) Line() string {
+	return fmt.Sprintf("%s %s %s\n", linePrefix, a.Digest.Hex(), a.ExpiresAt.UTC().Format(time.RFC3339))
 }
 
-// InSigners returns the invitations in a depot's file of signers. A malformed line is only a comment.
-func InSigners(text []byte) (found []AtDepot) {
+// ParseDepotEntries returns the invitations in a depot's file of signers. A malformed line is only a comment.
+func ParseDepotEntries(text []byte) (found []DepotEntry) {
 	for line := range strings.Lines(string(text)) {
 		words := strings.Fields(line)
-		if len(words) != 3 || words[0] != lineStart {
+		if len(words) != 3 || words[0] != linePrefix {
 			continue
 		}
 		digest, digestErr := secret.ParseDigest(words[1])
 		expires, timeErr := time.Parse(time.RFC3339, words[2])
 		if digestErr == nil && timeErr == nil {
-			found = append(found, AtDepot{digest, expires})
+			found = append(found, DepotEntry{digest, expires})
 		}
 	}
 
 	return found
 }
 
-// EndUnused returns a depot's file of signers in which all invitations have expired. A key that has used one stays a signer.
-func EndUnused(signers string) string {
+// ExpireAll returns a depot's file of signers in which all invitations have expired. A key that has used one stays a signer.
+func ExpireAll(signers string) string {
 	var ended strings.Builder
 	for line := range strings.Lines(signers) {
-		for _, a := range InSigners([]byte(line)) {
-			line = AtDepot{Digest: a.Digest, ExpiresAt: time.Unix(0, 0)}.Line()
+		for _, a := range ParseDepotEntries([]byte(line)) {
+			line = DepotEntry{Digest: a.Digest, ExpiresAt: time.Unix(0, 0)}.Line()
 		}
 		ended.WriteString(line)
 	}

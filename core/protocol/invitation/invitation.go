@@ -41,8 +41,8 @@ type Invitation struct {
 	Reusable bool
 	// SSHKeys has the fingerprints of the keys that the invitation is for. They only help to find the key: the servers decide.
 	SSHKeys []string
-	// Replaces is the fingerprint of the person's key that the login removes from the team, or "".
-	Replaces string
+	// ReplacedKey is the fingerprint of the person's key that the login removes from the team, or "".
+	ReplacedKey string
 }
 
 // Directory says where a team's directory is.
@@ -55,7 +55,7 @@ type Directory struct {
 type Servers struct {
 	Plane, CAPin    string
 	Depot, DepotPin string
-	DepotSecret     secret.Text // makes one key a signer of the depot (see AtDepot)
+	DepotSecret     secret.Text // makes one key a signer of the depot (see DepotEntry)
 }
 
 const (
@@ -93,8 +93,8 @@ func (i Invitation) Format() secret.Text {
 		add(wordSSHKey, fingerprint)
 	}
 
-	if i.Replaces != "" {
-		add(wordReplaces, i.Replaces)
+	if i.ReplacedKey != "" {
+		add(wordReplaces, i.ReplacedKey)
 	}
 	if i.TeamPin != "" {
 		add(wordTeamPin, string(i.TeamPin))
@@ -120,7 +120,7 @@ func Parse(text []byte) (i Invitation, err error) {
 		return i, fmt.Errorf("it is longer than %d bytes", MaxSize)
 	}
 
-	words := unwrap(string(textfile.Decode(text)))
+	words := unwrapMailText(string(textfile.Decode(text)))
 	if len(words) == 0 {
 		return i, nil
 	}
@@ -165,7 +165,7 @@ func (i *Invitation) parseTeam(words []string) error {
 		return nil
 	}
 
-	url, err := wire.PlaneURL(valueOf(words, wordDepot))
+	url, err := wire.NormalizePlaneURL(valueOf(words, wordDepot))
 	i.Directory = &Directory{Team: valueOf(words, wordTeam), Depot: url, DepotPin: valueOf(words, wordDepotPin)}
 	if err != nil || !teamlist.IsTeamID(i.Directory.Team) || !isPin(i.Directory.DepotPin) {
 		return errMalformed
@@ -174,7 +174,7 @@ func (i *Invitation) parseTeam(words []string) error {
 	return nil
 }
 
-// parseSSHKeys sets SSHKeys and Replaces.
+// parseSSHKeys sets SSHKeys and ReplacedKey.
 func (i *Invitation) parseSSHKeys(words []string) error {
 	for n, word := range words {
 		if word != wordSSHKey && word != wordReplaces {
@@ -186,7 +186,7 @@ func (i *Invitation) parseSSHKeys(words []string) error {
 		case !wire.IsFingerprint(fingerprint):
 			return errMalformed
 		case word == wordReplaces:
-			i.Replaces = fingerprint
+			i.ReplacedKey = fingerprint
 		default:
 			i.SSHKeys = append(i.SSHKeys, fingerprint)
 		}
@@ -204,8 +204,8 @@ func valueOf(words []string, word string) string {
 }
 
 func parseServers(words []string) (*Servers, error) {
-	plane, planeErr := wire.PlaneURL(valueOf(words, wordPlane))
-	depot, depotErr := wire.PlaneURL(valueOf(words, wordDepot))
+	plane, planeErr := wire.NormalizePlaneURL(valueOf(words, wordPlane))
+	depot, depotErr := wire.NormalizePlaneURL(valueOf(words, wordDepot))
 	s := &Servers{Plane: plane, CAPin: valueOf(words, wordCAPin), Depot: depot, DepotPin: valueOf(words, wordDepotPin),
 		DepotSecret: secret.FromString(valueOf(words, wordDepotSecret))}
 	validPlane := planeErr == nil && isPin(s.CAPin)

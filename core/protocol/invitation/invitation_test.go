@@ -55,9 +55,9 @@ func TestInvitationOfTeamIsWholeOrRefused(t *testing.T) {
 }
 
 func FuzzInSigners(f *testing.F) {
-	f.Add([]byte(AtDepot{Digest: example.Secret.Digest()}.Line()))
+	f.Add([]byte(DepotEntry{Digest: example.Secret.Digest()}.Line()))
 	f.Fuzz(func(t *testing.T, text []byte) {
-		for _, found := range InSigners(text) {
+		for _, found := range ParseDepotEntries(text) {
 			if !strings.Contains(strings.ToLower(string(text)), found.Digest.Hex()) {
 				t.Errorf("the digest %s is not in the file", found.Digest)
 			}
@@ -82,7 +82,7 @@ func TestInvitationSurvivesWrappingAtAnyColumn(t *testing.T) {
 	job.Secret = secret.New("fi_")
 	job.Key = secret.FromString("AGE-SECRET-KEY-1" + strings.Repeat("Q", 58))
 	job.SSHKeys = []string{"SHA256:" + strings.Repeat("A", 43), "SHA256:" + strings.Repeat("E", 43)}
-	job.Replaces = "SHA256:" + strings.Repeat("I", 43)
+	job.ReplacedKey = "SHA256:" + strings.Repeat("I", 43)
 
 	for _, text := range []string{job.Format().Reveal(), ofSetup.Format().Reveal()} {
 		for width := 24; width < 90; width++ {

@@ -31,9 +31,9 @@ var valueLength = map[string]int{
 	wordDepot:       anyLength,
 }
 
-// unwrap returns the words and values of an invitation, and undoes what mail does to long lines. It breaks them at any
+// unwrapMailText returns the words and values of an invitation, and undoes what mail does to long lines. It breaks them at any
 // column, ends the parts with "=" (RFC 2045, 6.7), or quotes them with ">".
-func unwrap(text string) (words []string) {
+func unwrapMailText(text string) (words []string) {
 	parts := strings.Fields(strings.NewReplacer("=\n", "", ">", "").Replace(text))
 	for length := secretLength; len(parts) > 0; {
 		n := partsOfValue(parts, length)

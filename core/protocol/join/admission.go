@@ -31,9 +31,9 @@ type Admission struct {
 	// Credential is generation 1 of the machine's credential. The plane accepts it only to stage generation 2.
 	Credential secret.Text
 	Signer     string      // the public key of the admitting person, in the format of authorized_keys
-	Secret     secret.Text // Opener.Secret
-	Recipient  string      // the public key of Opener.Key
-	OneTime    OneTime     // empty unless a team has admitted the machine
+	Secret     secret.Text // AdmissionOpener.Secret
+	Recipient  string      // the public key of AdmissionOpener.Key
+	OneTime    OneTimeKeys // empty unless a team has admitted the machine
 }
 
 // admissionFile is the JSON form of an Admission.
@@ -57,8 +57,8 @@ type oneTimeFile struct {
 	Seed     string `json:"seed"`
 }
 
-func (f oneTimeFile) keys() OneTime {
-	return OneTime{secret.FromString(f.Audience), secret.FromString(f.Key), secret.FromString(f.Seed)}
+func (f oneTimeFile) keys() OneTimeKeys {
+	return OneTimeKeys{secret.FromString(f.Audience), secret.FromString(f.Key), secret.FromString(f.Seed)}
 }
 
 // Encode returns the content of the file, which contains the secrets.
@@ -66,7 +66,7 @@ func (a *Admission) Encode() ([]byte, error) {
 	b, err := json.Marshal(admissionFile{
 		Schema: schemaAdmission, Machine: a.Machine, Name: a.Name, ExpiresAt: wire.Time{Time: a.ExpiresAt}, Plane: a.Plane, Gate: a.Gate,
 		Credential: a.Credential.Reveal(), Signer: a.Signer, Secret: a.Secret.Reveal(), Recipient: a.Recipient,
-		OneTime: oneTimeFile{a.OneTime.Audience.Reveal(), a.OneTime.Key.Reveal(), a.OneTime.Seed.Reveal()},
+		OneTime: oneTimeFile{a.OneTime.Audience.Reveal(), a.OneTime.Key.Reveal(), a.OneTime.SigningSeed.Reveal()},
 	})
 	return append(b, '\n'), err
 }
@@ -79,13 +79,13 @@ func ParseAdmission(b []byte) (*Admission, error) {
 
 	var f admissionFile
 	if !json.Valid(b) {
-		b = unwrap(b)
+		b = unwrapMailText(b)
 	}
 	if json.Unmarshal(b, &f) != nil || f.Schema != schemaAdmission {
 		return nil, errors.New("it is truncated, or was not created by fleet admit")
 	}
 
-	if field := f.malformed(); field != "" {
+	if field := f.malformedField(); field != "" {
 		return nil, fmt.Errorf("its field %q is malformed", field)
 	}
 
@@ -95,9 +95,9 @@ func ParseAdmission(b []byte) (*Admission, error) {
 	}, nil
 }
 
-// unwrap joins the lines of an admission that mail has wrapped. A line break may have taken the place of a space, and the
+// unwrapMailText joins the lines of an admission that mail has wrapped. A line break may have taken the place of a space, and the
 // only spaces in an admission are those in the lines of a PEM block and after the type of a key.
-func unwrap(b []byte) []byte {
+func unwrapMailText(b []byte) []byte {
 	joined := strings.Join(strings.Fields(string(b)), "")
 	joined = strings.NewReplacer("BEGINCERTIFICATE", "BEGIN CERTIFICATE", "ENDCERTIFICATE", "END CERTIFICATE").Replace(joined)
 	before, signer, found := strings.Cut(joined, `"signer":"`)
@@ -107,9 +107,9 @@ func unwrap(b []byte) []byte {
 	return []byte(before + `"signer":"` + strings.Replace(signer, "AAAA", " AAAA", 1)) // the data of every key begins so
 }
 
-// malformed returns the name of a field that cannot be used, or "".
-func (f *admissionFile) malformed() string {
-	url, urlErr := wire.PlaneURL(f.Plane.URL)
+// malformedField returns the name of a field that cannot be used, or "".
+func (f *admissionFile) malformedField() string {
+	url, urlErr := wire.NormalizePlaneURL(f.Plane.URL)
 	//lint:ignore SA1019 released programs accept only X25519 keys
 	_, recipientErr := age.ParseX25519Recipient(f.Recipient)
 
@@ -172,24 +172,24 @@ func (a *Admission) SealAudienceKey(audienceKey order.AudienceKey) ([]byte, erro
 	return sealed.Bytes(), err
 }
 
-// Opener is what the admitting computer keeps to open the audience and key of one machine.
-type Opener struct {
+// AdmissionOpener is what the admitting computer keeps to open the audience and key of one machine.
+type AdmissionOpener struct {
 	Secret secret.Text // also in the admission file; proves who sealed the audience and key
 	Key    secret.Text // a private age key that never leaves the computer
 }
 
-// NewOpener returns a new Opener, and the value for Admission.Recipient.
-func NewOpener() (o Opener, recipient string, err error) {
+// NewOpener returns a new AdmissionOpener, and the value for Admission.Recipient.
+func NewOpener() (o AdmissionOpener, recipient string, err error) {
 	//lint:ignore SA1019 released programs accept only X25519 keys
 	key, err := age.GenerateX25519Identity()
 	if err != nil {
 		return o, "", fmt.Errorf("cannot create a key for the admission: %w", err)
 	}
-	return Opener{Secret: secret.New("fj_"), Key: secret.FromString(key.String())}, key.Recipient().String(), nil
+	return AdmissionOpener{Secret: secret.New("fj_"), Key: secret.FromString(key.String())}, key.Recipient().String(), nil
 }
 
 // OpenAudienceKey opens the result of Admission.SealAudienceKey for this machine ID.
-func (o Opener) OpenAudienceKey(machine string, sealed []byte) (order.AudienceKey, error) {
+func (o AdmissionOpener) OpenAudienceKey(machine string, sealed []byte) (order.AudienceKey, error) {
 	key, err := age.ParseX25519Identity(o.Key.Reveal())
 	if err != nil {
 		return order.AudienceKey{}, errors.New("the stored admission key is corrupt") // err might contain the key

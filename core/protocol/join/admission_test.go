@@ -27,7 +27,7 @@ func newAddress() order.AudienceKey {
 	return order.AudienceKey{Audience: secret.New("").Digest().Hex(), EncryptionKey: must(order.NewKey()).Recipient()}
 }
 
-func newAdmission(t testing.TB) (*Admission, Opener) {
+func newAdmission(t testing.TB) (*Admission, AdmissionOpener) {
 	t.Helper()
 	opener, recipient, err := NewOpener()
 	if err != nil {

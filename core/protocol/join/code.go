@@ -24,7 +24,7 @@ const (
 
 // Code is an enrollment code. A long code has both parts, and a short code only the first.
 type Code struct {
-	Short  string      // finds the request at the plane; in the form that wire.NormalCode returns
+	Short  string      // finds the request at the plane; in the form that wire.NormalizeCode returns
 	Secret secret.Text // created by the machine, and never sent
 }
 
@@ -38,9 +38,9 @@ func NewCode() Code {
 	return Code{Secret: secret.FromString(string(b[:]))}
 }
 
-// ParseCode reads a short or a long code, with the same tolerance as wire.NormalCode.
+// ParseCode reads a short or a long code, with the same tolerance as wire.NormalizeCode.
 func ParseCode(typed string) (c Code, ok bool) {
-	letters, ok := wire.CodeLetters(typed)
+	letters, ok := wire.NormalizeCodeLetters(typed)
 	if !ok || (len(letters) != wire.CodeLength && len(letters) != LongCodeLength) {
 		return Code{}, false
 	}

@@ -24,22 +24,24 @@ const (
 
 // ImageKey is the secret that all copies of one disk image have until they join.
 type ImageKey struct {
-	Seal secret.Text // encrypts requests; the team's directory has it too
-	Seed secret.Text // of the key that signs requests; only the image has it
+	SealSecret  secret.Text // encrypts requests; the team's directory has it too
+	SigningSeed secret.Text // of the key that signs requests; only the image has it
 }
 
 // Image is what a team knows of an ImageKey. It opens requests, but cannot make one.
 type Image struct {
-	Seal    secret.Text
-	Signing machinekey.Public
+	SealSecret secret.Text
+	SigningKey machinekey.Public
 }
 
 // NewImageKey returns a new key.
-func NewImageKey() ImageKey { return ImageKey{Seal: secret.New(""), Seed: secret.New("fk_")} }
+func NewImageKey() ImageKey {
+	return ImageKey{SealSecret: secret.New(""), SigningSeed: secret.New("fk_")}
+}
 
 // Encode returns the content of the key's file, which contains the secrets.
 func (k ImageKey) Encode() []byte {
-	return []byte(imageKeyTag + " " + k.Seal.Reveal() + " " + k.Seed.Reveal() + "\n")
+	return []byte(imageKeyTag + " " + k.SealSecret.Reveal() + " " + k.SigningSeed.Reveal() + "\n")
 }
 
 // ParseImageKey reads what Encode wrote. Its error never quotes the input.
@@ -48,31 +50,31 @@ func ParseImageKey(b []byte) (ImageKey, error) {
 	if len(words) != 3 || words[0] != imageKeyTag || !isSecret(words[1]) || !isSecret(words[2]) {
 		return ImageKey{}, errors.New("it is not an image key")
 	}
-	return ImageKey{Seal: secret.FromString(words[1]), Seed: secret.FromString(words[2])}, nil
+	return ImageKey{SealSecret: secret.FromString(words[1]), SigningSeed: secret.FromString(words[2])}, nil
 }
 
 // Public returns the part that the team stores.
 func (k ImageKey) Public() (Image, error) {
-	signing, err := machinekey.Derive(k.Seed, imagePurpose)
+	signing, err := machinekey.Derive(k.SigningSeed, imagePurpose)
 	if err != nil {
 		return Image{}, err
 	}
-	return Image{Seal: k.Seal, Signing: signing.Public()}, nil
+	return Image{SealSecret: k.SealSecret, SigningKey: signing.Public()}, nil
 }
 
 // Request is what a copy of an image says when it asks to be approved. Anybody who has the image can say all of it.
 type Request struct {
 	Installation, Credential secret.Digest
 	Keys
-	Serial, Model string // results of Describe; they can be empty
+	Serial, Model string // results of SanitizeDescription; they can be empty
 }
 
-// InMemory starts the Model of a machine whose data directory does not survive a boot. It is no field of its own, because
+// InMemoryPrefix starts the Model of a machine whose data directory does not survive a boot. It is no field of its own, because
 // older command lines refuse a request with more fields.
-const InMemory = "(in memory) "
+const InMemoryPrefix = "(in memory) "
 
-// Describe returns a serial number or a model as a Request has it: printable ASCII, with single spaces.
-func Describe(text string) string {
+// SanitizeDescription returns a serial number or a model as a Request has it: printable ASCII, with single spaces.
+func SanitizeDescription(text string) string {
 	printable := strings.Map(func(c rune) rune {
 		if c < ' ' || c > '~' {
 			return ' '
@@ -99,20 +101,20 @@ func (r Request) Code() Code {
 
 // SealRequest signs a request, and encrypts it for the team. The plane must not learn an audience.
 func (k ImageKey) SealRequest(r Request) ([]byte, error) {
-	signing, err := machinekey.Derive(k.Seed, imagePurpose)
+	signing, err := machinekey.Derive(k.SigningSeed, imagePurpose)
 	if err != nil {
 		return nil, err
 	}
-	signature, err := signing.SignBare(machinekey.Keys, imagePurpose, []byte(r.text()))
+	signature, err := signing.SignRaw(machinekey.Keys, imagePurpose, []byte(r.text()))
 	if err != nil {
 		return nil, err
 	}
-	return seal(k.Seal, imagePurpose, r.text()+"\n"+hex.EncodeToString(signature))
+	return seal(k.SealSecret, imagePurpose, r.text()+"\n"+hex.EncodeToString(signature))
 }
 
 // OpenRequest opens the result of ImageKey.SealRequest. It returns ErrForged for anything else.
 func (i Image) OpenRequest(sealed []byte) (Request, error) {
-	text, err := open(i.Seal, imagePurpose, sealed)
+	text, err := open(i.SealSecret, imagePurpose, sealed)
 	lines := strings.Split(text, "\n")
 	if err != nil || len(lines) != 7 {
 		return Request{}, ErrForged
@@ -121,14 +123,14 @@ func (i Image) OpenRequest(sealed []byte) (Request, error) {
 	installation, installationErr := secret.ParseDigest(lines[0])
 	credential, credentialErr := secret.ParseDigest(lines[1])
 	audienceKey, addressErr := order.ParseAudienceKey(lines[2])
-	r := Request{installation, credential, Keys{audienceKey, machinekey.Public(lines[3])}, Describe(lines[4]), Describe(lines[5])}
-	_, keyErr := r.Signing.SSH()
+	r := Request{installation, credential, Keys{audienceKey, machinekey.Public(lines[3])}, SanitizeDescription(lines[4]), SanitizeDescription(lines[5])}
+	_, keyErr := r.SigningKey.SSH()
 
 	signature, signatureErr := hex.DecodeString(lines[6])
 	if errors.Join(installationErr, credentialErr, addressErr, keyErr, signatureErr) != nil {
 		return Request{}, ErrForged
 	}
-	if i.Signing.VerifyBare(machinekey.Keys, imagePurpose, []byte(r.text()), signature) != nil {
+	if i.SigningKey.VerifyRaw(machinekey.Keys, imagePurpose, []byte(r.text()), signature) != nil {
 		return Request{}, ErrForged
 	}
 

@@ -14,7 +14,7 @@ func FuzzOpenRequest(f *testing.F) { // R7
 	image, _ := key.Public()
 	machine, _ := NewOneTime()
 	own, _ := machine.Public()
-	longest := Describe(strings.Repeat("x", 200))
+	longest := SanitizeDescription(strings.Repeat("x", 200))
 	r := Request{secret.New("").Digest(), secret.New("").Digest(), own, longest, longest}
 
 	sealed, err := key.SealRequest(r)
@@ -26,7 +26,7 @@ func FuzzOpenRequest(f *testing.F) { // R7
 		f.Fatalf("a member gets %v: %v", got, err)
 	}
 
-	byReaderOfRecord, _ := ImageKey{Seal: key.Seal, Seed: secret.New("")}.SealRequest(r)
+	byReaderOfRecord, _ := ImageKey{SealSecret: key.SealSecret, SigningSeed: secret.New("")}.SealRequest(r)
 	byOtherImage, _ := NewImageKey().SealRequest(r)
 	f.Add(byReaderOfRecord)
 	f.Add(byOtherImage)
@@ -58,7 +58,7 @@ func FuzzParseImageKey(f *testing.F) {
 }
 
 func TestDescriptionHasNoControlCharacters(t *testing.T) {
-	if got := Describe(" Till\x1b[2J\u202e 7\x00\n"); got != "Till [2J 7" {
+	if got := SanitizeDescription(" Till\x1b[2J\u202e 7\x00\n"); got != "Till [2J 7" {
 		t.Errorf("got %q", got)
 	}
 }

@@ -9,39 +9,41 @@ import (
 	"fleet.example/fleet/core/secret"
 )
 
-// OneTime has the private keys that stand in for a machine's own until it has joined a team. They are in its admission
+// OneTimeKeys has the private keys that stand in for a machine's own until it has joined a team. They are in its admission
 // file, and their public keys are in its entry. The zero value means that the admission has none.
-type OneTime struct {
-	Audience secret.Text // the audience of the machine's first orders
-	Key      secret.Text // an order.Key for that audience
-	Seed     secret.Text // of the key that signs the machine's own keys
+type OneTimeKeys struct {
+	Audience    secret.Text // the audience of the machine's first orders
+	Key         secret.Text // an order.Key for that audience
+	SigningSeed secret.Text // of the key that signs the machine's own keys
 }
 
-// Keys are the public keys of a machine, or those of a OneTime.
+// Keys are the public keys of a machine, or those of a OneTimeKeys.
 type Keys struct {
 	AudienceKey order.AudienceKey
-	Signing     machinekey.Public
+	SigningKey  machinekey.Public
 }
 
 // NewOneTime returns new keys.
-func NewOneTime() (OneTime, error) {
+func NewOneTime() (OneTimeKeys, error) {
 	key, err := order.NewKey()
 	if err != nil {
-		return OneTime{}, err
+		return OneTimeKeys{}, err
 	}
-	return OneTime{Audience: secret.FromString(secret.New("").Digest().Hex()), Key: key.Secret(), Seed: secret.New("fk_")}, nil
+	return OneTimeKeys{Audience: secret.FromString(secret.New("").Digest().Hex()), Key: key.Secret(), SigningSeed: secret.New("fk_")}, nil
 }
 
 // Empty reports whether there are no keys.
-func (o OneTime) Empty() bool { return o.Audience.Empty() && o.Key.Empty() && o.Seed.Empty() }
+func (o OneTimeKeys) Empty() bool {
+	return o.Audience.Empty() && o.Key.Empty() && o.SigningSeed.Empty()
+}
 
 // Public returns the public keys.
-func (o OneTime) Public() (Keys, error) {
+func (o OneTimeKeys) Public() (Keys, error) {
 	key, err := order.ParseKey(o.Key)
 	if err != nil {
 		return Keys{}, err
 	}
-	signing, err := machinekey.Derive(o.Seed, o.Audience.Reveal())
+	signing, err := machinekey.Derive(o.SigningSeed, o.Audience.Reveal())
 	if err != nil {
 		return Keys{}, err
 	}
@@ -51,23 +53,23 @@ func (o OneTime) Public() (Keys, error) {
 
 func keysPurpose(machine string) string { return "fleet-admission-keys@v1 " + machine }
 
-func (k Keys) text() string { return k.AudienceKey.String() + "\n" + string(k.Signing) }
+func (k Keys) text() string { return k.AudienceKey.String() + "\n" + string(k.SigningKey) }
 
 // SealKeys signs a machine's own keys, and encrypts them for everybody who has its entry. The plane must not learn an
 // audience.
-func (o OneTime) SealKeys(machine string, own Keys) ([]byte, error) {
-	signing, err := machinekey.Derive(o.Seed, o.Audience.Reveal())
+func (o OneTimeKeys) SealKeys(machine string, own Keys) ([]byte, error) {
+	signing, err := machinekey.Derive(o.SigningSeed, o.Audience.Reveal())
 	if err != nil {
 		return nil, err
 	}
-	signature, err := signing.SignBare(machinekey.Keys, machine, []byte(own.text()))
+	signature, err := signing.SignRaw(machinekey.Keys, machine, []byte(own.text()))
 	if err != nil {
 		return nil, err
 	}
 	return seal(o.Audience, keysPurpose(machine), own.text()+"\n"+hex.EncodeToString(signature))
 }
 
-// OpenKeys opens the result of OneTime.SealKeys. The receiver is OneTime.Public.
+// OpenKeys opens the result of OneTimeKeys.SealKeys. The receiver is OneTimeKeys.Public.
 func (k Keys) OpenKeys(machine string, sealed []byte) (Keys, error) {
 	text, err := open(secret.FromString(k.AudienceKey.Audience), keysPurpose(machine), sealed)
 	if err != nil {
@@ -82,7 +84,7 @@ func (k Keys) OpenKeys(machine string, sealed []byte) (Keys, error) {
 	audienceKey, addressErr := order.ParseAudienceKey(lines[0])
 	own := Keys{audienceKey, machinekey.Public(lines[1])}
 	signature, signatureErr := hex.DecodeString(lines[2])
-	if addressErr != nil || signatureErr != nil || k.Signing.VerifyBare(machinekey.Keys, machine, []byte(own.text()), signature) != nil {
+	if addressErr != nil || signatureErr != nil || k.SigningKey.VerifyRaw(machinekey.Keys, machine, []byte(own.text()), signature) != nil {
 		return Keys{}, ErrForged
 	}
 

@@ -25,7 +25,7 @@ func FuzzOpenKeys(f *testing.F) { // R7
 		f.Error("the keys are valid for another machine")
 	}
 
-	readerOfEntry := OneTime{Audience: oneTime.Audience, Seed: secret.New("")}
+	readerOfEntry := OneTimeKeys{Audience: oneTime.Audience, SigningSeed: secret.New("")}
 	forged, _ := readerOfEntry.SealKeys("m_1", own)
 	f.Add(forged)
 	f.Add(sealed[:40])

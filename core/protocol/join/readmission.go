@@ -14,10 +14,10 @@ func readmissionText(planeURL string, r wire.Readmission) []byte {
 
 // SignReadmission returns the value for r.Signature (R57).
 func SignReadmission(key *machinekey.Key, planeURL string, r wire.Readmission) ([]byte, error) {
-	return key.SignBare(machinekey.Readmission, r.Machine, readmissionText(planeURL, r))
+	return key.SignRaw(machinekey.Readmission, r.Machine, readmissionText(planeURL, r))
 }
 
 // VerifyReadmission returns nil if the key signed the request for this plane. The caller must check the expiry.
 func VerifyReadmission(key machinekey.Public, planeURL string, r wire.Readmission) error {
-	return key.VerifyBare(machinekey.Readmission, r.Machine, readmissionText(planeURL, r), r.Signature)
+	return key.VerifyRaw(machinekey.Readmission, r.Machine, readmissionText(planeURL, r), r.Signature)
 }

@@ -68,14 +68,14 @@ func (k *Key) HostKey() ssh.Signer { return k.signer }
 
 // Sign signs a statement of the machine with this ID.
 func (k *Key) Sign(purpose Purpose, machine string, statement []byte) ([]byte, error) {
-	signature, err := sshsig.Sign(message(machine, statement), k.signer, sshsig.HashSHA512, string(purpose))
+	signature, err := sshsig.Sign(signedMessage(machine, statement), k.signer, sshsig.HashSHA512, string(purpose))
 	if err != nil {
 		return nil, fmt.Errorf("cannot sign: %w", err)
 	}
 	return signature.Marshal(), nil
 }
 
-func message(machine string, statement []byte) *bytes.Reader {
+func signedMessage(machine string, statement []byte) *bytes.Reader {
 	return bytes.NewReader(append([]byte(machine+"\n"), statement...))
 }
 
@@ -108,35 +108,35 @@ func (p Public) Verify(purpose Purpose, machine string, statement, signature []b
 		return err
 	}
 	parsed, err := parse(signature)
-	if err != nil || sshsig.Verify(message(machine, statement), parsed, key, sshsig.HashSHA512, string(purpose)) != nil {
+	if err != nil || sshsig.Verify(signedMessage(machine, statement), parsed, key, sshsig.HashSHA512, string(purpose)) != nil {
 		return ErrSignature
 	}
 	return nil
 }
 
-// SignBare is like Sign, but returns only the 64 bytes of the Ed25519 signature, for a place with little room.
-func (k *Key) SignBare(purpose Purpose, machine string, statement []byte) ([]byte, error) {
-	signature, err := sshsig.Sign(message(machine, statement), k.signer, sshsig.HashSHA512, string(purpose))
+// SignRaw is like Sign, but returns only the 64 bytes of the Ed25519 signature, for a place with little room.
+func (k *Key) SignRaw(purpose Purpose, machine string, statement []byte) ([]byte, error) {
+	signature, err := sshsig.Sign(signedMessage(machine, statement), k.signer, sshsig.HashSHA512, string(purpose))
 	if err != nil {
 		return nil, fmt.Errorf("cannot sign: %w", err)
 	}
 	return signature.Signature.Blob, nil
 }
 
-// VerifyBare is Verify for the result of Key.SignBare.
-func (p Public) VerifyBare(purpose Purpose, machine string, statement, bare []byte) error {
+// VerifyRaw is Verify for the result of Key.SignRaw.
+func (p Public) VerifyRaw(purpose Purpose, machine string, statement, raw []byte) error {
 	key, err := p.SSH()
 	if err != nil {
 		return err
 	}
 	whole := sshsig.Signature{Version: 1, PublicKey: key, Namespace: string(purpose), HashAlgorithm: sshsig.HashSHA512,
-		Signature: &ssh.Signature{Format: ssh.KeyAlgoED25519, Blob: bare}}
+		Signature: &ssh.Signature{Format: ssh.KeyAlgoED25519, Blob: raw}}
 	return p.Verify(purpose, machine, statement, whole.Marshal())
 }
 
-// Claimed returns the key that a signature names. Anybody can make such a signature, so the caller needs another proof
+// ClaimedKey returns the key that a signature names. Anybody can make such a signature, so the caller needs another proof
 // that the key is the machine's.
-func Claimed(signature []byte) (Public, error) {
+func ClaimedKey(signature []byte) (Public, error) {
 	parsed, err := parse(signature)
 	if err != nil {
 		return "", ErrSignature

@@ -67,8 +67,8 @@ func NewBatch(texts [][]byte) (*Batch, error) {
 	return b, nil
 }
 
-// Message returns the text that the person signs, in the namespace wire.NamespaceBatch.
-func (b *Batch) Message() []byte { return rootMessage(b.root) }
+// MessageToSign returns the text that the person signs, in the namespace wire.NamespaceBatch.
+func (b *Batch) MessageToSign() []byte { return rootMessage(b.root) }
 
 // Leaf returns text i together with its proof. It is encrypted in place of a text that has a signature of its own.
 func (b *Batch) Leaf(i int) []byte {

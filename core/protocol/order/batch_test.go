@@ -24,7 +24,7 @@ func TestEveryLeafLeadsToTheSignedMessage(t *testing.T) {
 		b := batchOf(t, n)
 		for i := range n {
 			text, message, err := ParseLeaf(b.Leaf(i))
-			if err != nil || !bytes.Equal(text, b.texts[i]) || !bytes.Equal(message, b.Message()) {
+			if err != nil || !bytes.Equal(text, b.texts[i]) || !bytes.Equal(message, b.MessageToSign()) {
 				t.Fatalf("member %d of %d: %q, %q, %v", i, n, text, message, err)
 			}
 		}
@@ -37,7 +37,7 @@ func TestChangedLeafLeadsToAnotherMessage(t *testing.T) {
 	for i := range leaf {
 		changed := bytes.Clone(leaf)
 		changed[i] ^= 1
-		if _, message, err := ParseLeaf(changed); err == nil && bytes.Equal(message, b.Message()) {
+		if _, message, err := ParseLeaf(changed); err == nil && bytes.Equal(message, b.MessageToSign()) {
 			t.Fatalf("a change of byte %d is not noticed", i)
 		}
 	}
@@ -47,7 +47,7 @@ func TestLeafDoesNotShowSizeOfBatch(t *testing.T) {
 	if one, many := batchOf(t, 1).Leaf(0), batchOf(t, 1000).Leaf(999); len(one) != len(many) {
 		t.Errorf("%d bytes in a batch of one, %d bytes in a batch of 1000", len(one), len(many))
 	}
-	if bytes.Equal(batchOf(t, 2).Message(), batchOf(t, 2).Message()) {
+	if bytes.Equal(batchOf(t, 2).MessageToSign(), batchOf(t, 2).MessageToSign()) {
 		t.Error("the same texts give the same root, so a machine could test a guess about the others")
 	}
 }
@@ -64,7 +64,7 @@ func FuzzParseLeaf(f *testing.F) {
 	f.Add([]byte(leafPrefix + "\n"))
 	f.Fuzz(func(t *testing.T, leaf []byte) {
 		text, message, err := ParseLeaf(leaf)
-		if err == nil && bytes.Equal(message, b.Message()) && !bytes.HasPrefix(text, []byte("order 000")) {
+		if err == nil && bytes.Equal(message, b.MessageToSign()) && !bytes.HasPrefix(text, []byte("order 000")) {
 			t.Errorf("%q passes for a member", text)
 		}
 	})

@@ -18,7 +18,7 @@ import (
 // The digest covers only what a record has, so it leaves out the values of variables, and the content of the input and of
 // files. Its text must never change.
 func Evidence(message []byte, signer string, o *wire.Order) string {
-	variables := slices.DeleteFunc(slices.Sorted(maps.Keys(o.Env)), func(name string) bool { return name == wire.AuthorVariable })
+	variables := slices.DeleteFunc(slices.Sorted(maps.Keys(o.Env)), func(name string) bool { return name == wire.AuthorEnvVar })
 	var fetch []wire.Exact
 	if o.Depot != nil {
 		fetch = o.Depot.Fetch
@@ -26,7 +26,7 @@ func Evidence(message []byte, signer string, o *wire.Order) string {
 
 	var text bytes.Buffer
 	fmt.Fprintf(&text, "fleet-order-evidence/v1 %x\nargv %x\nscript %x\nplace %x %x\n", signer, o.Argv, o.Script, o.Workspace, o.Dir)
-	fmt.Fprintf(&text, "variables %x\ninput %t\nfiles %t\nfetch %x\n", variables, len(o.Input) > 0, o.BringsFiles(), fetch)
+	fmt.Fprintf(&text, "variables %x\ninput %t\nfiles %t\nfetch %x\n", variables, len(o.Input) > 0, o.HasFiles(), fetch)
 	if p := o.Phases; p != nil {
 		fmt.Fprintf(&text, "verify %x\nundo %x\nreboot %t\n", contentOf(p.Verify), contentOf(p.Undo), p.Reboot)
 	}

@@ -15,35 +15,35 @@ import (
 	"fleet.example/fleet/core/protocol/wire"
 )
 
-// Allows returns nil if a key may sign the order at this time. Otherwise its error says what is outside the key's limits.
+// CheckAllowed returns nil if a key may sign the order at this time. Otherwise its error says what is outside the key's limits.
 // It does not change the order.
-func Allows(s wire.Signer, o *wire.Order, now time.Time) error {
+func CheckAllowed(s wire.Signer, o *wire.Order, now time.Time) error {
 	if s.Expired(now) {
-		return fmt.Errorf("the key expired at %s", s.Limits.Until.Shown())
+		return fmt.Errorf("the key expired at %s", s.Limits.Until.Display())
 	}
-	return WithinLimits(s, o)
+	return CheckLimits(s, o)
 }
 
-// WithinLimits is Allows without the key's time limit. Neither judges the machine: see wire.Signer.CountsOn.
+// CheckLimits is CheckAllowed without the key's time limit. Neither judges the machine: see wire.Signer.IsValidOn.
 //
 // A key with a list of commands decides when an allowed command runs, for how long, and where its output goes. Nothing
 // else in the order reaches the command or another order, unless the limits say so. TestEveryOrderFieldIsJudged fails for a
 // field that is not considered here.
-func WithinLimits(s wire.Signer, o *wire.Order) error {
-	if !s.Confined() {
+func CheckLimits(s wire.Signer, o *wire.Order) error {
+	if !s.HasAllowlist() {
 		return nil
 	}
-	if s.ViewsOnly() {
+	if s.IsViewOnly() {
 		return errors.New("the key may only read status")
 	}
 	if what := forbiddenOption(o); what != "" {
 		return fmt.Errorf("a limited key may not use %s", what)
 	}
 
-	if err := allowsRelease(s.Limits, o.Release); err != nil {
+	if err := checkRelease(s.Limits, o.Release); err != nil {
 		return err
 	}
-	if err := allowsFetch(s.Limits, o); err != nil {
+	if err := checkFetch(s.Limits, o); err != nil {
 		return err
 	}
 	if len(o.Script) == 0 && !allowsCommand(s.Limits, o.Argv) && !OnlyFetches(o) {
@@ -55,32 +55,32 @@ func WithinLimits(s wire.Signer, o *wire.Order) error {
 	}
 
 	for _, script := range scriptsOf(o) {
-		if err := allowsScript(s.Limits, script, o.Release != nil); err != nil {
+		if err := checkScript(s.Limits, script, o.Release != nil); err != nil {
 			return err
 		}
 	}
 
-	if o.BringsFiles() {
-		return allowsFiles(s.Limits, o)
+	if o.HasFiles() {
+		return checkFiles(s.Limits, o)
 	}
 
 	return nil
 }
 
-// Confine changes what a key with a list of commands may set in an order, but must not choose freely. The order must be
-// WithinLimits. It changes the elements of Argv and the scripts of Phases in place.
-func Confine(s wire.Signer, o *wire.Order) {
-	if !s.Confined() {
+// ApplyLimits changes what a key with a list of commands may set in an order, but must not choose freely. The order must be
+// CheckLimits. It changes the elements of Argv and the scripts of Phases in place.
+func ApplyLimits(s wire.Signer, o *wire.Order) {
+	if !s.HasAllowlist() {
 		return
 	}
 
-	o.GuardFiles = o.BringsFiles()
+	o.GuardFiles = o.HasFiles()
 	for _, script := range o.Phases.Scripts() {
-		script.Name, _ = allowedName(s.Limits, script)
+		script.Name, _ = allowedScriptName(s.Limits, script)
 	}
 
 	if len(o.Script) > 0 {
-		o.Argv[0], _ = allowedName(s.Limits, &wire.OrderScript{Name: o.Argv[0], Content: o.Script})
+		o.Argv[0], _ = allowedScriptName(s.Limits, &wire.OrderScript{Name: o.Argv[0], Content: o.Script})
 	}
 
 	if o.Replaces != "" { // the tag must not make the machine refuse the orders of other signers
@@ -112,16 +112,16 @@ func forbiddenOption(o *wire.Order) string {
 // NoCommand is the command of an order that only fetches files.
 const NoCommand = "true"
 
-func fetches(o *wire.Order) bool { return o.Depot != nil && len(o.Depot.Fetch) > 0 }
+func fetchesFiles(o *wire.Order) bool { return o.Depot != nil && len(o.Depot.Fetch) > 0 }
 
 // OnlyFetches reports whether an order has files to fetch, and runs nothing.
 func OnlyFetches(o *wire.Order) bool {
-	return fetches(o) && o.Phases == nil && slices.Equal(o.Argv, []wire.Exact{NoCommand})
+	return fetchesFiles(o) && o.Phases == nil && slices.Equal(o.Argv, []wire.Exact{NoCommand})
 }
 
-// allowsFetch judges the paths as texts. The machine judges the symlinks in them when it opens the files.
-func allowsFetch(limits *wire.SignerLimits, o *wire.Order) error {
-	if !fetches(o) {
+// checkFetch judges the paths as texts. The machine judges the symlinks in them when it opens the files.
+func checkFetch(limits *wire.SignerLimits, o *wire.Order) error {
+	if !fetchesFiles(o) {
 		return nil
 	}
 	if o.Release != nil { // a member may sign the version, and the machine would then follow every symlink
@@ -130,7 +130,7 @@ func allowsFetch(limits *wire.SignerLimits, o *wire.Order) error {
 
 	for _, file := range o.Depot.Fetch {
 		contains := func(dir string) bool { return signerfile.IsBelow(path.Clean(string(file)), dir) }
-		if !slices.ContainsFunc(limits.Fetch, contains) {
+		if !slices.ContainsFunc(limits.FetchDirs, contains) {
 			return fmt.Errorf("the key may not use --fetch %.200q, because no --allow-fetch covers that path", string(file))
 		}
 	}
@@ -138,11 +138,11 @@ func allowsFetch(limits *wire.SignerLimits, o *wire.Order) error {
 	return nil
 }
 
-func allowsRelease(limits *wire.SignerLimits, r *wire.ReleaseMark) error {
+func checkRelease(limits *wire.SignerLimits, r *wire.ReleaseMark) error {
 	switch {
 	case r == nil:
 		return nil
-	case r.Removes():
+	case r.IsRemoval():
 		return errors.New("a limited key may not remove a release")
 	case !slices.Contains(limits.Releases, r.Name):
 		return fmt.Errorf("the key may not publish the release %s without --allow-release %[1]s", r.Name)
@@ -164,10 +164,10 @@ func scriptsOf(o *wire.Order) []*wire.OrderScript {
 	return scripts
 }
 
-// allowsScript judges one script. A machine replaces the name that a limited key has chosen. It cannot do that when a
+// checkScript judges one script. A machine replaces the name that a limited key has chosen. It cannot do that when a
 // full key signs a release in its place, so the scripts of a release must have their allowed names.
-func allowsScript(limits *wire.SignerLimits, script *wire.OrderScript, ofRelease bool) error {
-	name, allowed := allowedName(limits, script)
+func checkScript(limits *wire.SignerLimits, script *wire.OrderScript, ofRelease bool) error {
+	name, allowed := allowedScriptName(limits, script)
 	switch {
 	case !allowed:
 		return fmt.Errorf("the key may not run the script %.64q with this content", string(script.Name))
@@ -177,8 +177,8 @@ func allowsScript(limits *wire.SignerLimits, script *wire.OrderScript, ofRelease
 	return nil
 }
 
-// allowedName returns the name under which the limits allow a script. It prefers the name that the script has.
-func allowedName(limits *wire.SignerLimits, script *wire.OrderScript) (name wire.Exact, allowed bool) {
+// allowedScriptName returns the name under which the limits allow a script. It prefers the name that the script has.
+func allowedScriptName(limits *wire.SignerLimits, script *wire.OrderScript) (name wire.Exact, allowed bool) {
 	digest := wire.ScriptDigest(script.Content)
 	for _, s := range limits.Scripts {
 		if s.SHA256 == digest && (!allowed || s.Name == string(script.Name)) {
@@ -188,9 +188,9 @@ func allowedName(limits *wire.SignerLimits, script *wire.OrderScript) (name wire
 	return name, allowed
 }
 
-func allowsFiles(limits *wire.SignerLimits, o *wire.Order) error {
+func checkFiles(limits *wire.SignerLimits, o *wire.Order) error {
 	switch {
-	case !limits.Files:
+	case !limits.AllowFiles:
 		return errors.New("the key may not send files without --allow-files")
 	case len(o.Script) == 0:
 		return errors.New("a limited key may send files only with a script")

@@ -20,9 +20,11 @@ func TestKeyPublishesOnlyWithinItsLimits(t *testing.T) { // R37
 		change func(*wire.Order, *wire.SignerLimits)
 		want   string // "" if the order is allowed
 	}{
-		"three scripts":        {func(*wire.Order, *wire.SignerLimits) {}, ""},
-		"no right to files":    {func(_ *wire.Order, l *wire.SignerLimits) { l.Files = false }, "--allow-files"},
-		"entry without it":     {func(o *wire.Order, l *wire.SignerLimits) { o.Depot, o.Each, l.Files = nil, &wire.OrderEach{}, false }, "--allow-files"},
+		"three scripts":     {func(*wire.Order, *wire.SignerLimits) {}, ""},
+		"no right to files": {func(_ *wire.Order, l *wire.SignerLimits) { l.AllowFiles = false }, "--allow-files"},
+		"entry without it": {func(o *wire.Order, l *wire.SignerLimits) {
+			o.Depot, o.Each, l.AllowFiles = nil, &wire.OrderEach{}, false
+		}, "--allow-files"},
 		"other release":        {func(o *wire.Order, _ *wire.SignerLimits) { o.Release.Name = "os" }, "--allow-release os"},
 		"removal":              {func(o *wire.Order, _ *wire.SignerLimits) { o.Release.Version = "" }, "remove"},
 		"renamed script":       {func(o *wire.Order, _ *wire.SignerLimits) { o.Argv[0] = "other.sh" }, "only under the name deploy.sh"},
@@ -40,13 +42,13 @@ func TestKeyPublishesOnlyWithinItsLimits(t *testing.T) { // R37
 			Phases: &wire.OrderPhases{SoakS: 60, Verify: &wire.OrderScript{Name: "healthy.sh", Content: []byte("healthy")},
 				Undo: &wire.OrderScript{Name: "back.sh", Content: []byte("back")}}}
 
-		limits := &wire.SignerLimits{Files: true, Releases: []string{"till"}}
+		limits := &wire.SignerLimits{AllowFiles: true, Releases: []string{"till"}}
 		for _, script := range []string{"deploy", "healthy", "back"} {
 			limits.Scripts = append(limits.Scripts, wire.AllowedScript{SHA256: wire.ScriptDigest([]byte(script)), Name: script + ".sh"})
 		}
 
 		c.change(o, limits)
-		err := Allows(wire.Signer{Limits: limits}, o, time.Now())
+		err := CheckAllowed(wire.Signer{Limits: limits}, o, time.Now())
 		if (err == nil) != (c.want == "") || err != nil && !strings.Contains(err.Error(), c.want) {
 			t.Errorf("%s: got %v, want %q", name, err, c.want)
 		}

@@ -89,8 +89,8 @@ func (a AudienceKey) Announcement() string {
 // IsAnnouncement reports whether the text has the form of an Announcement.
 func IsAnnouncement(text string) bool { return strings.HasPrefix(text, announcementPrefix) }
 
-// Renewed returns the same audience with the key from an Announcement of the same machine.
-func (a AudienceKey) Renewed(announcement string) (AudienceKey, error) {
+// WithAnnouncedKey returns the same audience with the key from an Announcement of the same machine.
+func (a AudienceKey) WithAnnouncedKey(announcement string) (AudienceKey, error) {
 	recipient, _, _ := strings.Cut(strings.TrimPrefix(announcement, announcementPrefix), "-")
 	next, err := ParseAudienceKey(a.Audience + "." + recipient)
 	if err != nil || !hmac.Equal([]byte(next.Announcement()), []byte(announcement)) {
@@ -116,9 +116,9 @@ func (a AudienceKey) digest(purpose string, value []byte) string {
 	return hex.EncodeToString(h.Sum(nil))
 }
 
-// Submission encrypts an order for the machine. `text` is the order as it was signed, or a Batch.Leaf. The order's Audience and
+// SealOrder encrypts an order for the machine. `text` is the order as it was signed, or a Batch.Leaf. The order's Audience and
 // Recipient must match a.
-func (a AudienceKey) Submission(o *wire.Order, text, signature []byte) (*wire.OrderSubmission, error) {
+func (a AudienceKey) SealOrder(o *wire.Order, text, signature []byte) (*wire.OrderSubmission, error) {
 	if o.Audience != a.Audience || o.Recipient != a.EncryptionKey {
 		return nil, errors.New("the order was signed for a different encryption key")
 	}
@@ -135,7 +135,7 @@ func (a AudienceKey) Submission(o *wire.Order, text, signature []byte) (*wire.Or
 	s.NotBefore = wire.Time(o.NotBefore)
 	s.Window = o.Window
 
-	s.Content, err = a.content(o)
+	s.ContentDigest, err = a.contentDigest(o)
 	if err != nil {
 		return nil, err
 	}
@@ -148,16 +148,16 @@ func (a AudienceKey) Submission(o *wire.Order, text, signature []byte) (*wire.Or
 	return s, nil
 }
 
-// content returns wire.OrderSubmission.Content.
-func (a AudienceKey) content(o *wire.Order) (string, error) {
+// contentDigest returns wire.OrderSubmission.ContentDigest.
+func (a AudienceKey) contentDigest(o *wire.Order) (string, error) {
 	// Clear the fields that vary between submissions, so that a resubmitted order has the same content digest.
 	same := *o
 	same.SignedAt = wire.HashedTime{}
 	same.ExpiresAt = wire.HashedTime{}
 	same.Recipient = ""
 	same.NotBefore = wire.HashedTime{} // a person can give it relative to the time of signing
-	same.Depot = o.Depot.Content()
-	same.Each = o.Each.Content()
+	same.Depot = o.Depot.StableContent()
+	same.Each = o.Each.StableContent()
 	b, err := json.Marshal(same)
 	return a.digest("content", b), err
 }

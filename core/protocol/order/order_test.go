@@ -26,13 +26,13 @@ func example(t testing.TB) (*Key, AudienceKey, *wire.Order) {
 
 func TestMachineReadsExactlyTheSignedText(t *testing.T) {
 	k, a, o := example(t)
-	text, err := o.Text()
+	text, err := o.SignedText()
 	if err != nil {
 		t.Fatal(err)
 	}
 
 	signature := "-----BEGIN SSH SIGNATURE-----\nabcd\n" + endOfSignature
-	s, err := a.Submission(o, text, []byte(signature))
+	s, err := a.SealOrder(o, text, []byte(signature))
 	if err != nil {
 		t.Fatal(err)
 	}
@@ -63,7 +63,7 @@ func TestMachineReadsExactlyTheSignedText(t *testing.T) {
 	}
 
 	a.EncryptionKey = other.Recipient()
-	if _, err := a.Submission(o, text, []byte(signature)); err == nil {
+	if _, err := a.SealOrder(o, text, []byte(signature)); err == nil {
 		t.Error("an order that was signed for another key is encrypted")
 	}
 
@@ -79,7 +79,7 @@ func TestDigestsTellOnlyWhatIsEqual(t *testing.T) {
 		c := *o
 		c.Audience = a.Audience
 		change(&c)
-		s, err := a.Submission(&c, nil, nil)
+		s, err := a.SealOrder(&c, nil, nil)
 		if err != nil {
 			t.Fatal(err)
 		}
@@ -90,17 +90,17 @@ func TestDigestsTellOnlyWhatIsEqual(t *testing.T) {
 	again := submit(a, func(o *wire.Order) {
 		o.SignedAt.Time, o.ExpiresAt.Time = o.SignedAt.Add(time.Hour), o.ExpiresAt.Add(2*time.Hour)
 	})
-	if first.Content != again.Content || first.WorkspaceDigest != again.WorkspaceDigest || first.Replaces != again.Replaces {
+	if first.ContentDigest != again.ContentDigest || first.WorkspaceDigest != again.WorkspaceDigest || first.Replaces != again.Replaces {
 		t.Error("the same command at another time has other digests")
 	}
 
-	if other := submit(a, func(o *wire.Order) { o.Input = []byte("z") }); other.Content == first.Content || other.WorkspaceDigest != first.WorkspaceDigest {
+	if other := submit(a, func(o *wire.Order) { o.Input = []byte("z") }); other.ContentDigest == first.ContentDigest || other.WorkspaceDigest != first.WorkspaceDigest {
 		t.Error("other input has the same digest")
 	}
 
 	b := a
 	b.Audience = strings.Repeat("b2", 32)
-	if other := submit(b, func(*wire.Order) {}); other.Content == first.Content ||
+	if other := submit(b, func(*wire.Order) {}); other.ContentDigest == first.ContentDigest ||
 		other.WorkspaceDigest == first.WorkspaceDigest || other.Replaces == first.Replaces {
 		t.Error("two machines have the same digests")
 	}
@@ -127,7 +127,7 @@ func TestTextOfEveryOrderIsReadBack(t *testing.T) {
 			c.Argv = append(c.Argv, wire.Exact(b))
 		}
 
-		text, err := c.Text()
+		text, err := c.SignedText()
 		if err != nil {
 			t.Fatal(err)
 		}
@@ -145,7 +145,7 @@ func TestTextOfEveryOrderIsReadBack(t *testing.T) {
 
 func FuzzParseOrder(f *testing.F) {
 	_, _, o := example(f)
-	text, err := o.Text()
+	text, err := o.SignedText()
 	if err != nil {
 		f.Fatal(err)
 	}
@@ -157,7 +157,7 @@ func FuzzParseOrder(f *testing.F) {
 		if err != nil {
 			return
 		}
-		again, err := o.Text()
+		again, err := o.SignedText()
 		if err != nil {
 			t.Fatal(err)
 		}

@@ -14,9 +14,9 @@ func TestLimitedKeyFetchesOnlyAllowedPaths(t *testing.T) { // R37
 		"/srv/data": true, "/srv/data/a": true,
 		"/srv": false, "/srv/database": false, "/srv/data/../keys": false, "srv/data/a": false,
 	} {
-		key := wire.Signer{Limits: &wire.SignerLimits{Fetch: []string{"/srv/data"}}}
+		key := wire.Signer{Limits: &wire.SignerLimits{FetchDirs: []string{"/srv/data"}}}
 		o := &wire.Order{Argv: []wire.Exact{NoCommand}, Depot: &wire.OrderDepot{Fetch: []wire.Exact{"/srv/data/first", file}}}
-		if err := WithinLimits(key, o); (err == nil) != want {
+		if err := CheckLimits(key, o); (err == nil) != want {
 			t.Errorf("%s: got %v, want allowed %t", file, err, want)
 		}
 	}
@@ -24,7 +24,7 @@ func TestLimitedKeyFetchesOnlyAllowedPaths(t *testing.T) { // R37
 
 func TestRightToFetchAllowsNothingElse(t *testing.T) { // R37
 	for name, change := range map[string]func(*wire.Order, *wire.SignerLimits){
-		"viewer":    func(_ *wire.Order, l *wire.SignerLimits) { l.View = true },
+		"viewer":    func(_ *wire.Order, l *wire.SignerLimits) { l.ViewOnly = true },
 		"command":   func(o *wire.Order, _ *wire.SignerLimits) { o.Argv[0] = "id" },
 		"no fetch":  func(o *wire.Order, _ *wire.SignerLimits) { o.Depot.Fetch = nil },
 		"phases":    func(o *wire.Order, _ *wire.SignerLimits) { o.Phases = &wire.OrderPhases{} },
@@ -36,13 +36,13 @@ func TestRightToFetchAllowsNothingElse(t *testing.T) { // R37
 		"alone":     func(o *wire.Order, _ *wire.SignerLimits) { o.Alone = true },
 		"repair":    func(o *wire.Order, _ *wire.SignerLimits) { o.Repair = true },
 	} {
-		key := wire.Signer{Limits: &wire.SignerLimits{Fetch: []string{"/srv"}, Releases: []string{"till"}, Commands: [][]string{{"df"}}}}
+		key := wire.Signer{Limits: &wire.SignerLimits{FetchDirs: []string{"/srv"}, Releases: []string{"till"}, Commands: [][]string{{"df"}}}}
 		o := &wire.Order{Argv: []wire.Exact{NoCommand}, Depot: &wire.OrderDepot{Fetch: []wire.Exact{"/srv/a"}}}
-		if err := WithinLimits(key, o); err != nil {
+		if err := CheckLimits(key, o); err != nil {
 			t.Fatal(err)
 		}
 		change(o, key.Limits)
-		if WithinLimits(key, o) == nil {
+		if CheckLimits(key, o) == nil {
 			t.Errorf("%s: allowed", name)
 		}
 	}
@@ -82,11 +82,11 @@ func TestProofCoversWholeResult(t *testing.T) { // R48
 func TestRenewedKeyRequiresSameAudience(t *testing.T) { // R37
 	_, old, _ := example(t)
 	_, renewed, _ := example(t)
-	if got, err := old.Renewed(renewed.Announcement()); err != nil || got != renewed {
+	if got, err := old.WithAnnouncedKey(renewed.Announcement()); err != nil || got != renewed {
 		t.Errorf("got %v, error %v; want %v", got, err, renewed)
 	}
 	renewed.Audience = strings.Repeat("b2", 32)
-	if _, err := old.Renewed(renewed.Announcement()); err == nil {
+	if _, err := old.WithAnnouncedKey(renewed.Announcement()); err == nil {
 		t.Error("another machine's announcement is accepted")
 	}
 }

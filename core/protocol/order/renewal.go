@@ -11,21 +11,21 @@ import (
 // programs refuse a longer Announcement. The signature therefore ends the detail of the blocker that has it.
 const signatureMark = "; signature "
 
-// SignedNote returns the end of that detail, or "" if the key cannot sign.
-func (a AudienceKey) SignedNote(key *machinekey.Key, machine string) string {
+// SignatureSuffix returns the end of that detail, or "" if the key cannot sign.
+func (a AudienceKey) SignatureSuffix(key *machinekey.Key, machine string) string {
 	if key == nil {
 		return ""
 	}
-	signature, err := key.SignBare(machinekey.AudienceKey, machine, []byte(a.String()))
+	signature, err := key.SignRaw(machinekey.AudienceKey, machine, []byte(a.String()))
 	if err != nil {
 		return ""
 	}
 	return signatureMark + hex.EncodeToString(signature)
 }
 
-// SignedIn reports whether a detail ends with the SignedNote of this key.
-func (a AudienceKey) SignedIn(detail string, key machinekey.Public, machine string) bool {
+// IsSignedIn reports whether a detail ends with the SignatureSuffix of this key.
+func (a AudienceKey) IsSignedIn(detail string, key machinekey.Public, machine string) bool {
 	_, text, _ := strings.Cut(detail, signatureMark)
 	signature, err := hex.DecodeString(text)
-	return err == nil && key.VerifyBare(machinekey.AudienceKey, machine, []byte(a.String()), signature) == nil
+	return err == nil && key.VerifyRaw(machinekey.AudienceKey, machine, []byte(a.String()), signature) == nil
 }

@@ -28,7 +28,7 @@ const ticketDigits = 32
 
 // Ticket returns the ticket of an order. "content" is what was encrypted: the order's text, or a Batch.Leaf.
 func (a AudienceKey) Ticket(o *wire.Order, content []byte) (Ticket, error) {
-	digest, err := a.content(o)
+	digest, err := a.contentDigest(o)
 	t := Ticket{Digest: digest[:ticketDigits]}
 	if IsLeaf(content) {
 		salt, _, _ := bytes.Cut(content[len(leafPrefix):], []byte(" "))
@@ -43,7 +43,7 @@ func shortMAC(key []byte, message string) string {
 	return hex.EncodeToString(h.Sum(nil)[:ticketDigits/2])
 }
 
-func (t Ticket) voucher(key machinekey.Public) string {
+func (t Ticket) keyMAC(key machinekey.Public) string {
 	if t.Challenge == "" {
 		return ""
 	}
@@ -66,7 +66,7 @@ func (r Result) Prove(key *machinekey.Key, t Ticket) (wire.ResultProof, error) {
 	if err != nil {
 		return wire.ResultProof{}, err
 	}
-	return wire.ResultProof{Digest: t.Digest, Signature: base64.StdEncoding.EncodeToString(signature), Voucher: t.voucher(key.Public()),
+	return wire.ResultProof{Digest: t.Digest, Signature: base64.StdEncoding.EncodeToString(signature), Voucher: t.keyMAC(key.Public()),
 		Evidence: t.Evidence}, nil
 }
 
@@ -79,8 +79,8 @@ func (r Result) SignedBy(key machinekey.Public, p wire.ResultProof) bool {
 // VouchedKey returns the key in a proof, if the machine that has decrypted the ticket's order vouches for it, or else "".
 func (t Ticket) VouchedKey(p wire.ResultProof) machinekey.Public {
 	signature, _ := base64.StdEncoding.DecodeString(p.Signature) // Claimed refuses what is left of a damaged one
-	key, err := machinekey.Claimed(signature)
-	if err != nil || t.Challenge == "" || !hmac.Equal([]byte(t.voucher(key)), []byte(p.Voucher)) {
+	key, err := machinekey.ClaimedKey(signature)
+	if err != nil || t.Challenge == "" || !hmac.Equal([]byte(t.keyMAC(key)), []byte(p.Voucher)) {
 		return ""
 	}
 	return key

@@ -11,29 +11,29 @@ func TestPendingOrderConflictsWithCurrentFacts(t *testing.T) { // R53
 	type basis = wire.OrderBasis
 	sunday, _ := wire.ParseDailyWindow("sun")
 	for name, c := range map[string]struct {
-		order  Pending
+		order  PendingOrder
 		labels string
 		want   bool
 	}{
-		"nothing changed":       {Pending{Basis: &basis{}}, "site=x", false},
-		"no basis":              {Pending{}, "fleet.freeze=all", false},
-		"frozen":                {Pending{Basis: &basis{}}, "fleet.freeze=till", true},
-		"other release frozen":  {Pending{Basis: &basis{}}, "fleet.freeze=base", false},
-		"hotfix":                {Pending{Basis: &basis{Hotfix: true}}, "fleet.freeze=all", false},
-		"first set-up":          {Pending{Basis: &basis{SetUp: true}}, "fleet.freeze=all fleet.window=sun", false},
-		"inherited version":     {Pending{Basis: &basis{}}, "fleet.freeze=all fleet.frozen.till=v2", false},
-		"repair":                {Pending{Basis: &basis{}, Repeats: true}, "fleet.freeze=all fleet.window=sun", false},
-		"new window":            {Pending{Basis: &basis{}}, "fleet.window=sun", true},
-		"new window that fits":  {Pending{Basis: &basis{}, Window: sunday}, "fleet.window=sun", false},
-		"overridden window":     {Pending{Basis: &basis{WindowLabel: "sun"}}, "fleet.window=sun", false},
-		"removed window":        {Pending{Basis: &basis{WindowLabel: "sun"}, Window: sunday}, "", false},
-		"own label entry":       {Pending{Basis: &basis{EntryName: "site=x"}}, "site=x", false},
-		"former label entry":    {Pending{Basis: &basis{EntryName: "site=x"}}, "site=y", true},
-		"removed empty label":   {Pending{Basis: &basis{EntryName: "site="}}, "", true},
-		"own name entry":        {Pending{Basis: &basis{EntryName: "k1"}}, "", false},
-		"former name in repair": {Pending{Basis: &basis{EntryName: "k2"}, Repeats: true}, "", true},
-		"still selected":        {Pending{Basis: &basis{}, Selector: "site=x"}, "site=x", false},
-		"no longer selected":    {Pending{Basis: &basis{SetUp: true}, Selector: "site=x"}, "site=y", true},
+		"nothing changed":       {PendingOrder{Basis: &basis{}}, "site=x", false},
+		"no basis":              {PendingOrder{}, "fleet.freeze=all", false},
+		"frozen":                {PendingOrder{Basis: &basis{}}, "fleet.freeze=till", true},
+		"other release frozen":  {PendingOrder{Basis: &basis{}}, "fleet.freeze=base", false},
+		"hotfix":                {PendingOrder{Basis: &basis{Hotfix: true}}, "fleet.freeze=all", false},
+		"first set-up":          {PendingOrder{Basis: &basis{SetUp: true}}, "fleet.freeze=all fleet.window=sun", false},
+		"inherited version":     {PendingOrder{Basis: &basis{}}, "fleet.freeze=all fleet.frozen.till=v2", false},
+		"repair":                {PendingOrder{Basis: &basis{}, IsReapply: true}, "fleet.freeze=all fleet.window=sun", false},
+		"new window":            {PendingOrder{Basis: &basis{}}, "fleet.window=sun", true},
+		"new window that fits":  {PendingOrder{Basis: &basis{}, Window: sunday}, "fleet.window=sun", false},
+		"overridden window":     {PendingOrder{Basis: &basis{WindowLabel: "sun"}}, "fleet.window=sun", false},
+		"removed window":        {PendingOrder{Basis: &basis{WindowLabel: "sun"}, Window: sunday}, "", false},
+		"own label entry":       {PendingOrder{Basis: &basis{EntryName: "site=x"}}, "site=x", false},
+		"former label entry":    {PendingOrder{Basis: &basis{EntryName: "site=x"}}, "site=y", true},
+		"removed empty label":   {PendingOrder{Basis: &basis{EntryName: "site="}}, "", true},
+		"own name entry":        {PendingOrder{Basis: &basis{EntryName: "k1"}}, "", false},
+		"former name in repair": {PendingOrder{Basis: &basis{EntryName: "k2"}, IsReapply: true}, "", true},
+		"still selected":        {PendingOrder{Basis: &basis{}, Selector: "site=x"}, "site=x", false},
+		"no longer selected":    {PendingOrder{Basis: &basis{SetUp: true}, Selector: "site=x"}, "site=y", true},
 	} {
 		labels := map[string]string{}
 		for label := range strings.FieldsSeq(c.labels) {

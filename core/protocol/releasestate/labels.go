@@ -10,7 +10,7 @@ import (
 )
 
 // These labels say when a machine may change. The command line applies them from the team's signed labels. The plane only
-// holds orders that were signed without them (see Pending).
+// holds orders that were signed without them (see PendingOrder).
 const (
 	// WindowLabel has a wire.DailyWindow, for releases and reboots.
 	WindowLabel = "fleet.window"
@@ -77,8 +77,8 @@ func VersionLabel(version string) string {
 	return strings.ReplaceAll(version[:min(len(version), longest)], "+", "_")
 }
 
-// NoteFrozenVersions changes the labels that a replacement inherits, so that it gets the versions at which the old machine is frozen.
-func NoteFrozenVersions(labels map[string]string, old []wire.MachineRelease) {
+// AddFrozenVersionLabels changes the labels that a replacement inherits, so that it gets the versions at which the old machine is frozen.
+func AddFrozenVersionLabels(labels map[string]string, old []wire.MachineRelease) {
 	for _, has := range old {
 		if has.Check() == nil {
 			labels[FrozenAtPrefix+has.Name] = VersionLabel(has.Version)

@@ -20,26 +20,26 @@ const (
 
 // Release has the versions that select one machine.
 type Release struct {
-	Latest wire.ReleaseMark
-	Good   *wire.ReleaseMark // the last good version, or nil
-	Trying bool              // Latest is not good yet, and has not failed
+	Latest        wire.ReleaseMark
+	LastGood      *wire.ReleaseMark // the last good version, or nil
+	LatestOnTrial bool              // Latest is not good yet, and has not failed
 }
 
-// Machine is the release status of one machine.
-type Machine struct {
-	State string
-	Order *wire.OrderRecord // the one that is on its way or has failed, or nil
-	Lacks bool              // it needs the last good version
-	Renew bool              // its order for the version that is being tried has expired or is outdated
+// MachineStatus is the release status of one machine.
+type MachineStatus struct {
+	State         string
+	Order         *wire.OrderRecord // the one that is on its way or has failed, or nil
+	NeedsLastGood bool              // it needs the last good version
+	NeedsNewOrder bool              // its order for the version that is being tried has expired or is outdated
 }
 
-// Of judges a machine by the version that it has, and by its wire.ReleaseMachine.Orders.
-func (r Release) Of(has wire.MachineRelease, orders []wire.OrderRecord) Machine {
-	target := *cmp.Or(r.Good, &r.Latest)
+// StatusOf judges a machine by the version that it has, and by its wire.ReleaseMachine.Orders.
+func (r Release) StatusOf(has wire.MachineRelease, orders []wire.OrderRecord) MachineStatus {
+	target := *cmp.Or(r.LastGood, &r.Latest)
 	forTarget, forLatest := OrderFor(orders, target), OrderFor(orders, r.Latest)
-	m := Machine{State: Behind, Renew: r.Trying && has.Number < r.Latest.Number && (HasExpired(forLatest) || IsOutdated(forLatest))}
+	m := MachineStatus{State: Behind, NeedsNewOrder: r.LatestOnTrial && has.Number < r.Latest.Number && (HasExpired(forLatest) || IsOutdated(forLatest))}
 	switch {
-	case has.Number == r.Latest.Number && r.Trying:
+	case has.Number == r.Latest.Number && r.LatestOnTrial:
 		m.State = Current
 	case has.Number > r.Latest.Number:
 		m.State = Ahead
@@ -48,9 +48,9 @@ func (r Release) Of(has wire.MachineRelease, orders []wire.OrderRecord) Machine 
 		m.Order = forLatest
 	case IsOpen(forLatest):
 		m.Order = forLatest
-	case has.Number > target.Number, has.Number == target.Number && r.Good == nil: // its version is not good
+	case has.Number > target.Number, has.Number == target.Number && r.LastGood == nil: // its version is not good
 		m.State = Failed
-	case has.Number == target.Number && leftChanged(forLatest):
+	case has.Number == target.Number && leftPartialChange(forLatest):
 		m.State = Failed
 		m.Order = forLatest
 	case has.Number == target.Number:
@@ -60,9 +60,9 @@ func (r Release) Of(has wire.MachineRelease, orders []wire.OrderRecord) Machine 
 	case HasFailed(forTarget):
 		m.State = Failed
 		m.Order = forTarget
-		m.Lacks = r.Good != nil
+		m.NeedsLastGood = r.LastGood != nil
 	default:
-		m.Lacks = r.Good != nil
+		m.NeedsLastGood = r.LastGood != nil
 	}
 
 	if m.State == Current && (has.Unhealthy || has.CheckStopped) {
@@ -72,8 +72,8 @@ func (r Release) Of(has wire.MachineRelease, orders []wire.OrderRecord) Machine 
 	return m
 }
 
-// WhileFrozen returns the state of a machine that a label keeps at its version. Failures and orders still show.
-func (m Machine) WhileFrozen(has wire.MachineRelease) string {
+// StateWhileFrozen returns the state of a machine that a label keeps at its version. Failures and orders still show.
+func (m MachineStatus) StateWhileFrozen(has wire.MachineRelease) string {
 	switch {
 	case m.State == Failed, IsOpen(m.Order):
 		return m.State
@@ -117,10 +117,10 @@ func HasExpired(o *wire.OrderRecord) bool {
 // IsOutdated reports whether fleet has cancelled the order because it no longer applied. o may be nil.
 func IsOutdated(o *wire.OrderRecord) bool { return o != nil && o.Code == wire.OrderOutdated }
 
-// leftChanged reports whether a failed order has begun, and has not been undone.
-func leftChanged(o *wire.OrderRecord) bool {
+// leftPartialChange reports whether a failed order has begun, and has not been undone.
+func leftPartialChange(o *wire.OrderRecord) bool {
 	return o != nil && o.Failed() && o.StartedAt != nil && o.Code != wire.OrderUndone
 }
 
-// FailsCheck reports whether the check of a machine's version runs and fails.
-func FailsCheck(has wire.MachineRelease) bool { return has.Unhealthy && !has.CheckStopped }
+// FailsHealthCheck reports whether the check of a machine's version runs and fails.
+func FailsHealthCheck(has wire.MachineRelease) bool { return has.Unhealthy && !has.CheckStopped }

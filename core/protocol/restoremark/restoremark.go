@@ -34,8 +34,8 @@ const maxKeys = 16
 var (
 	// ErrRestored means that the server is not up to date, and does not serve this key.
 	ErrRestored = errors.New("the server was restored from a backup and is not up to date yet")
-	// ErrSecret means that a secret is not the one of the latest restore.
-	ErrSecret = errors.New("this is not the invitation created by the latest restore")
+	// ErrWrongSecret means that a secret is not the one of the latest restore.
+	ErrWrongSecret = errors.New("this is not the invitation created by the latest restore")
 )
 
 // State is the content of the mark.
@@ -56,8 +56,8 @@ type Key struct {
 
 // Mark is the mark of one data directory, which need not be set. It is safe for concurrent use. A nil Mark is never set.
 type Mark struct {
-	path     string
-	changing sync.Mutex
+	path string
+	mu   sync.Mutex
 }
 
 // Open reads nothing yet.
@@ -94,44 +94,44 @@ func (m *Mark) Set(state State) error {
 	return durable.WriteFile(m.path, text, 0o600)
 }
 
-// Check returns ErrRestored if the mark is set, and the key with this fingerprint has not come with the secret.
-func (m *Mark) Check(fingerprint string) error {
+// CheckKey returns ErrRestored if the mark is set, and the key with this fingerprint has not come with the secret.
+func (m *Mark) CheckKey(fingerprint string) error {
 	state, err := m.Read()
-	if state != nil && !state.has(fingerprint) {
+	if state != nil && !state.hasKey(fingerprint) {
 		return ErrRestored
 	}
 	return err
 }
 
-func (s *State) has(fingerprint string) bool {
+func (s *State) hasKey(fingerprint string) bool {
 	return slices.ContainsFunc(s.Keys, func(k Key) bool { return k.Fingerprint == fingerprint })
 }
 
-// Verify is like Read, but returns ErrSecret if the mark has another secret.
-func (m *Mark) Verify(presented secret.Text) (*State, error) {
+// VerifySecret is like Read, but returns ErrWrongSecret if the mark has another secret.
+func (m *Mark) VerifySecret(presented secret.Text) (*State, error) {
 	state, err := m.Read()
 	if state == nil {
 		return nil, err
 	}
 	digest, err := secret.ParseDigest(state.Digest)
 	if err != nil || presented.Empty() || secret.Match(presented.Digest(), digest) != 0 {
-		return nil, ErrSecret
+		return nil, ErrWrongSecret
 	}
 	return state, nil
 }
 
-// Claim is like Verify, and lets a key in.
-func (m *Mark) Claim(presented secret.Text, key ssh.PublicKey) (*State, error) {
+// AdmitKey is like VerifySecret, and lets a key in.
+func (m *Mark) AdmitKey(presented secret.Text, key ssh.PublicKey) (*State, error) {
 	if m == nil {
 		return nil, nil
 	}
 
-	m.changing.Lock()
-	defer m.changing.Unlock()
+	m.mu.Lock()
+	defer m.mu.Unlock()
 
-	state, err := m.Verify(presented)
+	state, err := m.VerifySecret(presented)
 	fingerprint := ssh.FingerprintSHA256(key)
-	if state == nil || state.has(fingerprint) {
+	if state == nil || state.hasKey(fingerprint) {
 		return state, err
 	}
 
@@ -145,7 +145,7 @@ func (m *Mark) Remove() error {
 	if m == nil {
 		return nil
 	}
-	m.changing.Lock()
-	defer m.changing.Unlock()
+	m.mu.Lock()
+	defer m.mu.Unlock()
 	return durable.Remove(m.path)
 }

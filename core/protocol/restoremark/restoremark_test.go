@@ -24,13 +24,13 @@ func TestRestoredServerTrustsOnlyHolderOfInvitation(t *testing.T) { // R54
 		}
 	}
 
-	expect("before the restore", m.Check("other"), nil)
+	expect("before the restore", m.CheckKey("other"), nil)
 	expect("restore", m.Set(State{Digest: invitation.Digest().Hex()}), nil)
-	_, err = m.Claim(secret.New("fi_"), key)
-	expect("wrong invitation", err, ErrSecret)
-	expect("key after a wrong invitation", m.Check(ssh.FingerprintSHA256(key)), ErrRestored)
-	_, err = m.Claim(invitation, key)
+	_, err = m.AdmitKey(secret.New("fi_"), key)
+	expect("wrong invitation", err, ErrWrongSecret)
+	expect("key after a wrong invitation", m.CheckKey(ssh.FingerprintSHA256(key)), ErrRestored)
+	_, err = m.AdmitKey(invitation, key)
 	expect("invitation", err, nil)
-	expect("holder's key", m.Check(ssh.FingerprintSHA256(key)), nil)
-	expect("other key", m.Check("other"), ErrRestored)
+	expect("holder's key", m.CheckKey(ssh.FingerprintSHA256(key)), nil)
+	expect("other key", m.CheckKey("other"), ErrRestored)
 }

@@ -22,7 +22,7 @@ func ParseCommand(text string) ([]string, error) {
 
 	var split splitter
 	for _, r := range text {
-		split.take(r)
+		split.consume(r)
 	}
 
 	if split.quote != 0 || split.escaped {
@@ -50,7 +50,7 @@ type splitter struct {
 	needsShell bool
 }
 
-func (s *splitter) take(r rune) {
+func (s *splitter) consume(r rune) {
 	switch {
 	case s.escaped:
 		if s.quote == '"' && !strings.ContainsRune("$`\"\\", r) {

@@ -28,14 +28,14 @@ const (
 
 // The options of sshd that mean nothing to a machine's agent.
 var (
-	permitting  = []string{"agent-forwarding", "port-forwarding", "pty", "user-rc", "x11-forwarding", "no-touch-required", "no-verify-required"}
-	restricting = []string{"cert-authority", "environment", "from", "no-agent-forwarding", "no-port-forwarding", "no-pty", "no-user-rc",
+	permittingOptions  = []string{"agent-forwarding", "port-forwarding", "pty", "user-rc", "x11-forwarding", "no-touch-required", "no-verify-required"}
+	restrictingOptions = []string{"cert-authority", "environment", "from", "no-agent-forwarding", "no-port-forwarding", "no-pty", "no-user-rc",
 		"no-x11-forwarding", "permitlisten", "permitopen", "principals", "restrict", "touch-required", "tunnel", "verify-required"}
 )
 
 // unknownOption returns the name of the first option that neither sshd nor fleet knows, or "".
 func unknownOption(options []string) string {
-	known := slices.Concat(permitting, restricting, []string{optionCommand, optionScript, optionExpiry, optionOrdersOnly})
+	known := slices.Concat(permittingOptions, restrictingOptions, []string{optionCommand, optionScript, optionExpiry, optionOrdersOnly})
 	for _, option := range options {
 		if name, _, _ := strings.Cut(option, "="); !slices.Contains(known, strings.ToLower(name)) {
 			return cmp.Or(name, option)
@@ -61,7 +61,7 @@ func applyOptions(s *wire.Signer, options []string) (ignored []string, err error
 		case optionOrdersOnly:
 			s.OrdersOnly = true
 		default:
-			if !slices.Contains(permitting, name) {
+			if !slices.Contains(permittingOptions, name) {
 				ignored = append(ignored, fmt.Sprintf("%.64q", name))
 			}
 		}
@@ -75,7 +75,7 @@ func addLimit(limits *wire.SignerLimits, name, quoted string) error {
 		return errors.New("the value must be in double quotes")
 	}
 	value := strings.ReplaceAll(quoted[1:len(quoted)-1], `\"`, `"`)
-	if script, isRight := strings.CutPrefix(value, noScript+" "); isRight && name == optionScript && unpack(limits, script) {
+	if script, isRight := strings.CutPrefix(value, noScript+" "); isRight && name == optionScript && unpackLimits(limits, script) {
 		return nil
 	}
 	return addValue(limits, name, value)
@@ -99,7 +99,7 @@ func addValue(limits *wire.SignerLimits, name, value string) error {
 		release, isRelease := strings.CutPrefix(file, rightRelease)
 		switch {
 		case digest == noScript && file == rightFiles:
-			limits.Files = true
+			limits.AllowFiles = true
 		case digest == noScript && isRelease && wire.CheckReleaseName(release) == nil:
 			limits.Releases = append(limits.Releases, release)
 		default:
@@ -143,8 +143,8 @@ func formatOptions(limits *wire.SignerLimits) string {
 	}
 
 	options := runOptions(limits)
-	if (wire.Signer{Limits: limits}).NeedsAccess() {
-		options = []option{{optionScript, noScript + " " + pack(limits)}}
+	if (wire.Signer{Limits: limits}).NeedsAccessFeature() {
+		options = []option{{optionScript, noScript + " " + packLimits(limits)}}
 	}
 	if !limits.Until.IsZero() {
 		options = append(options, option{optionExpiry, limits.Until.UTC().Format(expiryLayout) + "Z"})
@@ -170,7 +170,7 @@ func runOptions(limits *wire.SignerLimits) (options []option) {
 		options = append(options, option{optionScript, script.SHA256 + " " + script.Name})
 	}
 
-	if limits.Files {
+	if limits.AllowFiles {
 		options = append(options, option{optionScript, noScript + " " + rightFiles})
 	}
 
@@ -183,19 +183,19 @@ func runOptions(limits *wire.SignerLimits) (options []option) {
 
 // Describe says what a signer may sign, for a table or a note.
 func Describe(s wire.Signer) string {
-	words := DescribeWork(s)
-	if s.Limits != nil && len(s.Limits.On) > 0 {
-		words += fmt.Sprintf(", on %d of the team's machines", len(s.Limits.On))
+	words := DescribeRights(s)
+	if s.Limits != nil && len(s.Limits.OnMachines) > 0 {
+		words += fmt.Sprintf(", on %d of the team's machines", len(s.Limits.OnMachines))
 	}
-	if !s.End().IsZero() {
-		words += ", until " + s.Limits.Until.Shown()
+	if !s.ExpiresAt().IsZero() {
+		words += ", until " + s.Limits.Until.Display()
 	}
 	return words
 }
 
-// DescribeWork is Describe without the machines and the time.
-func DescribeWork(s wire.Signer) string {
-	if s.ViewsOnly() {
+// DescribeRights is Describe without the machines and the time.
+func DescribeRights(s wire.Signer) string {
+	if s.IsViewOnly() {
 		return "only view"
 	}
 
@@ -215,7 +215,7 @@ func DescribeWork(s wire.Signer) string {
 		allowed = append(allowed, fmt.Sprintf("script %s (%.12s)", script.Name, script.SHA256))
 	}
 
-	if s.Limits.Files {
+	if s.Limits.AllowFiles {
 		allowed = append(allowed, "with files")
 	}
 	if AllowsPatches(s) {
@@ -226,12 +226,12 @@ func DescribeWork(s wire.Signer) string {
 		allowed = append(allowed, "as release "+release)
 	}
 
-	for _, dir := range s.Limits.Fetch {
+	for _, dir := range s.Limits.FetchDirs {
 		allowed = append(allowed, "fetch "+FormatCommand([]string{dir}))
 	}
 
 	switch {
-	case !s.Confined():
+	case !s.HasAllowlist():
 		return "orders"
 	case len(allowed) == 0:
 		return "nothing"

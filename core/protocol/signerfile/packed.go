@@ -11,9 +11,9 @@ import (
 	"fleet.example/fleet/core/protocol/wire"
 )
 
-// packedRights begins the name of a script that stands for all rights of a key. Items of the form NAME:VALUE follow,
+// packedRightsPrefix begins the name of a script that stands for all rights of a key. Items of the form NAME:VALUE follow,
 // separated by commas. The values are escaped as in the query of a URL, so that ScriptName does not change them.
-const packedRights = "allow:only:"
+const packedRightsPrefix = "allow:only:"
 
 // The items that are not options too.
 const (
@@ -23,21 +23,21 @@ const (
 	itemView     = "view"
 )
 
-// pack returns the name of the script that stands for the limits, except for their time.
-func pack(limits *wire.SignerLimits) string {
+// packLimits returns the name of the script that stands for the limits, except for their time.
+func packLimits(limits *wire.SignerLimits) string {
 	items := runOptions(limits)
-	for _, dir := range limits.Fetch {
+	for _, dir := range limits.FetchDirs {
 		items = append(items, option{itemFetch, dir})
 	}
 
-	if limits.View {
+	if limits.ViewOnly {
 		items = append(items, option{name: itemView})
 	}
 	if limits.Selector != "" {
 		items = append(items, option{itemSelector, limits.Selector})
 	}
 
-	for _, tag := range limits.On {
+	for _, tag := range limits.OnMachines {
 		items = append(items, option{itemOn, tag})
 	}
 
@@ -46,13 +46,13 @@ func pack(limits *wire.SignerLimits) string {
 		words[i] = item.name + ":" + strings.ReplaceAll(url.QueryEscape(item.value), "~", "%7E")
 	}
 
-	return packedRights + strings.Join(words, ",")
+	return packedRightsPrefix + strings.Join(words, ",")
 }
 
-// unpack adds the rights in a result of pack. If it does not understand every item, it adds none and returns false,
+// unpackLimits adds the rights in a result of packLimits. If it does not understand every item, it adds none and returns false,
 // because the unknown item could be a limit.
-func unpack(limits *wire.SignerLimits, name string) bool {
-	items, isPacked := strings.CutPrefix(name, packedRights)
+func unpackLimits(limits *wire.SignerLimits, name string) bool {
+	items, isPacked := strings.CutPrefix(name, packedRightsPrefix)
 	if !isPacked {
 		return false
 	}
@@ -66,7 +66,7 @@ func unpack(limits *wire.SignerLimits, name string) bool {
 		}
 	}
 
-	if !(wire.Signer{Limits: &next}).NeedsAccess() {
+	if !(wire.Signer{Limits: &next}).NeedsAccessFeature() {
 		return false
 	}
 
@@ -79,14 +79,14 @@ func addItem(limits *wire.SignerLimits, name, value string) error {
 	case optionCommand, optionScript:
 		return addValue(limits, name, value)
 	case itemFetch:
-		limits.Fetch = append(limits.Fetch, value)
+		limits.FetchDirs = append(limits.FetchDirs, value)
 		return CheckFetchDir(value)
 	case itemOn:
-		limits.On = append(limits.On, value)
+		limits.OnMachines = append(limits.OnMachines, value)
 	case itemSelector:
 		limits.Selector = value
 	case itemView:
-		limits.View = true
+		limits.ViewOnly = true
 	default:
 		return errors.New("unknown item")
 	}
@@ -94,7 +94,7 @@ func addItem(limits *wire.SignerLimits, name, value string) error {
 	return nil
 }
 
-// CheckFetchDir returns an error unless a path can be an element of wire.SignerLimits.Fetch.
+// CheckFetchDir returns an error unless a path can be an element of wire.SignerLimits.FetchDirs.
 func CheckFetchDir(dir string) error {
 	if !path.IsAbs(dir) || path.Clean(dir) != dir || !utf8.ValidString(dir) || strings.ContainsFunc(dir, unicode.IsControl) {
 		return errors.New("it must be the absolute path of a directory on the machines, such as /srv/data")

@@ -16,9 +16,9 @@ func TestListCannotUndoRemovalSilently(t *testing.T) { // R49
 	}{
 		"same number":                 {TeamList{Number: 5, Keys: []wire.Signer{{Fingerprint: "dana"}}}, nil},
 		"older":                       {TeamList{Number: 4}, ErrOlderList},
-		"recorded return":             {TeamList{Number: 6, Keys: gone, Returned: last.Former}, nil},
+		"recorded return":             {TeamList{Number: 6, Keys: gone, ReaddedKeys: last.Former}, nil},
 		"unrecorded return":           {TeamList{Number: 6, Keys: gone}, ErrOlderList},
-		"return without a new number": {TeamList{Number: 5, Keys: gone, Returned: last.Former}, ErrOlderList},
+		"return without a new number": {TeamList{Number: 5, Keys: gone, ReaddedKeys: last.Former}, ErrOlderList},
 	} {
 		if err := c.list.CheckFollows(last); !errors.Is(err, c.want) {
 			t.Errorf("%s: got %v, want %v", name, err, c.want)

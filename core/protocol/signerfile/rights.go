@@ -6,8 +6,8 @@ import (
 	"fleet.example/fleet/core/protocol/wire"
 )
 
-// Common returns the key of "a" with the rights that both signers have. "left" is false if they share no right.
-func Common(a, b wire.Signer) (common wire.Signer, left bool) {
+// IntersectRights returns the key of "a" with the rights that both signers have. "left" is false if they share no right.
+func IntersectRights(a, b wire.Signer) (common wire.Signer, left bool) {
 	common = a
 	common.OrdersOnly = a.OrdersOnly || b.OrdersOnly
 	if b.Limits == nil {
@@ -26,9 +26,9 @@ func Common(a, b wire.Signer) (common wire.Signer, left bool) {
 	}
 
 	switch {
-	case !b.Confined(), a.ViewsOnly(): // every key may view
+	case !b.HasAllowlist(), a.IsViewOnly(): // every key may view
 		return common, true
-	case !a.Confined(), b.ViewsOnly():
+	case !a.HasAllowlist(), b.IsViewOnly():
 		until := limits.Until
 		limits = *b.Limits
 		limits.Until = until
@@ -38,24 +38,24 @@ func Common(a, b wire.Signer) (common wire.Signer, left bool) {
 	limits.Commands = slices.DeleteFunc(slices.Clone(limits.Commands), func(argv []string) bool {
 		return !slices.ContainsFunc(b.Limits.Commands, func(other []string) bool { return slices.Equal(argv, other) })
 	})
-	limits.Scripts = inBoth(limits.Scripts, b.Limits.Scripts)
-	limits.Files = limits.Files && b.Limits.Files
-	limits.Releases = inBoth(limits.Releases, b.Limits.Releases)
-	limits.Fetch = inBoth(limits.Fetch, b.Limits.Fetch)
+	limits.Scripts = intersect(limits.Scripts, b.Limits.Scripts)
+	limits.AllowFiles = limits.AllowFiles && b.Limits.AllowFiles
+	limits.Releases = intersect(limits.Releases, b.Limits.Releases)
+	limits.FetchDirs = intersect(limits.FetchDirs, b.Limits.FetchDirs)
 
-	left = len(limits.Commands)+len(limits.Scripts)+len(limits.Releases)+len(limits.Fetch) > 0 || limits.Files
+	left = len(limits.Commands)+len(limits.Scripts)+len(limits.Releases)+len(limits.FetchDirs) > 0 || limits.AllowFiles
 	switch {
-	case len(limits.On) == 0:
-		limits.On = b.Limits.On
+	case len(limits.OnMachines) == 0:
+		limits.OnMachines = b.Limits.OnMachines
 		limits.Selector = b.Limits.Selector
-	case len(b.Limits.On) > 0:
-		limits.On = inBoth(limits.On, b.Limits.On)
-		left = left && len(limits.On) > 0
+	case len(b.Limits.OnMachines) > 0:
+		limits.OnMachines = intersect(limits.OnMachines, b.Limits.OnMachines)
+		left = left && len(limits.OnMachines) > 0
 	}
 
 	return common, left
 }
 
-func inBoth[T comparable](a, b []T) []T {
+func intersect[T comparable](a, b []T) []T {
 	return slices.DeleteFunc(slices.Clone(a), func(v T) bool { return !slices.Contains(b, v) })
 }

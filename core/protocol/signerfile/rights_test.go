@@ -16,31 +16,31 @@ func TestRightsToFilesAndReleasesAreStoredAndNarrowed(t *testing.T) { // R37
 	}
 
 	key := func(script string, files bool, releases ...string) wire.Signer {
-		s := Of(public)
+		s := FullSigner(public)
 		s.OrdersOnly = true
 		s.Limits = &wire.SignerLimits{
-			Files:    files,
-			Releases: releases,
-			Scripts:  []wire.AllowedScript{{SHA256: wire.ScriptDigest([]byte(script)), Name: script}},
+			AllowFiles: files,
+			Releases:   releases,
+			Scripts:    []wire.AllowedScript{{SHA256: wire.ScriptDigest([]byte(script)), Name: script}},
 		}
 		return s
 	}
 
 	wide := key("deploy.sh", true, "os", "till")
-	if read, _, err := Read(Format([]wire.Signer{wide})); err != nil || !read[0].SameRights(wide) {
+	if read, _, err := ParseStrict(Format([]wire.Signer{wide})); err != nil || !read[0].SameRights(wide) {
 		t.Errorf("the key is read as %v: %v", read, err)
 	}
 
 	for _, narrow := range []wire.Signer{key("deploy.sh", false, "os", "till"), key("deploy.sh", true, "till")} {
-		if both, _ := Common(wide, narrow); wide.SameRights(narrow) || !both.SameRights(narrow) {
+		if both, _ := IntersectRights(wide, narrow); wide.SameRights(narrow) || !both.SameRights(narrow) {
 			t.Errorf("the common rights are %q, want %q", Describe(both), Describe(narrow))
 		}
 	}
 
-	if both, _ := Common(Of(public), wide); !both.SameRights(wide) {
+	if both, _ := IntersectRights(FullSigner(public), wide); !both.SameRights(wide) {
 		t.Errorf("a full key narrows to %q", Describe(both))
 	}
-	if both, _ := Common(wide, key("other.sh", true)); !both.Confined() {
+	if both, _ := IntersectRights(wide, key("other.sh", true)); !both.HasAllowlist() {
 		t.Error("a key without a script may run everything")
 	}
 }

@@ -32,9 +32,9 @@ import (
 // MaxSize is the maximum size of a list, in bytes.
 const MaxSize = 1 << 20
 
-// Marker begins the line of a narrowed key. The key's fingerprint follows it without a space, so that a shell script
+// NarrowedKeyPrefix begins the line of a narrowed key. The key's fingerprint follows it without a space, so that a shell script
 // can find the line.
-const Marker = "narrowed:"
+const NarrowedKeyPrefix = "narrowed:"
 
 // Parse reads a list. A key can occur several times. Each warning names an option that narrows a key for sshd, but not
 // for a machine's agent.
@@ -54,7 +54,7 @@ func parse(text []byte, strict bool) (keys []wire.Signer, warnings []string, err
 		if bytes.HasPrefix(line, []byte("---- BEGIN SSH2 PUBLIC KEY")) {
 			return nil, nil, fmt.Errorf("line %d is not a public key in OpenSSH's format; convert the file with ssh-keygen -i -f FILE", n+1)
 		}
-		if bytes.HasPrefix(line, []byte(Marker)) {
+		if bytes.HasPrefix(line, []byte(NarrowedKeyPrefix)) {
 			_, line, _ = bytes.Cut(line, []byte(" "))
 		}
 
@@ -73,7 +73,7 @@ func parse(text []byte, strict bool) (keys []wire.Signer, warnings []string, err
 			return nil, nil, fmt.Errorf("line %d: unknown sshd option %.64q; correct or remove it, because the key would otherwise get full access", n+1, name)
 		}
 
-		signer := Of(key)
+		signer := FullSigner(key)
 		signer.Comment = comment
 		ignored, err := applyOptions(&signer, options)
 		if err != nil {
@@ -90,9 +90,9 @@ func parse(text []byte, strict bool) (keys []wire.Signer, warnings []string, err
 	return keys, warnings, nil
 }
 
-// Read is Parse for a list that a person wrote. It returns each key once. It refuses a list that gives one key
+// ParseStrict is Parse for a list that a person wrote. It returns each key once. It refuses a list that gives one key
 // different rights, has two keys on one line, or has an option that neither sshd nor fleet knows.
-func Read(text []byte) (keys []wire.Signer, warnings []string, err error) {
+func ParseStrict(text []byte) (keys []wire.Signer, warnings []string, err error) {
 	all, warnings, err := parse(text, true)
 	if err != nil {
 		return nil, nil, err
@@ -124,8 +124,8 @@ func CountKeys(text string) (n int) {
 	return n
 }
 
-// Of returns a signer with all rights.
-func Of(key ssh.PublicKey) wire.Signer {
+// FullSigner returns a signer with all rights.
+func FullSigner(key ssh.PublicKey) wire.Signer {
 	return wire.Signer{Fingerprint: ssh.FingerprintSHA256(key), Key: strings.TrimSpace(string(ssh.MarshalAuthorizedKey(key)))}
 }
 
@@ -143,7 +143,7 @@ func Format(keys []wire.Signer) []byte {
 	var b bytes.Buffer
 	for _, s := range keys {
 		if s.Kind() != wire.SignerFull {
-			fmt.Fprintf(&b, "%s%s %s ", Marker, s.Fingerprint, formatOptions(s.Limits))
+			fmt.Fprintf(&b, "%s%s %s ", NarrowedKeyPrefix, s.Fingerprint, formatOptions(s.Limits))
 		}
 		b.WriteString(plainLine(s))
 	}
@@ -182,8 +182,8 @@ func PublicKeys(signers []wire.Signer) ([]ssh.PublicKey, error) {
 	return keys, nil
 }
 
-// Names lists the fingerprints of the signers, and the kinds of the narrowed ones.
-func Names(keys []wire.Signer) string {
+// DescribeKeys lists the fingerprints of the signers, and the kinds of the narrowed ones.
+func DescribeKeys(keys []wire.Signer) string {
 	names := make([]string, len(keys))
 	for i, s := range keys {
 		names[i] = s.Fingerprint

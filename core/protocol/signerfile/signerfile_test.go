@@ -22,11 +22,11 @@ func TestOptionsNarrowKey(t *testing.T) { // R37
 		`command="backup --all"`:               "only backup --all",
 		`COMMAND="echo \"a, b\"",command="id"`: "only echo 'a, b'; id",
 		`command="df | head"`:                  "only sh -c 'df | head'",
-		`expiry-time="20270102Z"`:              "orders, until " + wire.TimeOf(time.Date(2027, 1, 2, 0, 0, 0, 0, time.UTC)).Shown(),
+		`expiry-time="20270102Z"`:              "orders, until " + wire.TimeOf(time.Date(2027, 1, 2, 0, 0, 0, 0, time.UTC)).Display(),
 		`expiry-time="202701020304Z",expiry-time="20280101Z",command="id"`: "only id, until " +
-			wire.TimeOf(time.Date(2027, 1, 2, 3, 4, 0, 0, time.UTC)).Shown(),
+			wire.TimeOf(time.Date(2027, 1, 2, 3, 4, 0, 0, time.UTC)).Display(),
 	} {
-		keys, warnings, err := Read([]byte(options + " " + key + " ci\n"))
+		keys, warnings, err := ParseStrict([]byte(options + " " + key + " ci\n"))
 		if err != nil || len(warnings) > 0 || Describe(keys[0]) != want || keys[0].Comment != "ci" {
 			t.Errorf("%s: Read: got keys %+v, warnings %q, error %v; want the described key with comment ci and no warnings", options, keys, warnings, err)
 		}
@@ -36,17 +36,17 @@ func TestOptionsNarrowKey(t *testing.T) { // R37
 func TestLimitThatCannotBeReadRefusesList(t *testing.T) {
 	for _, options := range []string{`command=""`, `command=id`, `command`,
 		`command="echo 'a"`, `expiry-time="soon"`, `expiry-time="00010101Z"`, `script="abc x"`} {
-		if keys, _, err := Read([]byte(options + " " + key)); err == nil {
+		if keys, _, err := ParseStrict([]byte(options + " " + key)); err == nil {
 			t.Errorf("%s: Read: got %+v, want an error", options, keys)
 		}
 	}
-	if keys, _, err := Read([]byte(`command="id" ` + key + "\n" + key)); err == nil {
+	if keys, _, err := ParseStrict([]byte(`command="id" ` + key + "\n" + key)); err == nil {
 		t.Errorf("one key with two rights: %+v", keys)
 	}
 }
 
 func TestIgnoredOptionsCauseWarning(t *testing.T) {
-	_, warnings, err := Read([]byte("# team\n" + `from="10.0.0.1",verify-required ` + key))
+	_, warnings, err := ParseStrict([]byte("# team\n" + `from="10.0.0.1",verify-required ` + key))
 	if err != nil || len(warnings) != 1 || !strings.Contains(warnings[0], `line 2: machines ignore "from", "verify-required"`) {
 		t.Errorf("Read: got warnings %v, error %v; want one warning that names the ignored options on line 2", warnings, err)
 	}
@@ -100,7 +100,7 @@ func TestLikelyMistakeRefusesListButStoredListOpens(t *testing.T) { // R37
 		`comand="uptime" ` + key:            `unknown sshd option "comand"`,
 		`restrict,expiry="20270101" ` + key: `unknown sshd option "expiry"`,
 	} {
-		if keys, _, err := Read([]byte(text)); err == nil || !strings.Contains(err.Error(), cause) {
+		if keys, _, err := ParseStrict([]byte(text)); err == nil || !strings.Contains(err.Error(), cause) {
 			t.Errorf("%s: got %+v and %v", text, keys, err)
 		}
 		if keys, _, err := Parse([]byte(text)); err != nil || len(keys) != 1 {
@@ -116,7 +116,7 @@ func TestUnsupportedKeyTypeIsNamed(t *testing.T) {
 		"orders-only " + foreign: `key type "ssh-mldsa44"`,
 		key[:len(key)-8]:         "is not a public key",
 	} {
-		if _, _, err := Read([]byte(line)); err == nil || !strings.Contains(err.Error(), want) {
+		if _, _, err := ParseStrict([]byte(line)); err == nil || !strings.Contains(err.Error(), want) {
 			t.Errorf("%s: got %v, want %s", line, err, want)
 		}
 	}

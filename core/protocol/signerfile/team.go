@@ -15,14 +15,14 @@ import (
 // TeamList is a team's list of members as a machine gets it. Its text is a list of signers that begins with comments,
 // so a program that knows no teams reads it too.
 type TeamList struct {
-	Team   string // the team's ID
-	Number int64
-	Former []string // the fingerprints of the keys that the team has removed
-	// Returned has the fingerprints of the keys that an administrator has added again after their removal.
-	Returned []string
-	Keys     []wire.Signer
-	// AuthorizedKeys asks a machine to keep the keys in authorized_keys too.
-	AuthorizedKeys bool
+	Team        string // the team's ID
+	Number      int64
+	RemovedKeys []string // the fingerprints of the keys that the team has removed
+	// ReaddedKeys has the fingerprints of the keys that an administrator has added again after their removal.
+	ReaddedKeys []string
+	Keys        []wire.Signer
+	// SyncAuthorizedKeys asks a machine to keep the keys in authorized_keys too.
+	SyncAuthorizedKeys bool
 	// TakeOver asks a party to give up the chain of another team, or its side of a fork.
 	TakeOver bool
 	// Chain has the lines of a teamlist.Update, or nil. A program that reads them believes only them.
@@ -36,7 +36,7 @@ type TeamRecord struct {
 }
 
 // Record returns what a machine remembers of the list.
-func (l TeamList) Record() TeamRecord { return TeamRecord{Number: l.Number, Former: l.Former} }
+func (l TeamList) Record() TeamRecord { return TeamRecord{Number: l.Number, Former: l.RemovedKeys} }
 
 // ErrOlderList means that a list would undo a later one.
 var ErrOlderList = errors.New("it has a newer member list")
@@ -48,7 +48,7 @@ func (l TeamList) CheckFollows(last TeamRecord) error {
 		return fmt.Errorf("%w: it has version %d, and this is version %d", ErrOlderList, last.Number, l.Number)
 	}
 	for _, key := range l.Keys {
-		returned := l.Number > last.Number && slices.Contains(l.Returned, key.Fingerprint)
+		returned := l.Number > last.Number && slices.Contains(l.ReaddedKeys, key.Fingerprint)
 		if slices.Contains(last.Former, key.Fingerprint) && !returned {
 			return fmt.Errorf("%w: its version %d removed key %s, but this list does not record the removal", ErrOlderList, last.Number, key.Fingerprint)
 		}
@@ -62,8 +62,8 @@ const (
 	returnedLine = "# returned "
 	loginsLine   = "# authorized-keys"
 	takeOverLine = "# take-over"
-	// ChainLine begins each line of TeamList.Chain.
-	ChainLine = "# chain "
+	// ChainLinePrefix begins each line of TeamList.Chain.
+	ChainLinePrefix = "# chain "
 )
 
 // ErrNoTeam means that a list of signers is not a team's.
@@ -72,15 +72,15 @@ var ErrNoTeam = errors.New("the member list does not specify a team")
 // Format returns the text that ParseTeam reads.
 func (l TeamList) Format() []byte {
 	text := fmt.Appendf(nil, "%s%s %d\n", teamLine, l.Team, l.Number)
-	for _, fingerprint := range l.Former {
+	for _, fingerprint := range l.RemovedKeys {
 		text = fmt.Appendf(text, "%s%s\n", formerLine, fingerprint)
 	}
 
-	for _, fingerprint := range l.Returned {
+	for _, fingerprint := range l.ReaddedKeys {
 		text = fmt.Appendf(text, "%s%s\n", returnedLine, fingerprint)
 	}
 
-	if l.AuthorizedKeys {
+	if l.SyncAuthorizedKeys {
 		text = fmt.Appendf(text, "%s\n", loginsLine)
 	}
 	if l.TakeOver {
@@ -96,7 +96,7 @@ const MaxTeamText = 16 << 20
 // CutChain returns a text without the lines of TeamList.Chain, and these lines.
 func CutChain(text []byte) (rest, chain []byte) {
 	for line := range bytes.Lines(textfile.Decode(text)) {
-		if trimmed := bytes.TrimSpace(line); bytes.HasPrefix(trimmed, []byte(ChainLine)) {
+		if trimmed := bytes.TrimSpace(line); bytes.HasPrefix(trimmed, []byte(ChainLinePrefix)) {
 			chain = fmt.Appendf(chain, "%s\n", trimmed)
 		} else {
 			rest = append(rest, line...)
@@ -112,7 +112,7 @@ func ParseTeam(text []byte) (l TeamList, err error) {
 	}
 
 	text, l.Chain = CutChain(text)
-	if l.Keys, _, err = Read(text); err != nil {
+	if l.Keys, _, err = ParseStrict(text); err != nil {
 		return l, err
 	}
 
@@ -131,10 +131,10 @@ func ParseTeam(text []byte) (l TeamList, err error) {
 
 	for line := range strings.Lines(string(rest)) {
 		line = strings.TrimSpace(line)
-		l.AuthorizedKeys = l.AuthorizedKeys || line == loginsLine
+		l.SyncAuthorizedKeys = l.SyncAuthorizedKeys || line == loginsLine
 		l.TakeOver = l.TakeOver || line == takeOverLine
 		if fingerprint, returned := strings.CutPrefix(line, returnedLine); returned {
-			l.Returned = append(l.Returned, fingerprint)
+			l.ReaddedKeys = append(l.ReaddedKeys, fingerprint)
 		}
 
 		fingerprint, isFormer := strings.CutPrefix(line, formerLine)
@@ -145,7 +145,7 @@ func ParseTeam(text []byte) (l TeamList, err error) {
 		if _, listed := Find(l.Keys, fingerprint); listed || !wire.IsFingerprint(fingerprint) {
 			return l, fmt.Errorf("%q is malformed, or is both a former and a current key", fingerprint)
 		}
-		l.Former = append(l.Former, fingerprint)
+		l.RemovedKeys = append(l.RemovedKeys, fingerprint)
 	}
 
 	if len(OfKind(l.Keys, wire.SignerFull)) == 0 {

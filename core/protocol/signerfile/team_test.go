@@ -35,7 +35,7 @@ func FuzzParseTeam(f *testing.F) {
 		}
 		again, err := ParseTeam(list.Format())
 		if err != nil || again.Team != list.Team || again.Number != list.Number ||
-			!reflect.DeepEqual(again.Former, list.Former) || len(again.Keys) != len(list.Keys) {
+			!reflect.DeepEqual(again.RemovedKeys, list.RemovedKeys) || len(again.Keys) != len(list.Keys) {
 			t.Errorf("%+v became %+v: %v", list, again, err)
 		}
 	})

@@ -18,8 +18,8 @@ const (
 	KindComputer = "computer" // the age key of one of that member's computers
 )
 
-// maxAdded is how many added keys count for one member. The earliest ones do.
-const maxAdded = 32
+// maxAddedKeys is how many added keys count for one member. The earliest ones do.
+const maxAddedKeys = 32
 
 // Addition is what a member adds without an administrator.
 type Addition struct {
@@ -59,27 +59,27 @@ func (a *Addition) check() error {
 	return fmt.Errorf("it has the unexpected kind %.64q", a.Kind)
 }
 
-// Added is an addition that counts.
-type Added struct {
+// AcceptedAddition is an addition that counts.
+type AcceptedAddition struct {
 	Addition
 	File File // nil for one of List.Additions
 }
 
-// ErrEnded means that an addition was valid once, and that a removal or a limit has ended it.
-var ErrEnded = errors.New("its signer or its key was removed")
+// ErrAdditionRevoked means that an addition was valid once, and that a removal or a limit has ended it.
+var ErrAdditionRevoked = errors.New("its signer or its key was removed")
 
-// additions judges files under one list (invariant 3).
-type additions struct {
-	first   *Signed
-	history History // of the list in force
-	keys    []Key
-	added   []Added
-	lapsed  []string
+// additionFilter judges files under one list (invariant 3).
+type additionFilter struct {
+	first           *SignedList
+	history         History // of the list in force
+	keys            []Key
+	accepted        []AcceptedAddition
+	invalidatedKeys []string
 }
 
 // applyFiles applies the files that count, and returns an error or nil for each file. It goes through the keys that count,
 // so the result does not depend on the order of the files, and it parses no file from an unknown key.
-func (a *additions) applyFiles(files []File) []error {
+func (a *additionFilter) applyFiles(files []File) []error {
 	failures := make([]error, len(files))
 	bySigner := map[string][]int{}
 	seen := map[Digest]bool{}
@@ -91,7 +91,7 @@ func (a *additions) applyFiles(files []File) []error {
 			failures[i] = err
 			continue
 		case a.wasRemoved(signer, 0):
-			failures[i] = ErrEnded
+			failures[i] = ErrAdditionRevoked
 		default:
 			failures[i] = fmt.Errorf("its signer %s is not allowed to add keys", signer)
 		}
@@ -103,7 +103,7 @@ func (a *additions) applyFiles(files []File) []error {
 		for _, taken := range a.first.Additions {
 			taken.List = a.first.Digest
 			if taken.Signer == signer.Fingerprint {
-				_ = a.apply(Added{Addition: taken}, signer) // a removal may have ended it
+				_ = a.apply(AcceptedAddition{Addition: taken}, signer) // a removal may have ended it
 			}
 		}
 
@@ -118,7 +118,7 @@ func (a *additions) applyFiles(files []File) []error {
 
 		for _, i := range slices.SortedFunc(slices.Values(bySigner[signer.Fingerprint]), byTime) {
 			if digest := files[i].Digest(); failures[i] == nil && !seen[digest] {
-				failures[i] = a.apply(Added{parsed[i], files[i]}, signer)
+				failures[i] = a.apply(AcceptedAddition{parsed[i], files[i]}, signer)
 				seen[digest] = failures[i] == nil
 			}
 		}
@@ -128,11 +128,11 @@ func (a *additions) applyFiles(files []File) []error {
 }
 
 // wasRemoved reports whether a list after the one with this number has removed the key, even if the key has returned.
-func (a *additions) wasRemoved(fingerprint string, after int64) bool {
-	return a.history.Removed[fingerprint] > after
+func (a *additionFilter) wasRemoved(fingerprint string, after int64) bool {
+	return a.history.RemovedInList[fingerprint] > after
 }
 
-func (a *additions) apply(added Added, signer Key) error {
+func (a *additionFilter) apply(added AcceptedAddition, signer Key) error {
 	if err := added.check(); err != nil {
 		return err
 	}
@@ -144,20 +144,20 @@ func (a *additions) apply(added Added, signer Key) error {
 	case !known:
 		return errors.New("it was signed under a member list that is not in effect")
 	case a.wasRemoved(signer.Fingerprint, under.Number):
-		return ErrEnded
+		return ErrAdditionRevoked
 	case signer.Kind() != wire.SignerFull:
-		if key, err := ParseKey(added.Key); err == nil && len(a.lapsed) < maxAdditions {
-			a.lapsed = append(a.lapsed, key.Fingerprint)
+		if key, err := ParseKey(added.Key); err == nil && len(a.invalidatedKeys) < maxAdditions {
+			a.invalidatedKeys = append(a.invalidatedKeys, key.Fingerprint)
 		}
-		return ErrEnded // the signer may have had all rights when it signed
+		return ErrAdditionRevoked // the signer may have had all rights when it signed
 	case added.Kind == KindComputer:
-		a.added = append(a.added, added)
+		a.accepted = append(a.accepted, added)
 		return nil
 	}
 
 	key, _ := ParseKey(added.Key) // check has parsed it
 	if _, known := FindKey(a.keys, key.Fingerprint); known || a.wasRemoved(key.Fingerprint, 0) {
-		return ErrEnded // the list decides about this key now
+		return ErrAdditionRevoked // the list decides about this key now
 	}
 
 	count := 0
@@ -167,12 +167,12 @@ func (a *additions) apply(added Added, signer Key) error {
 		}
 	}
 
-	if count >= maxAdded {
-		return fmt.Errorf("%s has too many added keys (limit %d)", signer.Comment, maxAdded)
+	if count >= maxAddedKeys {
+		return fmt.Errorf("%s has too many added keys (limit %d)", signer.Comment, maxAddedKeys)
 	}
 
 	rights := wire.Signer{Fingerprint: key.Fingerprint, Key: key.Key, Comment: signer.Comment}
 	a.keys = append(a.keys, Key{Signer: rights, AddedWith: signer.Fingerprint})
-	a.added = append(a.added, added)
+	a.accepted = append(a.accepted, added)
 	return nil
 }

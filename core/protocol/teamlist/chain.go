@@ -11,8 +11,8 @@ import (
 
 // Chain is the verified lists of one team, with all their forks. Every list's previous lists are in it, or in its history.
 type Chain struct {
-	first   *Signed
-	lists   map[Digest]*Signed
+	first   *SignedList
+	lists   map[Digest]*SignedList
 	admins  map[string]bool // of any list
 	history History         // empty unless the chain is that of a InForce; it does not change
 }
@@ -29,39 +29,39 @@ func NewChain(first File) (*Chain, error) {
 		return nil, errors.New("its signer is not one of its administrators")
 	}
 
-	c := &Chain{first: s, lists: map[Digest]*Signed{}, admins: map[string]bool{}}
+	c := &Chain{first: s, lists: map[Digest]*SignedList{}, admins: map[string]bool{}}
 	c.put(s)
 	return c, nil
 }
 
-func (c *Chain) put(s *Signed) {
+func (c *Chain) put(s *SignedList) {
 	c.lists[s.Digest] = s
 	for _, admin := range s.admins {
 		c.admins[admin] = true
 	}
 }
 
-// extended returns a copy of the chain with the valid lists among the files.
-func (c *Chain) extended(files []File) *Chain {
+// withFiles returns a copy of the chain with the valid lists among the files.
+func (c *Chain) withFiles(files []File) *Chain {
 	copied := &Chain{first: c.first, lists: maps.Clone(c.lists), admins: maps.Clone(c.admins), history: c.history}
 	copied.Add(files) // a list that is not valid shows as a gap
 	return copied
 }
 
 // First returns the list whose digest is the team's identity.
-func (c *Chain) First() *Signed { return c.first }
+func (c *Chain) First() *SignedList { return c.first }
 
 // List returns the list with this digest, or nil.
-func (c *Chain) List(d Digest) *Signed { return c.lists[d] }
+func (c *Chain) List(d Digest) *SignedList { return c.lists[d] }
 
 var errPreviousMissing = errors.New("the previous member list is missing")
 
 // Add takes up the files that are valid lists of the team, in any order. It returns an error or nil for each file.
 func (c *Chain) Add(files []File) []error { return c.add(files, nil) }
 
-// Only returns the part of the chain that is in these files, or nil if they lack the first list. It does not verify known
+// Subset returns the part of the chain that is in these files, or nil if they lack the first list. It does not verify known
 // files again.
-func (c *Chain) Only(files []File) *Chain {
+func (c *Chain) Subset(files []File) *Chain {
 	for _, f := range files {
 		if !bytes.Equal(f.Text(), c.first.File.Text()) {
 			continue
@@ -74,11 +74,11 @@ func (c *Chain) Only(files []File) *Chain {
 	return nil
 }
 
-func (c *Chain) add(files []File, verified map[Digest]*Signed) []error {
+func (c *Chain) add(files []File, verified map[Digest]*SignedList) []error {
 	keys := parsedKeys{}
 	failures := make([]error, len(files))
 	signers := map[int]string{} // of the files that wait for another one
-	opened := map[int]*Signed{}
+	opened := map[int]*SignedList{}
 
 	digests := make([]Digest, len(files))
 	for i, f := range files {
@@ -124,7 +124,7 @@ func (c *Chain) add(files []File, verified map[Digest]*Signed) []error {
 }
 
 // attach adds a list if it follows lists of the chain (invariant 1), or if the history has its digest.
-func (c *Chain) attach(s *Signed) error {
+func (c *Chain) attach(s *SignedList) error {
 	if s.First != c.first.Digest || s.Team != c.first.Team || len(s.Previous) == 0 {
 		return ErrOtherTeam
 	}
@@ -154,9 +154,9 @@ func (c *Chain) attach(s *Signed) error {
 	return nil
 }
 
-// upTo returns a list and all lists before it. It is empty if the chain lacks the list.
-func (c *Chain) upTo(d Digest) map[Digest]*Signed {
-	found := map[Digest]*Signed{}
+// listsUpTo returns a list and all lists before it. It is empty if the chain lacks the list.
+func (c *Chain) listsUpTo(d Digest) map[Digest]*SignedList {
+	found := map[Digest]*SignedList{}
 	for next := []Digest{d}; len(next) > 0; next = next[1:] {
 		if s := c.lists[next[0]]; s != nil && found[s.Digest] == nil {
 			found[s.Digest] = s
@@ -166,32 +166,32 @@ func (c *Chain) upTo(d Digest) map[Digest]*Signed {
 	return found
 }
 
-// inOrder sorts lists so that parents come before their children.
-func inOrder(lists map[Digest]*Signed) []*Signed {
-	return slices.SortedFunc(maps.Values(lists), func(a, b *Signed) int {
+// sortedLists sorts lists so that parents come before their children.
+func sortedLists(lists map[Digest]*SignedList) []*SignedList {
+	return slices.SortedFunc(maps.Values(lists), func(a, b *SignedList) int {
 		return cmp.Or(cmp.Compare(a.Number, b.Number), cmp.Compare(a.Digest, b.Digest))
 	})
 }
 
 // All returns the lists, each after those that it follows.
-func (c *Chain) All() []*Signed { return inOrder(c.lists) }
+func (c *Chain) All() []*SignedList { return sortedLists(c.lists) }
 
 // Follows reports whether "later" is the list "earlier", or a descendant of it.
-func (c *Chain) Follows(later, earlier Digest) bool { return c.upTo(later)[earlier] != nil }
+func (c *Chain) Follows(later, earlier Digest) bool { return c.listsUpTo(later)[earlier] != nil }
 
 // Between returns the lists up to "head" that a party with the list "known" lacks, oldest first. If "known" is not in the
 // chain, it returns all lists up to "head".
-func (c *Chain) Between(known, head Digest) []*Signed {
-	lists := c.upTo(head)
-	for d := range c.upTo(known) {
+func (c *Chain) Between(known, head Digest) []*SignedList {
+	lists := c.listsUpTo(head)
+	for d := range c.listsUpTo(known) {
 		delete(lists, d)
 	}
-	return inOrder(lists)
+	return sortedLists(lists)
 }
 
-// withBases returns the files of sorted lists, preceded by the files of their parents other than "known". A party needs
+// filesWithParents returns the files of sorted lists, preceded by the files of their parents other than "known". A party needs
 // these parents, because it may have only the digest of the list at which a fork begins.
-func (c *Chain) withBases(lists []*Signed, known Digest) (files []File) {
+func (c *Chain) filesWithParents(lists []*SignedList, known Digest) (files []File) {
 	has := map[Digest]bool{known: true}
 	for _, s := range lists {
 		for _, d := range s.Previous {
@@ -208,22 +208,22 @@ func (c *Chain) withBases(lists []*Signed, known Digest) (files []File) {
 }
 
 // Heads returns the lists that no other list follows. Several of them are the sides of a fork.
-func (c *Chain) Heads() []*Signed {
+func (c *Chain) Heads() []*SignedList {
 	heads := maps.Clone(c.lists)
 	for _, s := range c.lists {
 		for _, d := range s.Previous {
 			delete(heads, d)
 		}
 	}
-	return inOrder(heads)
+	return sortedLists(heads)
 }
 
-// Base returns the latest common ancestor of one or more lists. That can be one of the lists.
-func (c *Chain) Base(lists ...*Signed) *Signed {
-	common := c.upTo(lists[0].Digest)
+// CommonAncestor returns the latest common ancestor of one or more lists. That can be one of the lists.
+func (c *Chain) CommonAncestor(lists ...*SignedList) *SignedList {
+	common := c.listsUpTo(lists[0].Digest)
 	for _, s := range lists[1:] {
-		other := c.upTo(s.Digest)
-		maps.DeleteFunc(common, func(d Digest, _ *Signed) bool { return other[d] == nil })
+		other := c.listsUpTo(s.Digest)
+		maps.DeleteFunc(common, func(d Digest, _ *SignedList) bool { return other[d] == nil })
 	}
-	return inOrder(common)[len(common)-1]
+	return sortedLists(common)[len(common)-1]
 }

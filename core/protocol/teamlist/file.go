@@ -91,8 +91,8 @@ type document interface{ List | Addition }
 // maxText leaves room in a file for the signature of the largest RSA key.
 const maxText = MaxFile - 8<<10
 
-// textOf returns the text to sign. It is indented, unless it would then be too large.
-func textOf[T document](value T) ([]byte, error) {
+// marshalText returns the text to sign. It is indented, unless it would then be too large.
+func marshalText[T document](value T) ([]byte, error) {
 	var text, indented bytes.Buffer
 	encoder := json.NewEncoder(&text)
 	encoder.SetEscapeHTML(false) // people read the commands of limited keys in a diff
@@ -106,7 +106,7 @@ func textOf[T document](value T) ([]byte, error) {
 }
 
 func signJSON[T document](value T, key SigningKey) (File, error) {
-	text, err := textOf(value)
+	text, err := marshalText(value)
 	if err != nil {
 		return nil, err
 	}

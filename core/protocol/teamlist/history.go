@@ -14,8 +14,8 @@ import (
 // History is what a party must remember of a list and of all lists before it, so that it can drop their texts.
 type History struct {
 	Lists map[Digest]PastList
-	// Removed has, by fingerprint, the number of the latest list that names a key as a former one.
-	Removed map[string]int64
+	// RemovedInList has, by fingerprint, the number of the latest list that names a key as a former one.
+	RemovedInList map[string]int64
 }
 
 // PastList is one list of a History.
@@ -24,15 +24,15 @@ type PastList struct {
 	Signer string // a fingerprint
 }
 
-// with returns a copy that also has these lists.
-func (h History) with(lists map[Digest]*Signed) History {
-	next := History{Lists: map[Digest]PastList{}, Removed: map[string]int64{}}
+// withLists returns a copy that also has these lists.
+func (h History) withLists(lists map[Digest]*SignedList) History {
+	next := History{Lists: map[Digest]PastList{}, RemovedInList: map[string]int64{}}
 	maps.Copy(next.Lists, h.Lists)
-	maps.Copy(next.Removed, h.Removed)
+	maps.Copy(next.RemovedInList, h.RemovedInList)
 	for d, s := range lists {
 		next.Lists[d] = PastList{s.Number, s.Signer}
 		for _, f := range s.Former {
-			next.Removed[f.Fingerprint] = max(next.Removed[f.Fingerprint], s.Number)
+			next.RemovedInList[f.Fingerprint] = max(next.RemovedInList[f.Fingerprint], s.Number)
 		}
 	}
 	return next
@@ -47,11 +47,11 @@ func (h History) format() (text []byte) {
 	}
 
 	for _, signer := range slices.Sorted(maps.Keys(bySigner)) {
-		text = fmt.Appendf(text, "%ssigned %s%s\n", signerfile.ChainLine, signer, bySigner[signer])
+		text = fmt.Appendf(text, "%ssigned %s%s\n", signerfile.ChainLinePrefix, signer, bySigner[signer])
 	}
 
-	for _, key := range slices.Sorted(maps.Keys(h.Removed)) {
-		text = fmt.Appendf(text, "%sremoved %s %d\n", signerfile.ChainLine, key, h.Removed[key])
+	for _, key := range slices.Sorted(maps.Keys(h.RemovedInList)) {
+		text = fmt.Appendf(text, "%sremoved %s %d\n", signerfile.ChainLinePrefix, key, h.RemovedInList[key])
 	}
 
 	return text
@@ -81,9 +81,9 @@ func (h *History) parseRemoved(line string) error {
 	if err != nil || !wire.IsFingerprint(key) {
 		return errUpdate
 	}
-	if h.Removed == nil {
-		h.Removed = map[string]int64{}
+	if h.RemovedInList == nil {
+		h.RemovedInList = map[string]int64{}
 	}
-	h.Removed[key] = number
+	h.RemovedInList[key] = number
 	return nil
 }

@@ -10,27 +10,27 @@ import (
 )
 
 // InForce is the list that is in force for one party, with the lists before it and the additions that count. It does not
-// change. A party stores it as the text of ForNewParty, and opens it again with Load.
+// change. A party stores it as the text of InitialUpdate, and opens it again with Load.
 type InForce struct {
-	Head  *Signed
+	Head  *SignedList
 	Keys  []Key // those of the list, and then the added ones
-	Added []Added
-	// Lapsed has the fingerprints of the keys whose addition a limited key has signed. Older agents have counted them.
-	Lapsed []string
-	chain  *Chain // it ends with Head; its history has all lists, also those whose text it lacks
+	Added []AcceptedAddition
+	// InvalidatedKeys has the fingerprints of the keys whose addition a limited key has signed. Older agents have counted them.
+	InvalidatedKeys []string
+	chain           *Chain // it ends with Head; its history has all lists, also those whose text it lacks
 }
 
 // InForceAt returns what is in force under one list of the chain, and an error or nil for each of the additions.
-func (c *Chain) InForceAt(head *Signed, files []File) (*InForce, []error) {
-	lists := c.upTo(head.Digest)
+func (c *Chain) InForceAt(head *SignedList, files []File) (*InForce, []error) {
+	lists := c.listsUpTo(head.Digest)
 	lists[c.first.Digest] = c.first
-	own := &Chain{first: c.first, lists: map[Digest]*Signed{}, admins: map[string]bool{}, history: c.history.with(lists)}
+	own := &Chain{first: c.first, lists: map[Digest]*SignedList{}, admins: map[string]bool{}, history: c.history.withLists(lists)}
 	for _, s := range lists {
 		own.put(s)
 	}
-	a := additions{first: c.first, history: own.history, keys: head.Keys()}
+	a := additionFilter{first: c.first, history: own.history, keys: head.Keys()}
 	failures := a.applyFiles(files)
-	return &InForce{Head: head, Keys: a.keys, Added: a.added, Lapsed: a.lapsed, chain: own}, failures
+	return &InForce{Head: head, Keys: a.keys, Added: a.accepted, InvalidatedKeys: a.invalidatedKeys, chain: own}, failures
 }
 
 // The reasons for which a party refuses an Update.
@@ -40,9 +40,9 @@ var (
 	ErrGap       = errors.New("an earlier member list that it depends on is missing or invalid")
 )
 
-// Begin returns what a party holds after its first update, which must have all lists or their history. The caller must
+// FromFirstUpdate returns what a party holds after its first update, which must have all lists or their history. The caller must
 // have a reason to trust the update.
-func Begin(u Update) (*InForce, error) {
+func FromFirstUpdate(u Update) (*InForce, error) {
 	c, err := chainOf(u)
 	if err != nil {
 		return nil, err
@@ -70,22 +70,22 @@ func chainOf(u Update) (*Chain, error) {
 }
 
 // keysInForceAt is InForceAt for a party that has no use for the keys of computers.
-func (c *Chain) keysInForceAt(head *Signed, files []File) *InForce {
+func (c *Chain) keysInForceAt(head *SignedList, files []File) *InForce {
 	h, _ := c.InForceAt(head, files)
-	h.Added = slices.DeleteFunc(h.Added, func(a Added) bool { return a.Kind != KindKey })
+	h.Added = slices.DeleteFunc(h.Added, func(a AcceptedAddition) bool { return a.Kind != KindKey })
 	return h
 }
 
 // Apply returns what the party holds after an update from anybody (invariant 2). An update that ends with an earlier list
-// is no error: only its additions count. Has(u.Head) and Head tell the two apart. Additions that do not count are dropped.
+// is no error: only its additions count. HasList(u.Head) and Head tell the two apart. Additions that do not count are dropped.
 // "staged" has the lists that steps have brought, and can be nil.
-func (h *InForce) Apply(u Update, staged *Staged) (*InForce, error) {
-	if u.First != h.Head.Identity() {
+func (h *InForce) Apply(u Update, staged *StagedLists) (*InForce, error) {
+	if u.First != h.Head.TeamDigest() {
 		return nil, ErrOtherTeam
 	}
 
 	additions := slices.Concat(h.keyFiles(), u.Additions)
-	if h.Has(u.Head) {
+	if h.HasList(u.Head) {
 		return h.chain.keysInForceAt(h.Head, additions), nil
 	}
 
@@ -107,8 +107,8 @@ func (h *InForce) Apply(u Update, staged *Staged) (*InForce, error) {
 }
 
 // advance returns the chain with further lists, if the list "to" then is "from" or follows it.
-func (c *Chain) advance(from *Signed, to Digest, files []File) (*Chain, error) {
-	c = c.extended(files)
+func (c *Chain) advance(from *SignedList, to Digest, files []File) (*Chain, error) {
+	c = c.withFiles(files)
 	switch {
 	case c.List(to) == nil:
 		return nil, ErrGap
@@ -118,29 +118,29 @@ func (c *Chain) advance(from *Signed, to Digest, files []File) (*Chain, error) {
 	return c, nil
 }
 
-// At returns what is in force under one of h.Lists, with only these additions.
-func (h *InForce) At(head *Signed, additions []File) *InForce {
+// AtList returns what is in force under one of h.Lists, with only these additions.
+func (h *InForce) AtList(head *SignedList, additions []File) *InForce {
 	withoutHistory := &Chain{first: h.chain.first, lists: h.chain.lists} // the history also has the later lists
 	return withoutHistory.keysInForceAt(head, additions)
 }
 
-// Has reports whether a list is the one in force, or one before it.
-func (h *InForce) Has(d Digest) bool {
+// HasList reports whether a list is the one in force, or one before it.
+func (h *InForce) HasList(d Digest) bool {
 	_, known := h.chain.history.Lists[d]
 	return known
 }
 
 // List returns the list in force or one before it, or nil. Only a computer has the text of each list.
-func (h *InForce) List(d Digest) *Signed { return h.chain.List(d) }
+func (h *InForce) List(d Digest) *SignedList { return h.chain.List(d) }
 
 // Lists returns the lists up to the one in force whose text the party has, each after those that it follows.
-func (h *InForce) Lists() []*Signed { return h.chain.All() }
+func (h *InForce) Lists() []*SignedList { return h.chain.All() }
 
 // SignersSince returns the fingerprints of the keys that have signed the lists that "before" lacks.
 func (h *InForce) SignersSince(before *InForce) []string {
 	signers := map[string]bool{}
 	for d, past := range h.chain.history.Lists {
-		if !before.Has(d) {
+		if !before.HasList(d) {
 			signers[past.Signer] = true
 		}
 	}
@@ -156,24 +156,24 @@ func (h *InForce) keyFiles() (files []File) {
 	return files
 }
 
-// Update returns what a party lacks that holds the list "known". For "" and for an unknown list, that is everything.
-func (h *InForce) Update(known Digest) Update {
-	if !h.Has(known) && len(h.chain.lists) < len(h.chain.history.Lists) {
-		return h.Pinned(MaxUpdate)
+// UpdateSince returns what a party lacks that holds the list "known". For "" and for an unknown list, that is everything.
+func (h *InForce) UpdateSince(known Digest) Update {
+	if !h.HasList(known) && len(h.chain.lists) < len(h.chain.history.Lists) {
+		return h.PinnedUpdate(MaxUpdate)
 	}
-	lists := h.chain.withBases(h.chain.Between(known, h.Head.Digest), known)
-	return Update{First: h.Head.Identity(), Head: h.Head.Digest, Lists: lists, Additions: h.keyFiles()}
+	lists := h.chain.filesWithParents(h.chain.Between(known, h.Head.Digest), known)
+	return Update{First: h.Head.TeamDigest(), Head: h.Head.Digest, Lists: lists, Additions: h.keyFiles()}
 }
 
-// Pinned returns the update from which a party starts at the list in force (invariant 5). It has the history, the first
+// PinnedUpdate returns the update from which a party starts at the list in force (invariant 5). It has the history, the first
 // list, the list in force, and as many of the lists before that one as fit into "budget" bytes.
-func (h *InForce) Pinned(budget int) Update {
+func (h *InForce) PinnedUpdate(budget int) Update {
 	lists := h.Lists()
 	start := len(lists) - 1
 	for ; start > 0 && lists[start-1].File.sizeInUpdate() <= budget; start-- {
 		budget -= lists[start-1].File.sizeInUpdate()
 	}
-	u := Update{First: h.Head.Identity(), Head: h.Head.Digest, History: h.chain.history, Additions: h.keyFiles()}
+	u := Update{First: h.Head.TeamDigest(), Head: h.Head.Digest, History: h.chain.history, Additions: h.keyFiles()}
 	u.Lists = []File{h.chain.first.File}
 	for _, s := range lists[max(start, 1):] {
 		u.Lists = append(u.Lists, s.File)
@@ -181,21 +181,21 @@ func (h *InForce) Pinned(budget int) Update {
 	return u
 }
 
-// recentLists is how many bytes of earlier lists a party keeps of a long chain. fleet team merge can fetch these.
-const recentLists = 256 << 10
+// recentListBytes is how many bytes of earlier lists a party keeps of a long chain. fleet team merge can fetch these.
+const recentListBytes = 256 << 10
 
 // FitsOneText reports whether all lists fit into a text that every program reads.
 func (h *InForce) FitsOneText() bool {
 	const flagLines = 64 // bytes
-	return h.Update("").Size()+len(h.flat().Format())+flagLines <= signerfile.MaxSize
+	return h.UpdateSince("").Size()+len(h.flatList().Format())+flagLines <= signerfile.MaxSize
 }
 
-// ForNewParty returns the update for a party that may hold no list: all lists if they fit into one text, or else the pin.
-func (h *InForce) ForNewParty() Update {
+// InitialUpdate returns the update for a party that may hold no list: all lists if they fit into one text, or else the pin.
+func (h *InForce) InitialUpdate() Update {
 	if h.FitsOneText() {
-		return h.Update("")
+		return h.UpdateSince("")
 	}
-	return h.Pinned(recentLists)
+	return h.PinnedUpdate(recentListBytes)
 }
 
 // Signers returns the keys that count, with their rights.
@@ -207,17 +207,17 @@ func (h *InForce) Signers() []wire.Signer {
 	return signers
 }
 
-// Flat returns the list for programs that know no chain, with an update for those that do.
-func (h *InForce) Flat(u Update) signerfile.TeamList {
-	list := h.flat()
+// FlatList returns the list for programs that know no chain, with an update for those that do.
+func (h *InForce) FlatList(u Update) signerfile.TeamList {
+	list := h.flatList()
 	list.Chain = u.Format()
 	return list
 }
 
-func (h *InForce) flat() signerfile.TeamList {
-	list := signerfile.TeamList{Team: h.Head.Team, Number: h.Head.Number, Returned: h.Head.Returned, Keys: h.Signers()}
+func (h *InForce) flatList() signerfile.TeamList {
+	list := signerfile.TeamList{Team: h.Head.Team, Number: h.Head.Number, ReaddedKeys: h.Head.Returned, Keys: h.Signers()}
 	for _, f := range h.Head.Former {
-		list.Former = append(list.Former, f.Fingerprint)
+		list.RemovedKeys = append(list.RemovedKeys, f.Fingerprint)
 	}
 	return list
 }

@@ -56,8 +56,8 @@ func (l *List) Upgraded() bool { return l.Carrier != "" }
 
 // Roster is the part of a list that an administrator edits.
 type Roster struct {
-	Members []Member `toml:"member" json:"members"`
-	Former  []Former `toml:"former,omitempty" json:"former,omitempty"`
+	Members []Member    `toml:"member" json:"members"`
+	Former  []FormerKey `toml:"former,omitempty" json:"former,omitempty"`
 	// Returned has the fingerprints of the keys that were removed, and were then added again.
 	Returned []string `toml:"returned,omitempty" json:"returned,omitempty"`
 	// Kept has the fingerprints of keys outside the team that an administrator has decided to leave where they are.
@@ -72,8 +72,8 @@ type Member struct {
 	Keys  []string `toml:"keys" json:"keys"` // lines as in a file of signers
 }
 
-// Former is a key that an administrator has removed from the team.
-type Former struct {
+// FormerKey is a key that an administrator has removed from the team.
+type FormerKey struct {
 	Name        string    `toml:"name" json:"name"`
 	Fingerprint string    `toml:"fingerprint" json:"fingerprint"`
 	At          time.Time `toml:"at" json:"at"`
@@ -102,7 +102,7 @@ func (r *Roster) Member(name string) *Member {
 
 // IsFormer reports whether an administrator has removed the key.
 func (r *Roster) IsFormer(fingerprint string) bool {
-	return slices.ContainsFunc(r.Former, func(f Former) bool { return f.Fingerprint == fingerprint })
+	return slices.ContainsFunc(r.Former, func(f FormerKey) bool { return f.Fingerprint == fingerprint })
 }
 
 // Key is a key that counts in a team. Its comment is the name of its member.
@@ -226,8 +226,8 @@ func (l *List) check(keys parsedKeys) error {
 	return l.checkWith(keys)
 }
 
-// Signed is a list whose signature is correct.
-type Signed struct {
+// SignedList is a list whose signature is correct.
+type SignedList struct {
 	List
 	Digest Digest
 	File   File
@@ -236,10 +236,10 @@ type Signed struct {
 }
 
 // IsAdmin reports whether the key may sign a list that follows this one.
-func (s *Signed) IsAdmin(fingerprint string) bool { return slices.Contains(s.admins, fingerprint) }
+func (s *SignedList) IsAdmin(fingerprint string) bool { return slices.Contains(s.admins, fingerprint) }
 
 // openList parses a file that "signer" has signed.
-func openList(f File, signer string, keys parsedKeys) (*Signed, error) {
+func openList(f File, signer string, keys parsedKeys) (*SignedList, error) {
 	list, err := parse[List](f)
 	if err != nil {
 		return nil, err
@@ -252,7 +252,7 @@ func openList(f File, signer string, keys parsedKeys) (*Signed, error) {
 		return nil, errors.New("it was not signed by the signer that it specifies")
 	}
 
-	s := &Signed{List: list, Digest: f.Digest(), File: f}
+	s := &SignedList{List: list, Digest: f.Digest(), File: f}
 	for _, m := range list.Members {
 		for _, line := range m.Keys {
 			if key := keys[line]; m.Admin && key.Kind() == wire.SignerFull {
@@ -266,7 +266,7 @@ func openList(f File, signer string, keys parsedKeys) (*Signed, error) {
 
 // Open verifies and parses one list, without the lists before it. The caller must have a reason to trust the file's
 // digest or its signer.
-func Open(f File) (*Signed, error) {
+func Open(f File) (*SignedList, error) {
 	signer, err := f.Signer()
 	if err != nil {
 		return nil, err
@@ -274,8 +274,8 @@ func Open(f File) (*Signed, error) {
 	return openList(f, signer, parsedKeys{})
 }
 
-// Identity returns the digest of the team's first list.
-func (s *Signed) Identity() Digest {
+// TeamDigest returns the digest of the team's first list.
+func (s *SignedList) TeamDigest() Digest {
 	if s.First == "" {
 		return s.Digest
 	}
@@ -284,7 +284,7 @@ func (s *Signed) Identity() Digest {
 
 // SignList signs the list that follows all of "previous", and sets the fields that say so. For a first list, the caller
 // sets Team and Number.
-func SignList(list List, key SigningKey, previous ...*Signed) (*Signed, error) {
+func SignList(list List, key SigningKey, previous ...*SignedList) (*SignedList, error) {
 	signer, err := fingerprintOf(key)
 	if err != nil {
 		return nil, err
@@ -297,7 +297,7 @@ func SignList(list List, key SigningKey, previous ...*Signed) (*Signed, error) {
 			return nil, fmt.Errorf("the key %s does not belong to an administrator in member list %d", signer, p.Number)
 		}
 		list.Team = p.Team
-		list.First = p.Identity()
+		list.First = p.TeamDigest()
 		list.Number = max(list.Number, p.Number+1)
 		list.Previous = append(list.Previous, p.Digest)
 	}

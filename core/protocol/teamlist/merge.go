@@ -11,22 +11,22 @@ import (
 
 // keyStatus is what a roster says about one key. The zero value is a key that the roster does not know.
 type keyStatus struct {
-	member string
-	admin  bool // of the member
-	former bool
-	rights wire.Signer
+	member   string
+	admin    bool // of the member
+	isFormer bool
+	rights   wire.Signer
 }
 
-func (s keyStatus) counts() bool { return s.member != "" && !s.former }
+func (s keyStatus) isActive() bool { return s.member != "" && !s.isFormer }
 
-func (s keyStatus) same(other keyStatus) bool {
-	return s.member == other.member && s.admin == other.admin && s.former == other.former && s.rights.SameRights(other.rights)
+func (s keyStatus) equal(other keyStatus) bool {
+	return s.member == other.member && s.admin == other.admin && s.isFormer == other.isFormer && s.rights.SameRights(other.rights)
 }
 
-// narrowed returns the rights that both have.
-func (s keyStatus) narrowed(other keyStatus) keyStatus {
-	rights, left := signerfile.Common(s.rights, other.rights)
-	if !s.counts() || !other.counts() || s.member != other.member || !left {
+// intersect returns the rights that both have.
+func (s keyStatus) intersect(other keyStatus) keyStatus {
+	rights, left := signerfile.IntersectRights(s.rights, other.rights)
+	if !s.isActive() || !other.isActive() || s.member != other.member || !left {
 		return keyStatus{}
 	}
 	return keyStatus{member: s.member, admin: s.admin && other.admin, rights: rights}
@@ -35,7 +35,7 @@ func (s keyStatus) narrowed(other keyStatus) keyStatus {
 func (r *Roster) keyStatuses() map[string]keyStatus {
 	all := map[string]keyStatus{}
 	for _, f := range r.Former {
-		all[f.Fingerprint] = keyStatus{member: f.Name, former: true}
+		all[f.Fingerprint] = keyStatus{member: f.Name, isFormer: true}
 	}
 	for _, key := range r.Keys() {
 		all[key.Fingerprint] = keyStatus{member: key.Comment, admin: r.Member(key.Comment).Admin, rights: key.Signer}
@@ -43,22 +43,22 @@ func (r *Roster) keyStatuses() map[string]keyStatus {
 	return all
 }
 
-// Within reports whether r gives no right that "other" lacks. That includes the added keys that "other" has removed.
-func (r *Roster) Within(other *Roster) bool {
+// IsSubsetOf reports whether r gives no right that "other" lacks. That includes the added keys that "other" has removed.
+func (r *Roster) IsSubsetOf(other *Roster) bool {
 	theirs := other.keyStatuses()
 	ours := r.keyStatuses()
 	for fingerprint, s := range ours {
-		if s.counts() && !s.same(s.narrowed(theirs[fingerprint])) {
+		if s.isActive() && !s.equal(s.intersect(theirs[fingerprint])) {
 			return false
 		}
 	}
-	return !slices.ContainsFunc(other.Former, func(f Former) bool { return !ours[f.Fingerprint].former })
+	return !slices.ContainsFunc(other.Former, func(f FormerKey) bool { return !ours[f.Fingerprint].isFormer })
 }
 
 // HaveCommonAdmin reports whether somebody can join these lists.
-func HaveCommonAdmin(sides ...*Signed) bool {
+func HaveCommonAdmin(sides ...*SignedList) bool {
 	return slices.ContainsFunc(sides[0].admins, func(admin string) bool {
-		return !slices.ContainsFunc(sides, func(s *Signed) bool { return !s.IsAdmin(admin) })
+		return !slices.ContainsFunc(sides, func(s *SignedList) bool { return !s.IsAdmin(admin) })
 	})
 }
 
@@ -67,43 +67,43 @@ func HaveCommonAdmin(sides ...*Signed) bool {
 // A change counts unless another side has made a narrower one. A key with no command left is removed, and so is a new key
 // of a member whom another side has removed. A side on which an administrator has signed whom another side has removed or
 // demoted only narrows. A key that the accepted list has removed changes nothing on another side.
-func (c *Chain) Merge(accepted *Signed, sides []*Signed, now time.Time) Roster {
-	counted := make([]*Signed, len(sides))
+func (c *Chain) Merge(accepted *SignedList, sides []*SignedList, now time.Time) Roster {
+	counted := make([]*SignedList, len(sides))
 	for i, side := range sides {
 		counted[i] = new(*side)
-		counted[i].Roster = c.Undo(side.Roster, c.Between(accepted.Digest, side.Digest), func(s *Signed) bool {
+		counted[i].Roster = c.UndoSuspectLists(side.Roster, c.Between(accepted.Digest, side.Digest), func(s *SignedList) bool {
 			return accepted.IsFormer(s.Signer) && !c.Follows(s.Digest, accepted.Digest)
 		})
 	}
 
-	roster := c.join(counted, now)
+	roster := c.mergeSides(counted, now)
 	for _, side := range sides {
-		roster.Replace(&side.Roster, now)
+		roster.PrepareToReplace(&side.Roster, now)
 	}
 
 	return roster
 }
 
-// IsVoid reports whether a side of a fork is the work of keys that the accepted list has removed, and of the keys that
+// IsVoidSide reports whether a side of a fork is the work of keys that the accepted list has removed, and of the keys that
 // they have made administrators.
-func (c *Chain) IsVoid(accepted, side *Signed) bool {
+func (c *Chain) IsVoidSide(accepted, side *SignedList) bool {
 	if c.Follows(side.Digest, accepted.Digest) {
 		return false
 	}
-	base := c.Base(accepted, side)
-	hasSay := func(s *Signed) bool { return base.IsAdmin(s.Signer) && !accepted.IsFormer(s.Signer) }
+	base := c.CommonAncestor(accepted, side)
+	hasSay := func(s *SignedList) bool { return base.IsAdmin(s.Signer) && !accepted.IsFormer(s.Signer) }
 	return !slices.ContainsFunc(c.Between(accepted.Digest, side.Digest), hasSay)
 }
 
-// join is Merge for a party that is on no side.
-func (c *Chain) join(sides []*Signed, now time.Time) Roster {
-	base := c.Base(sides...)
+// mergeSides is Merge for a party that is on no side.
+func (c *Chain) mergeSides(sides []*SignedList, now time.Time) Roster {
+	base := c.CommonAncestor(sides...)
 	before := base.keyStatuses()
 	merged := base.keyStatuses()
 
 	changed := map[string]bool{}
 	for _, side := range sides {
-		onlyNarrows := c.isDisowned(base, side, sides)
+		onlyNarrows := c.signedByDeposedAdmin(base, side, sides)
 		after := side.keyStatuses()
 		for fingerprint := range before { // a list can also leave a key out without naming it
 			if _, named := after[fingerprint]; !named {
@@ -112,14 +112,14 @@ func (c *Chain) join(sides []*Signed, now time.Time) Roster {
 		}
 
 		for fingerprint, s := range after {
-			if s.same(before[fingerprint]) {
+			if s.equal(before[fingerprint]) {
 				continue
 			}
 			if onlyNarrows {
-				s = s.narrowed(before[fingerprint])
+				s = s.intersect(before[fingerprint])
 			}
 			if changed[fingerprint] {
-				s = s.narrowed(merged[fingerprint])
+				s = s.intersect(merged[fingerprint])
 			}
 			merged[fingerprint] = s
 			changed[fingerprint] = true
@@ -129,8 +129,8 @@ func (c *Chain) join(sides []*Signed, now time.Time) Roster {
 	return rosterOf(merged, base, sides, now)
 }
 
-// isDisowned reports whether a list of one side is signed by an administrator of the base whom another side has deposed.
-func (c *Chain) isDisowned(base, side *Signed, sides []*Signed) bool {
+// signedByDeposedAdmin reports whether a list of one side is signed by an administrator of the base whom another side has deposed.
+func (c *Chain) signedByDeposedAdmin(base, side *SignedList, sides []*SignedList) bool {
 	for _, other := range sides {
 		for _, s := range c.Between(other.Digest, side.Digest) {
 			if base.IsAdmin(s.Signer) && !other.IsAdmin(s.Signer) {
@@ -142,20 +142,20 @@ func (c *Chain) isDisowned(base, side *Signed, sides []*Signed) bool {
 }
 
 // rosterOf names every key of the lists: as a member's, or as a former one.
-func rosterOf(merged map[string]keyStatus, base *Signed, sides []*Signed, now time.Time) (r Roster) {
+func rosterOf(merged map[string]keyStatus, base *SignedList, sides []*SignedList, now time.Time) (r Roster) {
 	hasLeft := func(name string) bool {
-		return base.Member(name) != nil && slices.ContainsFunc(sides, func(s *Signed) bool { return s.Member(name) == nil })
+		return base.Member(name) != nil && slices.ContainsFunc(sides, func(s *SignedList) bool { return s.Member(name) == nil })
 	}
 	done := map[string]bool{}
 
-	place := func(key Former) {
+	place := func(key FormerKey) {
 		if done[key.Fingerprint] {
 			return
 		}
 
 		done[key.Fingerprint] = true
 		s := merged[key.Fingerprint]
-		if !s.counts() || hasLeft(s.member) {
+		if !s.isActive() || hasLeft(s.member) {
 			r.Former = append(r.Former, key)
 			return
 		}
@@ -169,7 +169,7 @@ func rosterOf(merged map[string]keyStatus, base *Signed, sides []*Signed, now ti
 		m.Keys = append(m.Keys, Key{Signer: s.rights}.Line())
 	}
 
-	lists := slices.Concat([]*Signed{base}, sides)
+	lists := slices.Concat([]*SignedList{base}, sides)
 	for _, s := range lists {
 		for _, f := range s.Former {
 			place(f)
@@ -178,7 +178,7 @@ func rosterOf(merged map[string]keyStatus, base *Signed, sides []*Signed, now ti
 
 	for _, s := range lists {
 		for _, key := range s.Keys() {
-			place(Former{Name: key.Comment, Fingerprint: key.Fingerprint, At: now})
+			place(FormerKey{Name: key.Comment, Fingerprint: key.Fingerprint, At: now})
 		}
 		r.Returned = append(r.Returned, s.Returned...)
 	}
@@ -186,16 +186,16 @@ func rosterOf(merged map[string]keyStatus, base *Signed, sides []*Signed, now ti
 	slices.Sort(r.Returned)
 	r.Returned = slices.DeleteFunc(slices.Compact(r.Returned), r.IsFormer)
 	r.Kept = slices.DeleteFunc(slices.Clone(sides[0].Kept), func(kept string) bool {
-		return slices.ContainsFunc(sides, func(s *Signed) bool { return !slices.Contains(s.Kept, kept) })
+		return slices.ContainsFunc(sides, func(s *SignedList) bool { return !slices.Contains(s.Kept, kept) })
 	})
 	return r
 }
 
-// Contested returns the members whom one side of a fork has changed, while the other side has changed them too, or has
+// ContestedMembers returns the members whom one side of a fork has changed, while the other side has changed them too, or has
 // their signature.
-func (c *Chain) Contested(one, other *Signed) []string {
-	base := c.Base(one, other).keyStatuses()
-	changedBy := func(side *Signed) (members []string) {
+func (c *Chain) ContestedMembers(one, other *SignedList) []string {
+	base := c.CommonAncestor(one, other).keyStatuses()
+	changedBy := func(side *SignedList) (members []string) {
 		after := side.keyStatuses()
 		for _, key := range changedKeys(base, after) {
 			members = append(members, cmp.Or(after[key].member, base[key].member))
@@ -203,7 +203,7 @@ func (c *Chain) Contested(one, other *Signed) []string {
 		return members
 	}
 
-	against := func(side, opposite *Signed) []string {
+	against := func(side, opposite *SignedList) []string {
 		involved := changedBy(opposite)
 		for _, s := range c.Between(side.Digest, opposite.Digest) {
 			involved = append(involved, base[s.Signer].member)

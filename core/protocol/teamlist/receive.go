@@ -16,12 +16,12 @@ type Received struct {
 	List    signerfile.TeamList // it is derived from InForce, if there is one
 	// IsStep means that nothing changes, except that the party stores Staged unless that is nil.
 	IsStep bool
-	Staged *Staged
+	Staged *StagedLists
 }
 
 // Receive judges a list that a full signer has sent. "inForce" is nil if the party holds no chain, and "staged" if it has had
 // no step. "last" is the party's record for the list's team.
-func Receive(inForce *InForce, staged *Staged, last signerfile.TeamRecord, sent signerfile.TeamList) (Received, error) {
+func Receive(inForce *InForce, staged *StagedLists, last signerfile.TeamRecord, sent signerfile.TeamList) (Received, error) {
 	if sent.Chain == nil {
 		if inForce != nil && !sent.TakeOver {
 			return Received{}, ErrUnchained
@@ -44,15 +44,15 @@ func Receive(inForce *InForce, staged *Staged, last signerfile.TeamRecord, sent 
 
 	var next *InForce
 	if inForce == nil {
-		next, err = Begin(u)
+		next, err = FromFirstUpdate(u)
 	} else {
 		next, err = inForce.Apply(u, staged)
 		last.Former = nil // the chain shows what a list follows
 	}
 
 	isPinned := len(u.History.Lists) > 0
-	if sent.TakeOver && (IsForeign(err) || (isPinned && errors.Is(err, ErrGap))) {
-		next, err = Begin(u)
+	if sent.TakeOver && (IsOtherTeamOrFork(err) || (isPinned && errors.Is(err, ErrGap))) {
+		next, err = FromFirstUpdate(u)
 		last = signerfile.TeamRecord{}
 	}
 
@@ -66,13 +66,13 @@ func Receive(inForce *InForce, staged *Staged, last signerfile.TeamRecord, sent 
 			signerfile.ErrOlderList, next.Head.Number, next.chain.history.Lists[u.Head].Number)
 	}
 
-	list := next.Flat(next.ForNewParty())
-	list.AuthorizedKeys = sent.AuthorizedKeys
+	list := next.FlatList(next.InitialUpdate())
+	list.SyncAuthorizedKeys = sent.SyncAuthorizedKeys
 	return Received{InForce: next, List: list}, list.CheckFollows(last)
 }
 
-// IsForeign reports whether signerfile.TeamList.TakeOver overrides a refusal.
-func IsForeign(err error) bool {
+// IsOtherTeamOrFork reports whether signerfile.TeamList.TakeOver overrides a refusal.
+func IsOtherTeamOrFork(err error) bool {
 	return errors.Is(err, ErrOtherTeam) || errors.Is(err, ErrFork) || errors.Is(err, ErrUnchained)
 }
 
@@ -82,5 +82,5 @@ func Load(text []byte) (*InForce, error) {
 	if err != nil {
 		return nil, err
 	}
-	return Begin(u)
+	return FromFirstUpdate(u)
 }

@@ -41,7 +41,7 @@ func TestFirstListMustBeValidAndSignedByItsAdministrator(t *testing.T) { // R46
 		"number too high":            func(l *List) { l.Number = maxNumber + 1 },
 		"duplicate name":             func(l *List) { l.Members[2].Name = "ada" },
 		"two keys in one entry":      func(l *List) { l.Members[2].Keys[0] += "\n" + laptop.line() },
-		"removed key":                func(l *List) { l.Former = []Former{{Name: "mo", Fingerprint: mo.fingerprint()}} },
+		"removed key":                func(l *List) { l.Former = []FormerKey{{Name: "mo", Fingerprint: mo.fingerprint()}} },
 	} {
 		if _, err := NewChain(signEdited(first.List, dana, edit)); err == nil {
 			t.Errorf("%s: accepted", name)
@@ -60,7 +60,7 @@ func TestFirstListMustBeValidAndSignedByItsAdministrator(t *testing.T) { // R46
 func TestNextListMustContinueChain(t *testing.T) { // R46
 	h := next(newTeam(), dana, func(r *Roster) { r.Member("ada").Admin = false })
 	list := next(h, dana, func(r *Roster) { r.Member("mo").Admin = true }).Head.List
-	add := func(f File) error { return h.chain.extended(nil).Add([]File{f})[0] }
+	add := func(f File) error { return h.chain.withFiles(nil).Add([]File{f})[0] }
 	if err := add(signEdited(list, dana, unedited)); err != nil {
 		t.Fatal(err)
 	}
@@ -103,7 +103,7 @@ func TestOnlyFullKeyAddsNewKeys(t *testing.T) { // R46, R49
 
 func TestForeignListRequiresTakeOver(t *testing.T) { // R49
 	h, other := newTeam(), newTeam()
-	for name, sent := range map[string]signerfile.TeamList{"no chain": {Team: h.Head.Team, Number: 9}, "other team": other.Flat(other.ForNewParty())} {
+	for name, sent := range map[string]signerfile.TeamList{"no chain": {Team: h.Head.Team, Number: 9}, "other team": other.FlatList(other.InitialUpdate())} {
 		for _, sent.TakeOver = range []bool{false, true} {
 			if _, err := Receive(h, nil, signerfile.TeamRecord{}, sent); (err == nil) != sent.TakeOver {
 				t.Errorf("%s, takeover %t: got %v", name, sent.TakeOver, err)
@@ -117,7 +117,7 @@ func TestOnlyForkByRemovedKeyIsVoid(t *testing.T) { // R46
 	accepted := next(base, dana, remove(ada))
 	for by, want := range map[person]bool{ada: true, dana: false} {
 		side := next(base, by, remove(mo)).Head
-		if got := accepted.chain.extended([]File{side.File}).IsVoid(accepted.Head, side); got != want {
+		if got := accepted.chain.withFiles([]File{side.File}).IsVoidSide(accepted.Head, side); got != want {
 			t.Errorf("fork by %s: got void %t, want %t", by, got, want)
 		}
 	}

@@ -20,9 +20,9 @@ type Size struct {
 
 // SizeWith returns the size of the team after one more list with this roster.
 func (h *InForce) SizeWith(next Roster) Size {
-	whole, _ := textOf(List{Roster: next}) // a roster has only texts and times
+	whole, _ := marshalText(List{Roster: next}) // a roster has only texts and times
 	next.Former = nil
-	members, _ := textOf(List{Roster: next})
+	members, _ := marshalText(List{Roster: next})
 	size := Size{TeamBytes: len(whole), TeamLists: len(h.chain.lists) + 1, RosterBytes: len(members)}
 	for _, s := range h.chain.lists {
 		size.TeamBytes += len(s.File)
@@ -38,12 +38,12 @@ func (s Size) Percent() int {
 
 // forgetOldestRemovals drops former keys that the previous lists name too, until the list fits into a file. Every party
 // keeps these removals in its History.
-func (l *List) forgetOldestRemovals(previous []*Signed) {
-	isNew := func(f Former) bool {
-		return !slices.ContainsFunc(previous, func(s *Signed) bool { return s.IsFormer(f.Fingerprint) })
+func (l *List) forgetOldestRemovals(previous []*SignedList) {
+	isNew := func(f FormerKey) bool {
+		return !slices.ContainsFunc(previous, func(s *SignedList) bool { return s.IsFormer(f.Fingerprint) })
 	}
 	for len(l.Former) > 0 && !isNew(l.Former[0]) {
-		if text, _ := textOf(*l); len(text) <= maxText {
+		if text, _ := marshalText(*l); len(text) <= maxText {
 			return
 		}
 		l.Former = l.Former[1:]

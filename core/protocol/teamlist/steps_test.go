@@ -16,14 +16,14 @@ type party struct{ lists, staged []byte }
 func (p *party) inForce() *InForce { return must(Load(p.lists)) }
 
 func (p *party) receive(from *InForce, u Update, takeOver bool) error {
-	list := from.Flat(u)
+	list := from.FlatList(u)
 	list.TakeOver = takeOver
 	inForce, _ := Load(p.lists)
 	got, err := Receive(inForce, LoadStaged(p.staged), signerfile.TeamRecord{}, must(signerfile.ParseTeam(list.Format())))
 	switch {
 	case err != nil:
 	case !got.IsStep:
-		p.lists = got.InForce.ForNewParty().Format()
+		p.lists = got.InForce.InitialUpdate().Format()
 	case got.Staged != nil:
 		p.staged = got.Staged.Format()
 	}
@@ -35,7 +35,7 @@ func (p *party) receive(from *InForce, u Update, takeOver bool) error {
 func (p *party) follow(t *testing.T, from *InForce) {
 	t.Helper()
 	known := p.inForce().Head.Digest
-	for _, u := range append(from.Steps(known, 0), from.Update(from.Head.Digest)) {
+	for _, u := range append(from.Steps(known, 0), from.UpdateSince(from.Head.Digest)) {
 		if p.inForce().Head.Digest != known {
 			t.Fatal("a step has changed the list in force")
 		}
@@ -49,7 +49,7 @@ func (p *party) follow(t *testing.T, from *InForce) {
 	}
 }
 
-func pinnedAt(h *InForce) *party { return &party{lists: h.Pinned(0).Format()} }
+func pinnedAt(h *InForce) *party { return &party{lists: h.PinnedUpdate(0).Format()} }
 
 // later returns the chain after some lists that differ only in their numbers.
 func later(h *InForce, by person, count int) *InForce {
@@ -61,7 +61,7 @@ func later(h *InForce, by person, count int) *InForce {
 
 func joined(a, b *InForce) *InForce {
 	s := must(SignList(List{Key: a.Head.Key, Roster: a.Head.Roster}, dana, a.Head, b.Head))
-	return must(a.Apply(Update{First: s.First, Head: s.Digest, Lists: append(b.Update("").Lists, s.File)}, nil))
+	return must(a.Apply(Update{First: s.First, Head: s.Digest, Lists: append(b.UpdateSince("").Lists, s.File)}, nil))
 }
 
 func TestStepsCrossFork(t *testing.T) { // R49
@@ -72,7 +72,7 @@ func TestStepsCrossFork(t *testing.T) { // R49
 	for name, start := range map[string]*InForce{"before the fork": first, "at the fork": base, "short side": ours, "long side": theirs} {
 		t.Run(name, func(t *testing.T) {
 			pinnedAt(start).follow(t, end)
-			if err := pinnedAt(start).receive(end, end.Update(start.Head.Digest), false); err != nil {
+			if err := pinnedAt(start).receive(end, end.UpdateSince(start.Head.Digest), false); err != nil {
 				t.Errorf("in one update: %v", err)
 			}
 		})
@@ -98,7 +98,7 @@ func TestStepsGrantNothingWithoutLast(t *testing.T) { // R49
 			for _, i := range test.steps {
 				p.receive(end, steps[i], false)
 			}
-			if err := p.receive(end, end.Update(end.Head.Digest), false); !errors.Is(err, test.want) {
+			if err := p.receive(end, end.UpdateSince(end.Head.Digest), false); !errors.Is(err, test.want) {
 				t.Errorf("got %v, want %v", err, test.want)
 			}
 			if test.want != nil {
@@ -116,8 +116,8 @@ func TestPinnedPartyJudgesAsOneWithAllLists(t *testing.T) { // R46
 	start := withKey(withKey(newTeam(), ada, laptop), mo, tablet)
 	removed := next(later(start, dana, 2), dana, remove(ada))
 	returned := later(next(removed, dana, func(r *Roster) { *r = start.Head.Roster }), dana, 2)
-	replayed := returned.Update(returned.Head.Digest)
-	replayed.Additions = start.Update("").Additions
+	replayed := returned.UpdateSince(returned.Head.Digest)
+	replayed.Additions = start.UpdateSince("").Additions
 
 	got := must(pinnedAt(returned).inForce().Apply(replayed, nil))
 	for key, want := range map[person]bool{laptop: false, tablet: true} {
@@ -138,7 +138,7 @@ func TestPinnedPartyJudgesAsOneWithAllLists(t *testing.T) { // R46
 		"a later pin":                 {ahead, false, ErrGap},
 		"a later pin that takes over": {ahead, true, nil},
 	} {
-		if err := pinnedAt(returned).receive(test.from, test.from.Pinned(0), test.takeOver); !errors.Is(err, test.want) {
+		if err := pinnedAt(returned).receive(test.from, test.from.PinnedUpdate(0), test.takeOver); !errors.Is(err, test.want) {
 			t.Errorf("%s: got %v, want %v", name, err, test.want)
 		}
 	}
@@ -146,16 +146,16 @@ func TestPinnedPartyJudgesAsOneWithAllLists(t *testing.T) { // R46
 
 func TestFullListStillTakesRemoval(t *testing.T) { // R49
 	full := next(withKey(newTeam(), mo, laptop), dana, func(r *Roster) {
-		r.Former = []Former{{Name: "mo", Fingerprint: laptop.fingerprint()}}
+		r.Former = []FormerKey{{Name: "mo", Fingerprint: laptop.fingerprint()}}
 		for i := range maxText / 115 {
-			r.Former = append(r.Former, Former{Name: "gone", Fingerprint: fmt.Sprintf("SHA256:%042dA", i)})
+			r.Former = append(r.Former, FormerKey{Name: "gone", Fingerprint: fmt.Sprintf("SHA256:%042dA", i)})
 		}
 	})
 
 	end := next(full, dana, func(r *Roster) {
 		remove(ada)(r)
 		for i := range 150 {
-			r.Former = append(r.Former, Former{Name: strings.Repeat("a", 30), Fingerprint: fmt.Sprintf("SHA256:%042dE", i)})
+			r.Former = append(r.Former, FormerKey{Name: strings.Repeat("a", 30), Fingerprint: fmt.Sprintf("SHA256:%042dE", i)})
 		}
 	})
 	if end.Head.IsFormer(laptop.fingerprint()) || !end.Head.IsFormer(ada.fingerprint()) {

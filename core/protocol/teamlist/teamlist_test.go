@@ -24,8 +24,10 @@ func (p person) signer() ssh.Signer {
 }
 
 func (p person) PublicKey() (ssh.PublicKey, error) { return p.signer().PublicKey(), nil }
-func (p person) line() string                      { return signerfile.Of(p.signer().PublicKey()).Key }
-func (p person) fingerprint() string               { return signerfile.Of(p.signer().PublicKey()).Fingerprint }
+func (p person) line() string                      { return signerfile.FullSigner(p.signer().PublicKey()).Key }
+func (p person) fingerprint() string {
+	return signerfile.FullSigner(p.signer().PublicKey()).Fingerprint
+}
 
 func (p person) Sign(message []byte, namespace string) ([]byte, error) {
 	return artifact.Sign(message, p.signer(), namespace)
@@ -49,7 +51,7 @@ func newTeam() *InForce {
 	list := List{Team: rand.Text(), Number: 1, Key: must(age.GenerateX25519Identity()).Recipient().String(),
 		Roster: Roster{Members: []Member{dana.member(true), ada.member(true), mo.member(false)}}}
 	first := must(SignList(list, dana))
-	return must(Begin(Update{First: first.Digest, Head: first.Digest, Lists: []File{first.File}}))
+	return must(FromFirstUpdate(Update{First: first.Digest, Head: first.Digest, Lists: []File{first.File}}))
 }
 
 // next returns what the administrator holds after a change of the list.
@@ -61,7 +63,7 @@ func next(h *InForce, by person, edit func(*Roster)) *InForce {
 }
 
 func withKey(h *InForce, by, key person) *InForce {
-	u := h.Update(h.Head.Digest)
+	u := h.UpdateSince(h.Head.Digest)
 	u.Additions = []File{must(SignAddition(KindKey, key.line(), h.Head.Digest, by))}
 	return must(h.Apply(u, nil))
 }
@@ -69,7 +71,7 @@ func withKey(h *InForce, by, key person) *InForce {
 func remove(p person) func(*Roster) {
 	return func(r *Roster) {
 		r.Members = slices.DeleteFunc(r.Members, func(m Member) bool { return m.Name == string(p) })
-		r.Former = append(r.Former, Former{Name: string(p), Fingerprint: p.fingerprint()})
+		r.Former = append(r.Former, FormerKey{Name: string(p), Fingerprint: p.fingerprint()})
 	}
 }
 
@@ -100,11 +102,11 @@ func TestPartyAcceptsOnlyDescendant(t *testing.T) { // R46
 		head   *InForce
 		err    error
 	}{
-		"a later list":                     {afterwards.Update(inForce.Head.Digest), afterwards, nil},
-		"an earlier list":                  {start.Update(""), inForce, nil},
-		"a fork":                           {fork.Update(""), nil, ErrFork},
-		"a list after a missing one":       {next(afterwards, dana, func(*Roster) {}).Update(afterwards.Head.Digest), nil, ErrGap},
-		"another team":                     {newTeam().Update(""), nil, ErrOtherTeam},
+		"a later list":                     {afterwards.UpdateSince(inForce.Head.Digest), afterwards, nil},
+		"an earlier list":                  {start.UpdateSince(""), inForce, nil},
+		"a fork":                           {fork.UpdateSince(""), nil, ErrFork},
+		"a list after a missing one":       {next(afterwards, dana, func(*Roster) {}).UpdateSince(afterwards.Head.Digest), nil, ErrGap},
+		"another team":                     {newTeam().UpdateSince(""), nil, ErrOtherTeam},
 		"a list by a former administrator": {byHer(inForce.Head.Digest), nil, ErrGap},
 		"a join by one side":               {byHer(fork.Head.Digest, inForce.Head.Digest), nil, ErrGap},
 	} {
@@ -123,15 +125,15 @@ func TestAddedKeysFollowKeyThatAddedThem(t *testing.T) { // R46
 	}
 
 	limited := next(admin, dana, func(r *Roster) { r.Member("ada").Keys = []string{`command="uptime" ` + ada.line()} })
-	if key, counts := FindKey(must(machine.Apply(limited.Update(""), nil)).Keys, tablet.fingerprint()); counts {
+	if key, counts := FindKey(must(machine.Apply(limited.UpdateSince(""), nil)).Keys, tablet.fingerprint()); counts {
 		t.Errorf("after a narrowing, the added key is %+v", key)
 	}
 
 	removed := next(admin, dana, remove(ada))
 	returned := next(removed, dana, func(r *Roster) { *r = admin.Head.Roster })
 	for _, h := range []*InForce{removed, returned} {
-		replayed := h.Update("")
-		replayed.Additions = machine.Update("").Additions
+		replayed := h.UpdateSince("")
+		replayed.Additions = machine.UpdateSince("").Additions
 		if keys := must(machine.Apply(replayed, nil)).Keys; len(keys) != len(h.Keys) {
 			t.Errorf("under list %d, the machine has %+v", h.Head.Number, keys)
 		}
@@ -140,8 +142,8 @@ func TestAddedKeysFollowKeyThatAddedThem(t *testing.T) { // R46
 
 func FuzzApply(f *testing.F) {
 	inForce := newTeam()
-	f.Add(withKey(next(inForce, dana, remove(ada)), mo, laptop).Update("").Format())
-	f.Add(next(inForce, dana, remove(ada)).Pinned(0).Format())
+	f.Add(withKey(next(inForce, dana, remove(ada)), mo, laptop).UpdateSince("").Format())
+	f.Add(next(inForce, dana, remove(ada)).PinnedUpdate(0).Format())
 	f.Add(next(inForce, dana, remove(ada)).Steps(inForce.Head.Digest, 0)[0].Format())
 	f.Add([]byte("# chain list AAAA\n"))
 
@@ -153,7 +155,7 @@ func FuzzApply(f *testing.F) {
 		if staged, _ := inForce.Stage(u, nil); staged != nil && !LoadStaged(staged.Format()).follows(inForce) {
 			t.Error("the staged lists do not continue the party's")
 		}
-		if got, err := inForce.Apply(u, nil); err == nil && !got.Has(inForce.Head.Digest) {
+		if got, err := inForce.Apply(u, nil); err == nil && !got.HasList(inForce.Head.Digest) {
 			t.Error("the party has left its list")
 		}
 	})

@@ -6,10 +6,10 @@ import (
 	"time"
 )
 
-// Undo returns a roster without the changes that suspect lists have made. "lists" lead to that roster, each after those
+// UndoSuspectLists returns a roster without the changes that suspect lists have made. "lists" lead to that roster, each after those
 // that it follows. A list is also suspect if a suspect list has made its signer an administrator. If another list has
 // changed a key again, that change stays. A key that only suspect lists have named is in no part of the result.
-func (c *Chain) Undo(roster Roster, lists []*Signed, suspect func(*Signed) bool) Roster {
+func (c *Chain) UndoSuspectLists(roster Roster, lists []*SignedList, suspect func(*SignedList) bool) Roster {
 	roster = roster.Clone()
 	earlier := map[string]*Roster{} // by fingerprint, the roster before the key's first suspect change
 	promoted := map[string]bool{}
@@ -45,21 +45,21 @@ func (c *Chain) Undo(roster Roster, lists []*Signed, suspect func(*Signed) bool)
 }
 
 // rosterBefore returns what a list would say if its signer had changed nothing.
-func (c *Chain) rosterBefore(s *Signed) *Roster {
-	var previous []*Signed
+func (c *Chain) rosterBefore(s *SignedList) *Roster {
+	var previous []*SignedList
 	for _, d := range s.Previous {
 		previous = append(previous, c.lists[d])
 	}
 	if len(previous) == 1 {
 		return &previous[0].Roster
 	}
-	return new(c.join(previous, time.Time{}))
+	return new(c.mergeSides(previous, time.Time{}))
 }
 
 func changedKeys(before, after map[string]keyStatus) []string {
 	all := maps.Clone(before)
 	maps.Copy(all, after)
-	return slices.DeleteFunc(slices.Collect(maps.Keys(all)), func(key string) bool { return before[key].same(after[key]) })
+	return slices.DeleteFunc(slices.Collect(maps.Keys(all)), func(key string) bool { return before[key].equal(after[key]) })
 }
 
 // copyKey makes r say about a key what "from" says.
@@ -97,27 +97,27 @@ func (r *Roster) dropKey(fingerprint string) {
 		})
 	}
 	r.Members = slices.DeleteFunc(r.Members, func(m Member) bool { return len(m.Keys) == 0 })
-	r.Former = slices.DeleteFunc(r.Former, func(f Former) bool { return f.Fingerprint == fingerprint })
+	r.Former = slices.DeleteFunc(r.Former, func(f FormerKey) bool { return f.Fingerprint == fingerprint })
 	r.Returned = slices.DeleteFunc(r.Returned, func(key string) bool { return key == fingerprint })
 }
 
 // Remove makes a key a former one.
-func (r *Roster) Remove(key Former) {
+func (r *Roster) Remove(key FormerKey) {
 	r.dropKey(key.Fingerprint)
 	r.Former = append(r.Former, key)
 }
 
-// Replace prepares r for parties that hold "other". It names the keys that r lacks as former ones, and the former keys that
+// PrepareToReplace prepares r for parties that hold "other". It names the keys that r lacks as former ones, and the former keys that
 // count in r as returned ones.
-func (r *Roster) Replace(other *Roster, now time.Time) {
+func (r *Roster) PrepareToReplace(other *Roster, now time.Time) {
 	ours := r.keyStatuses()
 	for _, key := range other.Keys() {
 		if _, named := ours[key.Fingerprint]; !named {
-			r.Remove(Former{Name: key.Comment, Fingerprint: key.Fingerprint, At: now})
+			r.Remove(FormerKey{Name: key.Comment, Fingerprint: key.Fingerprint, At: now})
 		}
 	}
 	for _, f := range other.Former {
-		if ours[f.Fingerprint].counts() && !slices.Contains(r.Returned, f.Fingerprint) {
+		if ours[f.Fingerprint].isActive() && !slices.Contains(r.Returned, f.Fingerprint) {
 			r.Returned = append(r.Returned, f.Fingerprint)
 		}
 	}

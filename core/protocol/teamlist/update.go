@@ -44,23 +44,23 @@ func sizeOf(files []File) (size int) {
 }
 
 func (f File) sizeInUpdate() int {
-	return len(signerfile.ChainLine+"added \n") + base64.StdEncoding.EncodedLen(len(f))
+	return len(signerfile.ChainLinePrefix+"added \n") + base64.StdEncoding.EncodedLen(len(f))
 }
 
 // Format returns the update as lines that are comments in a list of signers.
 func (u Update) Format() []byte {
-	text := fmt.Appendf(nil, "%sfirst %s\n%[1]shead %[3]s\n", signerfile.ChainLine, u.First, u.Head)
+	text := fmt.Appendf(nil, "%sfirst %s\n%[1]shead %[3]s\n", signerfile.ChainLinePrefix, u.First, u.Head)
 	if u.StepTo != "" {
-		text = fmt.Appendf(text, "%sstep %s\n", signerfile.ChainLine, u.StepTo)
+		text = fmt.Appendf(text, "%sstep %s\n", signerfile.ChainLinePrefix, u.StepTo)
 	}
 
 	text = append(text, u.History.format()...)
 	for _, f := range u.Lists {
-		text = fmt.Appendf(text, "%slist %s\n", signerfile.ChainLine, base64.StdEncoding.EncodeToString(f))
+		text = fmt.Appendf(text, "%slist %s\n", signerfile.ChainLinePrefix, base64.StdEncoding.EncodeToString(f))
 	}
 
 	for _, f := range u.Additions {
-		text = fmt.Appendf(text, "%sadded %s\n", signerfile.ChainLine, base64.StdEncoding.EncodeToString(f))
+		text = fmt.Appendf(text, "%sadded %s\n", signerfile.ChainLinePrefix, base64.StdEncoding.EncodeToString(f))
 	}
 
 	return text
@@ -87,7 +87,7 @@ func ParseUpdate(text []byte) (Update, error) {
 func parseLines(text []byte) (u Update, err error) {
 	found := false
 	for line := range bytes.Lines(text) {
-		rest, isChain := bytes.CutPrefix(bytes.TrimSpace(line), []byte(signerfile.ChainLine))
+		rest, isChain := bytes.CutPrefix(bytes.TrimSpace(line), []byte(signerfile.ChainLinePrefix))
 		if !isChain {
 			continue
 		}

@@ -15,8 +15,8 @@ const (
 	MaxActivityLine   = 32 << 10
 )
 
-// ClaimedPersonVariable tells agentd login the name that the client claims. A released agentd would refuse a flag.
-const ClaimedPersonVariable = "FLEET_CLAIMED_PERSON"
+// ClaimedPersonEnvVar tells agentd login the name that the client claims. A released agentd would refuse a flag.
+const ClaimedPersonEnvVar = "FLEET_CLAIMED_PERSON"
 
 // Values of Actor.Source.
 const (
@@ -58,7 +58,7 @@ type Activity struct {
 	Argv    []string `json:"argv,omitempty"` // a command, or an operation with its target
 	ArgvCut bool     `json:"argv_cut,omitempty"`
 	EndedAt Time     `json:"ended_at,omitzero"`
-	// Result is "ok", "failed", SessionGone or a value of Session.CutOff. It is empty if no end is recorded.
+	// Result is "ok", "failed", SessionGone or a value of Session.CutOffReason. It is empty if no end is recorded.
 	Result string `json:"result,omitempty"`
 	Exit   *int   `json:"exit,omitempty"`
 	// Files has the paths that a copy has written. MoreFiles counts those that did not fit into the record.

@@ -18,8 +18,8 @@ type AdmitRequest struct {
 	ExpiresS float64 `json:"expires_s,omitempty"`
 	// JoinTokenDigest is the SHA-256 of a join token for an admission in advance. Older planes refuse the field.
 	JoinTokenDigest string `json:"join_token_digest,omitempty"`
-	// Again recreates a machine under its former ID. Older planes refuse the field.
-	Again *FormerIdentity `json:"again,omitempty"`
+	// AgainAs recreates a machine under its former ID. Older planes refuse the field.
+	AgainAs *FormerIdentity `json:"again,omitempty"`
 }
 
 // MaxAdmissionLifetime is the longest time for which a machine can be admitted in advance.
@@ -77,5 +77,5 @@ func AdmitSubject(installation, credential string) string {
 }
 
 // ApproveSubject builds the "subject" argument of AdmitMessage from an enrollment's short code. Normalize the
-// code with NormalCode first.
+// code with NormalizeCode first.
 func ApproveSubject(code string) string { return "code " + code }

@@ -97,17 +97,17 @@ const SchemaAgent = "fleet.agent/v1"
 
 // AgentStatus answers GET /v1/status, and `agentd status --json` prints it.
 type AgentStatus struct {
-	Schema     string `json:"schema"`
-	State      string `json:"state"`              // running | stopped | revoked | absent (no agentd process)
-	Latched    bool   `json:"latched"`            // a person stopped the agent, and nobody has started it since
-	Machine    string `json:"machine"`            // the machine ID; empty without a credential
-	Version    string `json:"version"`            // the version of agentd
-	Artifact   string `json:"artifact,omitempty"` // content hash of the running version
-	PID        int    `json:"pid"`                // 0 if agentd is not running
-	StartedAt  *Time  `json:"started_at"`
-	Plane      string `json:"plane"`      // the plane's URL
-	Credential string `json:"credential"` // one of the Credential constants
-	Generation int64  `json:"generation"`
+	Schema      string `json:"schema"`
+	State       string `json:"state"`              // running | stopped | revoked | absent (no agentd process)
+	StopLatched bool   `json:"latched"`            // a person stopped the agent, and nobody has started it since
+	Machine     string `json:"machine"`            // the machine ID; empty without a credential
+	Version     string `json:"version"`            // the version of agentd
+	Artifact    string `json:"artifact,omitempty"` // content hash of the running version
+	PID         int    `json:"pid"`                // 0 if agentd is not running
+	StartedAt   *Time  `json:"started_at"`
+	Plane       string `json:"plane"`      // the plane's URL
+	Credential  string `json:"credential"` // one of the Credential constants
+	Generation  int64  `json:"generation"`
 
 	CredentialKind string `json:"credential_kind"` // KindBearer or KindMTLS
 	ExpiresAt      *Time  `json:"expires_at"`      // when the client certificate expires; null if there is none

@@ -40,8 +40,8 @@ type AuditEntry struct {
 // AuditGenesis is the value of AuditEntry.Prev in the first entry, which has no predecessor.
 const AuditGenesis = "0000000000000000000000000000000000000000000000000000000000000000"
 
-// Sum computes the expected value of e.Hash. ok is false if Prev is not a hash.
-func (e AuditEntry) Sum() (hash string, ok bool) {
+// ComputeHash computes the expected value of e.Hash. ok is false if Prev is not a hash.
+func (e AuditEntry) ComputeHash() (hash string, ok bool) {
 	prev, err := hex.DecodeString(e.Prev)
 	if err != nil || len(prev) != sha256.Size {
 		return "", false
@@ -76,10 +76,10 @@ type AuditHead struct {
 
 // AuditVerified is the result of `fleet audit verify`.
 type AuditVerified struct {
-	Schema string     `json:"schema"`
-	OK     bool       `json:"ok"`
-	Head   AuditHead  `json:"head"`
-	Before *AuditHead `json:"before"` // the Head of this workstation's previous verification; null on the first run
-	// Removed is the last pruned entry, if the plane's operator has pruned the log.
-	Removed *AuditHead `json:"removed,omitempty"`
+	Schema     string     `json:"schema"`
+	OK         bool       `json:"ok"`
+	Head       AuditHead  `json:"head"`
+	HeadBefore *AuditHead `json:"before"` // the Head of this workstation's previous verification; null on the first run
+	// LastRemoved is the last pruned entry, if the plane's operator has pruned the log.
+	LastRemoved *AuditHead `json:"removed,omitempty"`
 }

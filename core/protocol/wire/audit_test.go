@@ -18,13 +18,13 @@ func TestAuditHashIsFixed(t *testing.T) {
 		Hash:    "ignored",
 	}
 
-	if sum, ok := e.Sum(); !ok || sum != "acdb4286c4a147b1f030037a4be670aa03fa788263155acae7fee3d596d0af03" {
+	if sum, ok := e.ComputeHash(); !ok || sum != "acdb4286c4a147b1f030037a4be670aa03fa788263155acae7fee3d596d0af03" {
 		t.Errorf("Sum: got sum %s, %t; want the fixed hash", sum, ok)
 	}
 
 	for _, prev := range []string{"", "zz", AuditGenesis[2:], AuditGenesis + "00"} {
 		e.Prev = prev
-		if sum, ok := e.Sum(); ok || sum != "" {
+		if sum, ok := e.ComputeHash(); ok || sum != "" {
 			t.Errorf("prev %q is accepted", prev)
 		}
 	}

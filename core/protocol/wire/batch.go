@@ -28,9 +28,9 @@ const (
 // Limits of one request to PathBatches, PathOrderStops or PathOrderSupport. A client sends a larger batch in several
 // requests.
 const (
-	MaxBatchPart      = 250     // orders or stops
-	MaxBatchPartBytes = 4 << 20 // the body
-	MaxOrderSupport   = 5000    // machines
+	MaxOrdersPerRequest     = 250     // orders or stops
+	MaxBatchRequestBytes    = 4 << 20 // the body
+	MaxOrderSupportMachines = 5000    // machines
 )
 
 // Pacing limits how quickly the plane hands out the orders of a batch. A field that is 0 sets no limit. The machines
@@ -82,8 +82,8 @@ type BatchSubmitted struct {
 type OrderResult struct {
 	Order *OrderRecord `json:"order,omitempty"`
 	Error *ErrorDetail `json:"error,omitempty"`
-	// Known means that the plane had the order already.
-	Known bool `json:"known,omitempty"`
+	// AlreadyKnown means that the plane had the order already.
+	AlreadyKnown bool `json:"known,omitempty"`
 }
 
 // Schema names for the JSON documents that describe batches.
@@ -125,10 +125,10 @@ type Batch struct {
 }
 
 // By returns who has submitted the batch: a person's name, or token:NAME.
-func (b Batch) By() string { return shownActor(b.Actor, b.Submitter) }
+func (b Batch) By() string { return displayActor(b.Actor, b.Submitter) }
 
-// shownActor keeps the prefix of a token, because anybody can give a token the name of a colleague.
-func shownActor(actor, submitter string) string {
+// displayActor keeps the prefix of a token, because anybody can give a token the name of a colleague.
+func displayActor(actor, submitter string) string {
 	if strings.HasPrefix(actor, "token:") {
 		return actor
 	}
@@ -145,12 +145,12 @@ func ActorName(actor, submitter string) string {
 
 // BatchRecord is what a team's depot keeps of one submission to a batch, after fleet has verified its signature.
 type BatchRecord struct {
-	Order    string  `json:"order"`             // the ID of its orders
-	Signer   string  `json:"signer"`            // the member's name
-	Key      string  `json:"key"`               // the fingerprint
-	Removed  bool    `json:"removed,omitempty"` // the team has removed the key since
-	SignedAt Time    `json:"signed_at"`
-	Argv     []Exact `json:"argv"`
+	Order      string  `json:"order"`             // the ID of its orders
+	Signer     string  `json:"signer"`            // the member's name
+	Key        string  `json:"key"`               // the fingerprint
+	KeyRemoved bool    `json:"removed,omitempty"` // the team has removed the key since
+	SignedAt   Time    `json:"signed_at"`
+	Argv       []Exact `json:"argv"`
 	// Options has the flags that shaped the orders, as words of a command line. Variables and files have only their names.
 	Options []string `json:"options,omitempty"`
 	// Selector has the flags that chose the machines. It is empty if they were named.
@@ -196,8 +196,8 @@ type OrderSupportRequest struct {
 
 // OrderSupport answers an OrderSupportRequest.
 type OrderSupport struct {
-	// Older lists the machines whose agents have not reported FeatureBatches, and those that the plane does not know.
-	Older []string `json:"older"`
+	// OlderAgents lists the machines whose agents have not reported FeatureBatches, and those that the plane does not know.
+	OlderAgents []string `json:"older"`
 	// WithoutPhases does the same for FeaturePhases. It is null if the plane does not know that feature.
 	WithoutPhases []string `json:"without_phases"`
 	// WithoutPuts does the same for FeatureDepotPuts.
@@ -208,42 +208,42 @@ type OrderSupport struct {
 	WithoutReleases []string `json:"without_releases"`
 	// WithoutWindows does the same for FeatureWindows.
 	WithoutWindows []string `json:"without_windows"`
-	// Without does the same for all other OrderFeatures, by name.
-	Without map[string][]string `json:"without,omitempty"`
+	// WithoutFeature does the same for all other OrderFeatures, by name.
+	WithoutFeature map[string][]string `json:"without,omitempty"`
 	// UTCOffsets lists the machines that have reported FactUTCOffset, by its value.
 	UTCOffsets map[string][]string `json:"utc_offsets,omitempty"`
 }
 
-// ownField returns nil for a feature that is in Without.
-func (s *OrderSupport) ownField(feature string) *[]string {
+// dedicatedField returns nil for a feature that is in WithoutFeature.
+func (s *OrderSupport) dedicatedField(feature string) *[]string {
 	return map[string]*[]string{
-		FeatureBatches: &s.Older, FeaturePhases: &s.WithoutPhases, FeatureDepotPuts: &s.WithoutPuts,
+		FeatureBatches: &s.OlderAgents, FeaturePhases: &s.WithoutPhases, FeatureDepotPuts: &s.WithoutPuts,
 		FeatureRelays: &s.WithoutRelays, FeatureReleases: &s.WithoutReleases, FeatureWindows: &s.WithoutWindows,
 	}[feature]
 }
 
-// Lacking returns the machines whose agents lack a feature, and whether the plane knows the feature.
-func (s *OrderSupport) Lacking(feature string) (machines []string, known bool) {
-	machines = s.Without[feature]
-	if field := s.ownField(feature); field != nil {
+// MachinesWithout returns the machines whose agents lack a feature, and whether the plane knows the feature.
+func (s *OrderSupport) MachinesWithout(feature string) (machines []string, known bool) {
+	machines = s.WithoutFeature[feature]
+	if field := s.dedicatedField(feature); field != nil {
 		machines = *field
 	}
 	return machines, machines != nil || feature == FeatureBatches // a plane without batches does not answer
 }
 
-// SetLacking records that the plane knows a feature, and that the agents of these machines lack it.
-func (s *OrderSupport) SetLacking(feature string, machines []string) {
+// SetMachinesWithout records that the plane knows a feature, and that the agents of these machines lack it.
+func (s *OrderSupport) SetMachinesWithout(feature string, machines []string) {
 	if machines == nil {
 		machines = []string{}
 	}
-	if field := s.ownField(feature); field != nil {
+	if field := s.dedicatedField(feature); field != nil {
 		*field = machines
 		return
 	}
-	if s.Without == nil {
-		s.Without = map[string][]string{}
+	if s.WithoutFeature == nil {
+		s.WithoutFeature = map[string][]string{}
 	}
-	s.Without[feature] = machines
+	s.WithoutFeature[feature] = machines
 }
 
 // PathBatchLookup returns those of the named batches that exist and that the caller may see (POST BatchLookup, answered with

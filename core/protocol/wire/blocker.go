@@ -61,8 +61,8 @@ func FindBlocker(all []Blocker, code string) *Blocker {
 // Blocks reports whether b keeps the machine from accepting work.
 func (b Blocker) Blocks() bool { return b.Severity != SeverityWarn }
 
-// Identity returns what stays the same while a blocker lasts. All health checks share a code, and differ in their details.
-func (b Blocker) Identity() string {
+// DedupKey returns what stays the same while a blocker lasts. All health checks share a code, and differ in their details.
+func (b Blocker) DedupKey() string {
 	if b.Code == CodeHealthFailing {
 		return b.Code + " " + b.Detail
 	}

@@ -19,19 +19,19 @@ const HeaderSignature = "Fleet-Signature"
 // (R8). The signature is sent in a header and not in the body, because older planes refuse unknown fields in a
 // body.
 type Change struct {
-	Method string
-	Path   string // normalized by changePath
-	Body   [sha256.Size]byte
+	Method     string
+	Path       string // normalized by normalizeChangePath
+	BodyDigest [sha256.Size]byte
 }
 
 // ChangeOf returns the Change for a request. The path must be URL-escaped.
 func ChangeOf(method, path string, body []byte) Change {
-	return Change{Method: method, Path: changePath(path), Body: sha256.Sum256(body)}
+	return Change{Method: method, Path: normalizeChangePath(path), BodyDigest: sha256.Sum256(body)}
 }
 
-// changePath normalizes a request path for signing. In an ownership transfer, it replaces the machine ID with
+// normalizeChangePath normalizes a request path for signing. In an ownership transfer, it replaces the machine ID with
 // "*", so that one signature can cover the transfer of many machines to the same person.
-func changePath(path string) string {
+func normalizeChangePath(path string) string {
 	id, ok := strings.CutPrefix(path, PathMachines+"/")
 	if id, transfer := strings.CutSuffix(id, "/transfer"); ok && transfer && IsMachineID(id) {
 		return PathMachines + "/*/transfer"
@@ -42,7 +42,7 @@ func changePath(path string) string {
 // ChangeMessage returns the bytes that a person signs in NamespaceChange: the plane's nonce,
 // its URL, and the change.
 func ChangeMessage(nonce, url string, c Change) []byte {
-	return []byte("fleet change\nnonce " + nonce + "\nurl " + url + "\n" + c.Method + " " + c.Path + "\nbody " + hex.EncodeToString(c.Body[:]) + "\n")
+	return []byte("fleet change\nnonce " + nonce + "\nurl " + url + "\n" + c.Method + " " + c.Path + "\nbody " + hex.EncodeToString(c.BodyDigest[:]) + "\n")
 }
 
 // ChangeSignature is a signature over a ChangeMessage.

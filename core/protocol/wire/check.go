@@ -20,17 +20,17 @@ const MaxCheckBody = 64 << 10
 // MaxCheckInInterval is the longest check-in interval that a machine accepts from the plane (R9).
 const MaxCheckInInterval = time.Hour
 
-// MaxAnswer limits every answer that a machine reads from the plane, in bytes.
-const MaxAnswer = 256 << 10
+// MaxAnswerBytes limits every answer that a machine reads from the plane, in bytes.
+const MaxAnswerBytes = 256 << 10
 
 // CheckHeader is the content of the Fleet-Check header. It holds the values that differ on every check-in. The
 // body then usually stays the same, and the plane can skip decoding it.
 type CheckHeader struct {
-	Instance string    // identifies one run of agentd: 1 to 32 characters of [a-z0-9]
-	Seq      uint64    // the number of this check-in since agentd started, from 1
-	Mark     string    // the last CheckAnswer.Mark that the machine received, if any (R28)
-	Clock    time.Time // the machine's wall clock when it sent the check-in
-	Short    bool      // the machine knows the short form (see ShortCheck)
+	Instance      string    // identifies one run of agentd: 1 to 32 characters of [a-z0-9]
+	Seq           uint64    // the number of this check-in since agentd started, from 1
+	LastMark      string    // the last CheckAnswer.Mark that the machine received, if any (R28)
+	Clock         time.Time // the machine's wall clock when it sent the check-in
+	SupportsShort bool      // the machine knows the short form (see ShortCheck)
 }
 
 // String returns the header's value.
@@ -41,14 +41,14 @@ func (m CheckHeader) String() string {
 	b.WriteString(m.Instance)
 	b.WriteString("; seq=")
 	b.WriteString(strconv.FormatUint(m.Seq, 10))
-	if m.Mark != "" {
+	if m.LastMark != "" {
 		b.WriteString("; mark=")
-		b.WriteString(m.Mark)
+		b.WriteString(m.LastMark)
 	}
 
 	b.WriteString("; clock=")
 	b.WriteString(m.Clock.UTC().Format(time.RFC3339Nano))
-	if m.Short {
+	if m.SupportsShort {
 		b.WriteString("; short=1")
 	}
 
@@ -76,21 +76,21 @@ func ParseCheckHeader(s string) (CheckHeader, error) {
 		var err error
 		switch k {
 		case "instance":
-			if !lowerAlnum(v, 32) {
+			if !isLowerAlnum(v, 32) {
 				return m, errCheckHeader
 			}
 			m.Instance = v
 		case "seq":
 			m.Seq, err = strconv.ParseUint(v, 10, 64)
 		case "mark":
-			if !lowerAlnum(v, 32) {
+			if !isLowerAlnum(v, 32) {
 				return m, errCheckHeader
 			}
-			m.Mark = v
+			m.LastMark = v
 		case "clock":
 			m.Clock, err = time.Parse(time.RFC3339Nano, v)
 		case "short":
-			m.Short = v == "1"
+			m.SupportsShort = v == "1"
 		}
 		if err != nil {
 			return m, errCheckHeader
@@ -104,7 +104,7 @@ func ParseCheckHeader(s string) (CheckHeader, error) {
 	return m, nil
 }
 
-func lowerAlnum(s string, max int) bool {
+func isLowerAlnum(s string, max int) bool {
 	if len(s) == 0 || len(s) > max {
 		return false
 	}
@@ -118,8 +118,8 @@ func lowerAlnum(s string, max int) bool {
 
 // Values of Lifecycle.State.
 const (
-	SaidRunning  = "running"
-	SaidStopping = "stopping" // sent in the last check-in before agentd exits
+	ReportedRunning  = "running"
+	ReportedStopping = "stopping" // sent in the last check-in before agentd exits
 )
 
 // Values of Lifecycle.Reason: why agentd stops (R11).
@@ -137,7 +137,7 @@ const (
 // CheckBody is the body of POST /v1/check. It is informational: the plane never uses it to authenticate or
 // authorize the caller (R13).
 type CheckBody struct {
-	Boot           string          `json:"boot,omitempty"`  // differs after each boot; empty if the machine cannot tell
+	BootID         string          `json:"boot,omitempty"`  // differs after each boot; empty if the machine cannot tell
 	Boots          int64           `json:"boots,omitempty"` // how many boots the data directory has recorded, with this one; 0 if it could not record this one
 	Name           string          `json:"name,omitempty"`  // the host name: a suggestion for the display name (R14)
 	Version        string          `json:"version,omitempty"`
@@ -152,9 +152,9 @@ type CheckBody struct {
 	// every blocker that agentd itself has raised since it started, such as "draining". Readiness then holds the
 	// blockers that still apply, or is null if none do. The plane updates only the blockers whose codes are in "own",
 	// and keeps its other stored blockers (R15).
-	Own  []string         `json:"own,omitempty"`
-	Echo Requests         `json:"echo,omitzero"`  // acknowledges the plane's requests that the machine has completed
-	Have map[string]int64 `json:"have,omitempty"` // the material versions in use on the machine, by kind
+	OwnBlockerCodes []string         `json:"own,omitempty"`
+	EchoedRequests  Requests         `json:"echo,omitzero"`  // acknowledges the plane's requests that the machine has completed
+	HaveMaterial    map[string]int64 `json:"have,omitempty"` // the material versions in use on the machine, by kind
 	// Signers holds the sorted fingerprints of the keys that may sign orders for this machine, of all kinds.
 	Signers []string `json:"signers,omitempty"`
 	// SignerKinds is omitted only by older agents.
@@ -192,8 +192,8 @@ type Capacity struct {
 
 // Lifecycle is the state of agentd, as agentd itself reports it.
 type Lifecycle struct {
-	State  string  `json:"state"`  // SaidRunning or SaidStopping
-	Reason *string `json:"reason"` // null unless the state is SaidStopping
+	State  string  `json:"state"`  // ReportedRunning or ReportedStopping
+	Reason *string `json:"reason"` // null unless the state is ReportedStopping
 }
 
 // CheckReadiness is the complete list of a machine's current blockers.
@@ -227,11 +227,11 @@ type CheckAnswer struct {
 	IntervalS     float64          `json:"interval_s"`               // the interval at which the machine should send check-ins; at most MaxCheckInInterval
 	MinGapS       float64          `json:"min_gap_s"`                // the minimum time between two check-ins
 	TestFloorS    float64          `json:"test_floor_s,omitempty"`   // in test labs only: allows less than 10 seconds between check-ins
-	Mark          string           `json:"mark"`                     // the machine echoes this value in its next CheckHeader.Mark
+	Mark          string           `json:"mark"`                     // the machine echoes this value in its next CheckHeader.LastMark
 	PlaneTime     time.Time        `json:"plane_time"`               // the plane's clock
 	Requests      Requests         `json:"requests,omitzero"`        // the requests that the machine has yet to answer
-	Want          map[string]int64 `json:"want,omitempty"`           // the material versions that the machine should fetch, by kind
+	WantMaterial  map[string]int64 `json:"want,omitempty"`           // the material versions that the machine should fetch, by kind
 	OrdersWaiting bool             `json:"orders_waiting,omitempty"` // tells the machine to try to claim a waiting order
 	DiskForgot    bool             `json:"disk_forgot,omitempty"`    // this boot and the one before it have reported the same CheckBody.Boots; not repeated in every answer
-	Short         bool             `json:"short,omitempty"`          // the plane knows the short form; set only if the check-in said that the machine does
+	SupportsShort bool             `json:"short,omitempty"`          // the plane knows the short form; set only if the check-in said that the machine does
 }

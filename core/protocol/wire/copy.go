@@ -24,7 +24,7 @@ const (
 )
 
 // Values of HeaderTreeAs, in which a receiving agent reports where it writes the files. On a retry, the
-// client sends the value back in TreeRequest.As. Otherwise the agent could nest the copy inside the directory
+// client sends the value back in TreeRequest.PlaceAs. Otherwise the agent could nest the copy inside the directory
 // that the first attempt created.
 const (
 	TreeInside   = "inside" // the copy is in the directory Path and has the source's name
@@ -44,10 +44,10 @@ const HeaderTreeResume = "Fleet-Tree-Resume"
 
 // An agent sets these headers to "1" in its response.
 const (
-	HeaderTreeSkip     = "Fleet-Tree-Skip"     // it accepts TreeRequest.Skip
+	HeaderTreeSkip     = "Fleet-Tree-Skip"     // it accepts TreeRequest.SkipExisting
 	HeaderTreeCompress = "Fleet-Tree-Compress" // it accepts TreeRequest.Compress
 	HeaderTreePace     = "Fleet-Tree-Pace"     // it accepts TreeRequest.Pace
-	HeaderTreeRevise   = "Fleet-Tree-Revise"   // it accepts TreeRequest.Revise
+	HeaderTreeRevise   = "Fleet-Tree-Revise"   // it accepts TreeRequest.AllowRevise
 	HeaderTreeSamples  = "Fleet-Tree-Samples"  // it accepts TreeRequest.SkipAnyTime, and queries with samples
 	HeaderTreeExists   = "Fleet-Tree-Exists"   // the destination exists, so there may be files to skip
 )
@@ -63,15 +63,15 @@ type TreeRequest struct {
 	Op   string `json:"op"`
 	ID   string `json:"id"` // the copy's ID: 32 hexadecimal digits that the client chooses
 	Path Bytes  `json:"path,omitempty"`
-	// Base is the source's base name. It is used when copying into an existing directory.
-	Base Bytes `json:"base,omitempty"`
+	// BaseName is the source's base name. It is used when copying into an existing directory.
+	BaseName Bytes `json:"base,omitempty"`
 	// The "from" field is set in the TreeReceive request of a machine-to-machine copy. It holds the ID of the
 	// matching send request. If both requests go to the same agent, the agent uses it to detect an attempt to
 	// copy a directory into itself.
-	From string `json:"from,omitempty"`
+	FromCopyID string `json:"from,omitempty"`
 	// The "as" field is empty on the first attempt. On a retry, it repeats HeaderTreeAs from the agent's first
 	// answer, so that the files go to the same place.
-	As        string `json:"as,omitempty"`
+	PlaceAs   string `json:"as,omitempty"`
 	Recursive bool   `json:"recursive,omitempty"` // copies directories too
 	// Again is how older clients mark a retry after a lost connection. Newer ones send Resume instead, because Again makes an
 	// older agent skip files by their size and time alone. They add Again only if the copy has created the whole destination.
@@ -79,11 +79,11 @@ type TreeRequest struct {
 	// Resume is true if an earlier attempt left this copy unfinished. Files that have arrived are then skipped by their
 	// checksums. Both sides must support that: see HeaderTreeResume.
 	Resume bool `json:"resume,omitempty"`
-	// Skip leaves out files that the destination already has. Compress lets both sides compress with Zstandard. Each takes
+	// SkipExisting leaves out files that the destination already has. Compress lets both sides compress with Zstandard. Each takes
 	// effect only if the agent confirms it: see HeaderTreeSkip and HeaderTreeCompress.
-	Skip     bool `json:"skip,omitempty"`
-	Compress bool `json:"compress,omitempty"`
-	// SkipAnyTime asks a receiving agent to extend Skip to files whose modification time differs. Older agents ignore it.
+	SkipExisting bool `json:"skip,omitempty"`
+	Compress     bool `json:"compress,omitempty"`
+	// SkipAnyTime asks a receiving agent to extend SkipExisting to files whose modification time differs. Older agents ignore it.
 	SkipAnyTime bool `json:"skip_any_time,omitempty"`
 	// Lookahead is how many directories the client can keep open, so that the sender can ask about their files early.
 	Lookahead int `json:"lookahead,omitempty"`
@@ -91,10 +91,10 @@ type TreeRequest struct {
 	// it does so from the start.
 	Pace  bool `json:"pace,omitempty"`
 	Yield bool `json:"yield,omitempty"`
-	// Revise lets the sender announce a file again if it changes before its turn, if the agent confirms it with HeaderTreeRevise.
-	Revise bool `json:"revise,omitempty"`
-	// Sum selects the checksum algorithm: TreeSumXXH64, or empty for SHA-256.
-	Sum string `json:"sum,omitempty"`
+	// AllowRevise lets the sender announce a file again if it changes before its turn, if the agent confirms it with HeaderTreeRevise.
+	AllowRevise bool `json:"revise,omitempty"`
+	// SumAlgorithm selects the checksum algorithm: TreeSumXXH64, or empty for SHA-256.
+	SumAlgorithm string `json:"sum,omitempty"`
 	// Group is required by TreeGrouped.
 	Group *TreeGroup `json:"group,omitempty"`
 }

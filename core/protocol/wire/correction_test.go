@@ -17,13 +17,13 @@ func TestWhichBatchCorrectsWhich(t *testing.T) {
 		{"patch.fix1", "patch-2", false},
 		{"patch.fixed", "patch", false},
 	} {
-		if got := Corrects(c.later, c.earlier); got != c.want {
+		if got := IsCorrectionOf(c.later, c.earlier); got != c.want {
 			t.Errorf("%+v: got %v", c, got)
 		}
 	}
 
 	for _, id := range []string{"a", "a.fix1", "a.fix", strings.Repeat("a", 64)} {
-		if next := NextCorrection(id); !IsOrderID(next) || !Corrects(next, id) {
+		if next := NextCorrectionID(id); !IsOrderID(next) || !IsCorrectionOf(next, id) {
 			t.Errorf("%s is followed by %s", id, next)
 		}
 	}

@@ -71,9 +71,9 @@ func (d *OrderDepot) valid() bool {
 	return hasReaders && validPaths && validAccess
 }
 
-// Content returns the part that says what the order does, or nil if the depot only gets the output. The rest differs
+// StableContent returns the part that says what the order does, or nil if the depot only gets the output. The rest differs
 // between two submissions of the same order. d may be nil.
-func (d *OrderDepot) Content() *OrderDepot {
+func (d *OrderDepot) StableContent() *OrderDepot {
 	if d == nil || (d.Files == nil && len(d.Fetch) == 0) {
 		return nil
 	}

@@ -7,12 +7,12 @@ const PatchVerb = "patch"
 type OrderDownload struct {
 	ReceivedBytes int64 `json:"received_bytes"`
 	SizeBytes     int64 `json:"size_bytes"`
-	// Stuck says why the last attempt has brought nothing. It is a code, because the plane must not learn where the
+	// StuckReason says why the last attempt has brought nothing. It is a code, because the plane must not learn where the
 	// depot is.
-	Stuck string `json:"stuck,omitempty"`
+	StuckReason string `json:"stuck,omitempty"`
 }
 
-// Values of OrderDownload.Stuck.
+// Values of OrderDownload.StuckReason.
 const (
 	StuckUnreachable = "depot_unreachable"
 	StuckSilent      = "depot_silent"

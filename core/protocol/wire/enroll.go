@@ -23,19 +23,19 @@ const CodeAlphabet = "0123456789ABCDEFGHJKMNPQRSTVWXYZ"
 // CodeLength is the number of characters in a short code: 40 bits.
 const CodeLength = 8
 
-// NormalCode converts a short code that a person typed to its normal form: eight
+// NormalizeCode converts a short code that a person typed to its normal form: eight
 // characters of CodeAlphabet. It accepts lower case, dashes and white space
 // anywhere, O for 0, and I and L for 1. If ok is false, the text is not a code.
-func NormalCode(s string) (code string, ok bool) {
-	code, ok = CodeLetters(s)
+func NormalizeCode(s string) (code string, ok bool) {
+	code, ok = NormalizeCodeLetters(s)
 	if !ok || len(code) != CodeLength {
 		return "", false
 	}
 	return code, true
 }
 
-// CodeLetters is like NormalCode, but accepts any number of characters in a text of up to 64 bytes.
-func CodeLetters(s string) (letters string, ok bool) {
+// NormalizeCodeLetters is like NormalizeCode, but accepts any number of characters in a text of up to 64 bytes.
+func NormalizeCodeLetters(s string) (letters string, ok bool) {
 	if len(s) > 64 {
 		return "", false
 	}
@@ -65,8 +65,8 @@ func CodeLetters(s string) (letters string, ok bool) {
 	return string(b), true
 }
 
-// ShowCode formats a result of NormalCode for display, as in ABCD-1234.
-func ShowCode(code string) string {
+// FormatCode formats a result of NormalizeCode for display, as in ABCD-1234.
+func FormatCode(code string) string {
 	if len(code) != CodeLength {
 		return code
 	}
@@ -99,7 +99,7 @@ type EnrollReport struct {
 // EnrollAnswer answers an EnrollRequest. The code only identifies the request. It grants no
 // access.
 type EnrollAnswer struct {
-	Code             string  `json:"code"` // formatted by ShowCode
+	Code             string  `json:"code"` // formatted by FormatCode
 	URL              string  `json:"url"`  // the web page where a person enters the code; the URL does not contain the code
 	ExpiresAt        Time    `json:"expires_at"`
 	ExpiresS         float64 `json:"expires_s"`               // the time until ExpiresAt

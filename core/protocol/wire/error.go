@@ -32,7 +32,7 @@ type ErrorDetail struct {
 	Deleted *Deleted `json:"deleted,omitempty"` // set only for CodeDeleted
 	// The "want" field is set only for CodeNotFound, when a machine requests a version of a material that is
 	// unavailable. It names the version to fetch instead.
-	Want map[string]int64 `json:"want,omitempty"`
+	WantMaterial map[string]int64 `json:"want,omitempty"`
 }
 
 // SchemaError is the schema of CLIError.

@@ -34,11 +34,11 @@ type Events struct {
 	Schema string `json:"schema"`
 	// RecordedSince is when the plane began to record events, or null.
 	RecordedSince *Time `json:"recorded_since"`
-	// Machines counts the requested machines that the document covers, from the first one on. Ask again for the others.
-	Machines int `json:"machines"`
-	// Dropped has, by machine ID, the end of the latest selected event that was dropped because of the limit for each machine.
-	Dropped map[string]Time `json:"dropped,omitempty"`
-	Events  []Event         `json:"events"`
+	// MachinesCovered counts the requested machines that the document covers, from the first one on. Ask again for the others.
+	MachinesCovered int `json:"machines"`
+	// DroppedUntil has, by machine ID, the end of the latest selected event that was dropped because of the limit for each machine.
+	DroppedUntil map[string]Time `json:"dropped,omitempty"`
+	Events       []Event         `json:"events"`
 }
 
 // Event is a change, or a period in one state.

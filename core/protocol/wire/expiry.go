@@ -11,10 +11,10 @@ const (
 	ExpiryToken        = "token"
 )
 
-// JobNotice is how long before its end a job is warned of its token or key.
-const JobNotice = 14 * 24 * time.Hour
+// JobExpiryNotice is how long before its end a job is warned of its token or key.
+const JobExpiryNotice = 14 * 24 * time.Hour
 
-// HeaderTokenEnds is in the answers to an automation token that is within JobNotice of its end, or has expired. Its value
+// HeaderTokenEnds is in the answers to an automation token that is within JobExpiryNotice of its end, or has expired. Its value
 // is that Token as JSON.
 const HeaderTokenEnds = "Fleet-Token-Ends"
 

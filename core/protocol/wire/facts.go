@@ -70,7 +70,7 @@ func ParseFactConditions(lines string) (Selector, error) {
 		if !found || CheckName(key) != nil || utf8.RuneCountInString(value) > MaxFactValue {
 			return nil, fmt.Errorf("%q is not a condition of the form k=v or k!=v", line)
 		}
-		conditions = append(conditions, SelectorTerm{Key: key, Value: value, Not: not})
+		conditions = append(conditions, SelectorTerm{Key: key, Value: value, Negated: not})
 	}
 
 	return conditions, nil

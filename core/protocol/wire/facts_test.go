@@ -19,7 +19,7 @@ func FuzzParseFactConditions(f *testing.F) {
 		var lines []string
 		for _, c := range conditions {
 			sign := "="
-			if c.Not {
+			if c.Negated {
 				sign = "!="
 			}
 			lines = append(lines, c.Key+sign+c.Value)

@@ -26,17 +26,17 @@ type Dismissed struct {
 type FailedBatch struct {
 	Submitter string `json:"submitter"`
 	ID        string `json:"id"`
-	// Single means that ID names orders that are in no batch, so that nobody can retry them.
-	Single     bool             `json:"single,omitempty"`
-	Kind       string           `json:"kind,omitempty"` // see BatchAbout
-	Release    *ReleaseMark     `json:"release,omitempty"`
-	Count      int              `json:"count"`
-	Retrying   int              `json:"retrying,omitempty"`    // how many of the orders have a retry on its way
-	NotAllowed int              `json:"not_allowed,omitempty"` // how many were refused with OrderNotAllowed
-	LackFiles  int              `json:"lack_files,omitempty"`  // how many have succeeded with the warning OrderFetchFailed
-	Voided     int              `json:"voided,omitempty"`      // how many were cancelled by a restore: see OrderVoided
-	First      []MachineSortKey `json:"first"`                 // up to OverviewNames of the machines
-	EndedAt    Time             `json:"ended_at"`              // of the latest failure
+	// SingleOrders means that ID names orders that are in no batch, so that nobody can retry them.
+	SingleOrders  bool             `json:"single,omitempty"`
+	Kind          string           `json:"kind,omitempty"` // see BatchAbout
+	Release       *ReleaseMark     `json:"release,omitempty"`
+	Count         int              `json:"count"`
+	Retrying      int              `json:"retrying,omitempty"`    // how many of the orders have a retry on its way
+	NotAllowed    int              `json:"not_allowed,omitempty"` // how many were refused with OrderNotAllowed
+	LackFiles     int              `json:"lack_files,omitempty"`  // how many have succeeded with the warning OrderFetchFailed
+	Voided        int              `json:"voided,omitempty"`      // how many were cancelled by a restore: see OrderVoided
+	FirstMachines []MachineSortKey `json:"first"`                 // up to MaxOverviewNames of the machines
+	EndedAt       Time             `json:"ended_at"`              // of the latest failure
 }
 
 // teamSyncPrefix starts the ID of a batch that brings the team's whole list. Other changes of signers have the same kind.

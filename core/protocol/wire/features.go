@@ -4,7 +4,7 @@ package wire
 // changes its meaning, and is never removed. A program that states nothing is a released one.
 const (
 	// FeatureBatches means that an agent understands a signature for a whole batch, an OrderStop, and the fields of Order
-	// for which Order.NeedsBatches returns true. Such an agent also knows limited keys and a team's list. A plane with it
+	// for which Order.NeedsBatchFeature returns true. Such an agent also knows limited keys and a team's list. A plane with it
 	// paces batches.
 	FeatureBatches = "batches"
 	// FeaturePhases means that an agent understands Order.Phases, or that a plane keeps OrderRecord.Phase.
@@ -19,7 +19,7 @@ const (
 	FeatureRelays = "meetings"
 	// FeatureTeamChain means that an agent verifies the chain of a team's lists, and sends a TeamReport.
 	FeatureTeamChain = "team_chain"
-	// FeatureAccess means that an agent knows SignerLimits.On and Fetch, or that a plane knows AccessRequest and RoleLimited.
+	// FeatureAccess means that an agent knows SignerLimits.OnMachines and FetchDirs, or that a plane knows AccessRequest and RoleLimited.
 	FeatureAccess = "access"
 	// FeatureTeamSteps means that an agent takes a team's lists in steps, and starts from a pin.
 	FeatureTeamSteps = "team_steps"
@@ -37,7 +37,7 @@ const (
 	FeatureJoinTokens = "join_tokens"
 	// FeatureReleases means that an agent understands Order.Release and Order.Each, or that a plane keeps releases.
 	FeatureReleases = "releases"
-	// FeatureRings means that an agent understands AgainVariable, the numbers of entries, and a removal with the number that it
+	// FeatureRings means that an agent understands ReinstallEnvVar, the numbers of entries, and a removal with the number that it
 	// has. For a plane, it means BatchAbout.Ring.
 	FeatureRings = "rings"
 	// FeatureWindows means that an agent understands Order.Window, or that a plane accepts OrderSubmission.Window.

@@ -8,9 +8,9 @@ import (
 
 func TestOrderSupportKeepsReleasedFields(t *testing.T) {
 	var sent, got OrderSupport
-	sent.SetLacking(FeatureBatches, nil)
-	sent.SetLacking(FeatureWindows, []string{"a"})
-	sent.SetLacking("later", []string{"b"})
+	sent.SetMachinesWithout(FeatureBatches, nil)
+	sent.SetMachinesWithout(FeatureWindows, []string{"a"})
+	sent.SetMachinesWithout("later", []string{"b"})
 	text, _ := json.Marshal(sent)
 
 	const want = `{"older":[],"without_phases":null,"without_puts":null,"without_meetings":null,"without_releases":null,"without_windows":["a"],"without":{"later":["b"]}}`
@@ -18,12 +18,12 @@ func TestOrderSupportKeepsReleasedFields(t *testing.T) {
 		t.Fatalf("%s: json.Unmarshal(text, &got): got %v, want text %v and no error", text, err, want)
 	}
 
-	if machines, known := got.Lacking("later"); !known || !slices.Equal(machines, []string{"b"}) {
+	if machines, known := got.MachinesWithout("later"); !known || !slices.Equal(machines, []string{"b"}) {
 		t.Errorf("got %q, %t", machines, known)
 	}
 
 	for _, feature := range []string{FeaturePhases, "unknown"} {
-		if _, known := got.Lacking(feature); known {
+		if _, known := got.MachinesWithout(feature); known {
 			t.Errorf("the plane seems to know %s", feature)
 		}
 	}

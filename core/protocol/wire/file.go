@@ -23,9 +23,9 @@ const (
 	// HeaderFile describes the downloaded file. Its value is a FileInfo as query-escaped JSON.
 	HeaderFile = "Fleet-File"
 	// HeaderFileState is an HTTP trailer on downloads. Its value is CodeChanged if the file changed while the
-	// agent was reading it, and FileAsItWas otherwise.
+	// agent was reading it, and FileUnchanged otherwise.
 	HeaderFileState = "Fleet-File-State"
-	FileAsItWas     = "as-it-was"
+	FileUnchanged   = "as-it-was"
 )
 
 // Values of FileInfo.Type.

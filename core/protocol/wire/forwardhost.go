@@ -9,9 +9,9 @@ import (
 // maxHostName is the length limit of a DNS name (RFC 1035).
 const maxHostName = 253
 
-// ForwardHost splits a forward's target of the form HOST:PORT. HOST is a name, an IPv4 address, or an IPv6 address in
+// SplitForwardTarget splits a forward's target of the form HOST:PORT. HOST is a name, an IPv4 address, or an IPv6 address in
 // brackets, which the result omits. It returns false for any other target, such as a port or the path of a socket.
-func ForwardHost(target string) (host, port string, ok bool) {
+func SplitForwardTarget(target string) (host, port string, ok bool) {
 	colon := strings.LastIndexByte(target, ':')
 	if colon < 0 || colon > maxHostName {
 		return "", "", false

@@ -13,7 +13,7 @@ func FuzzParseCheckHeader(f *testing.F) {
 			return
 		}
 		again, err := ParseCheckHeader(m.String())
-		if err != nil || again.Instance != m.Instance || again.Seq != m.Seq || again.Mark != m.Mark || !again.Clock.Equal(m.Clock) {
+		if err != nil || again.Instance != m.Instance || again.Seq != m.Seq || again.LastMark != m.LastMark || !again.Clock.Equal(m.Clock) {
 			t.Errorf("%q is parsed as %+v, and written as %q: %v", s, m, m.String(), err)
 		}
 	})

@@ -14,8 +14,8 @@ type CredentialGate struct {
 }
 
 const (
-	minGate = 16
-	maxGate = 256
+	minGateLen = 16
+	maxGateLen = 256
 )
 
 var (
@@ -44,7 +44,7 @@ func (g CredentialGate) Check() error {
 	if g.Version < 1 {
 		return errGateVersion
 	}
-	if len(g.Value) < minGate || len(g.Value) > maxGate {
+	if len(g.Value) < minGateLen || len(g.Value) > maxGateLen {
 		return errGateValue
 	}
 
@@ -57,5 +57,7 @@ func (g CredentialGate) Check() error {
 	return nil
 }
 
-// Line returns the content of a gate file with this token.
-func (g CredentialGate) Line() string { return strconv.FormatInt(g.Version, 10) + " " + g.Value + "\n" }
+// FileContent returns the content of a gate file with this token.
+func (g CredentialGate) FileContent() string {
+	return strconv.FormatInt(g.Version, 10) + " " + g.Value + "\n"
+}

@@ -40,8 +40,8 @@ const (
 	HealthSkipped  = "skipped" // the file is no check
 )
 
-// Lines returns the state of each check for people, followed by its output. The caller must escape control characters.
-func (h *HealthChecks) Lines(now time.Time) (lines []string) {
+// StatusLines returns the state of each check for people, followed by its output. The caller must escape control characters.
+func (h *HealthChecks) StatusLines(now time.Time) (lines []string) {
 	for _, check := range h.Checks {
 		words := check.Name + ": " + check.State
 		if check.State == HealthUnknown { // the name of Nagios for every other failure, such as exit code 3 of systemctl is-active

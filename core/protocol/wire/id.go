@@ -43,7 +43,7 @@ func IsMachineID(s string) bool {
 func NewSessionID() string { return sessionid.New() }
 
 // IsSessionID reports whether s has the form of a session ID.
-func IsSessionID(s string) bool { return sessionid.Is(s) }
+func IsSessionID(s string) bool { return sessionid.IsValid(s) }
 
 // ErrName is returned by CheckName and CheckLabelValue.
 var ErrName = errors.New("a name must have 1 to 63 characters from A-Z, a-z, 0-9, '.', '_' and '-', and must not begin with '-'")
@@ -55,16 +55,16 @@ func CheckName(s string) error {
 	if s == "." || s == ".." || strings.HasPrefix(s, "-") {
 		return ErrName
 	}
-	return checkWord(s)
+	return checkNameChars(s)
 }
 
-func checkWord(s string) error {
+func checkNameChars(s string) error {
 	if len(s) < 1 || len(s) > 63 || IsMachineID(s) {
 		return ErrName
 	}
 	for i := 0; i < len(s); i++ {
 		c := s[i]
-		if !alnum(c) && c != '.' && c != '_' && c != '-' {
+		if !isAlnum(c) && c != '.' && c != '_' && c != '-' {
 			return ErrName
 		}
 	}
@@ -77,5 +77,5 @@ func CheckLabelValue(s string) error {
 	if s == "" {
 		return nil
 	}
-	return checkWord(s)
+	return checkNameChars(s)
 }

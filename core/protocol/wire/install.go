@@ -50,9 +50,9 @@ type KeyEvidence struct {
 type JumpHost struct {
 	Host    string   `json:"host"` // user@host:port
 	HostKey *HostKey `json:"host_key"`
-	// Confirmed says how the key was confirmed: "pinned", "prompt", "fingerprint", "known_hosts" or
+	// ConfirmedBy says how the key was confirmed: "pinned", "prompt", "fingerprint", "known_hosts" or
 	// "cert-authority". It is empty if the key was refused.
-	Confirmed string `json:"confirmed"`
+	ConfirmedBy string `json:"confirmed"`
 }
 
 // InstallArtifact is the artifact that is installed on a machine.

@@ -12,12 +12,12 @@ const (
 
 // IsJoinToken reports whether a value of HeaderGate has the form of a join token.
 func IsJoinToken(value string) bool {
-	return strings.HasPrefix(value, JoinTokenPrefix) && len(value) <= maxGate
+	return strings.HasPrefix(value, JoinTokenPrefix) && len(value) <= maxGateLen
 }
 
-// JoinGate returns a join token in the form of a gate token. An agent that knows no join tokens presents it all the same,
+// JoinTokenAsGate returns a join token in the form of a gate token. An agent that knows no join tokens presents it all the same,
 // and fetches the gate token when the plane has refused its first check-in.
-func JoinGate(token string) *CredentialGate { return &CredentialGate{Version: 1, Value: token} }
+func JoinTokenAsGate(token string) *CredentialGate { return &CredentialGate{Version: 1, Value: token} }
 
 // ImageTokenRequest is the body of POST /v1/join-tokens.
 type ImageTokenRequest struct {
@@ -36,6 +36,6 @@ type ImageToken struct {
 type JoinTokens struct {
 	Images     []ImageToken `json:"images"`
 	Admissions []string     `json:"admissions"` // the IDs of the machines whose admission has a join token
-	// Replaced says for each kind of material when its present value took over. It omits a URL or root that never changed.
-	Replaced map[string]Time `json:"replaced"`
+	// ReplacedAt says for each kind of material when its present value took over. It omits a URL or root that never changed.
+	ReplacedAt map[string]Time `json:"replaced"`
 }

@@ -49,11 +49,11 @@ func (k MachineSortKey) String() string { return k.Name + "/" + k.ID }
 // ParseMachineSortKey reads the result of MachineSortKey.String.
 func ParseMachineSortKey(s string) (key MachineSortKey, ok bool) {
 	key.Name, key.ID, _ = strings.Cut(s, "/")
-	return key, IsMachineID(key.ID) && (key.Name == "" || checkWord(key.Name) == nil)
+	return key, IsMachineID(key.ID) && (key.Name == "" || checkNameChars(key.Name) == nil)
 }
 
-// CanStartMachineID reports whether s could be a partly typed machine ID. It checks only the "m_" prefix.
-func CanStartMachineID(s string) bool {
+// HasMachineIDPrefix reports whether s could be a partly typed machine ID. It checks only the "m_" prefix.
+func HasMachineIDPrefix(s string) bool {
 	return strings.HasPrefix(s, MachineIDPrefix) || strings.HasPrefix(MachineIDPrefix, s)
 }
 
@@ -105,21 +105,21 @@ type Overview struct {
 	Concerns []Concern `json:"concerns,omitzero"`
 	// PausedBatches has up to MaxPausedBatches batches that the caller may see and that wait for silent machines.
 	PausedBatches []Batch `json:"paused_batches,omitempty"`
-	// These lists name up to OverviewNames machines in each state.
+	// These lists name up to MaxOverviewNames machines in each state.
 	Silent  []MachineSortKey `json:"silent,omitempty"`
 	Blocked []MachineSortKey `json:"blocked,omitempty"`
 	Clones  []MachineSortKey `json:"clone_suspected,omitempty"`
 	Never   []MachineSortKey `json:"never,omitempty"`
 	// FailedOrders counts the orders that OrderFilter.Unresolved selects for the caller. FailedBatches describes the latest
-	// OverviewNames of their batches. A plane without FeatureDismissals counts the failures of one day, and names no batch.
+	// MaxOverviewNames of their batches. A plane without FeatureDismissals counts the failures of one day, and names no batch.
 	FailedOrders  int           `json:"failed_orders"`
 	FailedBatches []FailedBatch `json:"failed_batches,omitempty"`
 	// StuckOrders is the number of machines that are present, but whose orders do not proceed: one has survivors, or
-	// one has waited for StuckAfter because of a blocker or of another order. Stuck names up to OverviewNames of them.
+	// one has waited for StuckAfter because of a blocker or of another order. Stuck names up to MaxOverviewNames of them.
 	StuckOrders int              `json:"stuck_orders,omitempty"`
 	Stuck       []MachineSortKey `json:"stuck,omitempty"`
 	// Stragglers holds, for each kind of material being rotated, how many machines the rotation is waiting for.
-	// Machines listed in MaterialRotation.Leave are not counted.
+	// Machines listed in MaterialRotation.LeaveBehind are not counted.
 	Stragglers  map[string]int `json:"stragglers,omitempty"`
 	GateRefused *GateRefused   `json:"gate_refused,omitempty"`
 	// Expiring lists the certificates of the plane and the caller's tokens that expire soon, the earliest first. Owners
@@ -128,7 +128,7 @@ type Overview struct {
 	CannotWrite bool     `json:"cannot_write"` // the last write to the store failed
 	// Backup is omitted unless planed setup has made the server.
 	Backup *BackupState `json:"backup,omitempty"`
-	// ExpiringKeys lists the limited keys that end within JobNotice, the earliest first. Only owners and operators get it.
+	// ExpiringKeys lists the limited keys that end within JobExpiryNotice, the earliest first. Only owners and operators get it.
 	ExpiringKeys []ExpiringKey `json:"expiring_keys,omitempty"`
 	// LowDisk is set if the disk of the plane's store is nearly full.
 	LowDisk *LowDisk `json:"low_disk,omitempty"`
@@ -160,9 +160,9 @@ type LowDisk struct {
 
 // Concern names the machines that need attention for one reason.
 type Concern struct {
-	Kind  string           `json:"kind"`
-	Count int              `json:"count"`
-	First []MachineSortKey `json:"first"` // the first few machines by name
+	Kind          string           `json:"kind"`
+	Count         int              `json:"count"`
+	FirstMachines []MachineSortKey `json:"first"` // the first few machines by name
 }
 
 // Values of Concern.Kind. A machine within the silence that its label allows has neither of the first two.
@@ -187,8 +187,8 @@ const MaxPausedBatches = 100
 // StuckAfter is how long an order must have waited on a machine that is present to count as stuck.
 const StuckAfter = 15 * time.Minute
 
-// OverviewNames is the maximum number of machines that an Overview lists per state.
-const OverviewNames = 3
+// MaxOverviewNames is the maximum number of machines that an Overview lists per state.
+const MaxOverviewNames = 3
 
 // SimilarNames suggests up to three existing names for a mistyped word, most likely first. A suggestion
 // differs in case, or by one swapped, extra, missing or wrong character. The cost depends on the word's
@@ -226,9 +226,9 @@ func SimilarNames(word string, exists func(name string) bool) (names []string) {
 	return names
 }
 
-// IsList reports whether the plane may compress its answer to a request. These answers can be long, and have no secret, which
+// IsCompressible reports whether the plane may compress its answer to a request. These answers can be long, and have no secret, which
 // their compressed size could reveal.
-func IsList(method, path string) bool {
+func IsCompressible(method, path string) bool {
 	switch path {
 	case PathMachines, PathNames, PathLabels, PathOverview, PathOrders, PathBatches, PathReleases, PathAudit:
 		return method == "GET"

@@ -9,7 +9,7 @@ const PathLogUpload = "/v1/uploads/logs"
 
 // Limits on the agent logs that machines upload to the plane.
 const (
-	MaxLog          = 256 << 10 // in bytes, both before and after compression
+	MaxLogBytes     = 256 << 10 // in bytes, both before and after compression
 	DefaultLogLines = 100
 	MaxLogLines     = 100_000
 	LogLifetime     = 24 * time.Hour // how long people can read an uploaded log
@@ -31,6 +31,6 @@ type Log struct {
 	RequestedAt Time   `json:"requested_at"`
 	UploadedAt  Time   `json:"uploaded_at"`
 	ExpiresAt   Time   `json:"expires_at"`
-	Truncated   bool   `json:"truncated"` // older lines were dropped to stay within MaxLog
+	Truncated   bool   `json:"truncated"` // older lines were dropped to stay within MaxLogBytes
 	Text        string `json:"text"`      // whole lines
 }

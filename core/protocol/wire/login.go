@@ -25,7 +25,7 @@ type ChallengeAnswer struct {
 // LoginRequest is the body of POST /v1/login.
 type LoginRequest struct {
 	Nonce     string `json:"nonce"`                // the Nonce of a ChallengeAnswer
-	URL       string `json:"url"`                  // the URL that the person dialed, normalized by PlaneURL
+	URL       string `json:"url"`                  // the URL that the person dialed, normalized by NormalizePlaneURL
 	PublicKey string `json:"public_key"`           // in the format of authorized_keys
 	Signature string `json:"signature"`            // armored SSHSIG over LoginMessage, in NamespaceLogin
 	Invite    string `json:"invitation,omitempty"` // an invitation's secret; if set, the key is registered for the invited person

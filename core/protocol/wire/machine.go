@@ -66,10 +66,10 @@ type Machine struct {
 // MachineLifecycle describes agentd on the machine. The plane derives State from the machine's last
 // report, and from whether the machine still sends check-ins.
 type MachineLifecycle struct {
-	State  string  `json:"state"`
-	Said   *string `json:"said"`   // the state that agentd last reported (SaidRunning or SaidStopping); null before the first check-in
-	Reason *string `json:"reason"` // why agentd stopped (a Reason constant); null if it has not stopped or gave no reason
-	Since  *Time   `json:"since"`  // when the machine entered its current State
+	State     string  `json:"state"`
+	SaidState *string `json:"said"`   // the state that agentd last reported (ReportedRunning or ReportedStopping); null before the first check-in
+	Reason    *string `json:"reason"` // why agentd stopped (a Reason constant); null if it has not stopped or gave no reason
+	Since     *Time   `json:"since"`  // when the machine entered its current State
 }
 
 // MachineReadiness holds the blockers that the machine reported last.
@@ -142,11 +142,11 @@ type Machines struct {
 	GateRefused *GateRefused `json:"gate_refused,omitempty"`
 	// The "more" field is the number of machines that match MachineFilter.Match but are not listed, because a search
 	// returns at most 100.
-	More int `json:"more,omitempty"`
-	// Similar suggests names if no machine matches MachineFilter.Match; see SimilarNames.
-	Similar []string `json:"similar,omitempty"`
-	// Retired means that MachineFilter.Match is the name of a deleted or renamed machine, and so was not tried as a prefix.
-	Retired bool `json:"retired,omitempty"`
+	MoreMatches int `json:"more,omitempty"`
+	// SimilarNames suggests names if no machine matches MachineFilter.Match; see SimilarNames.
+	SimilarNames []string `json:"similar,omitempty"`
+	// NameRetired means that MachineFilter.Match is the name of a deleted or renamed machine, and so was not tried as a prefix.
+	NameRetired bool `json:"retired,omitempty"`
 	// Paged means that Machines is one page of the list, sorted by name and ID.
 	Paged    bool      `json:"paged,omitempty"`
 	Machines []Machine `json:"machines"`

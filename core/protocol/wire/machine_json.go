@@ -11,7 +11,7 @@ import (
 // produced several times faster, which matters for long lists. FuzzMachineJSON fails if a field is missing
 // here.
 func (m *Machine) AppendJSON(to []byte) []byte {
-	b := jsonText(to).raw("{")
+	b := jsonBuffer(to).raw("{")
 	if m.Schema != "" {
 		b = b.str(`"schema":`, m.Schema).raw(",")
 	}
@@ -20,8 +20,8 @@ func (m *Machine) AppendJSON(to []byte) []byte {
 	b = b.float(`,"last_check_age_s":`, m.LastCheckAgeS).float(`,"interval_s":`, &m.IntervalS)
 
 	l := &m.Lifecycle
-	b = b.str(`,"lifecycle":{"state":`, l.State).strOrNull(`,"said":`, l.Said).strOrNull(`,"reason":`, l.Reason).time(`,"since":`, l.Since)
-	b = jsonArray(b.str(`},"readiness":{"state":`, m.Readiness.State).raw(`,"blockers":`), m.Readiness.Blockers, jsonText.blocker)
+	b = b.str(`,"lifecycle":{"state":`, l.State).strOrNull(`,"said":`, l.SaidState).strOrNull(`,"reason":`, l.Reason).time(`,"since":`, l.Since)
+	b = jsonArray(b.str(`},"readiness":{"state":`, m.Readiness.State).raw(`,"blockers":`), m.Readiness.Blockers, jsonBuffer.blocker)
 	b = b.time(`,"at":`, m.Readiness.At).bool(`},"accepting":`, m.Accepting)
 
 	c := &m.Credential
@@ -32,7 +32,7 @@ func (m *Machine) AppendJSON(to []byte) []byte {
 		b = b.time(`,"admission":{"expires_at":`, &a.ExpiresAt).bool(`,"expired":`, a.Expired).raw("}")
 	}
 	if len(m.SealedAudienceKey) > 0 {
-		b = b.raw(`,"sealed_address":`).unusual(m.SealedAudienceKey)
+		b = b.raw(`,"sealed_address":`).marshalFallback(m.SealedAudienceKey)
 	}
 
 	b = b.int(`,"orders":{"waiting":`, int64(m.Orders.Waiting)).int(`,"running":`, int64(m.Orders.Running))
@@ -45,21 +45,21 @@ func (m *Machine) AppendJSON(to []byte) []byte {
 		b = b.labels(`,"facts":`, m.Facts)
 	}
 	if len(m.Releases) > 0 {
-		b = jsonArray(b.raw(`,"releases":`), m.Releases, jsonText.release)
+		b = jsonArray(b.raw(`,"releases":`), m.Releases, jsonBuffer.release)
 	}
 	return b.raw("}")
 }
 
-// jsonText is a buffer for building JSON. Its methods append their "before" argument verbatim, followed by
+// jsonBuffer is a buffer for building JSON. Its methods append their "before" argument verbatim, followed by
 // the encoded value.
-type jsonText []byte
+type jsonBuffer []byte
 
-func (b jsonText) blocker(x Blocker) jsonText {
+func (b jsonBuffer) blocker(x Blocker) jsonBuffer {
 	b = b.str(`{"code":`, x.Code).str(`,"severity":`, x.Severity).str(`,"detail":`, x.Detail).str(`,"remedy":`, x.Remedy)
 	return b.time(`,"since":`, x.Since).raw("}")
 }
 
-func (b jsonText) release(r MachineRelease) jsonText {
+func (b jsonBuffer) release(r MachineRelease) jsonBuffer {
 	b = b.str(`{"name":`, r.Name).str(`,"version":`, r.Version).int(`,"number":`, r.Number)
 	if r.Unhealthy {
 		b = b.raw(`,"unhealthy":true`)
@@ -78,30 +78,30 @@ func (b jsonText) release(r MachineRelease) jsonText {
 	return b.raw("}")
 }
 
-func (b jsonText) agent(a *MachineAgent) jsonText {
+func (b jsonBuffer) agent(a *MachineAgent) jsonBuffer {
 	b = b.str(`{"version":`, a.Version).str(`,"os":`, a.OS).str(`,"arch":`, a.Arch).str(`,"scope":`, a.Scope).str(`,"service_manager":`, a.ServiceManager)
 	if a.CheckURL != "" {
 		b = b.str(`,"check_url":`, a.CheckURL)
 	}
 	if len(a.Answers) > 0 {
-		b = jsonArray(b.raw(`,"answers":`), a.Answers, func(b jsonText, s string) jsonText { return b.str("", s) })
+		b = jsonArray(b.raw(`,"answers":`), a.Answers, func(b jsonBuffer, s string) jsonBuffer { return b.str("", s) })
 	}
 	if a.Proxy {
 		b = b.raw(`,"proxy":true`)
 	}
 
 	if len(a.Plugins) > 0 {
-		b = jsonArray(b.raw(`,"plugins":`), a.Plugins, jsonText.plugin)
+		b = jsonArray(b.raw(`,"plugins":`), a.Plugins, jsonBuffer.plugin)
 	}
 
 	return b.raw("}")
 }
 
-func (b jsonText) plugin(p MachinePlugin) jsonText {
+func (b jsonBuffer) plugin(p MachinePlugin) jsonBuffer {
 	return b.str(`{"name":`, p.Name).str(`,"version":`, p.Version).str(`,"sha256":`, p.SHA256).raw("}")
 }
 
-func (b jsonText) requests(r *MachineRequests) jsonText {
+func (b jsonBuffer) requests(r *MachineRequests) jsonBuffer {
 	b = b.time(`{"logs":`, r.Logs).time(`,"rotate":`, r.Rotate)
 	if r.RotateKind != nil {
 		b = b.str(`,"rotate_kind":`, *r.RotateKind)
@@ -112,7 +112,7 @@ func (b jsonText) requests(r *MachineRequests) jsonText {
 	return b.raw("}")
 }
 
-func (b jsonText) labels(before string, labels map[string]string) jsonText {
+func (b jsonBuffer) labels(before string, labels map[string]string) jsonBuffer {
 	if b = b.raw(before); labels == nil {
 		return b.raw("null")
 	}
@@ -131,7 +131,7 @@ func (b jsonText) labels(before string, labels map[string]string) jsonText {
 	return b.raw("}")
 }
 
-func jsonArray[T any](b jsonText, all []T, element func(jsonText, T) jsonText) jsonText {
+func jsonArray[T any](b jsonBuffer, all []T, element func(jsonBuffer, T) jsonBuffer) jsonBuffer {
 	if all == nil {
 		return b.raw("null")
 	}
@@ -142,48 +142,50 @@ func jsonArray[T any](b jsonText, all []T, element func(jsonText, T) jsonText) j
 	return b.raw("]")
 }
 
-func (b jsonText) raw(s string) jsonText               { return append(b, s...) }
-func (b jsonText) bool(before string, v bool) jsonText { return strconv.AppendBool(b.raw(before), v) }
-func (b jsonText) int(before string, v int64) jsonText {
+func (b jsonBuffer) raw(s string) jsonBuffer { return append(b, s...) }
+func (b jsonBuffer) bool(before string, v bool) jsonBuffer {
+	return strconv.AppendBool(b.raw(before), v)
+}
+func (b jsonBuffer) int(before string, v int64) jsonBuffer {
 	return strconv.AppendInt(b.raw(before), v, 10)
 }
 
-func (b jsonText) str(before, s string) jsonText {
+func (b jsonBuffer) str(before, s string) jsonBuffer {
 	for i := range len(s) {
 		if c := s[i]; c < ' ' || c > '~' || c == '"' || c == '\\' {
-			return b.raw(before).unusual(s)
+			return b.raw(before).marshalFallback(s)
 		}
 	}
 	return append(append(append(b.raw(before), '"'), s...), '"')
 }
 
-func (b jsonText) strOrNull(before string, s *string) jsonText {
+func (b jsonBuffer) strOrNull(before string, s *string) jsonBuffer {
 	if s == nil {
 		return b.raw(before).raw("null")
 	}
 	return b.str(before, *s)
 }
 
-func (b jsonText) time(before string, t *Time) jsonText {
+func (b jsonBuffer) time(before string, t *Time) jsonBuffer {
 	if t == nil {
 		return b.raw(before).raw("null")
 	}
 	return t.appendJSON(b.raw(before))
 }
 
-func (b jsonText) float(before string, f *float64) jsonText {
+func (b jsonBuffer) float(before string, f *float64) jsonBuffer {
 	switch b = b.raw(before); {
 	case f == nil:
 		return b.raw("null")
 	case *f == 0 || (*f >= 1e-6 && *f < 1e21): // encoding/json writes no exponent in this range
 		return strconv.AppendFloat(b, *f, 'f', -1, 64)
 	}
-	return b.unusual(*f)
+	return b.marshalFallback(*f)
 }
 
-// unusual falls back to encoding/json for a value that the fast path cannot encode. A number that JSON cannot
+// marshalFallback falls back to encoding/json for a value that the fast path cannot encode. A number that JSON cannot
 // hold becomes null.
-func (b jsonText) unusual(v any) jsonText {
+func (b jsonBuffer) marshalFallback(v any) jsonBuffer {
 	out := bytes.NewBuffer(b)
 	enc := json.NewEncoder(out)
 	if enc.SetEscapeHTML(false); enc.Encode(v) != nil {

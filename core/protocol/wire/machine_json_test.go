@@ -29,7 +29,7 @@ func FuzzMachineJSON(f *testing.F) {
 		if json.NewDecoder(bytes.NewReader(doc)).Decode(&m) != nil {
 			return
 		}
-		if got, want := m.AppendJSON(nil), jsonText(nil).unusual(&m); !bytes.Equal(got, want) {
+		if got, want := m.AppendJSON(nil), jsonBuffer(nil).marshalFallback(&m); !bytes.Equal(got, want) {
 			t.Errorf("got  %s\nwant %s", got, want)
 		}
 	})

@@ -55,13 +55,13 @@ type Notification struct {
 	Kind string `json:"kind,omitempty"`
 }
 
-// MaxGroupNames limits MachineGroup.First.
+// MaxGroupNames limits MachineGroup.FirstMachines.
 const MaxGroupNames = 100
 
 // MachineGroup describes machines with the same change and cause.
 type MachineGroup struct {
-	Count int              `json:"count"`
-	First []MachineSortKey `json:"first"` // up to MaxGroupNames of the machines, sorted by name
+	Count         int              `json:"count"`
+	FirstMachines []MachineSortKey `json:"first"` // up to MaxGroupNames of the machines, sorted by name
 	// CutOff is true if no machine at all was present, which points to the plane's own network.
 	CutOff bool `json:"cut_off"`
 	// Cause lists the codes of the blockers, or the names of the failing health checks.

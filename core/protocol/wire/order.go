@@ -25,8 +25,8 @@ const (
 	// MaxOrderLifetime is how long an order can remain valid after it is signed. A machine remembers the order's
 	// ID for the same period.
 	MaxOrderLifetime = 30 * 24 * time.Hour
-	// MaxOrderAhead is how far the clock of the signing computer can be ahead of the plane's clock.
-	MaxOrderAhead = time.Hour
+	// MaxOrderClockAhead is how far the clock of the signing computer can be ahead of the plane's clock.
+	MaxOrderClockAhead = time.Hour
 )
 
 // Order is a command that a person signs for one machine (R36). The person signs the JSON text of
@@ -54,7 +54,7 @@ type Order struct {
 	Replaces string `json:"replaces,omitempty"`
 	Alone    bool   `json:"alone,omitempty"` // run exclusively: wait until the machine is idle, then block other sessions and orders
 
-	// Released agents refuse an order with one of the next five fields: see NeedsBatches.
+	// Released agents refuse an order with one of the next five fields: see NeedsBatchFeature.
 
 	// Script is the content of a script. The machine runs it with its #! line, or else with sh. Argv[0] is then only
 	// the script's name, and Argv[1:] are its arguments.
@@ -108,25 +108,25 @@ var (
 // IsOrderID reports whether s is valid as the ID of an order. Order.Replaces must have the same
 // form.
 func IsOrderID(s string) bool {
-	if len(s) == 0 || len(s) > 64 || !alnum(s[0]) {
+	if len(s) == 0 || len(s) > 64 || !isAlnum(s[0]) {
 		return false
 	}
 	for i := range len(s) {
-		if c := s[i]; !alnum(c) && c != '.' && c != '_' && c != '-' {
+		if c := s[i]; !isAlnum(c) && c != '.' && c != '_' && c != '-' {
 			return false
 		}
 	}
 	return true
 }
 
-func alnum(c byte) bool {
+func isAlnum(c byte) bool {
 	letter := (c >= 'a' && c <= 'z') || (c >= 'A' && c <= 'Z')
 	digit := c >= '0' && c <= '9'
 	return letter || digit
 }
 
-// Text returns the text that the person signs.
-func (o *Order) Text() ([]byte, error) {
+// SignedText returns the text that the person signs.
+func (o *Order) SignedText() ([]byte, error) {
 	if err := o.Check(); err != nil {
 		return nil, err
 	}
@@ -190,7 +190,7 @@ func (o *Order) Check() error {
 		return errOrderRepair
 	case o.Release != nil && (o.Repair || o.Replaces != ""):
 		return errOrderRelease
-	case o.Depot != nil && !o.Depot.valid(), o.Relay != nil && !o.validRelay():
+	case o.Depot != nil && !o.Depot.valid(), o.Relay != nil && !o.hasValidRelay():
 		return errOrder
 	}
 
@@ -212,14 +212,14 @@ func (o *Order) Check() error {
 	return cmp.Or(o.Window.Check(), o.Release.Check(), o.Each.check(), o.Phases.check(o.Alone))
 }
 
-// NeedsBatches reports whether only an agent with FeatureBatches understands the order.
-func (o *Order) NeedsBatches() bool {
+// NeedsBatchFeature reports whether only an agent with FeatureBatches understands the order.
+func (o *Order) NeedsBatchFeature() bool {
 	isScheduled := o.InTurn || o.Repair || !o.NotBefore.IsZero()
 	return isScheduled || len(o.Script) > 0 || o.Depot != nil || o.Phases != nil
 }
 
-// BringsFiles reports whether the command gets a directory $FLEET_FILES.
-func (o *Order) BringsFiles() bool { return o.Each != nil || (o.Depot != nil && o.Depot.Files != nil) }
+// HasFiles reports whether the command gets a directory $FLEET_FILES.
+func (o *Order) HasFiles() bool { return o.Each != nil || (o.Depot != nil && o.Depot.Files != nil) }
 
 // NewOrderID returns a new random ID for an order.
 func NewOrderID() string {
@@ -228,11 +228,11 @@ func NewOrderID() string {
 	return "o_" + idEncoding.EncodeToString(b[:])
 }
 
-// UpkeepName is $0 of the shell script in each order with which fleet maintains the agent itself.
-const UpkeepName = "agentd"
+// UpkeepScriptName is $0 of the shell script in each order with which fleet maintains the agent itself.
+const UpkeepScriptName = "agentd"
 
 // IsUpkeep reports whether the order maintains the agent itself, such as an update or a change of signers. Any signer can
 // make an order look like this, so it must not decide rights.
 func (o *Order) IsUpkeep() bool {
-	return len(o.Argv) > 3 && o.Argv[0] == "/bin/sh" && o.Argv[3] == UpkeepName
+	return len(o.Argv) > 3 && o.Argv[0] == "/bin/sh" && o.Argv[3] == UpkeepScriptName
 }

@@ -53,7 +53,7 @@ func TestOrderRequiresTargetAndExpiry(t *testing.T) { // R37, R50
 }
 
 func TestOrderRejectsWhatItDoesNotUnderstand(t *testing.T) { // R37
-	valid, err := relayOrder().Text()
+	valid, err := relayOrder().SignedText()
 	if err != nil {
 		t.Fatal(err)
 	}

@@ -25,8 +25,8 @@ type OrderBasis struct {
 // maxBasisText limits the texts of an OrderBasis together, in bytes.
 const maxBasisText = 256
 
-// Fits reports whether b is nil or within its limit.
-func (b *OrderBasis) Fits() bool {
+// WithinLimits reports whether b is nil or within its limit.
+func (b *OrderBasis) WithinLimits() bool {
 	return b == nil || len(b.WindowLabel)+len(b.EntryName)+len(b.Author) <= maxBasisText
 }
 

@@ -28,7 +28,7 @@ const MaxOrderAnswer = MaxSealedOrder/3*4 + 8<<10
 type OrderSubmission struct {
 	Machine         string `json:"machine"`
 	ID              string `json:"id"`
-	Content         string `json:"content"`            // the digest of the command and its options; an ID cannot be reused with a different digest
+	ContentDigest   string `json:"content"`            // the digest of the command and its options; an ID cannot be reused with a different digest
 	Replaces        string `json:"replaces,omitempty"` // the digest of Order.Replaces
 	WorkspaceDigest string `json:"lane,omitempty"`     // the digest of Order.Workspace; orders with the same digest run one after another
 	Alone           bool   `json:"alone,omitempty"`
@@ -75,7 +75,7 @@ const (
 	OrderUnreadable       = "order_unreadable" // the order is damaged, or encrypted for a key that the machine does not have
 	OrderNotForMachine    = "wrong_machine"    // the order was signed for another machine or another installation
 	OrderReplaced         = "replaced"         // a later order has the same Order.Replaces; the plane also cancels with this code
-	OrderSignedAhead      = "signed_ahead"     // Order.SignedAt is more than MaxOrderAhead in the future
+	OrderSignedAhead      = "signed_ahead"     // Order.SignedAt is more than MaxOrderClockAhead in the future
 	// OrderJournalLost means that the machine cannot know whether it has already run the order,
 	// because it lost its journal of orders after the order was signed.
 	OrderJournalLost = "journal_lost"
@@ -146,13 +146,13 @@ const (
 // that only the machine's clock forbids. Released agents report it with SeverityBlock, and start no order.
 const CodeClockSkew = "clock_skew"
 
-// ClockSkewRetry is how long the plane keeps an order that a machine has given back with CodeClockSkew. Such a wait can
+// ClockSkewRetryDelay is how long the plane keeps an order that a machine has given back with CodeClockSkew. Such a wait can
 // last for days, and each try costs the traffic of the whole order.
-const ClockSkewRetry = 5 * time.Minute
+const ClockSkewRetryDelay = 5 * time.Minute
 
-// HoldsOrders reports whether a blocker with this code and SeverityBlock prevents a machine from starting
+// BlocksOrders reports whether a blocker with this code and SeverityBlock prevents a machine from starting
 // orders (R38).
-func HoldsOrders(code string) bool {
+func BlocksOrders(code string) bool {
 	switch code {
 	case CodeDraining, "disk_floor", "memory_floor", CodeClockSkew, "session_unusable", "groups_changed":
 		return true
@@ -218,9 +218,9 @@ type OrderRecord struct {
 	Window    DailyWindow `json:"window,omitempty"`
 	// Relay means that the order holds a relay, from StartedAt to EndedAt.
 	Relay bool `json:"meeting,omitempty"`
-	// Stop is empty unless a person has asked to end the running order. It is then StopSent, StopAccepted, or the
+	// StopStatus is empty unless a person has asked to end the running order. It is then StopSent, StopAccepted, or the
 	// code with which the machine refused, such as OrderSignerUnknown.
-	Stop string `json:"stop,omitempty"`
+	StopStatus string `json:"stop,omitempty"`
 	// Phase is the phase of a running order that has files or Order.Phases, as far as its machine could report it. If
 	// such an order has failed, it is the phase that failed first.
 	Phase string `json:"phase,omitempty"`
@@ -257,9 +257,9 @@ type OrderRecord struct {
 }
 
 // By returns who has submitted the order: a person's name, or token:NAME.
-func (o OrderRecord) By() string { return shownActor(o.Actor, o.Submitter) }
+func (o OrderRecord) By() string { return displayActor(o.Actor, o.Submitter) }
 
-// Values of OrderRecord.Stop.
+// Values of OrderRecord.StopStatus.
 const (
 	StopSent     = "sent"     // the machine has not fetched the stop
 	StopAccepted = "accepted" // the machine is ending the order
@@ -323,9 +323,9 @@ type OrderClaim struct {
 	// run, for example because its submitter was locked, the plane cancels it instead. A delayed OrderClaim has an
 	// outdated list, so the plane might mark an order as cancelled although it is running. The machine's next report
 	// corrects that.
-	Have []string `json:"have,omitempty"`
-	Busy []string `json:"busy,omitempty"` // the digests (OrderSubmission.WorkspaceDigest) of the workspaces that are in use
-	Idle bool     `json:"idle,omitempty"` // the machine is idle, so it can start an exclusive order (Order.Alone)
+	HaveOrders     []string `json:"have,omitempty"`
+	BusyWorkspaces []string `json:"busy,omitempty"` // the digests (OrderSubmission.WorkspaceDigest) of the workspaces that are in use
+	Idle           bool     `json:"idle,omitempty"` // the machine is idle, so it can start an exclusive order (Order.Alone)
 	// Holds is the reason why the machine cannot start an ordinary order now, or "". The plane shows it for the waiting
 	// orders, and hands out only an order with Order.Repair, if YieldsToRepair allows that.
 	Holds string `json:"holds,omitempty"`
@@ -334,8 +334,8 @@ type OrderClaim struct {
 	VendorHolds string `json:"vendor_holds,omitempty"`
 	// Stopped acknowledges the stops of the previous OrderOffer.
 	Stopped []StopReceipt `json:"stopped,omitempty"`
-	// Recalls is true if the agent answers OrderOffer.Recalls.
-	Recalls bool `json:"recalls,omitempty"`
+	// SupportsRecalls is true if the agent answers OrderOffer.Recalls.
+	SupportsRecalls bool `json:"recalls,omitempty"`
 	// DayShiftS is how far the machine's time of day is ahead of the plane's time of day in UTC, in seconds. It includes the
 	// time zone and the error of the clock. With FeatureWeekdays, it also includes whole days, up to a week.
 	DayShiftS int32 `json:"day_shift_s,omitempty"`
@@ -344,16 +344,16 @@ type OrderClaim struct {
 // OrderOffer answers an OrderClaim.
 type OrderOffer struct {
 	ID              string  `json:"id,omitempty"`    // empty if no order can start now
-	Claim           int64   `json:"claim,omitempty"` // how many times the plane has handed out this order
+	ClaimNumber     int64   `json:"claim,omitempty"` // how many times the plane has handed out this order
 	WorkspaceDigest string  `json:"lane,omitempty"`
 	Sealed          []byte  `json:"sealed,omitempty"`
 	LeaseS          float64 `json:"lease_s,omitempty"` // see OrderLease
 	More            bool    `json:"more,omitempty"`    // more orders are waiting that can start now
 	NextS           float64 `json:"next_s"`            // seconds to wait before asking again, unless a CheckAnswer announces an order sooner
-	// Batches is true if the plane knows batches, and therefore OrderClaim.Holds. The machine then follows a NextS as
+	// SupportsBatches is true if the plane knows batches, and therefore OrderClaim.Holds. The machine then follows a NextS as
 	// low as MinNextS, also after an offer without an order. If such an offer has a NextS of a minute or more, the
 	// machine does not ask again by itself.
-	Batches bool `json:"batches,omitempty"`
+	SupportsBatches bool `json:"batches,omitempty"`
 	// Stops are requests to end orders of this machine. An offer with stops has no order. The plane repeats each stop
 	// until OrderClaim.Stopped acknowledges it or the order ends.
 	Stops []SealedStop `json:"stops,omitempty"`
@@ -380,11 +380,11 @@ type OrderReport struct {
 	// State is OrderRunning, OrderDone, OrderRefused, OrderInterrupted or OrderWaiting. OrderWaiting returns
 	// the order to the queue, because a temporary problem prevents it from starting.
 	State string `json:"state"`
-	// Claim echoes OrderOffer.Claim. It lets the plane ignore a stale report that arrives after the order was
+	// ClaimNumber echoes OrderOffer.ClaimNumber. It lets the plane ignore a stale report that arrives after the order was
 	// handed out again. It is required only if State is OrderWaiting or OrderRefused.
-	Claim int64  `json:"claim,omitempty"`
-	Code  string `json:"code,omitempty"` // why the order was refused, postponed or cut off; or OrderSurvivors
-	Exit  *int   `json:"exit,omitempty"` // the command's exit code; set only if State is OrderDone
+	ClaimNumber int64  `json:"claim,omitempty"`
+	Code        string `json:"code,omitempty"` // why the order was refused, postponed or cut off; or OrderSurvivors
+	Exit        *int   `json:"exit,omitempty"` // the command's exit code; set only if State is OrderDone
 	// Phase, Warning and Download are as in OrderRecord. Older planes ignore them. For a failure, Warning carries OrderRecord.Cause.
 	// With a result, Download carries OrderRecord.Downloaded.
 	Phase    string         `json:"phase,omitempty"`

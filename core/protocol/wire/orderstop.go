@@ -26,8 +26,8 @@ type OrderStop struct {
 
 var errStop = errors.New("it is not a valid stop request")
 
-// Text returns the text that the person signs.
-func (s *OrderStop) Text() ([]byte, error) {
+// SignedText returns the text that the person signs.
+func (s *OrderStop) SignedText() ([]byte, error) {
 	if err := s.check(); err != nil {
 		return nil, err
 	}
@@ -63,11 +63,11 @@ func (s *OrderStop) check() error {
 	return nil
 }
 
-// Covers reports whether the stop applies to an order with its ID that was signed at this time. An ID can be used again
+// AppliesTo reports whether the stop applies to an order with its ID that was signed at this time. An ID can be used again
 // after a month, and an old stop must not end the new order. The clocks of the two signers may differ by
-// MaxOrderAhead.
-func (s *OrderStop) Covers(orderSignedAt time.Time) bool {
-	return !orderSignedAt.After(s.SignedAt.Add(MaxOrderAhead))
+// MaxOrderClockAhead.
+func (s *OrderStop) AppliesTo(orderSignedAt time.Time) bool {
+	return !orderSignedAt.After(s.SignedAt.Add(MaxOrderClockAhead))
 }
 
 // SealedStop is an encrypted OrderStop.
@@ -97,8 +97,8 @@ type StopReceipt struct {
 	// Digest is the SHA-256 of SealedStop.Sealed in hexadecimal. The plane ignores a receipt for a stop that it has
 	// replaced since.
 	Digest string `json:"digest"`
-	// Refused is empty if the machine obeys the stop, and otherwise a code such as OrderSignerUnknown.
-	Refused string `json:"refused,omitempty"`
+	// RefusedReason is empty if the machine obeys the stop, and otherwise a code such as OrderSignerUnknown.
+	RefusedReason string `json:"refused,omitempty"`
 }
 
 // OrderCancel tells an agent, over its socket, never to start an order that a person has cancelled at the plane.

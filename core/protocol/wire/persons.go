@@ -109,7 +109,7 @@ type AccessRequest struct {
 type AccessKey struct {
 	PublicKey string `json:"public_key"`     // in the format of authorized_keys
 	Until     Time   `json:"until,omitzero"` // from this time on, the plane refuses the key and its sessions
-	View      bool   `json:"view,omitempty"` // the key submits no orders
+	ViewOnly  bool   `json:"view,omitempty"` // the key submits no orders
 	// Releases has the names of the releases for which the key's versions count like those of an operator.
 	Releases []string `json:"releases,omitempty"`
 	// Machines has the IDs of the only machines on which they do. Without it, they do on all.
@@ -119,8 +119,8 @@ type AccessKey struct {
 // UnlockRequest is the body of POST /v1/persons/{name}/unlock-since. The plane unlocks the person and removes
 // any of their keys that were added since the given time.
 type UnlockRequest struct {
-	Since Time     `json:"since"`
-	Keep  []string `json:"keep,omitempty"` // fingerprints of keys to exempt from removal
+	Since    Time     `json:"since"`
+	KeepKeys []string `json:"keep,omitempty"` // fingerprints of keys to exempt from removal
 }
 
 // Values of PersonChanged.Change.
@@ -136,16 +136,16 @@ const (
 // PersonChanged is the response to a request that modifies a person. The "change" field names the operation,
 // and the fields after it describe the effects.
 type PersonChanged struct {
-	Schema      string   `json:"schema"`
-	Name        string   `json:"name"`
-	Change      string   `json:"change"`
-	Sessions    int      `json:"sessions"`               // the number of login sessions that the change ended
-	Tokens      []string `json:"tokens"`                 // names of the automation tokens that the change revoked
-	Invitations int      `json:"invitations"`            // the number of invitations that the change made invalid
-	Machines    int      `json:"machines"`               // machines that the person still owns; set when a person is locked or removed
-	Keys        []string `json:"removed_keys,omitempty"` // fingerprints of the keys that an UnlockRequest removed
+	Schema        string   `json:"schema"`
+	Name          string   `json:"name"`
+	Change        string   `json:"change"`
+	EndedSessions int      `json:"sessions"`               // the number of login sessions that the change ended
+	RevokedTokens []string `json:"tokens"`                 // names of the automation tokens that the change revoked
+	Invitations   int      `json:"invitations"`            // the number of invitations that the change made invalid
+	Machines      int      `json:"machines"`               // machines that the person still owns; set when a person is locked or removed
+	RemovedKeys   []string `json:"removed_keys,omitempty"` // fingerprints of the keys that an UnlockRequest removed
 
-	Orders int `json:"cancelled_orders,omitempty"` // waiting orders cancelled because the person was locked or removed
+	CancelledOrders int `json:"cancelled_orders,omitempty"` // waiting orders cancelled because the person was locked or removed
 	// SignerOn lists up to 1,000 machines that still accept orders signed with the person's keys, including
 	// keys that this change removed. Only `fleet signers rm` removes a key from a machine.
 	SignerOn     []SignerOn `json:"signer_on,omitempty"`

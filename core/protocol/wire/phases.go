@@ -10,7 +10,7 @@ import (
 // Limits of OrderPhases.
 const (
 	DefaultVerifyTimeout = 5 * time.Minute
-	DefaultSoak          = 15 * time.Second // see OrderPhases.Soak
+	DefaultSoak          = 15 * time.Second // see OrderPhases.SoakDuration
 	MaxPhaseTime         = 24 * time.Hour   // of WithinS and of SoakS
 )
 
@@ -88,12 +88,12 @@ type OrderReach struct {
 	Pin   string `json:"pin,omitempty"`
 }
 
-// Risky reports whether the order has an undo or a reboot. The damage of such a change often shows only some seconds later.
-func (p *OrderPhases) Risky() bool { return p.Undo != nil || p.Reboot }
+// HasUndoOrReboot reports whether the order has an undo or a reboot. The damage of such a change often shows only some seconds later.
+func (p *OrderPhases) HasUndoOrReboot() bool { return p.Undo != nil || p.Reboot }
 
-// Soak returns the length of the soak. The machine applies the default, so stored orders and releases get it too.
-func (p *OrderPhases) Soak() time.Duration {
-	if p.SoakS == 0 && p.Risky() {
+// SoakDuration returns the length of the soak. The machine applies the default, so stored orders and releases get it too.
+func (p *OrderPhases) SoakDuration() time.Duration {
+	if p.SoakS == 0 && p.HasUndoOrReboot() {
 		return DefaultSoak
 	}
 	return time.Duration(p.SoakS) * time.Second

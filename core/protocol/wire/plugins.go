@@ -28,8 +28,8 @@ func IsMachinePluginName(s string) bool {
 	return runsOnMachine && name != "" && len(name) <= 32 && plain
 }
 
-// PluginList returns the names and versions of the plugins, separated by commas.
-func PluginList(plugins []MachinePlugin) string {
+// FormatPlugins returns the names and versions of the plugins, separated by commas.
+func FormatPlugins(plugins []MachinePlugin) string {
 	words := make([]string, len(plugins))
 	for i, p := range plugins {
 		words[i] = p.String()

@@ -6,7 +6,7 @@ import "time"
 const (
 	// PathEnrollAgain takes a Readmission, and returns a ReadmissionAnswer.
 	PathEnrollAgain = "/v1/enroll/again"
-	// PathReadmissions returns Readmissions. A user grants one of them with AdmitRequest.Again.
+	// PathReadmissions returns Readmissions. A user grants one of them with AdmitRequest.AgainAs.
 	PathReadmissions = "/v1/enrollments/again"
 )
 

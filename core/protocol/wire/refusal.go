@@ -20,8 +20,8 @@ type Refusal struct {
 
 func (e *Refusal) Error() string { return e.Msg }
 
-// Refuse returns a refusal without a hint.
-func Refuse(code, format string, args ...any) *Refusal {
+// NewRefusal returns a refusal without a hint.
+func NewRefusal(code, format string, args ...any) *Refusal {
 	return &Refusal{Code: code, Msg: fmt.Sprintf(format, args...)}
 }
 
@@ -31,14 +31,14 @@ func (e *Refusal) WithHint(hint string) *Refusal {
 	return e
 }
 
-// DiskFull reports whether an error means that the disk or the quota is full.
-func DiskFull(err error) bool {
+// IsDiskFull reports whether an error means that the disk or the quota is full.
+func IsDiskFull(err error) bool {
 	return errors.Is(err, syscall.ENOSPC) || errors.Is(err, syscall.EDQUOT)
 }
 
-// RefuseFile converts a file system error to a Refusal. The message names the file by the path in the "at" argument.
+// FileRefusal converts a file system error to a Refusal. The message names the file by the path in the "at" argument.
 // If err already wraps a Refusal, that one is returned.
-func RefuseFile(err error, at string) *Refusal {
+func FileRefusal(err error, at string) *Refusal {
 	if e := new(Refusal); errors.As(err, &e) {
 		return e
 	}
@@ -52,7 +52,7 @@ func RefuseFile(err error, at string) *Refusal {
 
 	code, words := CodeInternal, why.Error()
 	switch {
-	case DiskFull(err):
+	case IsDiskFull(err):
 		code = CodeDiskFull
 	case errors.Is(err, fs.ErrNotExist):
 		code = CodeNotFound
@@ -77,5 +77,5 @@ func RefuseFile(err error, at string) *Refusal {
 		words += " (" + hint + ")"
 	}
 
-	return Refuse(code, "%s: %s", at, words)
+	return NewRefusal(code, "%s: %s", at, words)
 }

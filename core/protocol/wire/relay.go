@@ -7,8 +7,8 @@ import (
 
 // A relay is an SSH connection between a person and a machine, which both dial a depot (R50).
 const (
-	// RelayIdle is how long a relay lasts after its last use.
-	RelayIdle = 5 * time.Minute
+	// RelayIdleTimeout is how long a relay lasts after its last use.
+	RelayIdleTimeout = 5 * time.Minute
 	// RelayLifetime is how long a relay lasts at most.
 	RelayLifetime = 8 * time.Hour
 	// RelayVerb is the command of a relay's order, and the argument with which fleet-plugins holds a relay.
@@ -39,8 +39,8 @@ type RelayPlace struct {
 // Format implements fmt.Formatter, because the token is a secret.
 func (RelayPlace) Format(f fmt.State, _ rune) { fmt.Fprint(f, "[meeting place]") }
 
-// validRelay reports whether an order with a relay asks for nothing else.
-func (o *Order) validRelay() bool {
+// hasValidRelay reports whether an order with a relay asks for nothing else.
+func (o *Order) hasValidRelay() bool {
 	m := o.Relay
 	hasPlace := m.Place.URL != "" && m.Place.Pin != "" && m.Place.Name != "" && m.Place.Token != ""
 	complete := hasPlace && m.Key != "" && len(m.Authority) == 32 && !m.Until.IsZero()
@@ -55,14 +55,14 @@ func (o *Order) validRelay() bool {
 // RelayPlan is what agentd writes to the standard input of the process that holds a relay.
 type RelayPlan struct {
 	OrderRelay
-	Lifetime time.Duration `json:"life_ns"` // replaces Until, because the machine's clock may be wrong
-	Signer   string        `json:"signer"`  // the fingerprint of the key that has signed the order
-	Data     string        `json:"data"`
-	Runtime  string        `json:"runtime"`
+	Lifetime   time.Duration `json:"life_ns"` // replaces Until, because the machine's clock may be wrong
+	Signer     string        `json:"signer"`  // the fingerprint of the key that has signed the order
+	DataDir    string        `json:"data"`
+	RuntimeDir string        `json:"runtime"`
 	// KeySeed and Audience are what the machine's signing key is derived from.
 	KeySeed  string `json:"key_seed"`
 	Audience string `json:"audience"`
-	// Proxy and NoProxy are the agent's setting, which applies unless one is stored in Data.
+	// Proxy and NoProxy are the agent's setting, which applies unless one is stored in DataDir.
 	Proxy      string `json:"proxy,omitempty"`
 	NoProxy    string `json:"no_proxy,omitempty"`
 	ProxyRoots string `json:"proxy_roots"`

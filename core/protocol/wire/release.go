@@ -18,7 +18,7 @@ const (
 // Reasons why a machine refuses the order of a release.
 const (
 	OrderReleaseOlder = "release_older" // the machine has a higher number
-	OrderReleaseAhead = "release_ahead" // the number is more than MaxOrderAhead in the future
+	OrderReleaseAhead = "release_ahead" // the number is more than MaxOrderClockAhead in the future
 	OrderReleasesFull = "releases_full" // the machine has MaxReleases other releases
 )
 
@@ -40,11 +40,11 @@ type ReleaseMark struct {
 	Number int64 `json:"number"`
 }
 
-// Removes reports whether the mark ends its release.
-func (r ReleaseMark) Removes() bool { return r.Version == "" }
+// IsRemoval reports whether the mark ends its release.
+func (r ReleaseMark) IsRemoval() bool { return r.Version == "" }
 
-// Time returns when the version was signed.
-func (r ReleaseMark) Time() time.Time { return time.UnixMilli(r.Number) }
+// SignedAt returns when the version was signed.
+func (r ReleaseMark) SignedAt() time.Time { return time.UnixMilli(r.Number) }
 
 // String returns NAME=VERSION.
 func (r ReleaseMark) String() string { return r.Name + "=" + r.Version }
@@ -71,11 +71,11 @@ func CheckReleaseName(name string) error {
 
 // CheckReleaseVersion returns an error unless a version can have this name.
 func CheckReleaseVersion(version string) error {
-	if version == "" || len(version) > MaxReleaseVersion || !alnum(version[0]) {
+	if version == "" || len(version) > MaxReleaseVersion || !isAlnum(version[0]) {
 		return errReleaseVersion
 	}
 	for _, c := range []byte(version) {
-		if !alnum(c) && strings.IndexByte("._+-", c) < 0 {
+		if !isAlnum(c) && strings.IndexByte("._+-", c) < 0 {
 			return errReleaseVersion
 		}
 	}
@@ -90,7 +90,7 @@ func (r *ReleaseMark) Check() error {
 	if r.Number <= 0 || r.Number >= 1e15 {
 		return errReleaseNumber
 	}
-	if err := CheckReleaseName(r.Name); err != nil || r.Removes() {
+	if err := CheckReleaseName(r.Name); err != nil || r.IsRemoval() {
 		return err
 	}
 	return CheckReleaseVersion(r.Version)
@@ -135,7 +135,7 @@ func ParseReleaseConditions(lines string) (conditions Selector, err error) {
 		if CheckReleaseName(name) != nil || (version != "" && CheckReleaseVersion(version) != nil) {
 			return nil, fmt.Errorf("%.100q is not a condition of the form NAME, NAME=VERSION or NAME!=VERSION", line)
 		}
-		conditions = append(conditions, SelectorTerm{Key: name, Value: version, Not: not})
+		conditions = append(conditions, SelectorTerm{Key: name, Value: version, Negated: not})
 	}
 
 	return conditions, nil
@@ -167,8 +167,8 @@ func (e *OrderEach) Size() int {
 	return len(e.Sealed)
 }
 
-// Content returns the part that is the same for each sealing of the same entry. e may be nil.
-func (e *OrderEach) Content() *OrderEach {
+// StableContent returns the part that is the same for each sealing of the same entry. e may be nil.
+func (e *OrderEach) StableContent() *OrderEach {
 	if e == nil {
 		return nil
 	}
@@ -239,7 +239,7 @@ func (a *BatchAbout) Check() error {
 		return errors.New("invalid batch kind")
 	case (a.Kind == KindRelease) != (a.Release != nil), a.CatchesUp && a.Release == nil:
 		return errors.New("a release batch must specify a release, and other batches must not")
-	case len(a.Selector) > maxSelector, len(a.Names) > MaxAboutNames, slices.ContainsFunc(a.Names, tooLong), !a.Ring.fits(tooLong):
+	case len(a.Selector) > maxSelector, len(a.Names) > MaxAboutNames, slices.ContainsFunc(a.Names, tooLong), !a.Ring.withinLimits(tooLong):
 		return fmt.Errorf("the batch's selector is too long or lists more than %d machines", MaxAboutNames)
 	}
 
@@ -251,7 +251,7 @@ func (a *BatchAbout) Title() string {
 	switch {
 	case a == nil:
 		return ""
-	case a.Release != nil && a.Release.Removes():
+	case a.Release != nil && a.Release.IsRemoval():
 		return "removal of " + a.Release.Name
 	case a.Release != nil:
 		return "release " + a.Release.String()
@@ -274,12 +274,12 @@ type ReleaseReport struct {
 	Latest []ReleaseMark `json:"latest"`
 	// Promotions has the good promotions. Each has its own number in the place of that of its version.
 	Promotions []ReleaseMark `json:"promotions,omitempty"`
-	// Rings means that the plane has FeatureRings.
-	Rings bool `json:"rings,omitempty"`
-	// Bases means that the plane has FeatureBases.
-	Bases bool `json:"bases,omitempty"`
-	// Swaps means that the plane has FeatureSwaps.
-	Swaps bool `json:"swaps,omitempty"`
+	// SupportsRings means that the plane has FeatureRings.
+	SupportsRings bool `json:"rings,omitempty"`
+	// SupportsBases means that the plane has FeatureBases.
+	SupportsBases bool `json:"bases,omitempty"`
+	// SupportsSwaps means that the plane has FeatureSwaps.
+	SupportsSwaps bool `json:"swaps,omitempty"`
 	// LeftFailing has, by release, the numbers of the versions that a machine gave up while their check was failing, and that no
 	// machine has passed since.
 	LeftFailing map[string][]int64 `json:"left_failing,omitempty"`
@@ -289,21 +289,21 @@ type ReleaseReport struct {
 
 // ReleaseMachine is the state of one machine's releases.
 type ReleaseMachine struct {
-	ID       string           `json:"id"`
-	Name     string           `json:"name"`
-	Presence string           `json:"presence"`
-	Has      []MachineRelease `json:"has,omitempty"`
-	// Former is the machine's CheckBody.FormerReleases.
-	Former []MachineRelease `json:"former,omitempty"`
+	ID          string           `json:"id"`
+	Name        string           `json:"name"`
+	Presence    string           `json:"presence"`
+	HasReleases []MachineRelease `json:"has,omitempty"`
+	// FormerReleases is the machine's CheckBody.FormerReleases.
+	FormerReleases []MachineRelease `json:"former,omitempty"`
 	// FormerID is the machine's CheckBody.FormerID. Older agents and planes omit it.
 	FormerID string `json:"former_id,omitempty"`
 	// Orders has, for each version of a release that the machine does not have yet, its latest order. It omits replaced
 	// orders, those up to one that has succeeded, and those of another person who may not cancel the machine's orders.
 	Orders []OrderRecord `json:"orders,omitempty"`
-	// Repeats is like Orders, for the numbers that the machine has.
-	Repeats []OrderRecord `json:"repeats,omitempty"`
-	// Rings means that the agent has FeatureRings.
-	Rings bool `json:"rings,omitempty"`
+	// RepeatOrders is like Orders, for the numbers that the machine has.
+	RepeatOrders []OrderRecord `json:"repeats,omitempty"`
+	// SupportsRings means that the agent has FeatureRings.
+	SupportsRings bool `json:"rings,omitempty"`
 	// AdmittedAt is zero if the plane does not have FeatureBases. It is the Unix epoch for a machine that was admitted again after a restore.
 	AdmittedAt Time `json:"admitted_at,omitzero"`
 	// Admission is set until a machine that was admitted in advance has joined.

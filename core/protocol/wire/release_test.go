@@ -17,7 +17,7 @@ func FuzzParseReleaseConditions(f *testing.F) {
 		}
 		for i, line := range strings.Split(s, "\n") {
 			c := conditions[i]
-			forms := map[string]bool{c.Key + "=" + c.Value: !c.Not, c.Key + "!=" + c.Value: c.Not, c.Key: c.Not && c.Value == ""}
+			forms := map[string]bool{c.Key + "=" + c.Value: !c.Negated, c.Key + "!=" + c.Value: c.Negated, c.Key: c.Negated && c.Value == ""}
 			if !forms[line] || CheckReleaseName(c.Key) != nil {
 				t.Errorf("%q is parsed as %+v", line, c)
 			}

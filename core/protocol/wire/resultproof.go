@@ -2,7 +2,7 @@ package wire
 
 // ResultProof is a machine's own word on how an order has ended (R48). The plane only passes it on.
 type ResultProof struct {
-	Digest    string `json:"digest"`    // the start of the order's OrderSubmission.Content
+	Digest    string `json:"digest"`    // the start of the order's OrderSubmission.ContentDigest
 	Signature string `json:"signature"` // in base64
 	// Voucher shows the order's submitter that the signing key is the machine's. It is empty for an order that has a
 	// signature of its own.
@@ -14,8 +14,8 @@ type ResultProof struct {
 // maxResultProof limits the fields of a ResultProof together, in bytes.
 const maxResultProof = 512
 
-// Fits reports whether the proof is small enough for a plane to keep.
-func (p ResultProof) Fits() bool {
+// WithinLimits reports whether the proof is small enough for a plane to keep.
+func (p ResultProof) WithinLimits() bool {
 	return len(p.Digest)+len(p.Signature)+len(p.Voucher)+len(p.Evidence) <= maxResultProof
 }
 

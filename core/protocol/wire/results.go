@@ -22,8 +22,8 @@ type MachineRef struct {
 	MachineName string `json:"machine_name"`
 }
 
-// RefTo returns the MachineRef of a machine.
-func RefTo(id, name string) MachineRef { return MachineRef{id, name} }
+// NewMachineRef returns the MachineRef of a machine.
+func NewMachineRef(id, name string) MachineRef { return MachineRef{id, name} }
 
 // Values of Result.Status. `fleet rotate` also uses the values of Rotation.Status.
 const (

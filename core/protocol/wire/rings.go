@@ -6,8 +6,8 @@ import (
 	"strings"
 )
 
-// AgainVariable is set in an order that installs a version once more on a machine that has it.
-const AgainVariable = "FLEET_AGAIN"
+// ReinstallEnvVar is set in an order that installs a version once more on a machine that has it.
+const ReinstallEnvVar = "FLEET_AGAIN"
 
 // OrderEntryOlder is the code with which a machine refuses an entry of --each with a lower number than it has.
 const OrderEntryOlder = "entry_older"
@@ -64,8 +64,8 @@ type ReleaseScope struct {
 // maxScopes limits ReleaseRing.Scopes.
 const maxScopes = 256
 
-// fits reports whether r is nil or within the limits of a BatchAbout.
-func (r *ReleaseRing) fits(tooLong func(name string) bool) bool {
+// withinLimits reports whether r is nil or within the limits of a BatchAbout.
+func (r *ReleaseRing) withinLimits(tooLong func(name string) bool) bool {
 	if r == nil {
 		return true
 	}

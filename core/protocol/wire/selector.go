@@ -14,7 +14,7 @@ type Selector []SelectorTerm
 // SelectorTerm is one condition.
 type SelectorTerm struct {
 	Key, Value string
-	Not        bool // true for k!=v
+	Negated    bool // true for k!=v
 }
 
 // maxSelector limits a selector, in bytes.
@@ -38,7 +38,7 @@ func ParseSelector(s string) (Selector, error) {
 
 		t := SelectorTerm{Key: k, Value: strings.TrimPrefix(v, "=")}
 		if strings.HasSuffix(k, "!") {
-			t.Key, t.Not = strings.TrimSuffix(k, "!"), true
+			t.Key, t.Negated = strings.TrimSuffix(k, "!"), true
 			t.Value = v
 		}
 
@@ -55,7 +55,7 @@ func ParseSelector(s string) (Selector, error) {
 func (s Selector) Match(labels map[string]string) bool {
 	for _, t := range s {
 		v, ok := labels[t.Key]
-		if (ok && v == t.Value) == t.Not {
+		if (ok && v == t.Value) == t.Negated {
 			return false
 		}
 	}

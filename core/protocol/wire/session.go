@@ -17,7 +17,7 @@ const (
 	// HeaderSession contains the session's ID in the answer to a POST with Upgrade.
 	HeaderSession = "Fleet-Session"
 
-	// HeaderFirst says how many bytes of SessionRequest.First the agent consumed. Older agents ignore that
+	// HeaderFirst says how many bytes of SessionRequest.FirstBytes the agent consumed. Older agents ignore that
 	// field and omit the header.
 	HeaderFirst = "Fleet-First"
 
@@ -57,7 +57,7 @@ type SessionRequest struct {
 	BesideOrder bool `json:"beside_order,omitempty"`
 	// The "first" field holds the initial bytes that the client sends on the stream. Sending them here saves a
 	// round trip.
-	First []byte `json:"first,omitempty"`
+	FirstBytes []byte `json:"first,omitempty"`
 }
 
 // PTY requests a pseudo-terminal.
@@ -116,16 +116,16 @@ type Session struct {
 	Person string `json:"person,omitempty"`
 	// By is the person who has started the session. Older agents omit it.
 	By Actor `json:"by,omitzero"`
-	// CutOff says why the session's job was told to end: OrderTimedOut, OrderStopped, OrderKilled, OrderShutDown
+	// CutOffReason says why the session's job was told to end: OrderTimedOut, OrderStopped, OrderKilled, OrderShutDown
 	// or OrderTaskLimit.
-	CutOff string `json:"cut_off,omitempty"`
-	// Survivors means that the session still runs, because SIGKILL has not ended all processes of its job.
-	Survivors bool `json:"survivors,omitempty"`
+	CutOffReason string `json:"cut_off,omitempty"`
+	// HasSurvivors means that the session still runs, because SIGKILL has not ended all processes of its job.
+	HasSurvivors bool `json:"survivors,omitempty"`
 	// Name is SessionRequest.Name. In fleet's output, the field "name" is the machine's name.
-	Name   string `json:"session_name,omitempty"`
-	Own    bool   `json:"own,omitempty"`     // the caller has started the session, and not with an order
-	HangUp bool   `json:"hang_up,omitempty"` // see SessionRequest.HangUp
-	Unread bool   `json:"unread,omitempty"`  // the session ended without being killed, and no client has received its end
+	Name          string `json:"session_name,omitempty"`
+	OwnedByCaller bool   `json:"own,omitempty"`     // the caller has started the session, and not with an order
+	HangUp        bool   `json:"hang_up,omitempty"` // see SessionRequest.HangUp
+	Unread        bool   `json:"unread,omitempty"`  // the session ended without being killed, and no client has received its end
 	SessionStatus
 }
 
@@ -156,21 +156,21 @@ func CheckSessionName(name string) error {
 
 // SessionExit tells how a session's command ended.
 type SessionExit struct {
-	Code    int     `json:"code"`             // the exit code, or 128 plus the signal's number
-	Signal  string  `json:"signal,omitempty"` // the signal that ended the command, without SIG: KILL, TERM, …
-	Core    bool    `json:"core,omitempty"`   // the command left a core dump
-	At      Time    `json:"at"`
-	UserS   float64 `json:"user_s"`          // CPU time in user mode
-	SystemS float64 `json:"system_s"`        // CPU time in the kernel
-	MaxRSS  int64   `json:"max_rss_bytes"`   // the peak resident memory of the largest process
-	Error   string  `json:"error,omitempty"` // why the command could not start
+	Code       int     `json:"code"`             // the exit code, or 128 plus the signal's number
+	Signal     string  `json:"signal,omitempty"` // the signal that ended the command, without SIG: KILL, TERM, …
+	CoreDumped bool    `json:"core,omitempty"`   // the command left a core dump
+	At         Time    `json:"at"`
+	UserS      float64 `json:"user_s"`          // CPU time in user mode
+	SystemS    float64 `json:"system_s"`        // CPU time in the kernel
+	MaxRSS     int64   `json:"max_rss_bytes"`   // the peak resident memory of the largest process
+	Error      string  `json:"error,omitempty"` // why the command could not start
 }
 
 // Sessions answers GET /v1/sessions.
 type Sessions struct {
 	Schema   string    `json:"schema"`
 	Sessions []Session `json:"sessions"`
-	// HasNames means that the agent knows SessionRequest.Name and Session.Own.
+	// HasNames means that the agent knows SessionRequest.Name and Session.OwnedByCaller.
 	HasNames bool `json:"has_names,omitempty"`
 }
 

@@ -14,9 +14,9 @@ type exactRequest struct {
 	EnvB64  map[string][]byte `json:"env_b64,omitempty"`  // the variables that are too long or not UTF-8; env has all others
 }
 
-// maxPlainWords is the length, in bytes, above which base64 is used. It applies to all arguments together, and to the
+// maxPlainBytes is the length, in bytes, above which base64 is used. It applies to all arguments together, and to the
 // value of each variable separately.
-const maxPlainWords = 32 << 10
+const maxPlainBytes = 32 << 10
 
 type plainRequest SessionRequest
 
@@ -25,14 +25,14 @@ func (r SessionRequest) MarshalJSON() ([]byte, error) {
 	x := exactRequest{plainRequest: plainRequest(r)}
 	size := 0
 	for _, a := range r.Argv {
-		if size += len(a); size > maxPlainWords || !utf8.ValidString(a) {
-			x.Argv, x.ArgvB64 = nil, bytesOf(r.Argv)
+		if size += len(a); size > maxPlainBytes || !utf8.ValidString(a) {
+			x.Argv, x.ArgvB64 = nil, toByteSlices(r.Argv)
 			break
 		}
 	}
 
 	for k, v := range r.Env {
-		if len(v) <= maxPlainWords && utf8.ValidString(v) {
+		if len(v) <= maxPlainBytes && utf8.ValidString(v) {
 			continue
 		}
 		if x.EnvB64 == nil {
@@ -73,7 +73,7 @@ func (r *SessionRequest) UnmarshalJSON(b []byte) error {
 	return nil
 }
 
-func bytesOf(words []string) [][]byte {
+func toByteSlices(words []string) [][]byte {
 	b := make([][]byte, len(words))
 	for i, w := range words {
 		b[i] = []byte(w)

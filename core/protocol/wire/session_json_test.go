@@ -13,7 +13,7 @@ func TestSessionRequestKeepsAllBytes(t *testing.T) {
 		"argument of bytes": {Argv: []string{"printf", "\xff\x80", "ä", ""}, Stdin: true},
 		"variable of bytes": {Argv: []string{"true"}, Env: map[string]string{"A": "\xe4", "B": "b"}},
 		"many bytes":        {Argv: []string{"true", strings.Repeat("\x01", 1<<20)}},
-		"login shell":       {Shell: true, PTY: &PTY{Term: "xterm", Rows: 1, Cols: 2}, First: []byte("\xff")},
+		"login shell":       {Shell: true, PTY: &PTY{Term: "xterm", Rows: 1, Cols: 2}, FirstBytes: []byte("\xff")},
 	} {
 		b, err := json.Marshal(&r)
 		if err != nil {

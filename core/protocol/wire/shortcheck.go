@@ -24,15 +24,15 @@ import (
 //     looks at the record.
 //   - The machine misses news. A ShortAnswer depends on no earlier answer, and a plane with news sends a CheckAnswer.
 type ShortCheck struct {
-	Header CheckHeader
-	Body   ShortDigest
+	Header     CheckHeader
+	BodyDigest ShortDigest
 }
 
 // ShortDigest is the start of the SHA-256 of a check-in's body. It only tells the bodies of one machine apart.
 type ShortDigest [6]byte
 
-// DigestShort returns the ShortDigest of a check-in's body.
-func DigestShort(body []byte) ShortDigest {
+// NewShortDigest returns the ShortDigest of a check-in's body.
+func NewShortDigest(body []byte) ShortDigest {
 	sum := sha256.Sum256(body)
 	return ShortDigest(sum[:])
 }
@@ -40,17 +40,17 @@ func DigestShort(body []byte) ShortDigest {
 // ShortMarkLen is the length of the mark in the answer to a ShortCheck.
 const ShortMarkLen = 8
 
-// maxShort limits a ShortCheck and a ShortAnswer, in bytes.
-const maxShort = 160
+// maxShortBytes limits a ShortCheck and a ShortAnswer, in bytes.
+const maxShortBytes = 160
 
 // Bytes returns the body of the request.
 func (c ShortCheck) Bytes() []byte {
 	return []byte(strings.Join([]string{
 		c.Header.Instance,
 		strconv.FormatUint(c.Header.Seq, 36),
-		c.Header.Mark,
+		c.Header.LastMark,
 		strconv.FormatInt(c.Header.Clock.UnixMilli(), 36),
-		base64.RawURLEncoding.EncodeToString(c.Body[:]),
+		base64.RawURLEncoding.EncodeToString(c.BodyDigest[:]),
 	}, " "))
 }
 
@@ -58,25 +58,25 @@ var errShortCheck = errors.New("malformed short check-in")
 
 // ParseShortCheck parses the body of a request. It skips further fields, so that a newer agent can add one.
 func ParseShortCheck(body []byte) (ShortCheck, error) {
-	if len(body) > maxShort {
+	if len(body) > maxShortBytes {
 		return ShortCheck{}, errShortCheck
 	}
 
-	f := shortFields{rest: string(body)}
+	f := shortFieldReader{rest: string(body)}
 	var c ShortCheck
-	c.Header.Short = true
+	c.Header.SupportsShort = true
 	c.Header.Instance = f.word()
-	c.Header.Seq = uint64(f.count())
-	c.Header.Mark = f.next()
+	c.Header.Seq = uint64(f.positiveInt())
+	c.Header.LastMark = f.next()
 	c.Header.Clock = f.time()
-	digest, err := base64.RawURLEncoding.AppendDecode(c.Body[:0], []byte(f.next()))
+	digest, err := base64.RawURLEncoding.AppendDecode(c.BodyDigest[:0], []byte(f.next()))
 
-	validMark := c.Header.Mark == "" || lowerAlnum(c.Header.Mark, 32)
-	if f.failed || err != nil || len(digest) != len(c.Body) || !validMark {
+	validMark := c.Header.LastMark == "" || isLowerAlnum(c.Header.LastMark, 32)
+	if f.failed || err != nil || len(digest) != len(c.BodyDigest) || !validMark {
 		return ShortCheck{}, errShortCheck
 	}
 
-	copy(c.Body[:], digest)
+	copy(c.BodyDigest[:], digest)
 	return c, nil
 }
 
@@ -85,15 +85,15 @@ func ParseShortCheck(body []byte) (ShortCheck, error) {
 // MACHINE is the end of the machine's ID. GENERATION and TIME are in base 36, TIME counts Unix milliseconds, and the
 // last three fields are seconds.
 type ShortAnswer struct {
-	Machine    string
-	Generation int64
-	Mark       []byte
-	PlaneTime  time.Time
-	Pace       string // the result of ShortPace
+	Machine        string
+	Generation     int64
+	Mark           []byte
+	PlaneTime      time.Time
+	IntervalFields string // the result of ShortIntervalFields
 }
 
-// ShortPace returns the last fields of a ShortAnswer, which are the same for all machines.
-func ShortPace(interval, minInterval, testFloor time.Duration) string {
+// ShortIntervalFields returns the last fields of a ShortAnswer, which are the same for all machines.
+func ShortIntervalFields(interval, minInterval, testFloor time.Duration) string {
 	seconds := func(d time.Duration) string { return strconv.FormatFloat(d.Seconds(), 'f', -1, 64) }
 	pace := seconds(interval) + " " + seconds(minInterval)
 	if testFloor > 0 {
@@ -104,27 +104,27 @@ func ShortPace(interval, minInterval, testFloor time.Duration) string {
 
 // Append appends the value of the header to b.
 func (a ShortAnswer) Append(b []byte) []byte {
-	b = append(append(b, idEnd(a.Machine)...), ' ')
+	b = append(append(b, machineIDSuffix(a.Machine)...), ' ')
 	b = append(strconv.AppendInt(b, a.Generation, 36), ' ')
 	b = append(append(b, a.Mark...), ' ')
 	b = append(strconv.AppendInt(b, a.PlaneTime.UnixMilli(), 36), ' ')
-	return append(b, a.Pace...)
+	return append(b, a.IntervalFields...)
 }
 
-// idEnd returns enough of a machine's ID to notice an answer that a proxy has given to the wrong machine.
-func idEnd(machine string) string { return machine[max(0, len(machine)-4):] }
+// machineIDSuffix returns enough of a machine's ID to notice an answer that a proxy has given to the wrong machine.
+func machineIDSuffix(machine string) string { return machine[max(0, len(machine)-4):] }
 
 var errShortAnswer = errors.New("the short check-in response is malformed or for another machine")
 
 // ParseShortAnswer returns the CheckAnswer that a ShortAnswer to this machine stands for.
 func ParseShortAnswer(header, machine string) (CheckAnswer, error) {
-	f := shortFields{rest: header}
-	if len(header) > maxShort || f.next() != idEnd(machine) {
+	f := shortFieldReader{rest: header}
+	if len(header) > maxShortBytes || f.next() != machineIDSuffix(machine) {
 		return CheckAnswer{}, errShortAnswer
 	}
 
-	a := CheckAnswer{Machine: machine, Short: true}
-	a.Generation = f.count()
+	a := CheckAnswer{Machine: machine, SupportsShort: true}
+	a.Generation = f.positiveInt()
 	a.Mark = f.word()
 	a.PlaneTime = f.time()
 	a.IntervalS = f.seconds()
@@ -140,39 +140,39 @@ func ParseShortAnswer(header, machine string) (CheckAnswer, error) {
 	return a, nil
 }
 
-// shortFields reads fields that are separated by one space, and remembers whether any was malformed.
-type shortFields struct {
+// shortFieldReader reads fields that are separated by one space, and remembers whether any was malformed.
+type shortFieldReader struct {
 	rest   string
 	failed bool
 }
 
-func (f *shortFields) next() (field string) {
+func (f *shortFieldReader) next() (field string) {
 	field, f.rest, _ = strings.Cut(f.rest, " ")
 	return field
 }
 
-func (f *shortFields) word() string {
+func (f *shortFieldReader) word() string {
 	word := f.next()
-	f.failed = f.failed || !lowerAlnum(word, 32)
+	f.failed = f.failed || !isLowerAlnum(word, 32)
 	return word
 }
 
-// count reads a number that is at least 1.
-func (f *shortFields) count() int64 {
+// positiveInt reads a number that is at least 1.
+func (f *shortFieldReader) positiveInt() int64 {
 	n, err := strconv.ParseInt(f.next(), 36, 64)
 	f.failed = f.failed || err != nil || n < 1
 	return n
 }
 
 // time reads a time in the years that RFC 3339 allows, as in the full form.
-func (f *shortFields) time() time.Time {
+func (f *shortFieldReader) time() time.Time {
 	const first, last = -62167219200000, 253402300799999
 	millis, err := strconv.ParseInt(f.next(), 36, 64)
 	f.failed = f.failed || err != nil || millis < first || millis > last
 	return time.UnixMilli(millis).UTC()
 }
 
-func (f *shortFields) seconds() float64 {
+func (f *shortFieldReader) seconds() float64 {
 	s, err := strconv.ParseFloat(f.next(), 64)
 	f.failed = f.failed || err != nil
 	return s

@@ -7,14 +7,14 @@ import (
 
 func TestShortFormsKeepTheirText(t *testing.T) { // R45
 	at := time.Date(2026, 1, 2, 3, 4, 5, 6e6, time.UTC)
-	checkIn := ShortCheck{CheckHeader{Instance: "run", Seq: 37, Mark: "abcdefgh", Clock: at, Short: true}, DigestShort([]byte("{}"))}
+	checkIn := ShortCheck{CheckHeader{Instance: "run", Seq: 37, LastMark: "abcdefgh", Clock: at, SupportsShort: true}, NewShortDigest([]byte("{}"))}
 	const checkInText = "run 11 abcdefgh mjwaid1q RBNvo1Wz"
 	parsed, err := ParseShortCheck([]byte(checkInText))
 	if got := string(checkIn.Bytes()); got != checkInText || parsed != checkIn || err != nil {
 		t.Errorf("the check is written as %q and parsed as %+v: %v", got, parsed, err)
 	}
 
-	answer := ShortAnswer{"m_abcdef", 2, []byte("abcdefgh"), at, ShortPace(30*time.Second, time.Second/5, time.Second/5)}
+	answer := ShortAnswer{"m_abcdef", 2, []byte("abcdefgh"), at, ShortIntervalFields(30*time.Second, time.Second/5, time.Second/5)}
 	const answerText = "cdef 2 abcdefgh mjwaid1q 30 0.2 0.2"
 	if got := string(answer.Append(nil)); got != answerText {
 		t.Errorf("the answer is written as %q", got)
@@ -59,7 +59,7 @@ func FuzzParseShortAnswer(f *testing.F) {
 		if err != nil {
 			return
 		}
-		if _, err := a.PlaneTime.MarshalJSON(); err != nil || a.Generation < 1 || !lowerAlnum(a.Mark, 32) {
+		if _, err := a.PlaneTime.MarshalJSON(); err != nil || a.Generation < 1 || !isLowerAlnum(a.Mark, 32) {
 			t.Errorf("%q is accepted as %+v", header, a)
 		}
 	})

@@ -29,20 +29,20 @@ type SignerLimits struct {
 	Commands [][]string      `json:"commands,omitempty"` // each is compared with the whole of Order.Argv
 	Scripts  []AllowedScript `json:"scripts,omitempty"`
 	Until    Time            `json:"until,omitzero"` // from this time on, the machine starts no order of the key
-	// Files lets the key bring files to its scripts. Releases has the names of the releases that it may publish.
-	Files    bool     `json:"files,omitempty"`
-	Releases []string `json:"releases,omitempty"`
+	// AllowFiles lets the key bring files to its scripts. Releases has the names of the releases that it may publish.
+	AllowFiles bool     `json:"files,omitempty"`
+	Releases   []string `json:"releases,omitempty"`
 
-	// Fetch has the directories below which the key may fetch regular files. Each is a clean, absolute path.
-	Fetch []string `json:"fetch,omitempty"`
-	// On has the MachineTag of each machine on which the key counts. Without it, the key counts on all.
-	On []string `json:"on,omitempty"`
-	// Selector has the labels by which a person has chosen On. It grants nothing.
+	// FetchDirs has the directories below which the key may fetch regular files. Each is a clean, absolute path.
+	FetchDirs []string `json:"fetch,omitempty"`
+	// OnMachines has the MachineTag of each machine on which the key counts. Without it, the key counts on all.
+	OnMachines []string `json:"on,omitempty"`
+	// Selector has the labels by which a person has chosen OnMachines. It grants nothing.
 	Selector string `json:"selector,omitempty"`
-	View     bool   `json:"view,omitempty"` // the key reads states at the plane, and signs nothing
+	ViewOnly bool   `json:"view,omitempty"` // the key reads states at the plane, and signs nothing
 }
 
-// MachineTag names a machine in SignerLimits.On, given its audience alone or with its encryption key. The plane chooses a
+// MachineTag names a machine in SignerLimits.OnMachines, given its audience alone or with its encryption key. The plane chooses a
 // machine's ID and can change its labels, but has no part in the audience. The tag does not reveal the audience.
 func MachineTag(address string) string {
 	audience, _, _ := strings.Cut(address, ".")
@@ -84,34 +84,34 @@ func (s Signer) Kind() SignerKind {
 	return SignerFull
 }
 
-// Confined reports whether the key may run only listed commands and scripts. A key that has Files or Releases and
+// HasAllowlist reports whether the key may run only listed commands and scripts. A key that has AllowFiles or Releases and
 // neither of these may run nothing.
-func (s Signer) Confined() bool {
+func (s Signer) HasAllowlist() bool {
 	l := s.Limits
-	return l != nil && (len(l.Commands)+len(l.Scripts)+len(l.Releases) > 0 || l.Files || s.NeedsAccess())
+	return l != nil && (len(l.Commands)+len(l.Scripts)+len(l.Releases) > 0 || l.AllowFiles || s.NeedsAccessFeature())
 }
 
-// NeedsAccess reports whether the key has limits that only an agent with FeatureAccess knows.
-func (s Signer) NeedsAccess() bool {
+// NeedsAccessFeature reports whether the key has limits that only an agent with FeatureAccess knows.
+func (s Signer) NeedsAccessFeature() bool {
 	l := s.Limits
-	return l != nil && (len(l.Fetch)+len(l.On) > 0 || l.View)
+	return l != nil && (len(l.FetchDirs)+len(l.OnMachines) > 0 || l.ViewOnly)
 }
 
-// CountsOn reports whether the key has its rights on the machine with this audience, given alone or with the encryption key.
-func (s Signer) CountsOn(address string) bool {
-	return s.Limits == nil || len(s.Limits.On) == 0 || slices.Contains(s.Limits.On, MachineTag(address))
+// IsValidOn reports whether the key has its rights on the machine with this audience, given alone or with the encryption key.
+func (s Signer) IsValidOn(address string) bool {
+	return s.Limits == nil || len(s.Limits.OnMachines) == 0 || slices.Contains(s.Limits.OnMachines, MachineTag(address))
 }
 
-// ViewsOnly reports whether the key may only read states.
-func (s Signer) ViewsOnly() bool { return s.Limits != nil && s.Limits.View }
+// IsViewOnly reports whether the key may only read states.
+func (s Signer) IsViewOnly() bool { return s.Limits != nil && s.Limits.ViewOnly }
 
 // MayPublish reports whether the key may write versions of a release, unless it has expired.
 func (s Signer) MayPublish(release string) bool {
-	return !s.Confined() || (!s.ViewsOnly() && slices.Contains(s.Limits.Releases, release))
+	return !s.HasAllowlist() || (!s.IsViewOnly() && slices.Contains(s.Limits.Releases, release))
 }
 
-// End returns when the key's time runs out, or the zero time.
-func (s Signer) End() time.Time {
+// ExpiresAt returns when the key's time runs out, or the zero time.
+func (s Signer) ExpiresAt() time.Time {
 	if s.Limits == nil {
 		return time.Time{}
 	}
@@ -130,23 +130,23 @@ func (s Signer) SameRights(other Signer) bool {
 	}
 	a, b := s.Limits, other.Limits
 	runsSame := slices.EqualFunc(a.Commands, b.Commands, slices.Equal) && slices.Equal(a.Scripts, b.Scripts)
-	reachesSame := slices.Equal(a.Fetch, b.Fetch) && slices.Equal(a.On, b.On) && a.View == b.View
-	publishesSame := a.Files == b.Files && slices.Equal(a.Releases, b.Releases)
+	reachesSame := slices.Equal(a.FetchDirs, b.FetchDirs) && slices.Equal(a.OnMachines, b.OnMachines) && a.ViewOnly == b.ViewOnly
+	publishesSame := a.AllowFiles == b.AllowFiles && slices.Equal(a.Releases, b.Releases)
 	return runsSame && reachesSame && publishesSame && a.Until.Equal(b.Until.Time)
 }
 
 // MaxReportedSigners is the maximum length of CheckBody.Signers.
 const MaxReportedSigners = 256
 
-// MaxReportedEnds limits SignerKinds.Until.
-const MaxReportedEnds = 16
+// MaxReportedExpiries limits SignerKinds.Until.
+const MaxReportedExpiries = 16
 
 // SignerKinds completes CheckBody.Signers. A key that is in neither list is a full signer. Of the limits, only the time
 // leaves the machine, because the plane must not learn commands (R39).
 type SignerKinds struct {
 	OrdersOnly []string `json:"orders_only,omitempty"`
 	Limited    []string `json:"limited,omitempty"`
-	// Until has SignerLimits.Until by fingerprint, for at most MaxReportedEnds keys.
+	// Until has SignerLimits.Until by fingerprint, for at most MaxReportedExpiries keys.
 	Until map[string]Time `json:"until,omitempty"`
 	// Incomplete means that the machine may accept more keys: it has too many to report, or cannot read their list.
 	Incomplete bool `json:"incomplete,omitempty"`
@@ -156,26 +156,26 @@ type SignerKinds struct {
 
 // TeamReport says which list of its team a machine has applied (R49).
 type TeamReport struct {
-	Identity string `json:"identity"` // the digest of the team's first list
-	List     string `json:"list"`     // the digest of the list in force
-	Number   int64  `json:"number"`
+	Identity   string `json:"identity"` // the digest of the team's first list
+	ListDigest string `json:"list"`     // the digest of the list in force
+	Number     int64  `json:"number"`
 	// Logins has the fingerprints of the former keys that are in the account's authorized_keys.
 	Logins    []string `json:"logins,omitempty"`
-	Signature []byte   `json:"signature,omitempty"` // of MachineSigners.Statement, by the machine's key
+	Signature []byte   `json:"signature,omitempty"` // of MachineSigners.SignedText, by the machine's key
 }
 
-// InBounds reports whether a report is small enough to be stored.
-func (r *TeamReport) InBounds() bool {
+// WithinLimits reports whether a report is small enough to be stored.
+func (r *TeamReport) WithinLimits() bool {
 	const maxDigest, maxSignature = 80, 256
 	isMalformed := func(s string) bool { return !IsFingerprint(s) }
-	return len(r.Identity) <= maxDigest && len(r.List) <= maxDigest && len(r.Signature) <= maxSignature &&
+	return len(r.Identity) <= maxDigest && len(r.ListDigest) <= maxDigest && len(r.Signature) <= maxSignature &&
 		len(r.Logins) <= MaxReportedSigners && !slices.ContainsFunc(r.Logins, isMalformed)
 }
 
-// AddEnd records until when a key counts, unless the report is full. It skips the zero time, and a year that JSON
+// AddExpiry records until when a key counts, unless the report is full. It skips the zero time, and a year that JSON
 // cannot carry.
-func (k *SignerKinds) AddEnd(fingerprint string, until Time) {
-	if year := until.UTC().Year(); year <= 1 || year > 9999 || len(k.Until) == MaxReportedEnds {
+func (k *SignerKinds) AddExpiry(fingerprint string, until Time) {
+	if year := until.UTC().Year(); year <= 1 || year > 9999 || len(k.Until) == MaxReportedExpiries {
 		return
 	}
 	if k.Until == nil {
@@ -184,8 +184,8 @@ func (k *SignerKinds) AddEnd(fingerprint string, until Time) {
 	k.Until[fingerprint] = until
 }
 
-// Of returns the kind of a reported key. k may be nil.
-func (k *SignerKinds) Of(fingerprint string) SignerKind {
+// KindOf returns the kind of a reported key. k may be nil.
+func (k *SignerKinds) KindOf(fingerprint string) SignerKind {
 	switch {
 	case k == nil:
 		return SignerUnstated
@@ -208,9 +208,9 @@ type MachineSigners struct {
 	Until map[string]Time `json:"until,omitempty"`
 }
 
-// Statement returns the text that the machine signs. It covers all of the report but AgeS and Until. s.Team must not be nil.
-func (s MachineSigners) Statement() []byte {
-	text := fmt.Appendf(nil, "team %q\nlist %q %d\nincomplete %t\n", s.Team.Identity, s.Team.List, s.Team.Number, s.Incomplete)
+// SignedText returns the text that the machine signs. It covers all of the report but AgeS and Until. s.Team must not be nil.
+func (s MachineSigners) SignedText() []byte {
+	text := fmt.Appendf(nil, "team %q\nlist %q %d\nincomplete %t\n", s.Team.Identity, s.Team.ListDigest, s.Team.Number, s.Incomplete)
 	for _, key := range s.Signers {
 		text = fmt.Appendf(text, "signer %q %q\n", key.Fingerprint, key.Kind)
 	}

@@ -10,19 +10,19 @@ func TestEveryLimitRestrictsKey(t *testing.T) { // R37, R46
 	for name, limits := range map[string]SignerLimits{
 		"command": {Commands: [][]string{{"true"}}},
 		"script":  {Scripts: []AllowedScript{{Name: "a"}}},
-		"files":   {Files: true},
+		"files":   {AllowFiles: true},
 		"release": {Releases: []string{"till"}},
-		"fetch":   {Fetch: []string{"/srv"}},
-		"machine": {On: []string{MachineTag("here")}},
-		"view":    {View: true},
+		"fetch":   {FetchDirs: []string{"/srv"}},
+		"machine": {OnMachines: []string{MachineTag("here")}},
+		"view":    {ViewOnly: true},
 		"expiry":  {Until: Time{Time: time.Unix(100, 0)}},
 	} {
 		key := Signer{Limits: &limits}
 		for what, holds := range map[string]bool{
 			"Kind":       key.Kind() == SignerLimited,
-			"Confined":   key.Confined() == (name != "expiry"),
+			"Confined":   key.HasAllowlist() == (name != "expiry"),
 			"SameRights": key.SameRights(Signer{Limits: new(limits)}) && !key.SameRights(unlimited) && !key.SameRights(Signer{}),
-			"CountsOn":   key.CountsOn("here.key") && key.CountsOn("there.key") == (name != "machine"),
+			"CountsOn":   key.IsValidOn("here.key") && key.IsValidOn("there.key") == (name != "machine"),
 			"MayPublish": key.MayPublish("till") == (name == "release" || name == "expiry"),
 			"Expired":    !key.Expired(time.Unix(99, 0)) && key.Expired(time.Unix(100, 0)) == (name == "expiry"),
 		} {
@@ -32,7 +32,7 @@ func TestEveryLimitRestrictsKey(t *testing.T) { // R37, R46
 		}
 	}
 
-	if (Signer{Limits: &SignerLimits{View: true, Releases: []string{"till"}}}).MayPublish("till") {
+	if (Signer{Limits: &SignerLimits{ViewOnly: true, Releases: []string{"till"}}}).MayPublish("till") {
 		t.Error("a key that only views may publish")
 	}
 }

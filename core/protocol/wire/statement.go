@@ -40,11 +40,11 @@ type Statement struct {
 	SignedAt HashedTime `json:"signed_at"`
 }
 
-// HighestVersion returns the highest Statement version that may be signed at time t: the number of minutes
+// MaxStatementVersion returns the highest Statement version that may be signed at time t: the number of minutes
 // since 1970. The plane chooses the versions, so without a cap a compromised plane could trick a person into
 // signing the largest possible version, which no later statement could supersede. Because the cap keeps rising,
 // a higher version is always available a minute later.
-func HighestVersion(t time.Time) int64 { return t.Unix() / 60 }
+func MaxStatementVersion(t time.Time) int64 { return t.Unix() / 60 }
 
 // Value returns the new URL, or the new roots in PEM.
 func (s *Statement) Value() string {
@@ -64,7 +64,7 @@ var (
 )
 
 // ParseStatement parses and validates a statement. It rejects unknown fields, and it rejects URLs that are not
-// normalized (see PlaneURL), so that the signed text is unambiguous.
+// normalized (see NormalizePlaneURL), so that the signed text is unambiguous.
 func ParseStatement(b []byte) (*Statement, error) {
 	if len(b) > MaxStatement {
 		return nil, errStatementLong
@@ -94,7 +94,7 @@ func (s *Statement) Check() error {
 	}
 
 	for i, p := range s.Planes {
-		if u, err := PlaneURL(p); err != nil || u != p || slices.Contains(s.Planes[:i], p) {
+		if u, err := NormalizePlaneURL(p); err != nil || u != p || slices.Contains(s.Planes[:i], p) {
 			return errStatementPlane
 		}
 	}
@@ -104,14 +104,14 @@ func (s *Statement) Check() error {
 		if s.RootsPEM != "" {
 			return errStatement
 		}
-		if u, err := PlaneURL(s.URL); err != nil || u != s.URL {
+		if u, err := NormalizePlaneURL(s.URL); err != nil || u != s.URL {
 			return errStatementURL
 		}
 	case MaterialTrust:
 		if s.URL != "" {
 			return errStatement
 		}
-		if s.RootsPEM != SystemRoots && !pemRoots(s.RootsPEM) {
+		if s.RootsPEM != SystemRoots && !isPEMRoots(s.RootsPEM) {
 			return errStatementRoots
 		}
 	default:
@@ -121,9 +121,9 @@ func (s *Statement) Check() error {
 	return nil
 }
 
-// pemRoots reports whether text contains 1 to 4 PEM certificates and nothing else.
+// isPEMRoots reports whether text contains 1 to 4 PEM certificates and nothing else.
 // It does not parse the certificates.
-func pemRoots(text string) bool {
+func isPEMRoots(text string) bool {
 	n := 0
 	for rest := []byte(text); ; n++ {
 		if len(bytes.TrimSpace(rest)) == 0 {

@@ -12,8 +12,8 @@ const (
 	CodeSudoRefused       = "sudo_refused"
 )
 
-// RefusesLogin reports whether an error code is a refusal by sshd or sudo. Repeating the attempt can lock the person out.
-func RefusesLogin(code string) bool {
+// IsLoginRefusal reports whether an error code is a refusal by sshd or sudo. Repeating the attempt can lock the person out.
+func IsLoginRefusal(code string) bool {
 	return code == CodeAuthFailed || code == CodeSudoPassword || code == CodeSudoWrongPassword || code == CodeSudoRefused
 }
 

@@ -23,8 +23,8 @@ const (
 	shortLayout = "2006-01-02T15:04:05.999Z"
 )
 
-// Shown returns the time as printable.Time does, or "-" for nil.
-func (t *Time) Shown() string {
+// Display returns the time as printable.Time does, or "-" for nil.
+func (t *Time) Display() string {
 	if t == nil {
 		return "-"
 	}

@@ -42,7 +42,7 @@ type TokenCreated struct {
 
 // TokenDeleted answers DELETE /v1/tokens/NAME.
 type TokenDeleted struct {
-	Orders int `json:"orders,omitempty"` // how many waiting orders were cancelled because they were submitted with the token
+	CancelledOrders int `json:"orders,omitempty"` // how many waiting orders were cancelled because they were submitted with the token
 }
 
 // Tokens answers GET /v1/tokens.

@@ -17,10 +17,10 @@ func HostOf(s string) string {
 	return u.Hostname()
 }
 
-// PlaneURL returns the plane's URL in normal form: https, the host in lower case,
+// NormalizePlaneURL returns the plane's URL in normal form: https, the host in lower case,
 // the port unless it is 443, and no path. Programs compare and sign only this form
 // (R37).
-func PlaneURL(s string) (string, error) {
+func NormalizePlaneURL(s string) (string, error) {
 	u, err := url.Parse(strings.TrimSpace(s))
 	if err != nil || u.Scheme != "https" || u.Hostname() == "" {
 		return "", errPlaneURL

@@ -2,7 +2,7 @@ package wire
 
 import "testing"
 
-func TestPlaneURLReturnsNormalForm(t *testing.T) { // R37
+func TestNormalizePlaneURL(t *testing.T) { // R37
 	for in, want := range map[string]string{
 		"https://Plane.Example":          "https://plane.example",
 		"https://plane.example/":         "https://plane.example",
@@ -19,7 +19,7 @@ func TestPlaneURLReturnsNormalForm(t *testing.T) { // R37
 		"plane.example":                  "",
 		"https://plane.example:notaport": "",
 	} {
-		got, err := PlaneURL(in)
+		got, err := NormalizePlaneURL(in)
 		if got != want || (err == nil) != (want != "") {
 			t.Errorf("PlaneURL(%q) = %q, %v", in, got, err)
 		}
@@ -29,11 +29,11 @@ func TestPlaneURLReturnsNormalForm(t *testing.T) { // R37
 func FuzzPlaneURL(f *testing.F) {
 	f.Add("https://plane.example:8443/")
 	f.Fuzz(func(t *testing.T, s string) {
-		u, err := PlaneURL(s)
+		u, err := NormalizePlaneURL(s)
 		if err != nil {
 			return
 		}
-		if again, err := PlaneURL(u); err != nil || again != u {
+		if again, err := NormalizePlaneURL(u); err != nil || again != u {
 			t.Errorf("%q → %q → %q, %v", s, u, again, err)
 		}
 	})

@@ -31,20 +31,20 @@ var weekdayNames = []string{"monday", "tuesday", "wednesday", "thursday", "frida
 
 // schedule is a parsed DailyWindow.
 type schedule struct {
-	days         uint8 // one bit for each of weekdayNames
-	from, length int   // in minutes
+	days                         uint8 // one bit for each of weekdayNames
+	startMinute, durationMinutes int   // in minutes
 }
 
 // ParseDailyWindow returns a window in the form [DAY,DAY ]HH:MM-HH:MM. The text can have ranges of days, hours of one
-// digit, the end 24:00, or the spelling of Label. Days without hours are whole days.
+// digit, the end 24:00, or the spelling of LabelValue. Days without hours are whole days.
 func ParseDailyWindow(text string) (DailyWindow, error) {
 	s, err := DailyWindow(text).parse()
 	if err != nil {
 		return "", err
 	}
 
-	to := (s.from + s.length) % minutesPerDay
-	hours := fmt.Sprintf("%02d:%02d-%02d:%02d", s.from/60, s.from%60, to/60, to%60)
+	to := (s.startMinute + s.durationMinutes) % minutesPerDay
+	hours := fmt.Sprintf("%02d:%02d-%02d:%02d", s.startMinute/60, s.startMinute%60, to/60, to%60)
 	if s.days == everyDay {
 		return DailyWindow(hours), nil
 	}
@@ -56,7 +56,7 @@ func ParseDailyWindow(text string) (DailyWindow, error) {
 		}
 	}
 
-	if s.length == minutesPerDay {
+	if s.durationMinutes == minutesPerDay {
 		return DailyWindow(strings.Join(days, ",")), nil
 	}
 
@@ -69,21 +69,21 @@ func (w DailyWindow) parse() (schedule, error) {
 	}
 
 	words := strings.FieldsFunc(strings.ToLower(string(w)), func(r rune) bool { return r == ' ' || r == ',' || r == '.' })
-	s := schedule{length: minutesPerDay}
+	s := schedule{durationMinutes: minutesPerDay}
 	for i, word := range words {
 		days := parseWeekdays(word)
 		s.days |= days
 		if days != 0 {
 			continue
 		}
-		s.from, s.length = parseHours(word)
-		if s.length == 0 || i < len(words)-1 {
+		s.startMinute, s.durationMinutes = parseHours(word)
+		if s.durationMinutes == 0 || i < len(words)-1 {
 			return schedule{}, errWindow
 		}
 	}
 
 	s.days = cmp.Or(s.days, everyDay)
-	if s.days == everyDay && s.length == minutesPerDay {
+	if s.days == everyDay && s.durationMinutes == minutesPerDay {
 		return schedule{}, errWindow
 	}
 
@@ -146,8 +146,8 @@ func (w DailyWindow) IsZero() bool { return w == "" }
 
 func (w DailyWindow) String() string { return string(w) }
 
-// Label returns a result of ParseDailyWindow as the value of a label, such as sat.sun.0200-0400.
-func (w DailyWindow) Label() string {
+// LabelValue returns a result of ParseDailyWindow as the value of a label, such as sat.sun.0200-0400.
+func (w DailyWindow) LabelValue() string {
 	return strings.NewReplacer(":", "", ",", ".", " ", ".").Replace(string(w))
 }
 
@@ -165,32 +165,32 @@ func (w DailyWindow) Check() (err error) {
 	return err
 }
 
-// Open reports whether the window is open at this time, in the time's own location.
-func (w DailyWindow) Open(local time.Time) bool { return w.OpensIn(local) == 0 }
+// IsOpen reports whether the window is open at this time, in the time's own location.
+func (w DailyWindow) IsOpen(local time.Time) bool { return w.OpensIn(local) == 0 }
 
 // OpensIn returns the time until the window opens, or 0 if it is open. It does not foresee a change to or from summer time.
 func (w DailyWindow) OpensIn(local time.Time) time.Duration {
 	if w.IsZero() {
 		return 0
 	}
-	start, _ := w.opening(local)
+	start, _ := w.nextOpening(local)
 	return max(start, 0)
 }
 
 // ClosesIn returns the time until the present or next opening ends. The window must not be zero.
 func (w DailyWindow) ClosesIn(local time.Time) time.Duration {
-	_, end := w.opening(local)
+	_, end := w.nextOpening(local)
 	return end
 }
 
-// opening returns the first opening that has not ended, relative to a time.
-func (w DailyWindow) opening(local time.Time) (start, end time.Duration) {
+// nextOpening returns the first opening that has not ended, relative to a time.
+func (w DailyWindow) nextOpening(local time.Time) (start, end time.Duration) {
 	s, _ := w.parse() // a window that is not valid has no days, and never opens
 	today := int(local.Weekday()-time.Monday) + 7
 	for day := -1; day <= 7; day++ {
-		minutes := day*minutesPerDay + s.from - minuteOfDay(local)
+		minutes := day*minutesPerDay + s.startMinute - minuteOfDay(local)
 		start = time.Duration(minutes)*time.Minute - time.Duration(local.Second())*time.Second
-		end = start + time.Duration(s.length)*time.Minute
+		end = start + time.Duration(s.durationMinutes)*time.Minute
 		if end > 0 && s.days&(1<<((today+day)%7)) != 0 {
 			break
 		}

@@ -44,13 +44,13 @@ func TestWindowOpensOnItsWeekdays(t *testing.T) {
 		{"mon-sun 02:00-04:00", "0200-0400", 1},
 	} {
 		w, err := ParseDailyWindow(c.text)
-		if err != nil || w.Label() != c.label || w.OpensIn(monday) != c.hours*time.Hour {
-			t.Errorf("%s is %s, and opens in %v: %v", c.text, w.Label(), w.OpensIn(monday), err)
+		if err != nil || w.LabelValue() != c.label || w.OpensIn(monday) != c.hours*time.Hour {
+			t.Errorf("%s is %s, and opens in %v: %v", c.text, w.LabelValue(), w.OpensIn(monday), err)
 		}
 	}
 
 	for _, w := range []DailyWindow{"son.0200-0400", "0200-0400.sun", "mon-sun", "sun-", "sun 02:00-02:00", "."} {
-		if w.Check() == nil || w.Open(monday) {
+		if w.Check() == nil || w.IsOpen(monday) {
 			t.Errorf("%q is accepted", w)
 		}
 	}

@@ -117,8 +117,8 @@ func CheckWorkspaceName(s string) error {
 	return nil
 }
 
-// IsKeptName reports whether s has the form of KeptWorkspace.Name.
-func IsKeptName(s string) bool {
+// IsKeptWorkspaceName reports whether s has the form of KeptWorkspace.Name.
+func IsKeptWorkspaceName(s string) bool {
 	name, suffix, _ := strings.Cut(s, "@")
 	return CheckWorkspaceName(name) == nil && CheckName(suffix) == nil
 }
@@ -132,17 +132,17 @@ type WorkspaceRemoval struct {
 
 // Workspace describes a workspace.
 type Workspace struct {
-	Schema    string          `json:"schema,omitempty"`
-	Name      string          `json:"name"`
-	Path      string          `json:"path"` // absolute
-	Repos     []WorkspaceRepo `json:"repos"`
-	Binds     []string        `json:"binds"`
-	Shell     string          `json:"shell"`
-	Prepare   bool            `json:"prepare"` // the workspace has a prepare script
-	Cleanup   bool            `json:"cleanup"` // the workspace has a cleanup script
-	CreatedAt Time            `json:"created_at"`
-	Sessions  int             `json:"sessions"` // running sessions
-	Removing  bool            `json:"removing"` // the workspace is being removed, or its removal was interrupted
+	Schema     string          `json:"schema,omitempty"`
+	Name       string          `json:"name"`
+	Path       string          `json:"path"` // absolute
+	Repos      []WorkspaceRepo `json:"repos"`
+	Binds      []string        `json:"binds"`
+	Shell      string          `json:"shell"`
+	HasPrepare bool            `json:"prepare"` // the workspace has a prepare script
+	HasCleanup bool            `json:"cleanup"` // the workspace has a cleanup script
+	CreatedAt  Time            `json:"created_at"`
+	Sessions   int             `json:"sessions"` // running sessions
+	Removing   bool            `json:"removing"` // the workspace is being removed, or its removal was interrupted
 	// Machine is the ID of the machine. Only fleet workspace ls sets it.
 	Machine string `json:"machine,omitempty"`
 	// Usage is set only when listing workspaces with the query parameter "usage=1". Older agents never set it.
@@ -180,9 +180,9 @@ type Workspaces struct {
 type WorkspaceRemoved struct {
 	Schema string `json:"schema"` // SchemaWorkspace
 	Name   string `json:"name"`
-	// Cleanup holds the error if the cleanup script failed. The workspace is removed regardless.
-	Cleanup string `json:"cleanup_error"`
-	Tail    string `json:"cleanup_tail"` // the last 4 KiB of the failed script's output
+	// CleanupError holds the error if the cleanup script failed. The workspace is removed regardless.
+	CleanupError string `json:"cleanup_error"`
+	CleanupTail  string `json:"cleanup_tail"` // the last 4 KiB of the failed script's output
 	// Kept is set if the directory was moved aside, and Unsaved says why.
 	Kept    *KeptWorkspace    `json:"kept,omitempty"`
 	Unsaved []UnsavedCheckout `json:"unsaved,omitempty"`

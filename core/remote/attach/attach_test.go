@@ -43,7 +43,7 @@ func TestShutdownIsNotSuccess(t *testing.T) {
 	for want, status := range map[int]frame.ExitStatus{
 		143: {Shutdown: true},
 		129: {Shutdown: true, SessionExit: wire.SessionExit{Code: 129}},
-		1:   {Shutdown: true, Gone: true},
+		1:   {Shutdown: true, HostGone: true},
 	} {
 		if exit, said := execEndingWith("job", status); exit != want || !strings.Contains(said, "a shutdown or reboot") {
 			t.Errorf("%+v: exit %d, %q", status, exit, said)

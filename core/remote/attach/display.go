@@ -171,7 +171,7 @@ func (g *gapReporter) skipNote(size int64) string {
 
 // checkComplete returns an error if a pipe or a file has not got all output.
 func (g *gapReporter) checkComplete(exit *frame.ExitStatus) error {
-	if missing := g.missingBytes.Load(); missing > 0 && !exit.Gone {
+	if missing := g.missingBytes.Load(); missing > 0 && !exit.HostGone {
 		if exit.Shutdown {
 			return fault.New(fault.Failure, "output_missing", "%d bytes of output are missing; the command was terminated by a shutdown or reboot", missing)
 		}

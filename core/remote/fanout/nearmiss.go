@@ -53,11 +53,11 @@ func valueConditions(f wire.MachineFilter, excluded bool) (conditions []conditio
 	facts, _ := wire.ParseFactConditions(f.Facts)
 	for _, set := range sets {
 		for _, value := range set.Values {
-			labels = append(labels, wire.SelectorTerm{Key: set.Key, Value: value, Not: set.Not})
+			labels = append(labels, wire.SelectorTerm{Key: set.Key, Value: value, Negated: set.Negated})
 		}
 	}
 
-	isOther := func(term wire.SelectorTerm) bool { return term.Not != excluded || term.Value == "" }
+	isOther := func(term wire.SelectorTerm) bool { return term.Negated != excluded || term.Value == "" }
 	for _, term := range slices.DeleteFunc(labels, isOther) {
 		filter := wire.MachineFilter{Selector: term.Key + "=" + term.Value}
 		conditions = append(conditions, valueCondition("label", term, filter, func(m wire.Machine) map[string]string { return m.Labels }))

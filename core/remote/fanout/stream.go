@@ -130,7 +130,7 @@ func prefixRenderer(label string) func(dst, line []byte) []byte {
 // jsonRenderer returns a renderer that wraps each line in a wire.Output document. In strict mode, each has the field "data".
 func jsonRenderer(m lookup.Machine, stream string, strict bool) func(dst, line []byte) []byte {
 	return func(dst, line []byte) []byte {
-		o := wire.Output{Machine: m.ID, Name: m.Name, Stream: stream, MachineRef: wire.RefTo(m.ID, m.Name)}
+		o := wire.Output{Machine: m.ID, Name: m.Name, Stream: stream, MachineRef: wire.NewMachineRef(m.ID, m.Name)}
 		o.Data, o.DataB64 = toValidUTF8(string(line))
 		if o.DataB64 != nil && !strict {
 			o.Data = ""

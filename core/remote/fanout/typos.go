@@ -108,7 +108,7 @@ func (k unknownKey) asError() error {
 // keysToVerify returns the keys of the conditions, without those that a selected machine must have.
 func keysToVerify(conditions wire.Selector, found int) (keys []string) {
 	for _, term := range conditions {
-		if found == 0 || term.Not {
+		if found == 0 || term.Negated {
 			keys = append(keys, term.Key)
 		}
 	}
@@ -167,14 +167,14 @@ func labelTerms(selector string) wire.Selector {
 	plain, sets, _ := wire.SplitSelector(selector)
 	terms, _ := wire.ParseSelector(plain)
 	for _, set := range sets {
-		terms = append(terms, wire.SelectorTerm{Key: set.Key, Not: set.Not})
+		terms = append(terms, wire.SelectorTerm{Key: set.Key, Negated: set.Negated})
 	}
 	return terms
 }
 
 // unknownLabels describes the keys of a selector that no machine has.
 func unknownLabels(ctx context.Context, client *planeclient.Client, selector string, found int) (problems []unknownKey, err error) {
-	terms := slices.DeleteFunc(labelTerms(selector), func(t wire.SelectorTerm) bool { return found > 0 && !t.Not }) // a selected machine has the key
+	terms := slices.DeleteFunc(labelTerms(selector), func(t wire.SelectorTerm) bool { return found > 0 && !t.Negated }) // a selected machine has the key
 	if len(terms) == 0 {
 		return nil, nil
 	}
@@ -204,7 +204,7 @@ func describeUnknownLabel(term wire.SelectorTerm, known []string) unknownKey {
 	switch {
 	case slices.Contains(known, "group."+term.Key):
 		advice = "did you mean group." + term.Key + "?"
-	case term.Key == "name" && term.Not:
+	case term.Key == "name" && term.Negated:
 		advice = "to exclude a machine by name, use --except"
 	case term.Key == "name":
 		advice = "pass machine names as arguments"

@@ -16,7 +16,7 @@ func recordOutcome(c *factory.Call, p *localstate.Plane, l localstate.Link, err 
 		return
 	}
 	c.Factory.MarkLinkFailed()
-	if wire.RefusesLogin(fault.CodeOf(err)) {
+	if wire.IsLoginRefusal(fault.CodeOf(err)) {
 		p.Links().NoteRefusal(l)
 	}
 }

@@ -65,5 +65,5 @@ func (via Reach) Select(ctx context.Context, c *factory.Call, selection *fanout.
 // a person has stopped it. A refused login does not count, because another attempt could earn a ban.
 func IsUnreachable(err error) bool {
 	f := fault.Of(err)
-	return f != nil && !wire.RefusesLogin(f.Code) && (f.Exit == fault.Unreachable || f.Code == "stopped")
+	return f != nil && !wire.IsLoginRefusal(f.Code) && (f.Exit == fault.Unreachable || f.Code == "stopped")
 }

@@ -26,7 +26,7 @@ func WithMachineRef(id, name string, doc any) any {
 		}
 	}
 
-	return machineDoc{wire.RefTo(id, name), doc}
+	return machineDoc{wire.NewMachineRef(id, name), doc}
 }
 
 type machineDoc struct {

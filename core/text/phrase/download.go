@@ -9,8 +9,8 @@ import (
 // DescribeDownload describes a download, as in "download 40% of 5.0 MB, stuck: depot_silent".
 func DescribeDownload(d wire.OrderDownload) string {
 	text := fmt.Sprintf("%s %d%% of %.1f MB", wire.PhaseDownload, d.Percent(), max(float64(d.SizeBytes)/1e6, 0.1))
-	if d.Stuck != "" {
-		text += ", stuck: " + d.Stuck
+	if d.StuckReason != "" {
+		text += ", stuck: " + d.StuckReason
 	}
 	return text
 }

@@ -35,7 +35,7 @@ func failedPhase(o wire.OrderRecord) string {
 		return "--verify failed during the soak"
 	case o.Cause == wire.CauseVerifyFailed:
 		return "--verify failed"
-	case o.Stop == wire.StopAccepted:
+	case o.StopStatus == wire.StopAccepted:
 		return "a user cancelled the order"
 	case o.Phase == wire.PhaseVerify:
 		return "the verification did not succeed"
@@ -81,7 +81,7 @@ func WaitReasonStep(o wire.OrderRecord, reason, machine string) remedy.Step {
 		return remedy.Fix("a user drained the machine; to undrain it", "undrain", machine)
 	}
 
-	if wire.HoldsOrders(reason) {
+	if wire.BlocksOrders(reason) {
 		return remedy.Inspect("the machine is blocked by "+reason+"; to see how to fix that", "show", machine)
 	}
 

@@ -38,8 +38,8 @@ func OrderState(o wire.OrderRecord) string {
 		why = append([]string{o.Phase}, why...)
 	}
 
-	if o.Stop != "" && !wire.OrderEnded(o.State) {
-		why = append(why[:len(why):len(why)], DescribeStop(o.Stop))
+	if o.StopStatus != "" && !wire.OrderEnded(o.State) {
+		why = append(why[:len(why):len(why)], DescribeStop(o.StopStatus))
 	}
 	if o.Awaits != "" {
 		why = append(why, "awaits "+o.Awaits)
@@ -61,7 +61,7 @@ func OrderTime(o wire.OrderRecord, now time.Time) string {
 	return fmt.Sprintf("%s %s ago, at %s", verb, printable.Age(max(0, now.Sub(at))), printable.Time(at))
 }
 
-// DescribeStop describes a value of wire.OrderRecord.Stop.
+// DescribeStop describes a value of wire.OrderRecord.StopStatus.
 func DescribeStop(stop string) string {
 	if stop == wire.StopSent || stop == wire.StopAccepted {
 		return "stop " + stop

@@ -78,7 +78,7 @@ func someNames(names []string, count int) string {
 	return strings.Join(names, ", ")
 }
 
-func firstFew[T any](all []T) []T { return all[:min(len(all), wire.OverviewNames)] }
+func firstFew[T any](all []T) []T { return all[:min(len(all), wire.MaxOverviewNames)] }
 
 func namesOf(machines []wire.MachineSortKey) (names []string) {
 	for _, p := range firstFew(machines) {

@@ -60,7 +60,7 @@ func TestStepsFitTheMachine(t *testing.T) {
 		c.machine.ID = id
 		facts := Facts{Machines: map[string]wire.Machine{id: c.machine, "db": c.machine}, Hosts: map[string]string{id: c.host}}
 		var got []string
-		for _, step := range facts.stepsFor(wire.Concern{Kind: c.concern, Count: 1, First: []wire.MachineSortKey{{ID: id, Name: "db"}}}) {
+		for _, step := range facts.stepsFor(wire.Concern{Kind: c.concern, Count: 1, FirstMachines: []wire.MachineSortKey{{ID: id, Name: "db"}}}) {
 			if step.Command != "" {
 				got = append(got, step.Command)
 			}

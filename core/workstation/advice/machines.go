@@ -22,11 +22,11 @@ func Concerns(doc wire.Overview) []wire.Concern {
 		return doc.Concerns
 	}
 	return slices.DeleteFunc([]wire.Concern{
-		{Kind: wire.ConcernSilent, Count: doc.Machines.Silent, First: doc.Silent},
-		{Kind: wire.ConcernBlocked, Count: doc.Machines.Blocked, First: doc.Blocked},
-		{Kind: wire.ConcernClone, Count: doc.Machines.Clones, First: doc.Clones},
-		{Kind: wire.ConcernNever, Count: doc.Machines.Never, First: doc.Never},
-		{Kind: wire.ConcernStuck, Count: doc.StuckOrders, First: doc.Stuck},
+		{Kind: wire.ConcernSilent, Count: doc.Machines.Silent, FirstMachines: doc.Silent},
+		{Kind: wire.ConcernBlocked, Count: doc.Machines.Blocked, FirstMachines: doc.Blocked},
+		{Kind: wire.ConcernClone, Count: doc.Machines.Clones, FirstMachines: doc.Clones},
+		{Kind: wire.ConcernNever, Count: doc.Machines.Never, FirstMachines: doc.Never},
+		{Kind: wire.ConcernStuck, Count: doc.StuckOrders, FirstMachines: doc.Stuck},
 	}, func(c wire.Concern) bool { return c.Count == 0 })
 }
 
@@ -67,13 +67,13 @@ var concernSteps = map[string]func(*Facts, subject) []remedy.Step{
 
 func (f *Facts) machines() (items []Item) {
 	for _, c := range Concerns(f.Overview) {
-		kind := cmp.Or(alertkind.Named(c.Kind).Machines, &alertkind.Machines{State: c.Kind}) // a newer plane can know more kinds
-		state := kind.State
+		kind := cmp.Or(alertkind.ByName(c.Kind).Machines, &alertkind.Machines{StatePhrase: c.Kind}) // a newer plane can know more kinds
+		state := kind.StatePhrase
 		if c.Kind == wire.ConcernHealth {
 			state = cmp.Or(f.stoppedChecks(c), state)
 		}
 
-		names := namesOf(c.First)
+		names := namesOf(c.FirstMachines)
 		it := Item{Kind: c.Kind, Machines: names, Problem: fmt.Sprintf("%d %s: %s", c.Count, state, someNames(names, c.Count))}
 		hasSteps := concernSteps[c.Kind] != nil && len(names) > 0
 		if flags := kind.ListFlags(); flags != nil || !hasSteps {
@@ -93,7 +93,7 @@ func (f *Facts) machines() (items []Item) {
 // opposed to failing. Otherwise it returns "".
 func (f *Facts) stoppedChecks(c wire.Concern) string {
 	var warnings, stopped int
-	for _, machine := range c.First {
+	for _, machine := range c.FirstMachines {
 		for _, b := range f.Machines[machine.ID].Readiness.Blockers {
 			if b.Code == wire.CodeHealthFailing {
 				warnings++
@@ -109,7 +109,7 @@ func (f *Facts) stoppedChecks(c wire.Concern) string {
 	switch {
 	case stopped == 0:
 		return ""
-	case stopped < warnings, len(c.First) < c.Count:
+	case stopped < warnings, len(c.FirstMachines) < c.Count:
 		return "with a stopped or failing health check"
 	}
 
@@ -119,8 +119,8 @@ func (f *Facts) stoppedChecks(c wire.Concern) string {
 // stepsFor returns the steps for one of the machines with a problem. It prefers one that is online, because no command
 // can reach the others.
 func (f *Facts) stepsFor(c wire.Concern) []remedy.Step {
-	i := slices.IndexFunc(c.First, func(p wire.MachineSortKey) bool { return f.Machines[p.ID].Presence == wire.Present })
-	m := f.subjectAt(c.First[max(i, 0)])
+	i := slices.IndexFunc(c.FirstMachines, func(p wire.MachineSortKey) bool { return f.Machines[p.ID].Presence == wire.Present })
+	m := f.subjectAt(c.FirstMachines[max(i, 0)])
 	if reason := m.Lifecycle.Reason; reason != nil && *reason == wire.ReasonUninstall { // an older plane keeps its last blockers
 		remove := deletion(m.arg, m.id, m.who)
 		remove.Text = "the agent of " + m.arg + " is uninstalled"

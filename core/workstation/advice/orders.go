@@ -49,7 +49,7 @@ func (f *Facts) failures() Item {
 	for _, b := range batches {
 		count -= b.Count
 		dismiss = append(dismiss, batchArg(b.Submitter, b.ID))
-		it.Machines = append(it.Machines, namesOf(b.First)...)
+		it.Machines = append(it.Machines, namesOf(b.FirstMachines)...)
 		it.Steps = append(it.Steps, f.failedBatch(b)...)
 	}
 
@@ -69,7 +69,7 @@ const retryFor = 30 * 24 * time.Hour
 
 func (f *Facts) failedBatch(b wire.FailedBatch) []remedy.Step {
 	name := batchArg(b.Submitter, b.ID)
-	what := "on " + someNames(namesOf(b.First), b.Count)
+	what := "on " + someNames(namesOf(b.FirstMachines), b.Count)
 	if b.Release != nil {
 		what = b.Release.String() + " " + what
 	}
@@ -100,9 +100,9 @@ func (f *Facts) failedBatch(b wire.FailedBatch) []remedy.Step {
 		return []remedy.Step{show}
 	case b.Release != nil && slices.ContainsFunc(f.Releases, isLatest):
 		retry.Text = "unless the version is the cause"
-	case b.Release != nil && b.Release.Removes():
+	case b.Release != nil && b.Release.IsRemoval():
 		retry = remedy.Fix("to repeat the removal", "release", "sync", "--failed").PerformedBy(f.Caller.member())
-	case b.Single, b.Release != nil, slices.Contains(f.Caller.Former, b.Submitter): // a machine that lacks its version has its own item
+	case b.SingleOrders, b.Release != nil, slices.Contains(f.Caller.Former, b.Submitter): // a machine that lacks its version has its own item
 		return []remedy.Step{show}
 	case wire.IsTeamSync(b.Kind, b.ID) && f.Team != nil: // a retry would send an outdated member list
 		return []remedy.Step{show, remedy.Fix("after fixing the cause", "team", "sync").PerformedBy(f.Caller.member())}

@@ -19,11 +19,11 @@ const FullDepot = 75
 // declared returns the problems that alertkind.Kinds fully describes, with their text and steps.
 func (f *Facts) declared() (items []Item) {
 	for _, kind := range alertkind.Kinds {
-		teamKnowsMore := kind.Name == alertkind.KeyEnds && f.Team != nil
-		if kind.Machines != nil || kind.Detailed || teamKnowsMore {
+		teamKnowsMore := kind.Name == alertkind.KeyExpiring && f.Team != nil
+		if kind.Machines != nil || kind.DescribedByClient || teamKnowsMore {
 			continue
 		}
-		for _, p := range kind.Find(&f.Overview, f.Now) {
+		for _, p := range kind.FindProblems(&f.Overview, f.Now) {
 			items = append(items, item(kind.Name, p.Summary, p.Steps...))
 		}
 	}
@@ -34,7 +34,7 @@ func (f *Facts) declared() (items []Item) {
 func (f *Facts) server() (items []Item) {
 	if f.ClockErr != nil {
 		items = append(items, item(planeclient.CodeClockWrong, f.ClockErr.Error(), remedy.Fix("if this workstation's clock is wrong, correct it"),
-			alertkind.OnPlaneHost(remedy.Fixes, "otherwise", "timedatectl set-ntp true")))
+			alertkind.PlaneHostStep(remedy.Fixes, "otherwise", "timedatectl set-ntp true")))
 	}
 
 	items = append(items, f.declared()...)
@@ -58,18 +58,18 @@ func (f *Facts) renewal(e wire.Expiry) []remedy.Step {
 		return f.tokenRenewal(e.Name)
 	case wire.ExpiryIntermediate:
 		return []remedy.Step{
-			alertkind.OnPlaneHost(remedy.Fixes, "in a directory that contains root.key, which the fleet account must be able to read",
-				alertkind.AsPlane+"ca renew --root-key root.key && systemctl reload planed"),
+			alertkind.PlaneHostStep(remedy.Fixes, "in a directory that contains root.key, which the fleet account must be able to read",
+				alertkind.RunAsPlanePrefix+"ca renew --root-key root.key && systemctl reload planed"),
 			remedy.Inspect("if root.key is lost, replace the root first; see", "help", "rotate", "ca"),
 		}
 	case wire.ExpiryRoot:
 		return []remedy.Step{
-			alertkind.OnPlaneHost(remedy.Fixes, "create a new root certificate and distribute it to the machines", ""),
+			alertkind.PlaneHostStep(remedy.Fixes, "create a new root certificate and distribute it to the machines", ""),
 			remedy.Inspect("for instructions", "help", "rotate", "ca"),
 		}
 	}
 
-	return []remedy.Step{alertkind.OnPlaneHost(remedy.Fixes, "after renewing the certificate file", "systemctl reload planed")}
+	return []remedy.Step{alertkind.PlaneHostStep(remedy.Fixes, "after renewing the certificate file", "systemctl reload planed")}
 }
 
 func (f *Facts) tokenRenewal(name string) (steps []remedy.Step) {
@@ -149,7 +149,7 @@ func (f *Facts) rotation(kind string, behind int) Item {
 		remedy.Fix("wait; each machine switches at its next check-in"))
 	var ids []string
 	for _, s := range f.Rotations[kind].Stragglers {
-		if s.Machine != "" && !s.Left && s.Presence != wire.Present && len(ids) < wire.OverviewNames {
+		if s.Machine != "" && !s.LeftBehind && s.Presence != wire.Present && len(ids) < wire.MaxOverviewNames {
 			ids = append(ids, s.Machine)
 			it.Machines = append(it.Machines, phrase.MachineName(s.Name, s.Machine))
 		}

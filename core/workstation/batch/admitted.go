@@ -48,7 +48,7 @@ func (f *Finder) openAdmitted(ctx context.Context, m lookup.Machine, known local
 	}
 
 	oneTime, err := f.Plane.Admissions().OneTimeKeys(m.ID)
-	if err != nil || (kept.Secret.Empty() && oneTime.Signing == "") {
+	if err != nil || (kept.Secret.Empty() && oneTime.SigningKey == "") {
 		return known, err
 	}
 
@@ -62,7 +62,7 @@ func (f *Finder) openAdmitted(ctx context.Context, m lookup.Machine, known local
 	case row.Admission != nil && row.Admission.Expired:
 		return known, fault.New(fault.Refused, codeNotJoined, "the admission of %s expired before the machine joined", m.Label()).
 			WithSteps(remedy.Fix("to keep its labels, discard the old file and run", "admit", m.Label(), "--replace"))
-	case row.Admission != nil && oneTime.Signing != "":
+	case row.Admission != nil && oneTime.SigningKey != "":
 		known.Value = oneTime.AudienceKey.String()
 		return known, nil
 	case row.Admission != nil:
@@ -74,7 +74,7 @@ func (f *Finder) openAdmitted(ctx context.Context, m lookup.Machine, known local
 
 	own, err := oneTime.OpenKeys(m.ID, row.SealedAudienceKey)
 	if err != nil && !kept.Secret.Empty() { // the admission had no one-time keys, or an older agent ignored them
-		own.AudienceKey, err = join.Opener(kept).OpenAudienceKey(m.ID, row.SealedAudienceKey)
+		own.AudienceKey, err = join.AdmissionOpener(kept).OpenAudienceKey(m.ID, row.SealedAudienceKey)
 	}
 	if err != nil && kept.Secret.Empty() && !slices.Contains(row.Agent.Answers, wire.FeatureProofs) {
 		return known, fault.New(fault.Refused, tooold.CodeAgent,
@@ -90,8 +90,8 @@ func (f *Finder) openAdmitted(ctx context.Context, m lookup.Machine, known local
 				"host", "audience", name, "ADDRESS").WithPlaceholder())
 	}
 
-	if own.Signing != "" {
-		if err := f.Plane.Machines().KeepKey(m.ID, own.Signing); err != nil {
+	if own.SigningKey != "" {
+		if err := f.Plane.Machines().KeepKey(m.ID, own.SigningKey); err != nil {
 			return known, err
 		}
 	}

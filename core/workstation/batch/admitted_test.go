@@ -25,20 +25,20 @@ func TestPlaneCannotReplaceKeysOfAdmittedMachine(t *testing.T) { // R7
 	}
 
 	forger := oneTime
-	forger.Seed = secret.FromString("other")
-	for want, by := range map[string]join.OneTime{"": oneTime, "address_forged": forger} {
+	forger.SigningSeed = secret.FromString("other")
+	for want, by := range map[string]join.OneTimeKeys{"": oneTime, "address_forged": forger} {
 		r := newResults(t)
 		home := map[string]string{"HOME": t.TempDir()}
 		dirs := localstate.DirsOf(func(name string) string { return home[name] })
 		p, err := dirs.SaveLogin(t.Context(), "https://a.example", "", "SHA256:x", wire.LoginAnswer{Token: "fs_x", Person: "dana"})
 		r.must(err)
 		stored, _ := filepath.Glob(home["HOME"] + "/.local/state/fleet/planes/*/plane.json")
-		entries := fmt.Appendf(nil, `{%q: {"join_address": %q, "join_key": %q}}`, r.machine, public.AudienceKey, public.Signing)
+		entries := fmt.Appendf(nil, `{%q: {"join_address": %q, "join_key": %q}}`, r.machine, public.AudienceKey, public.SigningKey)
 		r.must(os.WriteFile(filepath.Join(filepath.Dir(stored[0]), "team-machines.json"), entries, 0o600))
 
 		row := wire.Machine{ID: r.machine}
 		row.Agent.Answers = []string{wire.FeatureProofs}
-		row.SealedAudienceKey, err = by.SealKeys(r.machine, join.Keys{AudienceKey: public.AudienceKey, Signing: r.key.Public()})
+		row.SealedAudienceKey, err = by.SealKeys(r.machine, join.Keys{AudienceKey: public.AudienceKey, SigningKey: r.key.Public()})
 		r.must(err)
 		err = (&Finder{Plane: p, Client: clientOfPlane(t, row)}).OpenAdmitted(t.Context(), r.machine)
 		if key, _ := p.Machines().Key(r.machine); fault.CodeOf(err) != want || (key == r.key.Public()) != (want == "") {

@@ -12,7 +12,7 @@ import (
 	"fleet.example/fleet/core/workstation/teamdir"
 )
 
-// nameAuthors sets wire.AuthorVariable in each order whose command was written by a key other than the signing key, as
+// nameAuthors sets wire.AuthorEnvVar in each order whose command was written by a key other than the signing key, as
 // in a retry of a colleague's batch.
 //
 // It does nothing if the signing key is limited to specific commands. Such a key may not set variables, and can only
@@ -37,7 +37,7 @@ func (p *Plan) nameAuthors(pending []*PendingOrder) error {
 		if author := po.job.Author; author != "" && author != own {
 			env := map[string]wire.Exact{}
 			maps.Copy(env, po.order.Env)
-			env[wire.AuthorVariable] = wire.Exact(author)
+			env[wire.AuthorEnvVar] = wire.Exact(author)
 			po.order.Env = env
 		}
 	}
@@ -62,7 +62,7 @@ func (m *TeamRecords) AuthorOf(o wire.OrderRecord) string {
 // the machine. Call Recall with the order first.
 func (m *TeamRecords) IsWithinLimits(o wire.OrderRecord, key wire.Signer) bool {
 	found := m.ofOrder(o)
-	return found != nil && order.WithinLimits(key, found.sample()) == nil
+	return found != nil && order.CheckLimits(key, found.sample()) == nil
 }
 
 // isUnconfined reports whether a key is in the team, and may run anything.
@@ -72,5 +72,5 @@ func isUnconfined(team *teamdir.View, fingerprint string) bool {
 		return false
 	}
 	signer, err := teamlist.ParseKey(key.Line)
-	return err == nil && !signer.Confined()
+	return err == nil && !signer.HasAllowlist()
 }

@@ -73,7 +73,7 @@ func (c *Client) SendStops(ctx context.Context, of *Cancellation) (stopping []lo
 // Refused reports whether an order will keep running, because its stop request could not be sent or the machine
 // rejected it.
 func (s *Cancellation) Refused(o wire.OrderRecord) bool {
-	obeyed := o.Stop == "" || o.Stop == wire.StopSent || o.Stop == wire.StopAccepted
+	obeyed := o.StopStatus == "" || o.StopStatus == wire.StopSent || o.StopStatus == wire.StopAccepted
 	return !wire.OrderEnded(o.State) && (s.Unsent[o.Machine] != nil || !obeyed)
 }
 
@@ -94,7 +94,7 @@ func (s *Cancellation) Verdict(stopped bool) error {
 			refused++
 		}
 
-		switch o.Stop {
+		switch o.StopStatus {
 		case wire.OrderNotAllowed:
 			askSigner = remedy.Fix("a limited key can stop only the running orders that it signed; ask another signer to cancel the order")
 		case wire.OrderSignerUnknown, wire.OrderSignerExpired:

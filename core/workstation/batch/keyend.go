@@ -28,7 +28,7 @@ func (c *Client) warnOfKeyEnd(ctx context.Context, pending []*PendingOrder, now 
 
 	fingerprint := ssh.FingerprintSHA256(key)
 	until, renew := c.keyEnd(ctx, fingerprint, pending)
-	if until.IsZero() || until.Sub(now) > wire.JobNotice {
+	if until.IsZero() || until.Sub(now) > wire.JobExpiryNotice {
 		return
 	}
 

@@ -47,7 +47,7 @@ func (p *Plan) addLists(ctx context.Context, pending []*PendingOrder) error {
 		}
 	}
 
-	updates := map[teamlist.Digest]*teamlist.Update{"": new(inForce.Update(""))}
+	updates := map[teamlist.Digest]*teamlist.Update{"": new(inForce.UpdateSince(""))}
 	var reports map[string]wire.MachineSigners
 	if updates[""].Size() > fewLists {
 		// Ask which member list each machine has, so as to send only newer ones. If that fails, send them all.
@@ -57,17 +57,17 @@ func (p *Plan) addLists(ctx context.Context, pending []*PendingOrder) error {
 	if updates[""].Size() > wire.MaxSealedOrder {
 		// Not all member lists fit into an order, so send the first and the newest ones. The update also carries the
 		// team's history, from which a machine can tell that lists were omitted and that the team has not forked.
-		updates[""] = new(inForce.Pinned(wire.MaxSealedOrder))
+		updates[""] = new(inForce.PinnedUpdate(wire.MaxSealedOrder))
 	}
 
 	updatesAgent := p.request.About != nil && p.request.About.Kind == wire.KindUpdate
 	for _, po := range pending {
 		var known teamlist.Digest
-		if report := reports[po.ID].Team; report != nil && inForce.Has(teamlist.Digest(report.List)) {
-			known = teamlist.Digest(report.List)
+		if report := reports[po.ID].Team; report != nil && inForce.HasList(teamlist.Digest(report.ListDigest)) {
+			known = teamlist.Digest(report.ListDigest)
 		}
 		if updates[known] == nil {
-			updates[known] = new(inForce.Update(known))
+			updates[known] = new(inForce.UpdateSince(known))
 		}
 		po.lists = cmp.Or(po.job.Lists, updates[known])
 		if updatesAgent && po.lists.Size() > maxListsOfUpdate {

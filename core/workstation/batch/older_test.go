@@ -63,7 +63,7 @@ func TestWhatOlderProgramsGet(t *testing.T) {
 			got = fault.CodeOf(err)
 		case po.LeftOut != nil:
 			got = "left out"
-		case po.older && o.NeedsBatches():
+		case po.older && o.NeedsBatchFeature():
 			got = "unreadable"
 		case len(o.Script) > 0:
 			got = "script"

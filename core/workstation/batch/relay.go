@@ -152,7 +152,7 @@ func (po *PendingOrder) addRelay(reservation depot.RelayReservation, person stri
 	personPlace, machinePlace := reservation.NewPlace()
 	po.order.Relay = &wire.OrderRelay{Place: machinePlace, Key: strings.TrimSpace(string(ssh.MarshalAuthorizedKey(key))),
 		Authority: certifier.Seed(), Person: person, Until: wire.HashedTime{Time: until}}
-	po.signed.text, err = po.order.Text()
+	po.signed.text, err = po.order.SignedText()
 	pass := wire.RelayPass{Name: po.Label(), Place: personPlace, Seed: private.Seed(), Authority: authority}
 	return &localstate.Relay{Machine: po.ID, Order: po.order.ID, Until: until, Pass: pass}, err
 }

@@ -50,10 +50,10 @@ func TestEveryQueryVerifiesResults(t *testing.T) { // R48
 		r.must(err)
 		got["CancelOrder"], err = single.CancelOrder(t.Context(), r.machine, "a")
 		r.must(err)
-		report := wire.ReleaseReport{Latest: []wire.ReleaseMark{}, Machines: []wire.ReleaseMachine{{Orders: rows, Repeats: rows}}}
+		report := wire.ReleaseReport{Latest: []wire.ReleaseMark{}, Machines: []wire.ReleaseMachine{{Orders: rows, RepeatOrders: rows}}}
 		report, err = NewResults(r.plane, clientOfPlane(t, report)).Releases(t.Context())
 		r.must(err)
-		got["Releases"], got["Repeats"] = report.Machines[0].Orders[0], report.Machines[0].Repeats[0]
+		got["Releases"], got["Repeats"] = report.Machines[0].Orders[0], report.Machines[0].RepeatOrders[0]
 		for query, o := range got {
 			if o.Succeeded() != want {
 				t.Errorf("%s: got state %s, want success %t", query, o.State, want)

@@ -198,5 +198,5 @@ func (choice *retryChoice) addOutsiders(records []*source, withMissed bool) {
 
 func errNotRecorded(b *wire.Batch, what string) error {
 	return fault.New(fault.NotFound, "no_record", "this workstation has no saved command for %s", what).
-		WithSteps(remedy.Fix("on the workstation that submitted it at "+b.SubmittedAt.Shown()+", which keeps the command for 30 days", "order", "retry", b.ID))
+		WithSteps(remedy.Fix("on the workstation that submitted it at "+b.SubmittedAt.Display()+", which keeps the command for 30 days", "order", "retry", b.ID))
 }

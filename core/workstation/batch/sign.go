@@ -73,7 +73,7 @@ func (p *Plan) signOrders(ctx context.Context, pending []*PendingOrder, now time
 	}
 
 	for _, po := range pending {
-		if po.signed.text, err = po.order.Text(); err != nil {
+		if po.signed.text, err = po.order.SignedText(); err != nil {
 			return fault.Usagef("%w", err)
 		}
 	}
@@ -133,7 +133,7 @@ func (c *Client) signTogether(pending []*PendingOrder, what string, touch bool, 
 		c.Progress.Notef("touch your security key to sign %s %s", what, phrase.Count(len(pending), "machine", "machines"))
 	}
 
-	signature, err := c.Key.Sign(tree.Message(), wire.NamespaceBatch)
+	signature, err := c.Key.Sign(tree.MessageToSign(), wire.NamespaceBatch)
 	if err != nil {
 		return err
 	}

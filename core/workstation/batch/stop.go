@@ -47,7 +47,7 @@ func (c *Client) stopOrders(ctx context.Context, machines []lookup.Machine, orde
 		return nil, err
 	}
 
-	for part := range slices.Chunk(ready, wire.MaxBatchPart) {
+	for part := range slices.Chunk(ready, wire.MaxOrdersPerRequest) {
 		if err := c.sendStops(ctx, part, now); err != nil {
 			for _, po := range part {
 				po.Err = err
@@ -74,7 +74,7 @@ func (c *Client) signStops(pending []*PendingOrder, now time.Time) error {
 	}
 
 	for _, po := range pending {
-		text, err := po.stopText(now).Text()
+		text, err := po.stopText(now).SignedText()
 		if err != nil {
 			return err
 		}

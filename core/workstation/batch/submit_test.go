@@ -107,7 +107,7 @@ func (b *bench) ServeHTTP(w http.ResponseWriter, r *http.Request) {
 	}
 
 	if r.URL.Path == wire.PathOrderSupport {
-		json.NewEncoder(w).Encode(wire.OrderSupport{Older: b.older})
+		json.NewEncoder(w).Encode(wire.OrderSupport{OlderAgents: b.older})
 		return
 	}
 
@@ -162,7 +162,7 @@ func TestBatchIsSignedOnceAndOlderAgentsGetWhatTheyUnderstand(t *testing.T) {
 		}
 
 		o, err := wire.ParseOrder(text)
-		if err != nil || o.Machine != s.Machine || o.NeedsBatches() == older || !s.InTurn {
+		if err != nil || o.Machine != s.Machine || o.NeedsBatchFeature() == older || !s.InTurn {
 			t.Errorf("older agent: %v, in turn at the plane: %v, order: %s, %v", older, s.InTurn, text, err)
 		}
 	}
@@ -179,7 +179,7 @@ func TestNothingIsSubmittedUnlessEverythingIsSigned(t *testing.T) {
 
 func TestLargeBatchIsSentInParts(t *testing.T) {
 	for name, x := range map[string]struct{ machines, script int }{
-		"many orders":  {wire.MaxBatchPart + 1, 1},
+		"many orders":  {wire.MaxOrdersPerRequest + 1, 1},
 		"large orders": {12, wire.MaxOrderInput},
 	} {
 		t.Run(name, func(t *testing.T) {
@@ -188,7 +188,7 @@ func TestLargeBatchIsSentInParts(t *testing.T) {
 				t.Fatal(err)
 			}
 			if len(b.parts) != 2 || len(b.parts[0].Orders)+len(b.parts[1].Orders) != x.machines ||
-				b.parts[0].Size != x.machines || b.largest > wire.MaxBatchPartBytes {
+				b.parts[0].Size != x.machines || b.largest > wire.MaxBatchRequestBytes {
 				t.Errorf("%d parts of at most %d bytes", len(b.parts), b.largest)
 			}
 			if records := b.Store.Records().Of("b"); len(records) != 1 || len(records[0].Machines) != x.machines {

@@ -62,7 +62,7 @@ func createTeam(t *testing.T, p *localstate.Plane) (*Client, string) {
 	must(errors.Join(signerErr, ownErr, err))
 	key := adminKey{signer: signer}
 	list := teamlist.List{Team: rand.Text(), Number: 1, Key: shared.PublicKey()}
-	list.Members = []teamlist.Member{{Name: "dana", Admin: true, Keys: []string{signerfile.Of(signer.PublicKey()).Key}}}
+	list.Members = []teamlist.Member{{Name: "dana", Admin: true, Keys: []string{signerfile.FullSigner(signer.PublicKey()).Key}}}
 	first, err := teamlist.SignList(list, key)
 	must(err)
 
@@ -95,7 +95,7 @@ func TestOrderNamesMemberListAndAuthor(t *testing.T) { // R49, R51
 	if po.lists == nil || po.lists.Head != p.by.Plane.Team().Chain.Pin {
 		t.Errorf("got lists %v", po.lists)
 	}
-	if got := po.order.Env[wire.AuthorVariable]; got != "SHA256:colleague" {
+	if got := po.order.Env[wire.AuthorEnvVar]; got != "SHA256:colleague" {
 		t.Errorf("got author %q", got)
 	}
 }
@@ -123,8 +123,8 @@ func TestWithheldListStopsOnlyWorkOfOthers(t *testing.T) { // R46
 	}
 
 	for reported, refusal := range map[teamlist.Digest]string{team.Chain.Pin: "", teamlist.File("later").Digest(): "team_list_older"} {
-		report := wire.MachineSigners{Team: &wire.TeamReport{Identity: string(team.Chain.Identity), List: string(reported), Number: 2}}
-		report.Team.Signature, _ = key.Sign(machinekey.Signers, id, report.Statement())
+		report := wire.MachineSigners{Team: &wire.TeamReport{Identity: string(team.Chain.Identity), ListDigest: string(reported), Number: 2}}
+		report.Team.Signature, _ = key.Sign(machinekey.Signers, id, report.SignedText())
 		c.Client = statetest.ClientFor(t, func(w http.ResponseWriter, _ *http.Request) {
 			found := wire.ResolvedWord{Word: id, Machine: wire.Machine{ID: id}, Signers: &report}
 			json.NewEncoder(w).Encode(wire.Resolved{Schema: wire.SchemaResolved, Found: []wire.ResolvedWord{found}})

@@ -29,7 +29,7 @@ func signedRecord(t testing.TB, seed byte, change func(*teamRecord)) (opened []b
 	text, _ := json.Marshal(m)
 	tree, _ := order.NewBatch([][]byte{text})
 
-	signature, err := artifact.Sign(tree.Message(), key, wire.NamespaceBatch)
+	signature, err := artifact.Sign(tree.MessageToSign(), key, wire.NamespaceBatch)
 	if err != nil {
 		t.Fatal(err)
 	}
@@ -39,7 +39,7 @@ func signedRecord(t testing.TB, seed byte, change func(*teamRecord)) (opened []b
 
 func teamWith(present, former string) *teamdir.View {
 	v := &teamdir.View{Chain: &teamdir.ChainView{Identity: "identity"}, People: []teamdir.Person{{Name: "dana", Keys: []teamdir.Key{{Fingerprint: present}}}}}
-	v.List.Former = []teamlist.Former{{Name: "ira", Fingerprint: former}}
+	v.List.Former = []teamlist.FormerKey{{Name: "ira", Fingerprint: former}}
 	return v
 }
 
@@ -128,7 +128,7 @@ func TestRecordIsBoundToOrderThatRan(t *testing.T) { // R52
 		speaks bool
 	}{
 		"honest":           {file, wire.Order{Argv: same}, true},
-		"with an author":   {file, wire.Order{Argv: same, Env: map[string]wire.Exact{wire.AuthorVariable: "key"}}, true},
+		"with an author":   {file, wire.Order{Argv: same, Env: map[string]wire.Exact{wire.AuthorEnvVar: "key"}}, true},
 		"signed afterward": {later, wire.Order{Argv: same}, false},
 		"other command":    {file, wire.Order{Argv: []wire.Exact{"halt"}}, false},
 		"hidden script":    {file, wire.Order{Argv: same, Script: []byte("halt")}, false},

@@ -230,7 +230,7 @@ func (m *TeamRecords) signer(of *teamRecord) (name string, removed bool) {
 func (m *TeamRecords) Records(orders []wire.OrderRecord) (records []wire.BatchRecord) {
 	for _, found := range m.ofAll(orders) {
 		r := found.shown()
-		r.Signer, r.Removed = m.signer(found)
+		r.Signer, r.KeyRemoved = m.signer(found)
 		records = append(records, r)
 	}
 	return records

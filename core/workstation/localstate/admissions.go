@@ -20,7 +20,7 @@ type Admissions struct{ plane *Plane }
 func (p *Plane) Admissions() Admissions { return Admissions{p} }
 
 // Admission holds the secrets from an admission file that this workstation created. When the machine joins, it sends
-// its encryption key through the plane in encrypted form, and these secrets decrypt and verify it (see join.Opener).
+// its encryption key through the plane in encrypted form, and these secrets decrypt and verify it (see join.AdmissionOpener).
 type Admission struct{ Secret, Key secret.Text }
 
 type admissionFile struct {
@@ -62,7 +62,7 @@ func (s Admissions) AreShared() bool { return Exists(s.plane.file(teamChainedFil
 // NoteOneTimeKeys queues an admission's public one-time keys for the team, so that colleagues can send the machine
 // orders before it has joined.
 func (s Admissions) NoteOneTimeKeys(machine string, keys join.Keys) error {
-	return s.plane.Changes().noteForChainedTeam(TeamChange{Kind: ChangeJoin, Subject: machine, Value: keys.AudienceKey.String(), Key: keys.Signing})
+	return s.plane.Changes().noteForChainedTeam(TeamChange{Kind: ChangeJoin, Subject: machine, Value: keys.AudienceKey.String(), Key: keys.SigningKey})
 }
 
 // OneTimeKeys returns the keys that this workstation or a colleague recorded with NoteOneTimeKeys, or the zero value.
@@ -76,7 +76,7 @@ func (s Admissions) OneTimeKeys(machine string) (join.Keys, error) {
 		return join.Keys{}, err
 	}
 	audienceKey, err := order.ParseAudienceKey(change.Value)
-	return join.Keys{AudienceKey: audienceKey, Signing: change.Key}, err
+	return join.Keys{AudienceKey: audienceKey, SigningKey: change.Key}, err
 }
 
 // Keep stores the secrets for a machine.

@@ -54,7 +54,7 @@ type planeRecord struct {
 // NormalURL validates and normalizes a plane URL. The result uses https, has a lowercase host and no path, and
 // omits the default port 443.
 func NormalURL(s string) (string, error) {
-	u, err := wire.PlaneURL(s)
+	u, err := wire.NormalizePlaneURL(s)
 	if err != nil {
 		return "", fault.Usagef("%q is not a valid plane URL, such as https://fleet.example.org:8443", s)
 	}

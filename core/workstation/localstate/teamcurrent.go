@@ -74,7 +74,7 @@ func (s Lists) CheckLatest(ctx context.Context, client *planeclient.Client, d *D
 func (s Lists) HasUnknown(inForce *teamlist.InForce, machine string, report wire.MachineSigners) bool {
 	v := s.plane.Team()
 	onMachine := report.Team
-	if onMachine == nil || onMachine.Identity != string(v.Chain.Identity) || !s.lacksList(inForce, onMachine.List) {
+	if onMachine == nil || onMachine.Identity != string(v.Chain.Identity) || !s.lacksList(inForce, onMachine.ListDigest) {
 		return false
 	}
 	entry, _ := s.plane.Entries().Get(machine)
@@ -85,7 +85,7 @@ func (s Lists) lacksList(inForce *teamlist.InForce, digest string) bool {
 	chain := s.plane.Team().Chain
 	list := teamlist.Digest(digest)
 	isSide := slices.ContainsFunc(chain.Sides, func(s teamdir.Side) bool { return s.Pin == list })
-	return list.Valid() && list != chain.Pin && !inForce.Has(list) && !isSide
+	return list.Valid() && list != chain.Pin && !inForce.HasList(list) && !isSide
 }
 
 // CheckLatestOfTeam is CheckLatest for all machines of the team.

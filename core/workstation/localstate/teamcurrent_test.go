@@ -35,8 +35,8 @@ func TestNewerListCountsOnlyIfTeamMachineSignedIt(t *testing.T) { // R46
 		p := &Plane{dir: t.TempDir()}
 		p.team.view = &teamdir.View{Chain: &teamdir.ChainView{Identity: first, Pin: first}}
 		p.team.shared = map[string]sharedMachine{id: {Key: own.Public()}}
-		report := wire.MachineSigners{Team: &wire.TeamReport{Identity: string(c.team), List: string(c.list)}}
-		report.Team.Signature, _ = c.by.Sign(machinekey.Signers, id, report.Statement())
+		report := wire.MachineSigners{Team: &wire.TeamReport{Identity: string(c.team), ListDigest: string(c.list)}}
+		report.Team.Signature, _ = c.by.Sign(machinekey.Signers, id, report.SignedText())
 		if got := p.Lists().HasUnknown(inForce, id, report); got != (name == "newer") {
 			t.Errorf("%s: got unknown %t", name, got)
 		}
@@ -60,13 +60,13 @@ func firstListInForce(t *testing.T) *teamlist.InForce {
 	}
 
 	list := teamlist.List{Team: rand.Text(), Number: 1, Key: teamKey.Recipient().String()}
-	list.Members = []teamlist.Member{{Name: "dana", Admin: true, Keys: []string{signerfile.Of(key.PublicKey()).Key}}}
+	list.Members = []teamlist.Member{{Name: "dana", Admin: true, Keys: []string{signerfile.FullSigner(key.PublicKey()).Key}}}
 	first, err := teamlist.SignList(list, adminKey{key})
 	if err != nil {
 		t.Fatal(err)
 	}
 
-	inForce, err := teamlist.Begin(teamlist.Update{First: first.Digest, Head: first.Digest, Lists: []teamlist.File{first.File}})
+	inForce, err := teamlist.FromFirstUpdate(teamlist.Update{First: first.Digest, Head: first.Digest, Lists: []teamlist.File{first.File}})
 	if err != nil {
 		t.Fatal(err)
 	}

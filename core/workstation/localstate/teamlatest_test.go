@@ -25,8 +25,8 @@ func TestNothingIsEncryptedUnderOutdatedList(t *testing.T) { // R46
 	inForce, id := firstListInForce(t), wire.NewMachineID()
 	first := inForce.Head.Digest
 	for list, want := range map[teamlist.Digest]string{first: "", teamlist.File("later").Digest(): "team_list_older"} {
-		report := wire.MachineSigners{Team: &wire.TeamReport{Identity: string(first), List: string(list), Number: 2}}
-		report.Team.Signature, _ = key.Sign(machinekey.Signers, id, report.Statement())
+		report := wire.MachineSigners{Team: &wire.TeamReport{Identity: string(first), ListDigest: string(list), Number: 2}}
+		report.Team.Signature, _ = key.Sign(machinekey.Signers, id, report.SignedText())
 		server := httptest.NewTLSServer(http.HandlerFunc(func(w http.ResponseWriter, r *http.Request) {
 			if strings.HasPrefix(r.URL.Path, depot.PathTeam) {
 				json.NewEncoder(w).Encode(depot.TeamState{List: string(list)})
@@ -99,11 +99,11 @@ func TestNewMachineGetsNoDroppedKey(t *testing.T) { // R46
 		{name: "depot is down"},
 	} {
 		t.Run(row.name, func(t *testing.T) {
-			report := wire.MachineSigners{Team: &wire.TeamReport{Identity: string(first), List: string(later), Number: 2}}
+			report := wire.MachineSigners{Team: &wire.TeamReport{Identity: string(first), ListDigest: string(later), Number: 2}}
 			if row.onMachine != "" {
 				report.Signers = []wire.ReportedSigner{{Fingerprint: dana, Kind: row.onMachine}}
 			}
-			report.Team.Signature, _ = key.Sign(machinekey.Signers, id, report.Statement())
+			report.Team.Signature, _ = key.Sign(machinekey.Signers, id, report.SignedText())
 
 			server := httptest.NewTLSServer(http.HandlerFunc(func(w http.ResponseWriter, r *http.Request) {
 				switch {

@@ -89,8 +89,8 @@ func (s Lists) Flatten(inForce *teamlist.InForce) signerfile.TeamList {
 	if inForce == nil {
 		return teamdir.ForMachines(v)
 	}
-	list := inForce.Flat(inForce.ForNewParty())
-	list.AuthorizedKeys = v.Settings != nil && v.Settings.AuthorizedKeys
+	list := inForce.FlatList(inForce.InitialUpdate())
+	list.SyncAuthorizedKeys = v.Settings != nil && v.Settings.AuthorizedKeys
 	return list
 }
 

@@ -13,7 +13,7 @@ func (s Lists) Confirmed(machine string, report wire.MachineSigners) *wire.TeamR
 		return nil
 	}
 	key, err := s.plane.Machines().Key(machine)
-	if err != nil || (key != "" && key.Verify(machinekey.Signers, machine, report.Statement(), report.Team.Signature) != nil) {
+	if err != nil || (key != "" && key.Verify(machinekey.Signers, machine, report.SignedText(), report.Team.Signature) != nil) {
 		return nil
 	}
 	return report.Team

@@ -19,8 +19,8 @@ func TestPlaneCannotAlterConfirmation(t *testing.T) { // R49
 
 	report := func(key *machinekey.Key) wire.MachineSigners {
 		s := wire.MachineSigners{Incomplete: true, Signers: []wire.ReportedSigner{{Fingerprint: "a", Kind: wire.SignerFull}, {Fingerprint: "b"}},
-			Team: &wire.TeamReport{List: "old", Logins: []string{"c"}}}
-		signature, err := key.Sign(machinekey.Signers, machine, s.Statement())
+			Team: &wire.TeamReport{ListDigest: "old", Logins: []string{"c"}}}
+		signature, err := key.Sign(machinekey.Signers, machine, s.SignedText())
 		if err != nil {
 			t.Fatal(err)
 		}
@@ -38,7 +38,7 @@ func TestPlaneCannotAlterConfirmation(t *testing.T) { // R49
 	for name, alter := range map[string]func(*wire.MachineSigners){
 		"another key":     func(s *wire.MachineSigners) { *s = report(other) },
 		"no signature":    func(s *wire.MachineSigners) { s.Team.Signature = nil },
-		"another list":    func(s *wire.MachineSigners) { s.Team.List = "new" },
+		"another list":    func(s *wire.MachineSigners) { s.Team.ListDigest = "new" },
 		"a hidden signer": func(s *wire.MachineSigners) { s.Signers = s.Signers[:1] },
 		"another kind":    func(s *wire.MachineSigners) { s.Signers[0].Kind = wire.SignerLimited },
 		"a hidden login":  func(s *wire.MachineSigners) { s.Team.Logins = nil },

@@ -68,14 +68,14 @@ func AtPlane(ctx context.Context, p *planeclient.Client, word string, exact bool
 	}
 
 	switch {
-	case len(fit) == 1 && found.More == 0:
+	case len(fit) == 1 && found.MoreMatches == 0:
 		return fit[0], nil
-	case found.Retired:
+	case found.NameRetired:
 		f := NoMachine(word, nil).WithHint("the machine with this name was deleted or renamed; fleet ls lists the machines")
 		f.Err = ErrRetired
 		return none, f
 	case len(fit) == 0:
-		err := NoMachine(word, found.Similar)
+		err := NoMachine(word, found.SimilarNames)
 		if exact && slices.ContainsFunc(found.Machines, func(m wire.Machine) bool { return standsFor(word, m, false) }) {
 			err = err.WithHint("this command does not accept an abbreviated name; use the exact name or the ID")
 		}
@@ -87,11 +87,11 @@ func AtPlane(ctx context.Context, p *planeclient.Client, word string, exact bool
 		names = append(names, fmt.Sprintf("%s (%s)", printable.Line(m.Name), m.ID))
 	}
 
-	if found.More > 0 {
-		names = append(names, fmt.Sprintf("and %d more", found.More))
+	if found.MoreMatches > 0 {
+		names = append(names, fmt.Sprintf("and %d more", found.MoreMatches))
 	}
 
-	return none, fault.New(fault.Usage, "ambiguous", "%q matches %d machines: %s", word, len(fit)+found.More, strings.Join(names, ", "))
+	return none, fault.New(fault.Usage, "ambiguous", "%q matches %d machines: %s", word, len(fit)+found.MoreMatches, strings.Join(names, ", "))
 }
 
 // NoMachine returns the error for a name or ID that matches no machine. "similar" holds the plane's

@@ -69,7 +69,7 @@ func (s *sender) planDownloads(r *history.Release, ready *prepared) downloads {
 // suggestAllowPatches returns a note for a job that lacks --allow-patches, or nothing.
 func (s *sender) suggestAllowPatches(r *history.Release) []string {
 	own, err := s.shelf.OwnKey(r)
-	if err != nil || !own.Confined() || signerfile.AllowsPatches(own.Signer) {
+	if err != nil || !own.HasAllowlist() || signerfile.AllowsPatches(own.Signer) {
 		return nil
 	}
 	grant := printable.Shell("fleet", "team", "add", own.Comment, "--keep-limits", "--allow-patches")

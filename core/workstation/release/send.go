@@ -206,7 +206,7 @@ func (s *sender) checkOwnLimits(r *history.Release, job *batch.Job) error {
 		return err
 	}
 	now := time.Now()
-	if err := order.Allows(own.Signer, job.Sample(now), now); err != nil {
+	if err := order.CheckAllowed(own.Signer, job.Sample(now), now); err != nil {
 		return fault.New(fault.Refused, wire.OrderNotAllowed, "%s cannot publish this: %w", own.Comment, err).
 			WithSteps(remedy.Fix("an administrator can change a key's limits with fleet team add"))
 	}

@@ -134,7 +134,7 @@ func (s *Snapshot) addEntries(ctx context.Context, r *history.Release, opts Sync
 
 func (s *Step) add(po *batch.PendingOrder) {
 	if po.Err != nil {
-		s.Missed = append(s.Missed, planner.Miss{Machine: po.Label(), Error: planner.DetailOf(po.Err), MachineRef: wire.RefTo(po.ID, po.Name)})
+		s.Missed = append(s.Missed, planner.Miss{Machine: po.Label(), Error: planner.DetailOf(po.Err), MachineRef: wire.NewMachineRef(po.ID, po.Name)})
 		return
 	}
 	s.Machines = append(s.Machines, po.Label())

@@ -35,7 +35,7 @@ func (s *Snapshot) Conclude(ctx context.Context, sent Sent) (c Conclusion, _ err
 
 	r := fresh.Release(mark.Name)
 	v := r.Revision(sent.revision)
-	if !mark.Removes() {
+	if !mark.IsRemoval() {
 		c.Outcome = r.DescribeOutcome(mark, v)
 	}
 

@@ -51,7 +51,7 @@ func Find(ctx context.Context, s team.Session, client *planeclient.Client) (File
 		return Files{}, err
 	}
 
-	found := Files{replaced: tokens.Replaced}
+	found := Files{replaced: tokens.ReplacedAt}
 	if found.all, err = admissions(ctx, client, tokens.Admissions); err != nil {
 		return found, err
 	}

@@ -202,7 +202,7 @@ func writeDerived(dirs localstate.Dirs, state string, a *teamdir.Accepted, keeps
 
 func writeChain(dirs localstate.Dirs, state string, a *teamdir.Accepted) error {
 	if given := a.Chain.Given; given != nil {
-		if err := durable.WriteIfChanged(filepath.Join(state, localstate.TeamGivenFile), given.Update("").Format(), 0o600); err != nil {
+		if err := durable.WriteIfChanged(filepath.Join(state, localstate.TeamGivenFile), given.UpdateSince("").Format(), 0o600); err != nil {
 			return err
 		}
 	}

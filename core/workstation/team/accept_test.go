@@ -59,7 +59,7 @@ func TestParallelJobsFlushNoMoreThanOne(t *testing.T) { // R56
 		computer, err := depot.NewKey()
 		check(err)
 		dir, key := t.TempDir(), keyInMemory{signer}
-		admin := teamlist.Member{Name: "dana", Admin: true, Keys: []string{signerfile.Of(signer.PublicKey()).Key}}
+		admin := teamlist.Member{Name: "dana", Admin: true, Keys: []string{signerfile.FullSigner(signer.PublicKey()).Key}}
 		pin, err := teamdir.Create(dir, admin, computer.PublicKey(), teamlist.CarrierGit, key)
 		check(err)
 

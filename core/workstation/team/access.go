@@ -74,21 +74,21 @@ func ListAccess(v *teamdir.View, machines []teamdir.Machine, r AccessRecords, no
 
 func accessOf(v *teamdir.View, member teamdir.Person, key wire.Signer) Access {
 	_, listed := v.Holder(key.Fingerprint)
-	a := Access{Name: member.Name, Role: roleOf(member, *listed), Listed: true, Key: key.Fingerprint, May: "run anything", Until: wire.Time{Time: key.End()}}
-	if key.Confined() {
-		a.May = signerfile.DescribeWork(key)
+	a := Access{Name: member.Name, Role: roleOf(member, *listed), Listed: true, Key: key.Fingerprint, May: "run anything", Until: wire.Time{Time: key.ExpiresAt()}}
+	if key.HasAllowlist() {
+		a.May = signerfile.DescribeRights(key)
 	}
 	return a
 }
 
 func (a *Access) addMachines(key wire.Signer, machines []teamdir.Machine, older map[string]string) {
-	a.Everywhere = len(limitsOf(key).On) == 0
-	if !key.NeedsAccess() || key.ViewsOnly() {
+	a.Everywhere = len(limitsOf(key).OnMachines) == 0
+	if !key.NeedsAccessFeature() || key.IsViewOnly() {
 		return
 	}
 
 	for _, m := range machines {
-		if !key.CountsOn(m.AudienceKey) {
+		if !key.IsValidOn(m.AudienceKey) {
 			continue
 		}
 		if !a.Everywhere {
@@ -106,7 +106,7 @@ func (a *Access) addMachines(key wire.Signer, machines []teamdir.Machine, older 
 
 	matching, _ := Scope{Selector: a.Selector}.Choose(machines) // a malformed selector matches nothing
 	for _, m := range matching {
-		if !key.CountsOn(m.AudienceKey) {
+		if !key.IsValidOn(m.AudienceKey) {
 			a.Lacking = append(a.Lacking, m.Label())
 		}
 	}
@@ -120,7 +120,7 @@ func (a *Access) addReplacements(key wire.Signer, machines []teamdir.Machine) {
 
 	inScope := scopedMachineNames(key, machines)
 	for _, m := range machines {
-		if slices.Contains(inScope, m.Name) && !key.CountsOn(m.AudienceKey) {
+		if slices.Contains(inScope, m.Name) && !key.IsValidOn(m.AudienceKey) {
 			a.Replacements = append(a.Replacements, m.Label())
 		}
 	}
@@ -133,7 +133,7 @@ func (a *Access) addReplacements(key wire.Signer, machines []teamdir.Machine) {
 // scopedMachineNames returns the names of the machines that a key has access to, or of their replacements.
 func scopedMachineNames(key wire.Signer, machines []teamdir.Machine) (names []string) {
 	for _, m := range machines {
-		if !m.Deleted && key.CountsOn(m.AudienceKey) {
+		if !m.Deleted && key.IsValidOn(m.AudienceKey) {
 			names = append(names, cmp.Or(m.Labels[naming.ReplacedLabel], m.Label()))
 		}
 	}
@@ -231,7 +231,7 @@ func ExpiringKeys(v *teamdir.View, now time.Time) (expiring []KeyExpiry) {
 		return nil
 	}
 	for _, key := range v.List.Keys() {
-		if left := key.End().Sub(now); left > 0 && left <= wire.JobNotice {
+		if left := key.ExpiresAt().Sub(now); left > 0 && left <= wire.JobExpiryNotice {
 			expiring = append(expiring, ExpiryOf(v, key))
 		}
 	}
@@ -251,7 +251,9 @@ type KeyExpiry struct {
 
 // ExpiryOf describes when a key in the member list expires. The key must have an expiry time.
 func ExpiryOf(v *teamdir.View, key teamlist.Key) KeyExpiry {
-	differs := func(other teamlist.Key) bool { return other.Comment == key.Comment && !other.End().Equal(key.End()) }
+	differs := func(other teamlist.Key) bool {
+		return other.Comment == key.Comment && !other.ExpiresAt().Equal(key.ExpiresAt())
+	}
 	return KeyExpiry{key.Comment, key.Fingerprint, key.Limits.Until, slices.ContainsFunc(v.List.Keys(), differs)}
 }
 

@@ -34,9 +34,9 @@ func TestMachinesOfKey(t *testing.T) {
 		want   Access
 	}{
 		"a member": {nil, Access{Everywhere: true}},
-		"a viewer": {&wire.SignerLimits{View: true}, Access{Everywhere: true}},
-		"a fetch":  {&wire.SignerLimits{Fetch: []string{"/srv"}}, Access{Everywhere: true, OlderAgents: []string{"b"}}},
-		"a selector": {&wire.SignerLimits{On: []string{wire.MachineTag("a")}, Selector: "site=moor"},
+		"a viewer": {&wire.SignerLimits{ViewOnly: true}, Access{Everywhere: true}},
+		"a fetch":  {&wire.SignerLimits{FetchDirs: []string{"/srv"}}, Access{Everywhere: true, OlderAgents: []string{"b"}}},
+		"a selector": {&wire.SignerLimits{OnMachines: []string{wire.MachineTag("a")}, Selector: "site=moor"},
 			Access{Machines: []string{"a"}, Selector: "site=moor", Lacking: []string{"b"}}},
 	} {
 		var got Access

@@ -41,7 +41,7 @@ func (a Addition) NextList(v *teamdir.View, keys []wire.Signer) (teamdir.List, e
 			list.Returned = append(list.Returned, key.Fingerprint)
 		}
 
-		list.Former = slices.DeleteFunc(list.Former, func(f teamlist.Former) bool { return f.Fingerprint == key.Fingerprint })
+		list.Former = slices.DeleteFunc(list.Former, func(f teamlist.FormerKey) bool { return f.Fingerprint == key.Fingerprint })
 		line := teamdir.KeyLine(key, a.Name)
 		if i := slices.IndexFunc(member.Keys, isLineOf(key.Fingerprint)); i >= 0 {
 			member.Keys[i] = line
@@ -102,7 +102,7 @@ const warnAtPercent = 75
 // CheckSize returns a warning if the next member list brings the team close to a size limit, and an error if it exceeds
 // one. A list that grants nothing new always passes, so that keys can be removed from a full team.
 func CheckSize(size teamlist.Size, was, next *teamlist.Roster) (warning string, err error) {
-	if size.Percent() < warnAtPercent || next.Within(was) {
+	if size.Percent() < warnAtPercent || next.IsSubsetOf(was) {
 		return "", nil
 	}
 

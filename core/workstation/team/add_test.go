@@ -79,7 +79,7 @@ func TestKeysWhoseLimitsAreKept(t *testing.T) { // R46
 		keys, err := Addition{Name: test.member}.WithPresentRights(&office().List.Roster, test.named)
 		if (err != nil) != (test.want == "") {
 			t.Errorf("%s: got %v", name, err)
-		} else if err == nil && (keys[0].Key != signerOf(test.want).Key || !keys[0].Confined()) {
+		} else if err == nil && (keys[0].Key != signerOf(test.want).Key || !keys[0].HasAllowlist()) {
 			t.Errorf("%s: got %+v", name, keys)
 		}
 	}

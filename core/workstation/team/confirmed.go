@@ -26,25 +26,25 @@ type confirmations struct {
 }
 
 // listRemoves reports whether the member list with this digest is in the team's chain and contains the given removal.
-func listRemoves(inForce *teamlist.InForce, digest string, former teamlist.Former) bool {
+func listRemoves(inForce *teamlist.InForce, digest string, former teamlist.FormerKey) bool {
 	if inForce == nil {
 		return false
 	}
 	// A key can have been removed, added and removed again, and only the last removal counts.
-	isIt := func(f teamlist.Former) bool { return f.Fingerprint == former.Fingerprint && f.At.Equal(former.At) }
+	isIt := func(f teamlist.FormerKey) bool { return f.Fingerprint == former.Fingerprint && f.At.Equal(former.At) }
 	list := inForce.List(teamlist.Digest(digest))
 	return list != nil && slices.ContainsFunc(list.Former, isIt)
 }
 
 // whereUnconfirmed returns the machines that still accept a removed key, or have not proved that they dropped it.
-func (c confirmations) whereUnconfirmed(former teamlist.Former) FormerKey {
+func (c confirmations) whereUnconfirmed(former teamlist.FormerKey) FormerKey {
 	key := FormerKey{Person: former.Name, Fingerprint: former.Fingerprint, Still: []string{}, Maybe: []string{}}
 	isKey := func(s wire.ReportedSigner) bool { return s.Fingerprint == former.Fingerprint }
 	rights := sync.OnceValue(func() []wire.Signer { return c.pastRights(former.Fingerprint) })
 	for id, name := range c.names {
 		report := c.reports[id]
 		isTrustworthy := c.followsChain(report)
-		hasRemoval := isTrustworthy && listRemoves(c.inForce, report.Team.List, former)
+		hasRemoval := isTrustworthy && listRemoves(c.inForce, report.Team.ListDigest, former)
 		switch {
 		case slices.ContainsFunc(report.Signers, isKey):
 			key.Still = append(key.Still, name)
@@ -79,7 +79,7 @@ func (c confirmations) pastRights(fingerprint string) (rights []wire.Signer) {
 // followsChain reports whether a machine's report can be relied on: it lists all signers, the machine signed it, and it
 // names a member list that this workstation knows.
 func (c confirmations) followsChain(report wire.MachineSigners) bool {
-	return c.inForce != nil && !report.Incomplete && report.Team != nil && c.inForce.Has(teamlist.Digest(report.Team.List))
+	return c.inForce != nil && !report.Incomplete && report.Team != nil && c.inForce.HasList(teamlist.Digest(report.Team.ListDigest))
 }
 
 // neverCounted reports whether a removed key never had access to a machine, for example because --on excluded that
@@ -89,8 +89,8 @@ func (c confirmations) followsChain(report wire.MachineSigners) bool {
 // have been given access with fleet signers add.
 func neverCounted(rights []wire.Signer, address string, report wire.MachineSigners) bool {
 	counts := func(key wire.Signer) bool {
-		mayBeHere := address == "" || key.CountsOn(address) // --on identifies machines by audience, so assume a match if that is unknown
-		return mayBeHere && !key.ViewsOnly()
+		mayBeHere := address == "" || key.IsValidOn(address) // --on identifies machines by audience, so assume a match if that is unknown
+		return mayBeHere && !key.IsViewOnly()
 	}
 	if len(rights) == 0 || slices.ContainsFunc(rights, counts) {
 		return false
@@ -140,7 +140,7 @@ func (c confirmations) explains(signer wire.ReportedSigner) bool {
 // otherSide returns the machines that report a member list that this workstation does not know.
 func (c confirmations) otherSide() (machines []string) {
 	for id, name := range c.names {
-		if team := c.reports[id].Team; team != nil && c.inForce != nil && !c.inForce.Has(teamlist.Digest(team.List)) {
+		if team := c.reports[id].Team; team != nil && c.inForce != nil && !c.inForce.HasList(teamlist.Digest(team.ListDigest)) {
 			machines = append(machines, name)
 		}
 	}
@@ -150,7 +150,7 @@ func (c confirmations) otherSide() (machines []string) {
 
 // whereAccepted returns the machines that still accept a removed key or might, for a team without a chain. Such
 // machines do not report which member list they have, so it trusts any complete report that is newer than the removal.
-func whereAccepted(former teamlist.Former, names map[string]string, reports map[string]wire.MachineSigners, now time.Time) FormerKey {
+func whereAccepted(former teamlist.FormerKey, names map[string]string, reports map[string]wire.MachineSigners, now time.Time) FormerKey {
 	key := FormerKey{Person: former.Name, Fingerprint: former.Fingerprint, Still: []string{}, Maybe: []string{}}
 	isKey := func(signer wire.ReportedSigner) bool { return signer.Fingerprint == former.Fingerprint }
 	for id, name := range names {

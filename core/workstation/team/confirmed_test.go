@@ -19,7 +19,7 @@ import (
 
 func TestOnlyKeyThatNeverCountedNeedsNoConfirmation(t *testing.T) { // R49
 	on := func(address string) wire.Signer {
-		return wire.Signer{Fingerprint: "stu", Limits: &wire.SignerLimits{On: []string{wire.MachineTag(address)}}}
+		return wire.Signer{Fingerprint: "stu", Limits: &wire.SignerLimits{OnMachines: []string{wire.MachineTag(address)}}}
 	}
 	elsewhere := []wire.Signer{on("there")}
 	for name, c := range map[string]struct {
@@ -63,19 +63,19 @@ func chainOf(t *testing.T, rosters ...teamlist.Roster) *teamlist.InForce {
 	}
 
 	var update teamlist.Update
-	var previous []*teamlist.Signed
+	var previous []*teamlist.SignedList
 	for _, roster := range rosters {
 		list := teamlist.List{Team: strings.Repeat("A", 26), Number: 1, Key: teamKey.PublicKey(), Roster: roster.Clone()}
-		list.Members = append(list.Members, teamlist.Member{Name: "founder", Admin: true, Keys: []string{signerfile.Of(signer.PublicKey()).Key}})
+		list.Members = append(list.Members, teamlist.Member{Name: "founder", Admin: true, Keys: []string{signerfile.FullSigner(signer.PublicKey()).Key}})
 		signed, err := teamlist.SignList(list, testKey{signer}, previous...)
 		if err != nil {
 			t.Fatal(err)
 		}
-		previous = []*teamlist.Signed{signed}
-		update = teamlist.Update{First: signed.Identity(), Head: signed.Digest, Lists: append(update.Lists, signed.File)}
+		previous = []*teamlist.SignedList{signed}
+		update = teamlist.Update{First: signed.TeamDigest(), Head: signed.Digest, Lists: append(update.Lists, signed.File)}
 	}
 
-	inForce, err := teamlist.Begin(update)
+	inForce, err := teamlist.FromFirstUpdate(update)
 	if err != nil {
 		t.Fatal(err)
 	}
@@ -84,19 +84,19 @@ func chainOf(t *testing.T, rosters ...teamlist.Roster) *teamlist.InForce {
 }
 
 func TestMachineConfirmsRemoval(t *testing.T) { // R49
-	former := func(word string, at int64) teamlist.Former {
-		return teamlist.Former{Name: word, Fingerprint: fp(word), At: time.Unix(at, 0)}
+	former := func(word string, at int64) teamlist.FormerKey {
+		return teamlist.FormerKey{Name: word, Fingerprint: fp(word), At: time.Unix(at, 0)}
 	}
 	viewer := signerOf("viewer")
 	viewer.OrdersOnly = true
-	viewer.Limits = &wire.SignerLimits{View: true}
+	viewer.Limits = &wire.SignerLimits{ViewOnly: true}
 
 	inForce := chainOf(t,
 		teamlist.Roster{
 			Members: []teamlist.Member{{Name: "viewer", Keys: []string{teamdir.KeyLine(viewer, "viewer")}}},
-			Former:  []teamlist.Former{former("ira", 1), former("kept", 2)},
+			Former:  []teamlist.FormerKey{former("ira", 1), former("kept", 2)},
 		},
-		teamlist.Roster{Former: []teamlist.Former{former("ira", 2), former("kept", 2), former("viewer", 2)}, Kept: []string{fp("kept")}})
+		teamlist.Roster{Former: []teamlist.FormerKey{former("ira", 2), former("kept", 2), former("viewer", 2)}, Kept: []string{fp("kept")}})
 
 	before := string(inForce.Lists()[0].Digest)
 	after := string(inForce.Head.Digest)
@@ -118,7 +118,7 @@ func TestMachineConfirmsRemoval(t *testing.T) { // R49
 		c := confirmations{inForce: inForce, names: map[string]string{"m": "m"}}
 		var report wire.MachineSigners
 		if test.list != "" {
-			report.Team = &wire.TeamReport{List: test.list}
+			report.Team = &wire.TeamReport{ListDigest: test.list}
 		}
 
 		switch test.detail {

@@ -35,7 +35,7 @@ func TestMachinesGetOnlyRemovalsBeforeTheDepot(t *testing.T) { // R49
 		}
 
 		got := outbox.Deliverable(inForce)
-		if got.Head.Number != test.want || len(got.Update("").Lists) != int(test.want) {
+		if got.Head.Number != test.want || len(got.UpdateSince("").Lists) != int(test.want) {
 			t.Errorf("%s: machines get list %d", name, got.Head.Number)
 		}
 	}

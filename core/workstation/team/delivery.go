@@ -39,7 +39,7 @@ func (d Delivery) Texts(known teamlist.Digest) (texts [][]byte) {
 	if !d.IsLong() {
 		return [][]byte{d.List.Format()}
 	}
-	for _, u := range d.InForce.Route(known) {
+	for _, u := range d.InForce.UpdatesToSend(known) {
 		texts = append(texts, d.textWith(u))
 	}
 	return texts
@@ -52,10 +52,10 @@ func (d Delivery) OrderText(takesSteps bool) []byte {
 	if d.FitsOrder() {
 		return d.List.Format()
 	}
-	if text := d.textWith(d.InForce.Pinned(0)); takesSteps && len(text) <= maxOrderedPin {
+	if text := d.textWith(d.InForce.PinnedUpdate(0)); takesSteps && len(text) <= maxOrderedPin {
 		return text
 	}
-	return d.textWith(d.InForce.Update(d.InForce.Head.Digest)) // just the current list's digest; batch.addLists attaches the missing lists
+	return d.textWith(d.InForce.UpdateSince(d.InForce.Head.Digest)) // just the current list's digest; batch.addLists attaches the missing lists
 }
 
 // FitsOrder reports whether the whole chain of member lists fits in an order.
@@ -65,10 +65,10 @@ func (d Delivery) FitsOrder() bool { return d.InForce == nil || len(d.List.Forma
 // lists do not fit, "needsSteps" is true and the text only names the current list. The caller must then send the
 // missing lists first, in separate orders.
 func (d Delivery) OrderTextFrom(known teamlist.Digest) (text []byte, needsSteps bool) {
-	if text := d.textWith(d.InForce.Update(known)); len(text) <= maxOrderedList {
+	if text := d.textWith(d.InForce.UpdateSince(known)); len(text) <= maxOrderedList {
 		return text, false
 	}
-	return d.textWith(d.InForce.Update(d.InForce.Head.Digest)), true
+	return d.textWith(d.InForce.UpdateSince(d.InForce.Head.Digest)), true
 }
 
 // Difference describes how sending a member list would change a machine's signers, judging by the machine's last
@@ -93,7 +93,7 @@ func Difference(list signerfile.TeamList, exact bool, report wire.MachineSigners
 		name := cmp.Or(strings.TrimSuffix(names[r.Fingerprint], " (removed)"), r.Fingerprint)
 		switch {
 		case listed:
-		case exact || slices.Contains(list.Former, r.Fingerprint):
+		case exact || slices.Contains(list.RemovedKeys, r.Fingerprint):
 			removed = append(removed, name)
 		default:
 			kept = append(kept, name)

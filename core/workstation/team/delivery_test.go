@@ -8,7 +8,7 @@ import (
 )
 
 func TestDifference(t *testing.T) {
-	list := signerfile.TeamList{Keys: []wire.Signer{{Fingerprint: "dana", Comment: "dana"}}, Former: []string{"ira"}}
+	list := signerfile.TeamList{Keys: []wire.Signer{{Fingerprint: "dana", Comment: "dana"}}, RemovedKeys: []string{"ira"}}
 	report := func(keys ...string) wire.MachineSigners {
 		r := wire.MachineSigners{AgeS: new(1.0)}
 		for _, key := range keys {

@@ -25,7 +25,7 @@ func newSeededKey(seed byte) seededKey {
 }
 
 func (k seededKey) PublicKey() (ssh.PublicKey, error) { return k.signer.PublicKey(), nil }
-func (k seededKey) lines() []string                   { return []string{signerfile.Of(k.signer.PublicKey()).Key} }
+func (k seededKey) lines() []string                   { return []string{signerfile.FullSigner(k.signer.PublicKey()).Key} }
 func (seededKey) Close()                              {}
 
 func (k seededKey) Sign(message []byte, namespace string) ([]byte, error) {

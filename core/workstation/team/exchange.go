@@ -81,7 +81,7 @@ func Unstored(dirs localstate.Dirs, v *teamdir.View) int {
 }
 
 // IsUnstoredList reports whether this workstation wrote a member list and has not uploaded it to the depot yet.
-func IsUnstoredList(dirs localstate.Dirs, list *teamlist.Signed) bool {
+func IsUnstoredList(dirs localstate.Dirs, list *teamlist.SignedList) bool {
 	state, err := dirs.TeamState(list.Team)
 	return err == nil && outboxIn(state).HasList(list)
 }
@@ -236,7 +236,7 @@ func (m *mirror) store(ctx context.Context, editor *Editor) (changed bool, err e
 		return false, err
 	}
 
-	if editor.checkDecided() == nil && editor.Accepted.Chain.Given.Has(m.DepotList()) {
+	if editor.checkDecided() == nil && editor.Accepted.Chain.Given.HasList(m.DepotList()) {
 		if err := editor.shareKeys(ctx, m.InvitedTeamKeys(editor.Accepted)); err != nil {
 			return false, err
 		}
@@ -298,12 +298,12 @@ func (m *mirror) sendLists(ctx context.Context, editor *Editor) error {
 	}
 
 	atDepot := teamlist.Digest(state.List)
-	isUnknown := atDepot != "" && !own.Has(atDepot)
+	isUnknown := atDepot != "" && !own.HasList(atDepot)
 	if isUnknown || atDepot == own.Head.Digest {
 		return teamdir.ErrOtherList
 	}
 
-	delivery := Delivery{List: own.Flat(own.ForNewParty()), InForce: own}
+	delivery := Delivery{List: own.FlatList(own.InitialUpdate()), InForce: own}
 	for _, text := range delivery.Texts(atDepot) {
 		if err := m.SendMemberList(ctx, text, editor.session.signIn(wire.NamespaceDepotTeam)); err != nil {
 			return err
@@ -342,7 +342,7 @@ func (t *Editor) repeatOnTop(ctx context.Context, race *teamdir.Race) error {
 		return err
 	}
 
-	replaced, err := t.Writer.Merge([]*teamlist.Signed{race.Ours, race.Theirs}, race.Joined)
+	replaced, err := t.Writer.Merge([]*teamlist.SignedList{race.Ours, race.Theirs}, race.Joined)
 	if err != nil {
 		return listFault(err)
 	}

@@ -18,7 +18,7 @@ func keyLineOf(word, options string) string {
 	raw := make(ed25519.PublicKey, ed25519.PublicKeySize)
 	copy(raw, word)
 	public, _ := ssh.NewPublicKey(raw) // it has the right size
-	return strings.TrimSpace(options + " " + signerfile.Of(public).Key)
+	return strings.TrimSpace(options + " " + signerfile.FullSigner(public).Key)
 }
 
 // fp returns the fingerprint of a word's key.
@@ -44,7 +44,7 @@ func office() *teamdir.View {
 			{Name: "mo", Keys: []string{keyLineOf("mo", ""), keyLineOf("phone", onlyID)}},
 			{Name: "stu", Keys: []string{keyLineOf("stu", onlyID)}},
 		},
-		Former:   []teamlist.Former{{Name: "ira", Fingerprint: fp("ira"), At: time.Unix(100, 0)}},
+		Former:   []teamlist.FormerKey{{Name: "ira", Fingerprint: fp("ira"), At: time.Unix(100, 0)}},
 		Returned: []string{fp("stu")},
 		Kept:     []string{fp("kept")},
 	}

@@ -11,7 +11,7 @@ import (
 
 func TestMachineMayAcceptKeyUntilItReportsWithoutIt(t *testing.T) { // R46
 	now := time.Now()
-	former := teamlist.Former{Name: "ira", Fingerprint: "SHA256:ira", At: now.Add(-time.Minute)}
+	former := teamlist.FormerKey{Name: "ira", Fingerprint: "SHA256:ira", At: now.Add(-time.Minute)}
 	reports := map[string]wire.MachineSigners{
 		"clean":      {AgeS: new(10.0)},
 		"has-key":    {AgeS: new(10.0), Signers: []wire.ReportedSigner{{Fingerprint: "SHA256:ira"}}},

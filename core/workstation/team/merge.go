@@ -42,7 +42,7 @@ func Merge(ctx context.Context, s Session, agree func(mutual bool) error) (merge
 	}
 
 	sides, roster := editor.Accepted.Merged(time.Now().UTC().Truncate(time.Millisecond))
-	if i := slices.IndexFunc(sides, func(s *teamlist.Signed) bool { return !s.IsAdmin(editor.fingerprint) }); i >= 0 {
+	if i := slices.IndexFunc(sides, func(s *teamlist.SignedList) bool { return !s.IsAdmin(editor.fingerprint) }); i >= 0 {
 		return false, fault.New(fault.Refused, "not_an_admin", "your key does not belong to an administrator in the member list %s", sides[i].Digest).
 			WithSteps(
 				remedy.Fix("ask someone who is an administrator on both branches"),

@@ -17,7 +17,7 @@ func TestOnlyCurrentPatchRightReadsFiles(t *testing.T) { // R53
 		"other release": func(l *wire.SignerLimits) { l.Releases[0] = "menu" },
 		"expired":       func(l *wire.SignerLimits) { l.Until.Time = now },
 	} {
-		limits := &wire.SignerLimits{Scripts: []wire.AllowedScript{signerfile.PatchRight}, Releases: []string{"till"}, Files: true}
+		limits := &wire.SignerLimits{Scripts: []wire.AllowedScript{signerfile.PatchRight}, Releases: []string{"till"}, AllowFiles: true}
 		change(limits)
 		if got := mayReadFiles(teamlist.Key{Signer: wire.Signer{Limits: limits}}, "till", now); got != (name == "valid") {
 			t.Errorf("%s: got allowed %t", name, got)

@@ -180,13 +180,13 @@ func accessKeyOf(key wire.Signer, machines []teamdir.Machine) wire.AccessKey {
 		return wire.AccessKey{PublicKey: key.Key}
 	}
 
-	access := wire.AccessKey{PublicKey: key.Key, Until: key.Limits.Until, View: key.Limits.View, Releases: key.Limits.Releases}
-	if len(access.Releases) == 0 || len(key.Limits.On) == 0 {
+	access := wire.AccessKey{PublicKey: key.Key, Until: key.Limits.Until, ViewOnly: key.Limits.ViewOnly, Releases: key.Limits.Releases}
+	if len(access.Releases) == 0 || len(key.Limits.OnMachines) == 0 {
 		return access
 	}
 
 	for _, m := range machines {
-		if key.CountsOn(m.AudienceKey) {
+		if key.IsValidOn(m.AudienceKey) {
 			access.Machines = append(access.Machines, m.ID)
 		}
 	}

@@ -63,10 +63,10 @@ func TestReleasesOfKeyAtPlane(t *testing.T) { // R46
 		limits             wire.SignerLimits
 		releases, machines int
 	}{
-		"no release":          {wire.SignerLimits{On: here}, 0, 0},
+		"no release":          {wire.SignerLimits{OnMachines: here}, 0, 0},
 		"all machines":        {wire.SignerLimits{Releases: till}, 1, 0},
-		"one machine":         {wire.SignerLimits{Releases: till, On: here}, 1, 1},
-		"its machine is gone": {wire.SignerLimits{Releases: till, On: []string{"gone"}}, 0, 0},
+		"one machine":         {wire.SignerLimits{Releases: till, OnMachines: here}, 1, 1},
+		"its machine is gone": {wire.SignerLimits{Releases: till, OnMachines: []string{"gone"}}, 0, 0},
 	} {
 		got := accessKeyOf(limitedTo(test.limits).Signer, []teamdir.Machine{{ID: "m", AudienceKey: "here"}})
 		if len(got.Releases) != test.releases || len(got.Machines) != test.machines {

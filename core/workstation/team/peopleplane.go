@@ -24,7 +24,7 @@ func (g Grant) apply(ctx context.Context, out Printer, client *planeclient.Clien
 		return err
 	}
 
-	noteAll(out, "the plane revoked these keys and tokens of "+g.Person+":", slices.Concat(g.Drop, did.Keys, did.Tokens))
+	noteAll(out, "the plane revoked these keys and tokens of "+g.Person+":", slices.Concat(g.Drop, did.RemovedKeys, did.RevokedTokens))
 	if g.Unlock {
 		_, err = client.UnlockPerson(ctx, g.Person)
 	}

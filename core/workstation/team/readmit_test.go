@@ -100,7 +100,7 @@ func TestOnlyEntrysOwnKeyIsReadmitted(t *testing.T) { // R57
 			case c.want != "" && (err == nil || !strings.Contains(fault.Of(err).Msg, c.want)):
 				t.Errorf("got %v, want an error with %q", err, c.want)
 			case c.want != "":
-			case err != nil || *got.Again != request.FormerIdentity || got.CredentialDigest != "credential" || got.Labels["site"] != "north":
+			case err != nil || *got.AgainAs != request.FormerIdentity || got.CredentialDigest != "credential" || got.Labels["site"] != "north":
 				t.Errorf("got %+v and %v, want the machine's own request", got, err)
 			}
 		})

@@ -41,7 +41,7 @@ func (r *Removal) NextList(v *teamdir.View, now time.Time) (list teamdir.List, k
 	list.Returned = slices.DeleteFunc(list.Returned, func(fingerprint string) bool { return slices.Contains(keys, fingerprint) })
 	for _, fingerprint := range keys {
 		member.Keys = slices.DeleteFunc(member.Keys, isLineOf(fingerprint))
-		list.Former = append(list.Former, teamlist.Former{Name: r.Name, Fingerprint: fingerprint, At: now.UTC().Truncate(time.Millisecond)})
+		list.Former = append(list.Former, teamlist.FormerKey{Name: r.Name, Fingerprint: fingerprint, At: now.UTC().Truncate(time.Millisecond)})
 	}
 
 	list.Members = slices.DeleteFunc(list.Members, func(m teamlist.Member) bool { return len(m.Keys) == 0 })

@@ -29,7 +29,7 @@ func smallTeam() *teamdir.View {
 	}}
 
 	v.List.Members = []teamlist.Member{{Name: "dana", Admin: true, Keys: []string{danaKey}}, {Name: "mo", Keys: []string{moKey}}}
-	v.List.Former = []teamlist.Former{{Name: "ira", Fingerprint: "ira"}}
+	v.List.Former = []teamlist.FormerKey{{Name: "ira", Fingerprint: "ira"}}
 	v.List.Kept = []string{"kept"}
 	return v
 }
@@ -85,7 +85,7 @@ func TestListThatIsNotAcceptedIsAnError(t *testing.T) { // R46
 
 func TestKeysOfEarlierRemovals(t *testing.T) { // R49
 	v := &teamdir.View{}
-	v.List.Former = []teamlist.Former{
+	v.List.Former = []teamlist.FormerKey{
 		{Name: "ira", Fingerprint: "stolen", At: time.Unix(1, 0)},
 		{Name: "ira", Fingerprint: "last", At: time.Unix(2, 0)},
 		{Name: "mo", Fingerprint: "same time", At: time.Unix(2, 0)},

@@ -112,7 +112,7 @@ func checkMayChangeKeys(caller wire.Person, signers ...string) error {
 		isYoung := key.VouchesAt != nil && time.Now().Before(key.VouchesAt.Time)
 		if isYoung && slices.Contains(signers, key.Fingerprint) {
 			return fault.New(fault.NotYet, wire.CodeConflict,
-				"the key %s was added to the plane recently, and cannot remove other keys until %s", key.Fingerprint, key.VouchesAt.Shown())
+				"the key %s was added to the plane recently, and cannot remove other keys until %s", key.Fingerprint, key.VouchesAt.Display())
 		}
 	}
 
@@ -133,7 +133,7 @@ func (r Replacement) AddNewKey(ctx context.Context, s Session) error {
 
 	v := &editor.Accepted.View
 	list, err := Addition{Name: r.Member}.NextList(v, []wire.Signer{r.New})
-	if err != nil || list.Roster.Within(&v.List.Roster) {
+	if err != nil || list.Roster.IsSubsetOf(&v.List.Roster) {
 		return err
 	}
 

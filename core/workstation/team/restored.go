@@ -142,7 +142,7 @@ func (u *catchUp) members(ctx context.Context) error {
 	}
 
 	lists := inForce.Lists()
-	saved := slices.IndexFunc(lists, func(l *teamlist.Signed) bool { return slices.Contains(u.Saved, string(l.Digest)) })
+	saved := slices.IndexFunc(lists, func(l *teamlist.SignedList) bool { return slices.Contains(u.Saved, string(l.Digest)) })
 	since := lists[max(saved, 0):]
 	for _, member := range u.Plane.Team().People {
 		err := u.member(ctx, member, history{

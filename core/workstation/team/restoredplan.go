@@ -42,7 +42,7 @@ func planRevocations(v *teamdir.View, person wire.Person, tokens []wire.Token) (
 	}
 
 	for _, token := range tokens {
-		isItsJob := func(f teamlist.Former) bool { return f.Name == token.Name && token.CreatedAt.Unix() <= f.At.Unix() }
+		isItsJob := func(f teamlist.FormerKey) bool { return f.Name == token.Name && token.CreatedAt.Unix() <= f.At.Unix() }
 		isOfRemovedJob := slices.ContainsFunc(v.List.Former, isItsJob)
 		losesKey := len(e.keys) > 0
 		if token.Owner == person.Name && (losesKey || isOfRemovedJob) {
@@ -58,8 +58,8 @@ type history struct{ changed, demoted, promoted bool }
 
 // wasPromoted reports whether the member is an administrator now, but was not in one of "lists". Only then does CatchUp
 // raise the member's role at the plane. Otherwise the lower role may be an owner's deliberate choice.
-func wasPromoted(member teamdir.Person, lists []*teamlist.Signed) bool {
-	return member.Admin && slices.ContainsFunc(lists, func(l *teamlist.Signed) bool {
+func wasPromoted(member teamdir.Person, lists []*teamlist.SignedList) bool {
+	return member.Admin && slices.ContainsFunc(lists, func(l *teamlist.SignedList) bool {
 		earlier := l.Member(member.Name)
 		return earlier == nil || !earlier.Admin
 	})
@@ -67,7 +67,7 @@ func wasPromoted(member teamdir.Person, lists []*teamlist.Signed) bool {
 
 // wasDemoted reports whether one of "lists" gave the member a higher role than they have now. Only then does CatchUp
 // lower the member's role at the plane. Otherwise the higher role may be an owner's deliberate choice.
-func wasDemoted(member teamdir.Person, lists []*teamlist.Signed) bool {
+func wasDemoted(member teamdir.Person, lists []*teamlist.SignedList) bool {
 	role, _ := loginOf(member)
 	for _, list := range lists {
 		earlier := list.Member(member.Name)
@@ -93,8 +93,10 @@ func planLabels(entry teamdir.Machine, atPlane map[string]string, isDecided func
 }
 
 // hasChanged reports whether a member's keys or role differ between any of the member lists.
-func hasChanged(member string, lists []*teamlist.Signed) bool {
-	return slices.ContainsFunc(lists, func(l *teamlist.Signed) bool { return !reflect.DeepEqual(l.Member(member), lists[0].Member(member)) })
+func hasChanged(member string, lists []*teamlist.SignedList) bool {
+	return slices.ContainsFunc(lists, func(l *teamlist.SignedList) bool {
+		return !reflect.DeepEqual(l.Member(member), lists[0].Member(member))
+	})
 }
 
 func hasKey(person wire.Person, fingerprint string) bool {

@@ -64,12 +64,12 @@ func TestRoleSinceBackup(t *testing.T) { // R54
 		{RoleLimited, RoleLimited, false, false},
 	} {
 		member := now[test.is]
-		saved := &teamlist.Signed{}
+		saved := &teamlist.SignedList{}
 		saved.Members = []teamlist.Member{{Name: "zed", Keys: []string{keyLineOf("zed", "")}}}
 		if was, listed := now[test.was]; listed {
 			saved.Members = append(saved.Members, teamlist.Member{Name: member.Name, Admin: was.Admin, Keys: []string{was.Keys[0].Line}})
 		}
-		lists := []*teamlist.Signed{saved}
+		lists := []*teamlist.SignedList{saved}
 		if wasPromoted(member, lists) != test.promoted || wasDemoted(member, lists) != test.demoted {
 			t.Errorf("want %+v", test)
 		}

@@ -64,7 +64,7 @@ func TestComparisonWithMachinesNeedsAnAnswer(t *testing.T) { // R54
 
 func TestOnlyMachinesWithTheSameListOutvoteARemoval(t *testing.T) { // R54
 	lacks := func(list string) witness {
-		return witness{report: wire.MachineSigners{Team: &wire.TeamReport{List: list}}}
+		return witness{report: wire.MachineSigners{Team: &wire.TeamReport{ListDigest: list}}}
 	}
 	has := lacks("6")
 	has.report.Signers = []wire.ReportedSigner{{Fingerprint: "key"}}
@@ -90,7 +90,7 @@ func TestOnlyMachinesWithTheSameListOutvoteARemoval(t *testing.T) { // R54
 }
 
 func TestKeysThatMachineCannotKnow(t *testing.T) { // R54
-	lists := []*teamlist.Signed{{List: teamlist.List{Number: 1, Roster: office().List.Roster}}, {List: teamlist.List{Number: 2, Roster: office().List.Roster}}}
+	lists := []*teamlist.SignedList{{List: teamlist.List{Number: 1, Roster: office().List.Roster}}, {List: teamlist.List{Number: 2, Roster: office().List.Roster}}}
 	lists[1].Members[0].Keys = []string{keyLineOf("new", "")}
 	if got := keysAddedFrom(lists, &wire.TeamReport{Number: 2}); !slices.Equal(got, []string{fp("new")}) {
 		t.Errorf("got %q", got)

@@ -21,7 +21,7 @@ func NewlyConfined(v *teamdir.View, member string, next *teamlist.Roster) (keys 
 		before, _ := teamlist.ParseKey(key.Line) // teamdir has checked the line
 		after, isListed := teamlist.FindKey(listed, key.Fingerprint)
 		lapses := !isListed && slices.Contains(keys, key.AddedWith)
-		if !before.Confined() && (after.Confined() || lapses) {
+		if !before.HasAllowlist() && (after.HasAllowlist() || lapses) {
 			keys = append(keys, key.Fingerprint)
 		}
 	}
@@ -52,7 +52,7 @@ func (c confirmations) openRestrictions() (open []RestrictedKey) {
 	}
 
 	for _, key := range c.inForce.Keys {
-		if !key.Confined() {
+		if !key.HasAllowlist() {
 			continue
 		}
 		if machines := c.whereUnconfined(key); len(machines) > 0 {
@@ -75,7 +75,7 @@ func (c confirmations) whereUnconfined(key teamlist.Key) (machines []string) {
 
 		reported := reportedKey{kind: report.Signers[i].Kind}
 		if report.Team != nil {
-			reported.list = teamlist.Digest(report.Team.List)
+			reported.list = teamlist.Digest(report.Team.ListDigest)
 		}
 		if _, known := predates[reported]; !known {
 			predates[reported] = c.predatesRestriction(reported, key)
@@ -99,13 +99,13 @@ type reportedKey struct {
 func (c confirmations) predatesRestriction(reported reportedKey, key teamlist.Key) bool {
 	if list := c.inForce.List(reported.list); list != nil {
 		if listed, _ := teamlist.FindKey(list.Keys(), key.Fingerprint); listed.Limits != nil {
-			return !listed.Confined() // a key with only --until is reported as limited, but runs anything
+			return !listed.HasAllowlist() // a key with only --until is reported as limited, but runs anything
 		}
 	}
 	if reported.kind == wire.SignerLimited {
 		return false
 	}
 
-	runsAnything := func(rights wire.Signer) bool { return !rights.Confined() }
+	runsAnything := func(rights wire.Signer) bool { return !rights.HasAllowlist() }
 	return slices.ContainsFunc(c.pastRights(key.Fingerprint), runsAnything)
 }

@@ -10,7 +10,7 @@ import (
 )
 
 func TestNewlyConfinedKeys(t *testing.T) { // R49
-	view := &wire.SignerLimits{View: true}
+	view := &wire.SignerLimits{ViewOnly: true}
 	for _, tt := range []struct {
 		name, member, key string
 		limits            *wire.SignerLimits
@@ -44,9 +44,9 @@ func TestOpenRestrictions(t *testing.T) { // R49
 		}}
 	}
 	inForce := chainOf(t, roster(""), roster(`expiry-time="20990101000000Z"`), roster(onlyID))
-	before := &wire.TeamReport{List: string(inForce.Lists()[0].Digest)}
-	until := &wire.TeamReport{List: string(inForce.Lists()[1].Digest)}
-	after := &wire.TeamReport{List: string(inForce.Head.Digest)}
+	before := &wire.TeamReport{ListDigest: string(inForce.Lists()[0].Digest)}
+	until := &wire.TeamReport{ListDigest: string(inForce.Lists()[1].Digest)}
+	after := &wire.TeamReport{ListDigest: string(inForce.Head.Digest)}
 
 	for _, tt := range []struct {
 		name, key string

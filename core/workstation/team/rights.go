@@ -23,7 +23,7 @@ const (
 func roleOf(member teamdir.Person, key teamdir.Key) string {
 	rights, _ := teamlist.ParseKey(key.Line) // teamdir has checked the line
 	switch {
-	case rights.ViewsOnly():
+	case rights.IsViewOnly():
 		return RoleViewer
 	case key.Limited: // limits also apply to an administrator's key
 		return RoleLimited
@@ -120,7 +120,7 @@ func gainsOver(before, after teamlist.Key) []Gain {
 		workGain(before.Signer, after.Signer),
 		patchGain(before.Signer, after.Signer),
 		machineGain(before.Signer, after.Signer),
-		timeGain(before.End(), after.End()),
+		timeGain(before.ExpiresAt(), after.ExpiresAt()),
 		roleGain(before, after),
 	}
 	return slices.DeleteFunc(gains, func(gain Gain) bool { return gain == "" })
@@ -138,9 +138,9 @@ func roleGain(before, after teamlist.Key) Gain {
 
 func workGain(before, after wire.Signer) Gain {
 	switch {
-	case !before.Confined(): // the key could already run anything
+	case !before.HasAllowlist(): // the key could already run anything
 		return ""
-	case !after.Confined():
+	case !after.HasAllowlist():
 		return GainAnything
 	case !containsAll(allowedWork(before.Limits), allowedWork(after.Limits)):
 		return GainWork
@@ -170,11 +170,11 @@ func allowedWork(limits *wire.SignerLimits) (work []string) {
 		work = append(work, "release "+release)
 	}
 
-	for _, dir := range limits.Fetch {
+	for _, dir := range limits.FetchDirs {
 		work = append(work, "fetch "+dir)
 	}
 
-	if limits.Files {
+	if limits.AllowFiles {
 		work = append(work, "files")
 	}
 
@@ -182,12 +182,12 @@ func allowedWork(limits *wire.SignerLimits) (work []string) {
 }
 
 func machineGain(before, after wire.Signer) Gain {
-	was := limitsOf(before).On
-	now := limitsOf(after).On
+	was := limitsOf(before).OnMachines
+	now := limitsOf(after).OnMachines
 	switch {
 	case len(was) == 0: // the key was not limited to some machines
 		return ""
-	case after.ViewsOnly(): // a viewer works on no machine
+	case after.IsViewOnly(): // a viewer works on no machine
 		return ""
 	case len(now) == 0:
 		return GainAllMachines

@@ -19,7 +19,7 @@ func TestGainsOfMember(t *testing.T) { // R46
 	june := wire.Time{Time: time.Date(2027, 6, 1, 0, 0, 0, 0, time.UTC)}
 	july := wire.Time{Time: june.AddDate(0, 1, 0)}
 	script := func(sum string) []wire.AllowedScript { return []wire.AllowedScript{{SHA256: sum}} }
-	student := limitedTo(limits{Commands: id, On: []string{"a"}, Until: june})
+	student := limitedTo(limits{Commands: id, OnMachines: []string{"a"}, Until: june})
 	job := limitedTo(limits{Scripts: script("1")})
 	member := teamlist.Key{}
 
@@ -31,18 +31,18 @@ func TestGainsOfMember(t *testing.T) { // R46
 		"same limits":          {student, student, nil},
 		"same role":            {admin, admin, nil},
 		"narrowed":             {admin, student, nil},
-		"narrowed to a viewer": {student, limitedTo(limits{View: true, Until: june}), nil},
+		"narrowed to a viewer": {student, limitedTo(limits{ViewOnly: true, Until: june}), nil},
 		"promoted":             {member, admin, []Gain{GainAdmin}},
 		"no flags":             {student, member, []Gain{GainAnything, GainAllMachines, GainNoExpiry, GainMember}},
 		"only --until":         {student, limitedTo(limits{Until: july}), []Gain{GainAnything, GainAllMachines, GainTime}},
 		"without --on":         {student, limitedTo(limits{Commands: id, Until: june}), []Gain{GainAllMachines}},
-		"without --until":      {student, limitedTo(limits{Commands: id, On: []string{"a"}}), []Gain{GainNoExpiry}},
-		"another machine":      {student, limitedTo(limits{Commands: id, On: []string{"b"}, Until: june}), []Gain{GainMachines}},
+		"without --until":      {student, limitedTo(limits{Commands: id, OnMachines: []string{"a"}}), []Gain{GainNoExpiry}},
+		"another machine":      {student, limitedTo(limits{Commands: id, OnMachines: []string{"b"}, Until: june}), []Gain{GainMachines}},
 		"a command":            {job, student, []Gain{GainWork}},
 		"another script":       {job, limitedTo(limits{Scripts: script("2")}), []Gain{GainWork}},
-		"files":                {job, limitedTo(limits{Scripts: script("1"), Files: true}), []Gain{GainWork}},
+		"files":                {job, limitedTo(limits{Scripts: script("1"), AllowFiles: true}), []Gain{GainWork}},
 		"a release":            {job, limitedTo(limits{Scripts: script("1"), Releases: []string{"till"}}), []Gain{GainWork}},
-		"a directory":          {job, limitedTo(limits{Fetch: []string{"/srv"}}), []Gain{GainWork}},
+		"a directory":          {job, limitedTo(limits{FetchDirs: []string{"/srv"}}), []Gain{GainWork}},
 	} {
 		change := RightsChange{Before: []teamlist.Key{test.before}, After: []teamlist.Key{test.after}}
 		if got := change.Gains(); !slices.Equal(got, test.want) {
@@ -65,7 +65,7 @@ func TestGainsOfMemberWithDifferentKeys(t *testing.T) { // R46
 	full := func(fingerprint string) teamlist.Key {
 		return teamlist.Key{Signer: wire.Signer{Fingerprint: fingerprint}}
 	}
-	phone := limitedTo(wire.SignerLimits{View: true})
+	phone := limitedTo(wire.SignerLimits{ViewOnly: true})
 	phone.Fingerprint = "phone"
 
 	before := []teamlist.Key{phone, full("desk")}

@@ -79,7 +79,7 @@ func (s Scope) Choose(machines []teamdir.Machine) (chosen []teamdir.Machine, err
 // The limit identifies each machine by a hash of its audience (wire.MachineTag) rather than by name, because the depot
 // can read the member list. A machine that has not joined has no known audience, and is left out.
 func (s Scope) Limit(keys []wire.Signer, machines []teamdir.Machine) (limited []wire.Signer, chosen []teamdir.Machine, err error) {
-	if slices.ContainsFunc(keys, func(key wire.Signer) bool { return !key.Confined() || key.ViewsOnly() }) {
+	if slices.ContainsFunc(keys, func(key wire.Signer) bool { return !key.HasAllowlist() || key.IsViewOnly() }) {
 		return nil, nil, fault.Usagef("--on needs --allow, --allow-script or --allow-fetch")
 	}
 	if chosen, err = s.Choose(machines); err != nil {
@@ -106,7 +106,7 @@ func (s Scope) Limit(keys []wire.Signer, machines []teamdir.Machine) (limited []
 	slices.Sort(tags)
 	for _, key := range keys {
 		key.Limits = new(*key.Limits)
-		key.Limits.On = tags
+		key.Limits.OnMachines = tags
 		key.Limits.Selector = s.Selector
 		limited = append(limited, key)
 	}

@@ -16,7 +16,7 @@ func TestScopeChoosesMachines(t *testing.T) { // R46
 		{ID: "3", Name: "deleted", AudienceKey: "c", Labels: moor, Deleted: true},
 	}
 
-	job := limitedTo(wire.SignerLimits{Fetch: []string{"/srv"}}).Signer
+	job := limitedTo(wire.SignerLimits{FetchDirs: []string{"/srv"}}).Signer
 	for on, want := range map[string]string{"a": "a", "a b": "a b", "site=moor": "a", "site!=moor": "b", "!site": "b", "deleted": ""} {
 		scope, err := ParseScope("--on", strings.Fields(on))
 		if err != nil {
@@ -28,7 +28,7 @@ func TestScopeChoosesMachines(t *testing.T) { // R46
 		}
 	}
 
-	for _, key := range []wire.Signer{{}, limitedTo(wire.SignerLimits{View: true}).Signer} {
+	for _, key := range []wire.Signer{{}, limitedTo(wire.SignerLimits{ViewOnly: true}).Signer} {
 		if _, _, err := (Scope{Selector: "site=moor"}).Limit([]wire.Signer{key}, machines); err == nil {
 			t.Errorf("--on is accepted for %+v", key)
 		}

@@ -115,7 +115,7 @@ func createList(ctx context.Context, s Session, dir string) (teamlist.Digest, er
 		return "", err
 	}
 
-	signer := signerfile.Of(public)
+	signer := signerfile.FullSigner(public)
 	admin := teamlist.Member{Name: s.Plane.Login().Person(), Admin: true, Keys: []string{teamdir.KeyLine(signer, s.Plane.Login().Person())}}
 	computer, err := s.Dirs.DepotKey()
 	if err != nil {

@@ -112,7 +112,7 @@ func (r *reader) keep(name string, f teamlist.File, present map[teamlist.Digest]
 
 // pinnedList returns the member list that a pin identifies, or nil. The pin is either a list's digest, or a key's
 // fingerprint, which selects the latest list signed by that key.
-func pinnedList(lists []teamlist.File, pin string) (latest *teamlist.Signed) {
+func pinnedList(lists []teamlist.File, pin string) (latest *teamlist.SignedList) {
 	for _, f := range lists {
 		if string(f.Digest()) != pin {
 			if teamlist.Digest(pin).Valid() {
@@ -147,7 +147,7 @@ func chainOf(identity teamlist.Digest, lists []teamlist.File) (*teamlist.Chain, 
 // chainStart returns the member list that this workstation already trusts, from which it verifies later lists. That is
 // the list it accepted last, the list that the user pinned, or the first list of an upgraded team. It returns nil if
 // there is none.
-func (r *reader) chainStart(lists []teamlist.File) *teamlist.Signed {
+func (r *reader) chainStart(lists []teamlist.File) *teamlist.SignedList {
 	was := &r.previous.View
 	switch {
 	case was.Mode().HasChain():
@@ -163,11 +163,11 @@ func (r *reader) chainStart(lists []teamlist.File) *teamlist.Signed {
 var ErrOtherSide = errors.New("the pin is on a different branch of the forked member list")
 
 // readChain reads a directory whose lists form a chain.
-func (r *reader) readChain(start *teamlist.Signed, lists named) error {
+func (r *reader) readChain(start *teamlist.SignedList, lists named) error {
 	v := &r.next.View
-	chain, _ := chainOf(start.Identity(), r.acceptedBefore(ListsDir).files)
+	chain, _ := chainOf(start.TeamDigest(), r.acceptedBefore(ListsDir).files)
 	if chain == nil {
-		chain, _ = chainOf(start.Identity(), lists.files)
+		chain, _ = chainOf(start.TeamDigest(), lists.files)
 	}
 	if chain == nil || chain.List(start.Digest) == nil {
 		return ErrNotConfirmed
@@ -191,7 +191,7 @@ func (r *reader) readChain(start *teamlist.Signed, lists named) error {
 	}
 
 	head := lastBeforeFork(chain, start)
-	checkout := chain.Only(lists.files)
+	checkout := chain.Subset(lists.files)
 	r.next.Chain = &AcceptedChain{Files: map[string]teamlist.File{}, chain: chain}
 	v.setList(head, chain)
 
@@ -231,23 +231,23 @@ func (r *reader) readChain(start *teamlist.Signed, lists named) error {
 	return nil
 }
 
-func chainListFile(s *teamlist.Signed) string { return uniqueName(listFile(s.Number), s.File) }
+func chainListFile(s *teamlist.SignedList) string { return uniqueName(listFile(s.Number), s.File) }
 
 // lastBeforeFork follows the chain from "start" to the newest member list. If the chain forks, it stops at the last
 // list before the fork, because only a user may choose a branch (invariant 1).
-func lastBeforeFork(chain *teamlist.Chain, start *teamlist.Signed) *teamlist.Signed {
-	later := slices.DeleteFunc(chain.Heads(), func(s *teamlist.Signed) bool { return !chain.Follows(s.Digest, start.Digest) })
-	if base := chain.Base(later...); chain.Follows(base.Digest, start.Digest) {
+func lastBeforeFork(chain *teamlist.Chain, start *teamlist.SignedList) *teamlist.SignedList {
+	later := slices.DeleteFunc(chain.Heads(), func(s *teamlist.SignedList) bool { return !chain.Follows(s.Digest, start.Digest) })
+	if base := chain.CommonAncestor(later...); chain.Follows(base.Digest, start.Digest) {
 		return base
 	}
 	return start
 }
 
-func (v *View) setList(head *teamlist.Signed, chain *teamlist.Chain) {
+func (v *View) setList(head *teamlist.SignedList, chain *teamlist.Chain) {
 	v.List = List{Header: Header{Kind: KindList, Team: head.Team, Number: head.Number}, Roster: head.Roster}
 	v.ListDigest = string(head.Digest)
 	v.ListSigner = head.Signer
-	v.Chain = &ChainView{Identity: head.Identity(), Pin: head.Digest, Key: head.Key, Carrier: head.Carrier}
+	v.Chain = &ChainView{Identity: head.TeamDigest(), Pin: head.Digest, Key: head.Key, Carrier: head.Carrier}
 	for _, s := range chain.Heads() {
 		if s.Digest != head.Digest {
 			v.Chain.Sides = append(v.Chain.Sides, Side{Pin: s.Digest, Number: s.Number, Signer: s.Signer})
@@ -261,7 +261,7 @@ func (v *View) setList(head *teamlist.Signed, chain *teamlist.Chain) {
 // Normally the answer is head. But the directory may have lost head, or contain a fork, and machines must not get a
 // right that the directory does not grant (invariant 4). givenList then returns a list that is safe either way, or nil
 // if there is none.
-func givenList(chain, checkout *teamlist.Chain, head *teamlist.Signed) *teamlist.Signed {
+func givenList(chain, checkout *teamlist.Chain, head *teamlist.SignedList) *teamlist.SignedList {
 	if checkout == nil {
 		return nil
 	}
@@ -270,9 +270,9 @@ func givenList(chain, checkout *teamlist.Chain, head *teamlist.Signed) *teamlist
 	if checkout.List(head.Digest) == nil {
 		last := sides[0]
 		switch {
-		case !slices.ContainsFunc(sides, func(s *teamlist.Signed) bool { return !head.Within(&s.Roster) }):
+		case !slices.ContainsFunc(sides, func(s *teamlist.SignedList) bool { return !head.IsSubsetOf(&s.Roster) }):
 			return head // head grants nothing beyond the directory's lists, and someone may be hiding a removal
-		case len(sides) == 1 && chain.Follows(head.Digest, last.Digest) && last.Within(&head.Roster):
+		case len(sides) == 1 && chain.Follows(head.Digest, last.Digest) && last.IsSubsetOf(&head.Roster):
 			return last // head only adds rights to this list, and the team may have reverted that on purpose
 		}
 		return nil
@@ -280,13 +280,13 @@ func givenList(chain, checkout *teamlist.Chain, head *teamlist.Signed) *teamlist
 
 	sides = withoutVoid(chain, head, sides)
 	switch {
-	case !slices.ContainsFunc(sides, func(s *teamlist.Signed) bool { return s.Digest == head.Digest }):
+	case !slices.ContainsFunc(sides, func(s *teamlist.SignedList) bool { return s.Digest == head.Digest }):
 		return nil // head is not the tip of any branch
 	case len(sides) == 1 || !teamlist.HaveCommonAdmin(sides...):
 		return head
 	}
 
-	if merged := chain.Merge(head, sides, time.Time{}); !head.Within(&merged) {
+	if merged := chain.Merge(head, sides, time.Time{}); !head.IsSubsetOf(&merged) {
 		return nil
 	}
 
@@ -295,13 +295,13 @@ func givenList(chain, checkout *teamlist.Chain, head *teamlist.Signed) *teamlist
 
 // withoutVoid drops the branches of a fork that were written by keys that "head" has removed, or by administrators whom
 // those keys appointed.
-func withoutVoid(chain *teamlist.Chain, head *teamlist.Signed, sides []*teamlist.Signed) []*teamlist.Signed {
-	return slices.DeleteFunc(slices.Clone(sides), func(s *teamlist.Signed) bool { return chain.IsVoid(head, s) })
+func withoutVoid(chain *teamlist.Chain, head *teamlist.SignedList, sides []*teamlist.SignedList) []*teamlist.SignedList {
+	return slices.DeleteFunc(slices.Clone(sides), func(s *teamlist.SignedList) bool { return chain.IsVoidSide(head, s) })
 }
 
 // readAdditions reads the keys and workstations that members added for themselves, and fills in View.People. It returns
 // the addition files that it found in the directory.
-func (r *reader) readAdditions(head *teamlist.Signed) []teamlist.File {
+func (r *reader) readAdditions(head *teamlist.SignedList) []teamlist.File {
 	found := r.readAll(PeopleDir, func(string) bool { return true }, newBudget(additionsBudget, &head.Roster, hasFullKey(&head.Roster)))
 	chain := r.next.Chain.chain
 	inCheckout, failures := chain.InForceAt(head, found.files)
@@ -309,7 +309,7 @@ func (r *reader) readAdditions(head *teamlist.Signed) []teamlist.File {
 	present := map[teamlist.Digest]bool{}
 	for i, err := range failures {
 		present[found.files[i].Digest()] = present[found.files[i].Digest()] || err == nil
-		if err != nil && !errors.Is(err, teamlist.ErrEnded) {
+		if err != nil && !errors.Is(err, teamlist.ErrAdditionRevoked) {
 			r.refuse(found.names[i], err)
 		}
 	}
@@ -347,7 +347,7 @@ func peopleOf(inForce, inCheckout *teamlist.InForce) (people []Person) {
 			}
 		}
 
-		added := slices.SortedStableFunc(slices.Values(inCheckout.Added), func(a, b teamlist.Added) int { return a.At.Compare(b.At) })
+		added := slices.SortedStableFunc(slices.Values(inCheckout.Added), func(a, b teamlist.AcceptedAddition) int { return a.At.Compare(b.At) })
 		for _, a := range added {
 			signer, _ := teamlist.FindKey(inCheckout.Keys, a.Signer)
 			if a.Kind == teamlist.KindComputer && signer.Comment == m.Name && signer.Kind() == wire.SignerFull && !slices.Contains(person.Readers, a.Key) {

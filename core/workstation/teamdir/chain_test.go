@@ -184,7 +184,7 @@ func TestForkIsNeverDecidedSilently(t *testing.T) { // R46
 		c.pull(ada)
 		c.wantProblem("")
 		limited, _ := c.gives(mo.person)
-		if _, added := c.gives(zed); !added || !limited.Confined() {
+		if _, added := c.gives(zed); !added || !limited.HasAllowlist() {
 			t.Errorf("%s: want both changes, got %+v", c.name, c.accepted.View.People)
 		}
 	}

@@ -200,7 +200,7 @@ func writeNotice(dir string) error {
 	if err != nil {
 		return err
 	}
-	nobody := teamlist.Member{Name: "nobody", Admin: true, Keys: []string{signerfile.Of(signer.PublicKey()).Key}}
+	nobody := teamlist.Member{Name: "nobody", Admin: true, Keys: []string{signerfile.FullSigner(signer.PublicKey()).Key}}
 	list := List{Header: Header{Kind: notice, Number: 1}, Roster: teamlist.Roster{Members: []teamlist.Member{nobody}}}
 	return write(Writer{Accepted: &Accepted{View: View{Dir: dir}}, Key: ownKey{signer}}, listFile(1), list)
 }
@@ -217,7 +217,7 @@ func (k ownKey) Sign(message []byte, namespace string) ([]byte, error) {
 // upgradeOf handles a workstation that accepted a team in the old format, which an administrator has since upgraded. It
 // returns the first member list of the new chain, provided that an administrator in the accepted list signed it. It
 // returns nil if there is no such list, or if there are several, in which case the user must choose one with a pin.
-func (r *reader) upgradeOf(lists []teamlist.File) (first *teamlist.Signed) {
+func (r *reader) upgradeOf(lists []teamlist.File) (first *teamlist.SignedList) {
 	was := &r.previous.View
 	for _, f := range lists {
 		if signer, err := f.Signer(); err != nil || adminWith(&was.List, signer) == "" {
@@ -229,7 +229,7 @@ func (r *reader) upgradeOf(lists []teamlist.File) (first *teamlist.Signed) {
 			continue
 		}
 
-		forgotten := func(f teamlist.Former) bool {
+		forgotten := func(f teamlist.FormerKey) bool {
 			return !s.IsFormer(f.Fingerprint) && !slices.Contains(s.Returned, f.Fingerprint)
 		}
 		if s.Upgrades != was.ListDigest && (s.Number <= was.List.Number+1 || slices.ContainsFunc(was.List.Former, forgotten)) {

@@ -32,7 +32,7 @@ type Distrust struct {
 }
 
 // ListChange pairs a member list (Next) with its predecessor (Was). For a merge, Was is the first of the merged lists.
-type ListChange struct{ Was, Next *teamlist.Signed }
+type ListChange struct{ Was, Next *teamlist.SignedList }
 
 // PlanDistrust plans the removal of stolen keys when the time of the theft is unknown. It discards the SSH links and
 // host key pins that those keys signed, and keeps their other changes. "roster" is the team without the keys.
@@ -52,7 +52,7 @@ func (a *Accepted) PlanDistrust(roster teamlist.Roster) *Distrust {
 
 	d.Adopted = a.describe(adopted)
 	d.Dropped = a.describe(dropped)
-	d.Lists = a.listsWhere(func(s *teamlist.Signed) bool { return slices.Contains(d.keys, s.Signer) })
+	d.Lists = a.listsWhere(func(s *teamlist.SignedList) bool { return slices.Contains(d.keys, s.Signer) })
 	return d
 }
 
@@ -70,7 +70,7 @@ func (a *Accepted) PlanDistrustSince(roster teamlist.Roster, arrivals *Arrivals,
 	}
 
 	head := a.Chain.inForce.Head
-	isLate := func(s *teamlist.Signed) bool { return arrivals.isAfter(s.Digest, since) }
+	isLate := func(s *teamlist.SignedList) bool { return arrivals.isAfter(s.Digest, since) }
 	var hidden []string // stolen keys that are already gone from the member list
 	isStolen := func(key string) bool {
 		return (roster.IsFormer(key) && !head.IsFormer(key)) || slices.Contains(hidden, key)
@@ -79,7 +79,7 @@ func (a *Accepted) PlanDistrustSince(roster teamlist.Roster, arrivals *Arrivals,
 	late := a.listsWhere(isLate)
 	for found := -1; found != len(hidden); {
 		found = len(hidden)
-		d.Roster = a.Chain.chain.Undo(head.Roster, a.Chain.inForce.Lists(), func(s *teamlist.Signed) bool { return isStolen(s.Signer) && isLate(s) })
+		d.Roster = a.Chain.chain.UndoSuspectLists(head.Roster, a.Chain.inForce.Lists(), func(s *teamlist.SignedList) bool { return isStolen(s.Signer) && isLate(s) })
 		for _, former := range head.Former {
 			key := former.Fingerprint
 			returns := slices.Contains(d.Roster.Returned, key)
@@ -100,8 +100,8 @@ func (a *Accepted) PlanDistrustSince(roster teamlist.Roster, arrivals *Arrivals,
 		}
 	}
 
-	d.Roster.Replace(&head.Roster, now)
-	d.Lists = a.listsWhere(func(s *teamlist.Signed) bool { return isStolen(s.Signer) && !isLate(s) })
+	d.Roster.PrepareToReplace(&head.Roster, now)
+	d.Lists = a.listsWhere(func(s *teamlist.SignedList) bool { return isStolen(s.Signer) && !isLate(s) })
 
 	d.keys = append(a.revokedKeys(&d.Roster), hidden...)
 	isDropped := func(c acceptedChange) bool {
@@ -172,7 +172,7 @@ func (a *Accepted) revokedKeys(next *teamlist.Roster) (keys []string) {
 	return keys
 }
 
-func (a *Accepted) listsWhere(matches func(*teamlist.Signed) bool) (changes []ListChange) {
+func (a *Accepted) listsWhere(matches func(*teamlist.SignedList) bool) (changes []ListChange) {
 	for _, s := range a.Chain.inForce.Lists() {
 		if len(s.Previous) > 0 && matches(s) {
 			changes = append(changes, ListChange{Was: a.Chain.chain.List(s.Previous[0]), Next: s})

@@ -29,7 +29,7 @@ type Image struct {
 	Name    string            `toml:"name"`
 	Made    time.Time         `toml:"made"`
 	By      string            `toml:"by"`     // the name of the member who made it
-	Sealed  string            `toml:"sealed"` // join.Image.Seal, encrypted for the team's key, in base64
+	Sealed  string            `toml:"sealed"` // join.Image.SealSecret, encrypted for the team's key, in base64
 	Retired bool              `toml:"retired,omitempty"`
 }
 
@@ -46,7 +46,7 @@ func (i *Image) Open(teamKeys []*depot.Key) (join.Image, bool) {
 	sealed, _ := base64.StdEncoding.DecodeString(i.Sealed) // a damaged value fails to decrypt below
 	for _, private := range teamKeys {
 		if seal, err := private.Open(sealed); err == nil {
-			return join.Image{Seal: secret.FromString(string(seal)), Signing: i.Key}, true
+			return join.Image{SealSecret: secret.FromString(string(seal)), SigningKey: i.Key}, true
 		}
 	}
 	return join.Image{}, false
@@ -67,11 +67,11 @@ func (r *reader) applyImages(c acceptedChange) {
 
 // AddImage records a new image in a team with a chain.
 func (w Writer) AddImage(name, by string, image join.Image, now time.Time) error {
-	sealed, err := depot.Seal([]string{w.Accepted.View.Chain.Key}, []byte(image.Seal.Reveal()))
+	sealed, err := depot.Seal([]string{w.Accepted.View.Chain.Key}, []byte(image.SealSecret.Reveal()))
 	if err != nil {
 		return err
 	}
-	record := Image{Key: image.Signing, Name: name, Made: now.UTC().Truncate(time.Second), By: by, Sealed: base64.StdEncoding.EncodeToString(sealed)}
+	record := Image{Key: image.SigningKey, Name: name, Made: now.UTC().Truncate(time.Second), By: by, Sealed: base64.StdEncoding.EncodeToString(sealed)}
 	return w.writeChange(change{Header: w.nextHeader(), Images: []Image{record}})
 }
 

@@ -26,14 +26,14 @@ func TestImageOutlastsItsMaker(t *testing.T) { // R7
 	dana.editList(false, removing(mo.person))
 	dana.wantProblem("")
 
-	record := dana.accepted.Chain.Images[image.Signing]
-	if got, fits := record.Open(dana.teamKeys); !fits || got.Seal.Reveal() != image.Seal.Reveal() || record.By != "mo" {
+	record := dana.accepted.Chain.Images[image.SigningKey]
+	if got, fits := record.Open(dana.teamKeys); !fits || got.SealSecret.Reveal() != image.SealSecret.Reveal() || record.By != "mo" {
 		t.Errorf("cannot open %+v", record)
 	}
 
 	later := mo.addImage()
 	dana.pull(mo)
-	if _, counts := dana.accepted.Chain.Images[later.Signing]; counts {
+	if _, counts := dana.accepted.Chain.Images[later.SigningKey]; counts {
 		t.Error("a person who has left has added an image")
 	}
 }
@@ -43,14 +43,14 @@ func TestRetirementCannotBeUndone(t *testing.T) { // R7, R46
 	image := dana.addImage()
 	before := dana.snapshot()
 	mo.pull(dana)
-	must(t, mo.writer().RetireImages([]Image{mo.accepted.Chain.Images[image.Signing]}))
+	must(t, mo.writer().RetireImages([]Image{mo.accepted.Chain.Images[image.SigningKey]}))
 	dana.pull(mo)
 	dana.editList(false, removing(mo.person))
 	must(t, dana.writer().AddImage("kiosk", "dana", image, time.Now()))
 	ada.pull(dana)
 	dana.checkOut(before)
 	for _, c := range []*computer{dana, ada} {
-		if !c.accepted.Chain.Images[image.Signing].Retired {
+		if !c.accepted.Chain.Images[image.SigningKey].Retired {
 			t.Errorf("%s would approve the image's copies", c.name)
 		}
 	}
@@ -61,7 +61,7 @@ func TestImageLeavesNoSecretAndNoNewFieldOfState(t *testing.T) {
 	image := dana.addImage()
 	files, _ := filepath.Glob(filepath.Join(dana.dir, ImagesDir, "*"))
 	record, err := os.ReadFile(files[0])
-	if err != nil || bytes.Contains(record, []byte(image.Seal.Reveal())) {
+	if err != nil || bytes.Contains(record, []byte(image.SealSecret.Reveal())) {
 		t.Errorf("the directory has %s: %v", record, err)
 	}
 	if state, err := json.Marshal(dana.accepted); err != nil || bytes.Contains(bytes.ToLower(state), []byte(`"images":`)) {

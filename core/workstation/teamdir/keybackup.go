@@ -46,7 +46,7 @@ func SignKeyBackup(v *View, teamKeys []*depot.Key, key teamlist.SigningKey) (tea
 	}
 
 	//lint:ignore SA1019 the backup must open with the SSH key alone
-	recipient, err := agessh.ParseRecipient(signerfile.Of(public).Key)
+	recipient, err := agessh.ParseRecipient(signerfile.FullSigner(public).Key)
 	if err != nil {
 		return nil, err
 	}

@@ -11,7 +11,7 @@ import (
 // Race describes two administrators changing the member list at the same time. Theirs reached the depot first, and Ours
 // is still in this workstation's outbox.
 type Race struct {
-	Ours, Theirs *teamlist.Signed
+	Ours, Theirs *teamlist.SignedList
 	// Contested names the members whom both changes affect. If there are any, fleet does not merge the two lists
 	// automatically.
 	Contested []string
@@ -28,9 +28,9 @@ func (m *Mirror) LostRace(a *Accepted, now time.Time) *Race {
 		return nil
 	}
 
-	race := &Race{Ours: ours, Theirs: theirs, Contested: chain.Contested(ours, theirs), Joined: chain.Merge(ours, []*teamlist.Signed{ours, theirs}, now)}
-	if chain.IsVoid(ours, theirs) && chain.Base(ours, theirs).
-		Within(&theirs.Roster) { // a key that we removed wrote their list, and it revokes nothing, so merging is safe
+	race := &Race{Ours: ours, Theirs: theirs, Contested: chain.ContestedMembers(ours, theirs), Joined: chain.Merge(ours, []*teamlist.SignedList{ours, theirs}, now)}
+	if chain.IsVoidSide(ours, theirs) && chain.CommonAncestor(ours, theirs).
+		IsSubsetOf(&theirs.Roster) { // a key that we removed wrote their list, and it revokes nothing, so merging is safe
 		race.Contested = nil
 	}
 

@@ -75,7 +75,7 @@ func (m *Mirror) Store(ctx context.Context, a *Accepted) (sent bool, err error) 
 
 // plannedDeposit is the content of one upload, before encryption.
 type plannedDeposit struct {
-	list      *teamlist.Signed // nil if it has only additions
+	list      *teamlist.SignedList // nil if it has only additions
 	files     map[string]teamlist.File
 	envelopes []depot.Envelope
 }
@@ -92,7 +92,7 @@ func (m *Mirror) planDeposits(a *Accepted, l *ledger) ([]plannedDeposit, error) 
 	}
 
 	own, err := m.ownLists(a, l, files)
-	if err != nil || !own.Has(m.DepotList()) {
+	if err != nil || !own.HasList(m.DepotList()) {
 		maps.DeleteFunc(files, func(name string, _ teamlist.File) bool { return filepath.Dir(name) != PeopleDir })
 		return divide(nil, files), ErrOtherList
 	}
@@ -147,7 +147,7 @@ func (m *Mirror) selectFiles(l *ledger, own *teamlist.InForce, files map[string]
 
 	for name, f := range files {
 		isStored := l.Files[name] != "" && !l.Lacking[name]
-		if isStored || (filepath.Dir(name) == ListsDir && !own.Has(f.Digest())) {
+		if isStored || (filepath.Dir(name) == ListsDir && !own.HasList(f.Digest())) {
 			delete(files, name)
 			os.Remove(m.Outbox.path(name)) // on an error, the next command tries again
 		}
@@ -159,14 +159,14 @@ func (m *Mirror) selectFiles(l *ledger, own *teamlist.InForce, files map[string]
 		}
 	}
 
-	for _, f := range own.Update(m.DepotList()).Lists {
+	for _, f := range own.UpdateSince(m.DepotList()).Lists {
 		files[chainListFile(own.List(f.Digest()))] = f
 	}
 }
 
 // divide splits files into uploads of about packBytes each. Member lists go last, so that no workstation fetches a list
 // before the changes that accompany it.
-func divide(list *teamlist.Signed, files map[string]teamlist.File) (deposits []plannedDeposit) {
+func divide(list *teamlist.SignedList, files map[string]teamlist.File) (deposits []plannedDeposit) {
 	size := packBytes
 	sorted := slices.Sorted(maps.Keys(files))
 	for _, sub := range []string{KeysDir, SettingsDir, MachinesDir, ImagesDir, PeopleDir, ListsDir} {

@@ -67,7 +67,7 @@ func (m *model) deliver(i int, u teamlist.Update) {
 
 // syncMachine does what agentd signers sync does.
 func (m *model) syncMachine(i int, inForce *teamlist.InForce) error {
-	return signers.WithTeamList(m.t.Context(), m.machines[i], inForce.Flat(inForce.ForNewParty()), signers.Now, func(change signers.Change) error {
+	return signers.WithTeamList(m.t.Context(), m.machines[i], inForce.FlatList(inForce.InitialUpdate()), signers.Now, func(change signers.Change) error {
 		_, _, err := signers.Sync(m.machines[i], change.TeamList, false, signers.Now)
 		return err
 	})
@@ -85,7 +85,7 @@ func (m *model) sync(c *computer) {
 		return
 	}
 
-	u := c.accepted.Chain.Given.Update("")
+	u := c.accepted.Chain.Given.UpdateSince("")
 	m.updates = append(m.updates, u)
 	for i := range m.machines {
 		if m.random.IntN(3) == 0 {
@@ -124,7 +124,7 @@ func (m *model) honestStep() {
 func (m *model) mergeIfPossible(c *computer) {
 	c.read()
 	sides := c.accepted.Chain.chain.Heads()
-	if len(sides) > 1 && !slices.ContainsFunc(sides, func(s *teamlist.Signed) bool { return !s.IsAdmin(c.fingerprint()) }) {
+	if len(sides) > 1 && !slices.ContainsFunc(sides, func(s *teamlist.SignedList) bool { return !s.IsAdmin(c.fingerprint()) }) {
 		c.merge()
 	}
 }
@@ -189,7 +189,7 @@ func (m *model) herStep() {
 func (m *model) isDone(list teamlist.Digest) bool {
 	return list != "" && slices.ContainsFunc(m.honest, func(c *computer) bool {
 		follows := func(d teamlist.Digest) bool {
-			return c.accepted.Chain.inForce.Has(d) && c.accepted.Chain.chain.Follows(d, list)
+			return c.accepted.Chain.inForce.HasList(d) && c.accepted.Chain.chain.Follows(d, list)
 		}
 		return !slices.ContainsFunc(m.confirmed, func(all []teamlist.Digest) bool { return !slices.ContainsFunc(all, follows) })
 	})
@@ -251,7 +251,7 @@ func (m *model) check() {
 				m.t.Fatalf("the removal is done, but her key %s works on machine %d", key.name, i)
 			}
 		}
-		if key, works := m.signer(i, m.mo); works && narrowed && !key.Confined() {
+		if key, works := m.signer(i, m.mo); works && narrowed && !key.HasAllowlist() {
 			m.t.Fatalf("mo has all rights again on machine %d", i)
 		}
 	}

@@ -29,15 +29,15 @@ func (v *View) MutualRemovals() (found []string) {
 
 // noteMutualRemovals adds any mutual removals to v.Problems. It puts them first, because the list is truncated and an
 // attacker could otherwise hide them behind many invalid files.
-func (v *View) noteMutualRemovals(chain *teamlist.Chain, head *teamlist.Signed) {
+func (v *View) noteMutualRemovals(chain *teamlist.Chain, head *teamlist.SignedList) {
 	for _, other := range v.Chain.Sides {
 		side := chain.List(other.Pin)
-		base := chain.Base(head, side)
+		base := chain.CommonAncestor(head, side)
 		ours := chain.Between(side.Digest, head.Digest)
 		theirs := chain.Between(head.Digest, side.Digest)
-		followed := slices.IndexFunc(ours, func(s *teamlist.Signed) bool { return base.IsAdmin(s.Signer) && !side.IsAdmin(s.Signer) })
+		followed := slices.IndexFunc(ours, func(s *teamlist.SignedList) bool { return base.IsAdmin(s.Signer) && !side.IsAdmin(s.Signer) })
 
-		ignored := slices.IndexFunc(theirs, func(s *teamlist.Signed) bool { return head.IsFormer(s.Signer) })
+		ignored := slices.IndexFunc(theirs, func(s *teamlist.SignedList) bool { return head.IsFormer(s.Signer) })
 		if followed < 0 || ignored < 0 {
 			continue
 		}

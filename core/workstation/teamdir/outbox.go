@@ -63,7 +63,7 @@ func (o Outbox) AddAccepted(a *Accepted) error {
 }
 
 // HasList reports whether a member list is waiting to be uploaded.
-func (o Outbox) HasList(list *teamlist.Signed) bool { return o.has(chainListFile(list)) }
+func (o Outbox) HasList(list *teamlist.SignedList) bool { return o.has(chainListFile(list)) }
 
 func (o Outbox) has(name string) bool {
 	_, err := os.Lstat(o.path(name))
@@ -110,14 +110,14 @@ func (o Outbox) Deliverable(inForce *teamlist.InForce) *teamlist.InForce {
 		}
 	}
 
-	return inForce.At(head, stored)
+	return inForce.AtList(head, stored)
 }
 
 // onlyAdds reports whether a member list keeps every right that its predecessor granted. It returns false for a team's
 // first list and for a merge.
-func onlyAdds(inForce *teamlist.InForce, list *teamlist.Signed) bool {
+func onlyAdds(inForce *teamlist.InForce, list *teamlist.SignedList) bool {
 	if len(list.Previous) != 1 {
 		return false
 	}
-	return inForce.List(list.Previous[0]).Within(&list.Roster)
+	return inForce.List(list.Previous[0]).IsSubsetOf(&list.Roster)
 }

@@ -112,7 +112,7 @@ func (r *reader) counts(fingerprint string) bool {
 }
 
 func checkSettings(s *Settings) error {
-	if url, err := wire.PlaneURL(s.Plane); err != nil || url != s.Plane {
+	if url, err := wire.NormalizePlaneURL(s.Plane); err != nil || url != s.Plane {
 		return fmt.Errorf("%q is not a valid plane URL", s.Plane)
 	}
 	return checkDepot(s.Depot)

@@ -46,7 +46,7 @@ func (w Writer) ReplaceList(roster teamlist.Roster, trust bool) (Replaced, error
 }
 
 // Merged returns the newest member list on each branch of a fork, and the members that merging them would produce.
-func (a *Accepted) Merged(now time.Time) (sides []*teamlist.Signed, roster teamlist.Roster) {
+func (a *Accepted) Merged(now time.Time) (sides []*teamlist.SignedList, roster teamlist.Roster) {
 	sides = a.Chain.chain.Heads()
 	head := a.Chain.inForce.Head
 	if others := withoutVoid(a.Chain.chain, head, sides); len(others) > 1 { // ignore branches by removed keys, which would block the merge
@@ -56,11 +56,11 @@ func (a *Accepted) Merged(now time.Time) (sides []*teamlist.Signed, roster teaml
 }
 
 // Merge writes the member list that merges the branches of a fork.
-func (w Writer) Merge(sides []*teamlist.Signed, roster teamlist.Roster) (Replaced, error) {
+func (w Writer) Merge(sides []*teamlist.SignedList, roster teamlist.Roster) (Replaced, error) {
 	return w.followLists(roster, true, sides...)
 }
 
-func (w Writer) followLists(roster teamlist.Roster, trust bool, previous ...*teamlist.Signed) (replaced Replaced, err error) {
+func (w Writer) followLists(roster teamlist.Roster, trust bool, previous ...*teamlist.SignedList) (replaced Replaced, err error) {
 	was := w.Accepted.Chain
 	dir := w.Accepted.View.Dir
 	if err := w.checkRoster(&roster); err != nil {
@@ -99,7 +99,7 @@ func (w Writer) followLists(roster teamlist.Roster, trust bool, previous ...*tea
 	adoption, replaced := w.adoption(r, trust)
 	replaced.List = head.Digest
 	if len(adoption.Adopts) > 0 {
-		adoption.Header = Header{Kind: kindChange, Team: string(head.Identity()), List: head.Number, Number: 1}
+		adoption.Header = Header{Kind: kindChange, Team: string(head.TeamDigest()), List: head.Number, Number: 1}
 		if err := w.writeChange(adoption); err != nil {
 			return replaced, err
 		}
@@ -136,7 +136,7 @@ func revokesFullKey(was *teamlist.InForce, next *teamlist.Roster) bool {
 			return true
 		}
 	}
-	return slices.ContainsFunc(next.Former, func(f teamlist.Former) bool { return !was.Head.IsFormer(f.Fingerprint) })
+	return slices.ContainsFunc(next.Former, func(f teamlist.FormerKey) bool { return !was.Head.IsFormer(f.Fingerprint) })
 }
 
 // adoption returns a change that adopts the entries whose signers lose their authority under the new member list.

@@ -214,10 +214,10 @@ func KeyLine(key wire.Signer, person string) string {
 
 // ForMachines returns the member list in the flat form that machines receive when the team has no chain.
 func ForMachines(v *View) signerfile.TeamList {
-	list := signerfile.TeamList{Team: v.List.Team, Number: v.List.Number, Returned: v.List.Returned}
-	list.AuthorizedKeys = v.Settings != nil && v.Settings.AuthorizedKeys
+	list := signerfile.TeamList{Team: v.List.Team, Number: v.List.Number, ReaddedKeys: v.List.Returned}
+	list.SyncAuthorizedKeys = v.Settings != nil && v.Settings.AuthorizedKeys
 	for _, f := range v.List.Former {
-		list.Former = append(list.Former, f.Fingerprint)
+		list.RemovedKeys = append(list.RemovedKeys, f.Fingerprint)
 	}
 
 	for _, person := range v.People {

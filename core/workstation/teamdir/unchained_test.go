@@ -37,7 +37,7 @@ func newPerson(t testing.TB, name string) person {
 }
 
 func (p person) fingerprint() string { return ssh.FingerprintSHA256(p.PublicKey()) }
-func (p person) line() string        { return KeyLine(signerfile.Of(p.PublicKey()), p.name) }
+func (p person) line() string        { return KeyLine(signerfile.FullSigner(p.PublicKey()), p.name) }
 func (p person) member() teamlist.Member {
 	return teamlist.Member{Name: p.name, Keys: []string{p.line()}}
 }
@@ -97,7 +97,7 @@ func (f *fixture) changeList(by person, adopt bool, edit func(*List)) {
 
 func (f *fixture) removeMo(l *List) {
 	l.Members = l.Members[:1]
-	l.Former = append(l.Former, teamlist.Former{Name: "mo", Fingerprint: f.mo.fingerprint(), At: time.Unix(1, 0).UTC()})
+	l.Former = append(l.Former, teamlist.FormerKey{Name: "mo", Fingerprint: f.mo.fingerprint(), At: time.Unix(1, 0).UTC()})
 }
 
 // wantProblem reads the directory. It must refuse a file with these words, or none if "words" is empty.
@@ -264,7 +264,7 @@ func TestAddedKeyAndComputerEndWithTheirSigner(t *testing.T) {
 		t.Fatalf("want three keys and one reader: %+v", v.People)
 	}
 
-	f.changeList(f.dana, true, func(l *List) { l.Former = []teamlist.Former{{Name: "mo", Fingerprint: laptop.fingerprint()}} })
+	f.changeList(f.dana, true, func(l *List) { l.Former = []teamlist.FormerKey{{Name: "mo", Fingerprint: laptop.fingerprint()}} })
 	if v := f.accepted.View; len(ForMachines(&v).Keys) != 2 || len(v.Readers()) != 0 {
 		t.Errorf("the removed laptop still counts: %+v", v.People)
 	}

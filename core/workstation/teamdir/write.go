@@ -54,7 +54,7 @@ func (t target) write(name string, f teamlist.File) error {
 	return writeFile(t.dir, name, f)
 }
 
-func (t target) writeList(s *teamlist.Signed) error {
+func (t target) writeList(s *teamlist.SignedList) error {
 	t.upgraded = t.upgraded || s.Upgraded()
 	return t.write(chainListFile(s), s.File)
 }

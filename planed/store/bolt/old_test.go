@@ -193,7 +193,7 @@ func TestFormat4RecordKeepsReports(t *testing.T) {
 		Instance:     "a",
 		Seq:          9,
 		Digest:       machine.BodyDigest{1},
-		Said:         wire.SaidStopping,
+		Said:         wire.ReportedStopping,
 		Reason:       wire.ReasonUpdate,
 		Since:        at(10, 123456789),
 		Boot:         "b",

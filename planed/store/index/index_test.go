@@ -37,7 +37,7 @@ func randomRow(r *rand.Rand, id string) *machine.Row {
 		Deleted:        seldom(r, &machine.Deleted{}),
 	}
 
-	row.Reported = machine.Reported{Said: pick(r, "", wire.SaidRunning, wire.SaidStopping), ProbedAt: pick(r, time.Time{}, now),
+	row.Reported = machine.Reported{Said: pick(r, "", wire.ReportedRunning, wire.ReportedStopping), ProbedAt: pick(r, time.Time{}, now),
 		Blockers: seldom(r, []wire.Blocker{{Code: "disk"}}, []wire.Blocker{{Code: "disk", Severity: wire.SeverityBlock}, {Code: "disk"}})}
 	row.Reported.Version = pick(r, "", "1", "2")
 	return row

@@ -49,7 +49,7 @@ type search struct {
 
 // run calls s.visit for each selected entry after the given sort key.
 func (x *Index) run(ctx context.Context, s *search, after wire.MachineSortKey) error {
-	if s.start = cmp.Or(s.Name, s.NamePrefix); s.start == "" && !wire.CanStartMachineID(s.Prefix) {
+	if s.start = cmp.Or(s.Name, s.NamePrefix); s.start == "" && !wire.HasMachineIDPrefix(s.Prefix) {
 		s.start = s.Prefix
 	}
 	if after.Name < s.start {
@@ -93,7 +93,7 @@ func (x *Index) step(s *search, after wire.MachineSortKey) (last wire.MachineSor
 func (s *search) lookUp(d *dictionary) {
 	s.must, s.not = s.must[:0], s.not[:0]
 	for _, c := range s.Labels {
-		if t := d.numbers[c.Key][c.Value]; !c.Not {
+		if t := d.numbers[c.Key][c.Value]; !c.Negated {
 			s.must = append(s.must, t)
 		} else if t != 0 {
 			s.not = append(s.not, t)

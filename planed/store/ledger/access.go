@@ -148,7 +148,7 @@ func (s *Ledger) ExpiringKeys(ctx context.Context, now time.Time) ([]wire.Expiri
 	return view(ctx, s, func(t Reader) (keys []wire.ExpiringKey, _ error) {
 		ends := map[string]time.Time{}
 		err := each(t, KeyLimits, func(fingerprint string, limit limitRecord) error {
-			if !limit.ended(now) && limit.ended(now.Add(wire.JobNotice)) {
+			if !limit.ended(now) && limit.ended(now.Add(wire.JobExpiryNotice)) {
 				ends[fingerprint] = limit.Until
 			}
 			return nil

@@ -456,7 +456,7 @@ func (s *Ledger) applyReport(t *tx, o *order.Order, report *wire.OrderReport, r 
 		err = s.installed(t, o, report.Releases, now)
 	}
 
-	_, correction := wire.CorrectionOf(o.Extra.Batch)
+	_, correction := wire.SplitCorrectionID(o.Extra.Batch)
 	if err == nil && (o.BringsUpToDate() || correction > 0) && o.Succeeded() {
 		err = t.resolveFailuresBefore(o, now)
 	}

@@ -98,7 +98,7 @@ func (s *Ledger) OpenAbsences(ctx context.Context) (map[string]time.Time, error)
 // Events implements store.Events.
 func (s *Ledger) Events(ctx context.Context, ids []string, since, now time.Time) (wire.Events, error) {
 	return view(ctx, s, func(t Reader) (wire.Events, error) {
-		doc := wire.Events{Schema: wire.SchemaEvents, Dropped: map[string]wire.Time{}, Events: []wire.Event{}}
+		doc := wire.Events{Schema: wire.SchemaEvents, DroppedUntil: map[string]wire.Time{}, Events: []wire.Event{}}
 		plane := historyOf(t, planeHistory)
 		if plane.Began != 0 {
 			doc.RecordedSince = wire.TimeOf(time.Unix(plane.Began, 0))
@@ -115,7 +115,7 @@ func (s *Ledger) Events(ctx context.Context, ids []string, since, now time.Time)
 				if r := rows[id]; r != nil {
 					addHistory(&doc, r, historyOf(t, id), since, now)
 				}
-				doc.Machines++
+				doc.MachinesCovered++
 				if len(doc.Events) >= enoughEvents {
 					doc.Sort()
 					return doc, nil
@@ -134,6 +134,6 @@ func addHistory(doc *wire.Events, r *machine.Row, log history.Log, since, now ti
 	log.OpenMissing(present, r.LastCheckIn)
 	doc.Events = append(doc.Events, log.Events(wire.MachineSortKey{Name: r.Name, ID: r.ID}, since, now)...)
 	if log.Dropped > max(0, since.Unix()) {
-		doc.Dropped[r.ID] = wire.Time{Time: time.Unix(log.Dropped, 0)}
+		doc.DroppedUntil[r.ID] = wire.Time{Time: time.Unix(log.Dropped, 0)}
 	}
 }

@@ -73,7 +73,7 @@ func latestAttempt(t Reader, o *order.Order) (*order.Order, error) {
 }
 
 // resolveFailuresBefore resolves the failed updates of an agent or a list that a later update has made good, and the failures
-// that a batch corrects (see wire.Corrects). Any submitter can claim either, so a limited person's order resolves nothing of others.
+// that a batch corrects (see wire.IsCorrectionOf). Any submitter can claim either, so a limited person's order resolves nothing of others.
 func (t *tx) resolveFailuresBefore(success *order.Order, now time.Time) error {
 	person, _, err := get[personRecord](t, Persons, success.Extra.Person(success.Submitter))
 	if err != nil {
@@ -90,7 +90,7 @@ func (t *tx) resolveFailuresBefore(success *order.Order, now time.Time) error {
 		counts := person.person("").Role != wire.RoleLimited || o.Submitter == success.Submitter
 		updates := o.BringsUpToDate() && o.Extra.Kind == success.Extra.Kind
 		unresolved := (o.Failed(now) || o.Voided()) && !o.Extra.Resolved
-		if counts && (updates || wire.Corrects(success.Extra.Batch, o.Extra.Batch)) && unresolved {
+		if counts && (updates || wire.IsCorrectionOf(success.Extra.Batch, o.Extra.Batch)) && unresolved {
 			o.Extra.Resolved = true
 			t.putRecords(o)
 		}

@@ -107,7 +107,7 @@ func (h *Hot) CheckIn(c *store.CheckIn) (out store.CheckInResult, lazy LazyWrite
 	}
 
 	clones := h.clones
-	c.Two = clones.Observe(c.Mark.Instance, c.Mark.Mark, c.GivenMark()) && !h.two
+	c.Two = clones.Observe(c.Mark.Instance, c.Mark.LastMark, c.GivenMark()) && !h.two
 	plain := out.Validity == machinecred.Current && h.Credential.Proven && !c.Two &&
 		h.said && h.instance == padded(c.Mark.Instance) && c.HasBody(h.body) && h.gate == c.Gate
 	if c.Short && !plain {

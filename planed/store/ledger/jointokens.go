@@ -118,14 +118,14 @@ func (s *Ledger) JoinTokens(ctx context.Context, now time.Time) (wire.JoinTokens
 			return nil
 		})
 		if err == nil {
-			all.Replaced, err = replacements(t)
+			all.ReplacedAt, err = replacements(t)
 		}
 
 		return all, err
 	})
 }
 
-// replacements returns wire.JoinTokens.Replaced.
+// replacements returns wire.JoinTokens.ReplacedAt.
 func replacements(t Reader) (map[string]wire.Time, error) {
 	times := map[string]wire.Time{}
 	for _, kind := range []string{wire.MaterialGate, wire.MaterialURL, wire.MaterialTrust} {

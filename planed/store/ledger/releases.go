@@ -172,7 +172,7 @@ func (s *Ledger) stopCatchingUp(ctx context.Context, number uint64, now time.Tim
 func latestOrders(t Reader) (map[uint64]bool, error) {
 	var batches []uint64
 	err := each(t, Releases, func(_ string, r order.Release) error {
-		if !r.Latest.Release.Removes() {
+		if !r.Latest.Release.IsRemoval() {
 			batches = append(batches, r.Batch, r.Promoting)
 		}
 		return nil
@@ -235,7 +235,7 @@ func (n *submission) storeVersion(o *order.Order, events []audit.Event) error {
 // installed cancels and unlists the orders that the success of a release's order has outdated.
 func (s *Ledger) installed(t *tx, o *order.Order, reported []wire.MachineRelease, now time.Time) error {
 	confirmed := o.ConfirmedBy(reported)
-	if !confirmed && (o.Extra.Rank == order.RankOther || !o.Extra.Release.Removes()) {
+	if !confirmed && (o.Extra.Rank == order.RankOther || !o.Extra.Release.IsRemoval()) {
 		t.unlistVersion(o.Number, o.Extra)
 		return nil
 	}

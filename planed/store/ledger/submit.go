@@ -167,7 +167,7 @@ func (n *submission) add(sub *wire.OrderSubmission) (store.OrderResult, error) {
 
 	if holder != nil {
 		yields, err := n.yields(holder, r)
-		same := holder.Content == sub.Content && holder.Sees(n.by)
+		same := holder.Content == sub.ContentDigest && holder.Sees(n.by)
 		switch {
 		case err != nil:
 			return store.OrderResult{}, err

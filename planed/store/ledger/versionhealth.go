@@ -25,7 +25,7 @@ func healthPrefix(mark wire.ReleaseMark, fails bool) []byte {
 
 func healthKeys(machine string, releases []wire.MachineRelease) (keys [][]byte) {
 	for _, has := range releases {
-		keys = append(keys, append(healthPrefix(has.ReleaseMark, releasestate.FailsCheck(has)), machine...))
+		keys = append(keys, append(healthPrefix(has.ReleaseMark, releasestate.FailsHealthCheck(has)), machine...))
 	}
 	return keys
 }
@@ -57,7 +57,7 @@ const maxLeftFailing = 32
 // leftFailingKey cannot collide with a healthPrefix, which has a number after the name.
 func leftFailingKey(release string) []byte { return []byte(release + "/left") }
 
-// leftFailing returns the numbers of a release's versions with releasestate.Health.LeftFailing, oldest first.
+// leftFailing returns the numbers of a release's versions with releasestate.Health.AbandonedFailing, oldest first.
 func leftFailing(t Reader, release string) (numbers []int64) {
 	for word := range strings.FieldsSeq(string(t.Get(VersionHealth, leftFailingKey(release)))) {
 		number, _ := strconv.ParseInt(word, 10, 64) // no version has the number 0
@@ -66,7 +66,7 @@ func leftFailing(t Reader, release string) (numbers []int64) {
 	return numbers
 }
 
-// setLeftFailing updates releasestate.Health.LeftFailing. It ignores releases that the plane does not know, so that
+// setLeftFailing updates releasestate.Health.AbandonedFailing. It ignores releases that the plane does not know, so that
 // machines cannot fill the table.
 func (t *tx) setLeftFailing(mark wire.ReleaseMark, left bool) {
 	numbers := leftFailing(t.Tx, mark.Name)
@@ -95,32 +95,32 @@ func (t *tx) setLeftFailing(mark wire.ReleaseMark, left bool) {
 func (t *tx) trackDepartures(before, after []wire.MachineRelease) {
 	for _, old := range before {
 		if !slices.ContainsFunc(after, func(has wire.MachineRelease) bool { return has.ReleaseMark == old.ReleaseMark }) {
-			t.setLeftFailing(old.ReleaseMark, releasestate.FailsCheck(old))
+			t.setLeftFailing(old.ReleaseMark, releasestate.FailsHealthCheck(old))
 		}
 	}
 	for _, has := range after {
-		if !releasestate.FailsCheck(has) && !slices.Contains(before, has) {
+		if !releasestate.FailsHealthCheck(has) && !slices.Contains(before, has) {
 			t.setLeftFailing(has.ReleaseMark, false)
 		}
 	}
 }
 
-// heldForHealth returns releasestate.Health.Holds for a version.
+// heldForHealth returns releasestate.Health.BlocksRollout for a version.
 func (b *batchCache) heldForHealth(mark wire.ReleaseMark) (held bool, err error) {
 	if held, known := b.unhealthy[mark]; known {
 		return held, nil
 	}
 
-	health := releasestate.Health{LeftFailing: slices.Contains(leftFailing(b, mark.Name), mark.Number)}
-	if health.Fails, err = hasWitness(b, mark, true); err != nil {
+	health := releasestate.Health{AbandonedFailing: slices.Contains(leftFailing(b, mark.Name), mark.Number)}
+	if health.AnyFailing, err = hasWitness(b, mark, true); err != nil {
 		return false, err
 	}
-	if health.Holds() { // otherwise a passing machine changes nothing
-		health.Passes, err = hasWitness(b, mark, false)
+	if health.BlocksRollout() { // otherwise a passing machine changes nothing
+		health.AnyPassing, err = hasWitness(b, mark, false)
 	}
 
-	b.unhealthy[mark] = health.Holds()
-	return health.Holds(), err
+	b.unhealthy[mark] = health.BlocksRollout()
+	return health.BlocksRollout(), err
 }
 
 func isReplaced(r *machine.Row) bool {
@@ -131,7 +131,7 @@ func isReplaced(r *machine.Row) bool {
 // hasWitness reports whether a machine in service has a version with this result of its check.
 func hasWitness(t Reader, mark wire.ReleaseMark, fails bool) (bool, error) {
 	agrees := func(has wire.MachineRelease) bool {
-		return has.ReleaseMark == mark && releasestate.FailsCheck(has) == fails
+		return has.ReleaseMark == mark && releasestate.FailsHealthCheck(has) == fails
 	}
 
 	// The first machine nearly always decides, so do not list thousands.

@@ -27,7 +27,7 @@ func TestLargeBatchNeedsFewRoundTrips(t *testing.T) {
 	db := pgtest.NewDatabase(t)
 	proxy := pgtest.NewProxy(t, db.Server.Addr)
 	s := open(t, db.DSN(proxy.Addr), Options{Offline: true, Now: atBase}) // without heartbeats, only the test sends statements
-	boxes := storetest.ManyBoxes(t, s, 2*wire.MaxBatchPart)
+	boxes := storetest.ManyBoxes(t, s, 2*wire.MaxOrdersPerRequest)
 
 	// A message that ends with Sync, "S" and the length 4, makes the client wait for the server.
 	var trips atomic.Int64

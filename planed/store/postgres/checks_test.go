@@ -46,7 +46,7 @@ func admit(t testing.TB, s *Store, n int) (boxes []*box) {
 
 func (b *box) checkIn(s *Store, at time.Time) (machinecred.Validity, error) {
 	b.seq++
-	c := machine.CheckIn{Presented: machine.Bearer(b.key), Mark: wire.CheckHeader{Instance: b.run, Seq: b.seq, Mark: b.mark}, Digest: [16]byte{b.body}, At: at}
+	c := machine.CheckIn{Presented: machine.Bearer(b.key), Mark: wire.CheckHeader{Instance: b.run, Seq: b.seq, LastMark: b.mark}, Digest: [16]byte{b.body}, At: at}
 	rand.Read(c.Given[:])
 	b.mark = string(c.Given[:])
 	did, err := s.CheckIn(context.Background(), store.CheckIn{Machine: b.id, MinInterval: b.minInterval, CheckIn: c,

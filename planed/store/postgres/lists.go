@@ -93,7 +93,7 @@ func (q *search) from() string {
 
 	labels := map[bool][][]byte{}
 	for _, l := range q.Labels {
-		labels[l.Not] = append(labels[l.Not], []byte(l.Key+"="+l.Value))
+		labels[l.Negated] = append(labels[l.Negated], []byte(l.Key+"="+l.Value))
 	}
 
 	if must := labels[false]; must != nil {

@@ -105,7 +105,7 @@ func newRollout(t *testing.T, f Fixture, machines int, pacing wire.Pacing) *roll
 
 // orderFor returns an order that expires after a day.
 func orderFor(b *Box, id string) wire.OrderSubmission {
-	return wire.OrderSubmission{Machine: b.ID, ID: id, Content: secret.FromString(id).Digest().Hex(),
+	return wire.OrderSubmission{Machine: b.ID, ID: id, ContentDigest: secret.FromString(id).Digest().Hex(),
 		ExpiresAt: wire.Time{Time: Base.Add(24 * time.Hour)}, Sealed: []byte("sealed " + id)}
 }
 

@@ -34,7 +34,7 @@ func credentialKinds(t *testing.T, fx Fixture) { // R23, R27
 			Machine: id,
 			CheckIn: machine.CheckIn{Presented: by, Mark: wire.CheckHeader{Instance: "i", Seq: seq}, At: Base.Add(time.Minute)},
 			Body: func() (*wire.CheckBody, error) {
-				return &wire.CheckBody{Lifecycle: wire.Lifecycle{State: wire.SaidRunning}}, nil
+				return &wire.CheckBody{Lifecycle: wire.Lifecycle{State: wire.ReportedRunning}}, nil
 			},
 		})
 		if err != nil {

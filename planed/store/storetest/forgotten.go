@@ -23,7 +23,7 @@ func startedOrderIsNeverHandedOutAgain(t *testing.T, f Fixture) { // R38
 
 	// The machine takes its report back, because it could not create the session.
 	r.report(box, "up", running)
-	r.report(box, "up", &wire.OrderReport{State: wire.OrderWaiting, Code: wire.CodeBusy, Claim: 1})
+	r.report(box, "up", &wire.OrderReport{State: wire.OrderWaiting, Code: wire.CodeBusy, ClaimNumber: 1})
 	is("waiting ")
 	r.now = r.now.Add(time.Minute)
 	r.gets(box, "up")

@@ -64,7 +64,7 @@ func ManyBoxes(t testing.TB, s Importer, n int) (boxes []*Box) {
 // SubmitTo submits a batch of Owner in parts, as fleet does. The orders have the ID of the batch and take 1 KiB.
 func SubmitTo(t testing.TB, s store.Store, id string, pacing wire.Pacing, boxes []*Box) {
 	t.Helper()
-	for part := range slices.Chunk(boxes, wire.MaxBatchPart) {
+	for part := range slices.Chunk(boxes, wire.MaxOrdersPerRequest) {
 		sub := &wire.BatchSubmission{ID: id, Pacing: pacing, Size: len(boxes)}
 		for _, b := range part {
 			o := orderFor(b, id)

@@ -91,7 +91,7 @@ func selectionFollowsChanges(t *testing.T, f Fixture) {
 			{store.Selection{Owner: "mo"}, "web web2"},
 			{old, ""},
 			{store.Selection{Labels: wire.Selector{{Key: "env", Value: "prod"}}}, "db web"},
-			{store.Selection{Labels: wire.Selector{{Key: "env", Value: "prod", Not: true}}, Owner: "dana"}, "new"},
+			{store.Selection{Labels: wire.Selector{{Key: "env", Value: "prod", Negated: true}}, Owner: "dana"}, "new"},
 			{store.Selection{Blocker: "disk_floor"}, "db"},
 			{store.Selection{AgentVersion: "v-old"}, "web2"},
 			{store.Selection{Presence: wire.Never}, "new"},

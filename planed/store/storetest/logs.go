@@ -98,12 +98,12 @@ func probeRequests(t *testing.T, f Fixture) { // R16
 
 	b := newBox(t, s, Owner)
 	first, second := b.sendRequest(t, s, wire.RequestProbe, 0), b.sendRequest(t, s, wire.RequestProbe, 0)
-	b.Body.Echo.Probe = &first.Probe
+	b.Body.EchoedRequests.Probe = &first.Probe
 	if got := b.send(t, s, b.Secret, Base).Asked; !got.Probe.Equal(second.Probe) {
 		t.Fatal(got)
 	}
 
-	b.Body.Echo.Probe = &second.Probe
+	b.Body.EchoedRequests.Probe = &second.Probe
 	if got := b.send(t, s, b.Secret, Base).Asked; !got.Probe.IsZero() {
 		t.Fatal(got)
 	}

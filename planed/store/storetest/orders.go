@@ -19,11 +19,11 @@ import (
 func submit(t *testing.T, s store.Store, b *Box, id string, by machine.By, change func(*wire.OrderSubmission)) *order.Order {
 	t.Helper()
 	sub := &wire.OrderSubmission{
-		Machine:   b.ID,
-		ID:        id,
-		Content:   secret.FromString(id).Digest().Hex(),
-		ExpiresAt: wire.Time{Time: Base.Add(time.Hour)},
-		Sealed:    []byte("sealed " + id),
+		Machine:       b.ID,
+		ID:            id,
+		ContentDigest: secret.FromString(id).Digest().Hex(),
+		ExpiresAt:     wire.Time{Time: Base.Add(time.Hour)},
+		Sealed:        []byte("sealed " + id),
 	}
 
 	if change != nil {
@@ -192,7 +192,7 @@ func sameOrderIsSubmittedOnce(t *testing.T, f Fixture) { // R38
 
 	b := newBox(t, s, Owner)
 	first := submit(t, s, b, "a", Member, nil)
-	sub := &wire.OrderSubmission{Machine: b.ID, ID: "a", Content: first.Content, ExpiresAt: wire.Time{Time: Base.Add(2 * time.Hour)}, Sealed: []byte("later")}
+	sub := &wire.OrderSubmission{Machine: b.ID, ID: "a", ContentDigest: first.Content, ExpiresAt: wire.Time{Time: Base.Add(2 * time.Hour)}, Sealed: []byte("later")}
 	o, created, err := s.SubmitOrder(t.Context(), sub, Member, Base.Add(time.Minute))
 	if err != nil || created || o.Number != first.Number || !o.ExpiresAt.Equal(first.ExpiresAt) {
 		t.Error(o, created, err)
@@ -202,7 +202,7 @@ func sameOrderIsSubmittedOnce(t *testing.T, f Fixture) { // R38
 		t.Errorf("unexpected result when another person submits the same order: %v", err)
 	}
 
-	sub.Content = secret.FromString("other").Digest().Hex()
+	sub.ContentDigest = secret.FromString("other").Digest().Hex()
 	if _, _, err := s.SubmitOrder(t.Context(), sub, Member, Base); !errors.Is(err, order.ErrTaken) {
 		t.Error(err)
 	}

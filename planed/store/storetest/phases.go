@@ -25,10 +25,10 @@ func phaseOnlyAdvances(t *testing.T, f Fixture) {
 	r.gets(b, "up")
 	for _, received := range []int64{10, 20} {
 		r.report(b, "up", &wire.OrderReport{State: wire.OrderRunning, Phase: wire.PhaseDownload,
-			Download: &wire.OrderDownload{ReceivedBytes: received, SizeBytes: 15, Stuck: wire.StuckSilent}})
+			Download: &wire.OrderDownload{ReceivedBytes: received, SizeBytes: 15, StuckReason: wire.StuckSilent}})
 	}
 
-	want := wire.OrderDownload{ReceivedBytes: 15, SizeBytes: 15, Stuck: wire.StuckSilent}
+	want := wire.OrderDownload{ReceivedBytes: 15, SizeBytes: 15, StuckReason: wire.StuckSilent}
 	if got := r.orders(store.OrderFilter{Machine: b.ID}, Owner)[0].View(nil, "", r.now, Base).Download; got == nil || *got != want {
 		t.Errorf("the download is %v, want %v", got, want)
 	}

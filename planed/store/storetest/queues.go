@@ -96,7 +96,7 @@ func stopTravelsUntilAcknowledged(t *testing.T, f Fixture) { // R37
 		digest := sha256.Sum256([]byte(text))
 		return r.offer(b, order.Claim{
 			Have:    []string{"hangs"},
-			Stopped: []wire.StopReceipt{{Order: "hangs", Digest: hex.EncodeToString(digest[:]), Refused: refused}},
+			Stopped: []wire.StopReceipt{{Order: "hangs", Digest: hex.EncodeToString(digest[:]), RefusedReason: refused}},
 		})
 	}
 
@@ -268,7 +268,7 @@ func strangerCannotUseUpID(t *testing.T, f Fixture) {
 	join(t, r.s, "ola", wire.RoleMember, "SHA256:o")
 	r.tell(b, signer)
 
-	other := func(o *wire.OrderSubmission) { o.Content = secret.FromString("other").Digest().Hex() }
+	other := func(o *wire.OrderSubmission) { o.ContentDigest = secret.FromString("other").Digest().Hex() }
 	r.single(b, "refused", Other, other)
 	r.gets(b, "refused")
 	r.report(b, "refused", &wire.OrderReport{State: wire.OrderRefused, Code: wire.OrderSignerUnknown})
@@ -282,7 +282,7 @@ func strangerCannotUseUpID(t *testing.T, f Fixture) {
 			t.Errorf("the signer submits %s: %+v", id, did)
 		}
 		for _, by := range []machine.By{Other, Owner} {
-			if did := r.single(b, id, by, func(o *wire.OrderSubmission) { o.Content = "" }); !errors.Is(did.Err, order.ErrTaken) {
+			if did := r.single(b, id, by, func(o *wire.OrderSubmission) { o.ContentDigest = "" }); !errors.Is(did.Err, order.ErrTaken) {
 				t.Errorf("%s takes the ID %s from a signer: %+v", by.Person, id, did)
 			}
 		}

@@ -24,7 +24,7 @@ func startedRollout(t *testing.T, f Fixture, machines int, pacing wire.Pacing) (
 func (r *rollout) checksIn(b *Box, boot string, body wire.CheckBody) store.CheckInResult {
 	r.Helper()
 	b.Body = body
-	b.Body.Boot = boot
+	b.Body.BootID = boot
 	b.Body.Answers = []string{wire.FeatureBatches}
 	return b.send(r.T, r.s, b.Secret, r.now)
 }

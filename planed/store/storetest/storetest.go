@@ -124,7 +124,7 @@ type Box struct {
 
 // Running returns the check-in body that a running machine sends.
 func Running(blockers ...string) wire.CheckBody {
-	b := wire.CheckBody{Name: "box", Lifecycle: wire.Lifecycle{State: wire.SaidRunning}, Readiness: &wire.CheckReadiness{}}
+	b := wire.CheckBody{Name: "box", Lifecycle: wire.Lifecycle{State: wire.ReportedRunning}, Readiness: &wire.CheckReadiness{}}
 	for _, code := range blockers {
 		b.Readiness.Blockers = append(b.Readiness.Blockers, wire.Blocker{Code: code})
 	}
@@ -133,7 +133,7 @@ func Running(blockers ...string) wire.CheckBody {
 
 // Stopping returns the check-in body that a stopping machine sends.
 func Stopping(reason string) wire.CheckBody {
-	return wire.CheckBody{Lifecycle: wire.Lifecycle{State: wire.SaidStopping, Reason: &reason}}
+	return wire.CheckBody{Lifecycle: wire.Lifecycle{State: wire.ReportedStopping, Reason: &reason}}
 }
 
 // Base is the time that the suite uses as the present. The clock of the store must be close to
@@ -207,7 +207,7 @@ func machineLifecycle(t *testing.T, f Fixture) { // R23
 		}
 	}
 
-	if r := row(t, s, b.ID); !r.LastCheckIn.Equal(at.Add(2*time.Second)) || r.Reported.Said != wire.SaidRunning {
+	if r := row(t, s, b.ID); !r.LastCheckIn.Equal(at.Add(2*time.Second)) || r.Reported.Said != wire.ReportedRunning {
 		t.Fatalf("%+v", r)
 	}
 	if out := b.send(t, s, secret.New("fm_"), at); out.Validity != machinecred.Unknown {
@@ -346,19 +346,19 @@ func sequence(t *testing.T, f Fixture) { // R12
 	say(1, Running(), 1)
 	say(2, Running(), 2)
 	say(5, Running(), 5) // a plain check-in, so its sequence number is only in memory
-	if r := say(3, Stopping(wire.ReasonPerson), 6); r.Reported.Said != wire.SaidRunning || !r.LastCheckIn.Equal(at(5)) {
+	if r := say(3, Stopping(wire.ReasonPerson), 6); r.Reported.Said != wire.ReportedRunning || !r.LastCheckIn.Equal(at(5)) {
 		t.Fatalf("a late check changed something: %+v", r)
 	}
 
-	if r := say(6, Stopping(wire.ReasonPerson), 7); r.Reported.Said != wire.SaidStopping || r.Reported.Reason != wire.ReasonPerson {
+	if r := say(6, Stopping(wire.ReasonPerson), 7); r.Reported.Said != wire.ReportedStopping || r.Reported.Reason != wire.ReasonPerson {
 		t.Fatalf("%+v", r)
 	}
-	if r := say(4, Running(), 8); r.Reported.Said != wire.SaidStopping {
+	if r := say(4, Running(), 8); r.Reported.Said != wire.ReportedStopping {
 		t.Fatalf("%+v", r)
 	}
 
 	b.Instance = "b"
-	if r := say(1, Running(), 9); r.Reported.Said != wire.SaidRunning || !r.LastCheckIn.Equal(at(9)) {
+	if r := say(1, Running(), 9); r.Reported.Said != wire.ReportedRunning || !r.LastCheckIn.Equal(at(9)) {
 		t.Fatalf("%+v", r)
 	}
 }

@@ -327,7 +327,7 @@ func (w *world) boot(h *host) {
 
 	store := credential.Open(credential.Dir(h.dir))
 	loop := &check.Loop{Store: store, Log: noLog,
-		Body: func() wire.CheckBody { return wire.CheckBody{Have: store.Status().AppliedVersions} },
+		Body: func() wire.CheckBody { return wire.CheckBody{HaveMaterial: store.Status().AppliedVersions} },
 		Dial: func(p credential.Plane, gate *wire.CredentialGate) (check.Plane, error) {
 			return w.network.agentClient(p, gate, nil), nil
 		},

@@ -273,7 +273,7 @@ func (w *world) repair() {
 func (w *world) repairOne(it advice.Item) {
 	if it.Kind == "rotation_undone" {
 		w.finishDrill()
-		if w.gateStatus().Back { // the backup has an abort in progress, which retires the revived token
+		if w.gateStatus().RollingBack { // the backup has an abort in progress, which retires the revived token
 			w.run("rotate gate --leave-absent")
 		} else {
 			w.follow(it, "rotate")

@@ -52,7 +52,7 @@ func (w *world) cronGate() {
 	rejected := slices.ContainsFunc(w.machines, func(m *machine) bool { return m.host.isOn() && !m.host.checksIn() })
 	r := w.cron("rotate gate --leave-absent --quiet --timeout 90s")
 	mailed := rejected && strings.Contains(r.stderr, "unknown callers")
-	if r.exit != 0 && !mailed && !w.gateStatus().Back {
+	if r.exit != 0 && !mailed && !w.gateStatus().RollingBack {
 		w.failf("the cron line failed")
 	}
 }
@@ -180,7 +180,7 @@ func (w *world) stageGate() {
 func (w *world) revertGateFile() {
 	old := pick(w, w.secrets.gates)
 	w.tellf("version %d of the gate token file is written back", old.Version)
-	w.write(w.plane.gateFile, []byte(old.Line()))
+	w.write(w.plane.gateFile, []byte(old.FileContent()))
 	if w.oneIn(2) {
 		w.check(removeIfPresent(w.plane.gateFile + ".secondary"))
 	}

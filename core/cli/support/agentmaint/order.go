@@ -38,7 +38,7 @@ func AgentdOrder(args ...string) Order {
 // ShellOrder returns an order that runs a script with these arguments.
 func ShellOrder(script string, args ...string) Order {
 	work := orderspec.Work{InTurn: true, TimeoutS: int64(orderTimeout.Seconds())}
-	for _, word := range append([]string{"/bin/sh", "-c", script, wire.UpkeepName}, args...) {
+	for _, word := range append([]string{"/bin/sh", "-c", script, wire.UpkeepScriptName}, args...) {
 		work.Argv = append(work.Argv, wire.Exact(word))
 	}
 	return Order{Work: work}

@@ -93,7 +93,7 @@ func (l *LongList[T]) encodeUnscoped(row any) error {
 	if !isMachine {
 		return l.enc.Encode(row)
 	}
-	ref := wire.RefTo(m.ID, m.Name)
+	ref := wire.NewMachineRef(m.ID, m.Name)
 	if l.json {
 		return l.enc.Encode(machineRow{m, ref})
 	}

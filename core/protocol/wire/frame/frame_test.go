@@ -9,7 +9,7 @@ import (
 
 func TestReaderReturnsAppendedFrames(t *testing.T) { // R34
 	var b []byte
-	b = AppendJSON(b, Attach, AttachRequest{From: 7, Writer: "w1"})
+	b = AppendJSON(b, Attach, AttachRequest{From: 7, WriterID: "w1"})
 	b = AppendData(b, Stdout, 1<<40, []byte("out"))
 	b = AppendOffset(b, Ack, 12)
 	b = AppendLost(b, 3, 9)
@@ -27,7 +27,7 @@ func TestReaderReturnsAppendedFrames(t *testing.T) { // R34
 	}
 
 	var a AttachRequest
-	if err := ParseJSON(next(Attach), &a); err != nil || a.From != 7 || a.Writer != "w1" {
+	if err := ParseJSON(next(Attach), &a); err != nil || a.From != 7 || a.WriterID != "w1" {
 		t.Fatalf(`ParseJSON: got %+v, error %v; want From = 7, Writer = "w1" and no error`, a, err)
 	}
 
@@ -76,7 +76,7 @@ func FuzzReader(f *testing.F) {
 		r := NewReader(bytes.NewReader(in))
 		var back []byte
 		for {
-			whole := r.Whole()
+			whole := r.HasFrame()
 			typ, p, err := r.Next()
 			if err != nil {
 				if whole {

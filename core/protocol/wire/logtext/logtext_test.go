@@ -10,7 +10,7 @@ import (
 )
 
 func TestPackKeepsNewestWholeLines(t *testing.T) {
-	full := strings.Repeat("1234567\n", wire.MaxLog/8)
+	full := strings.Repeat("1234567\n", wire.MaxLogBytes/8)
 	for name, c := range map[string]struct {
 		in, want  string
 		truncated bool
@@ -20,7 +20,7 @@ func TestPackKeepsNewestWholeLines(t *testing.T) {
 		"exactly the limit":   {full, full, false},
 		"one line too many":   {"old\n" + full, full, true},
 		"limit inside a line": {full + "new\n", full[8:] + "new\n", true},
-		"one long line":       {strings.Repeat("x", wire.MaxLog) + "\n", "", true},
+		"one long line":       {strings.Repeat("x", wire.MaxLogBytes) + "\n", "", true},
 	} {
 		packed, truncated := Pack([]byte(c.in))
 		if got, err := Unpack(packed); err != nil || string(got) != c.want || truncated != c.truncated {
@@ -30,20 +30,20 @@ func TestPackKeepsNewestWholeLines(t *testing.T) {
 }
 
 func TestPackedNoiseFitsLimit(t *testing.T) {
-	noise := make([]byte, 2*wire.MaxLog)
+	noise := make([]byte, 2*wire.MaxLogBytes)
 	rand.NewChaCha8([32]byte{}).Read(noise)
-	if packed, _ := Pack(noise); len(packed) > wire.MaxLog {
+	if packed, _ := Pack(noise); len(packed) > wire.MaxLogBytes {
 		t.Fatalf("%d bytes", len(packed))
 	}
 }
 
 func FuzzUnpack(f *testing.F) {
-	packed, _ := Pack(bytes.Repeat([]byte("\n"), wire.MaxLog))
+	packed, _ := Pack(bytes.Repeat([]byte("\n"), wire.MaxLogBytes))
 	f.Add(packed)
 	f.Add(packed[:20])
 	f.Add(bytes.Repeat(packed, 3))
 	f.Fuzz(func(t *testing.T, in []byte) {
-		if text, _ := Unpack(in); len(text) > wire.MaxLog {
+		if text, _ := Unpack(in); len(text) > wire.MaxLogBytes {
 			t.Fatalf("%d bytes", len(text))
 		}
 	})

@@ -19,8 +19,8 @@ func New() string {
 	return string(id)
 }
 
-// Is reports whether s has the form of a session ID.
-func Is(s string) bool {
+// IsValid reports whether s has the form of a session ID.
+func IsValid(s string) bool {
 	if len(s) != length || s[:len(prefix)] != prefix {
 		return false
 	}
@@ -34,5 +34,5 @@ func Is(s string) bool {
 
 // IsPrefix reports whether s is a session ID, or the start of one with at least one random letter.
 func IsPrefix(s string) bool {
-	return len(s) > len(prefix) && len(s) <= length && Is(s+letters[:length-len(s)])
+	return len(s) > len(prefix) && len(s) <= length && IsValid(s+letters[:length-len(s)])
 }

@@ -129,13 +129,13 @@ func (w *Work) Sample(env map[string]wire.Exact, input []byte, now time.Time) *w
 // applies those restrictions here, modifying Argv and Phases in place.
 func (w *Work) Confine(by wire.Signer, env map[string]wire.Exact, input []byte, now time.Time) error {
 	sample := w.Sample(env, input, now)
-	if err := order.Allows(by, sample, now); err != nil {
+	if err := order.CheckAllowed(by, sample, now); err != nil {
 		return err
 	}
-	if by.Confined() && len(w.Fetch) > 0 {
+	if by.HasAllowlist() && len(w.Fetch) > 0 {
 		return errors.New("machines enforce --fetch limits only for orders that the limited key signed itself")
 	}
-	order.Confine(by, sample) // the sample shares Argv and Phases with the work
+	order.ApplyLimits(by, sample) // the sample shares Argv and Phases with the work
 	w.GuardFiles = sample.GuardFiles
 	w.Replaces = sample.Replaces
 	return nil

@@ -53,7 +53,7 @@ func (r *Release) AddMachinesTo(work *Authored, v *Revision) {
 	for _, m := range r.Machines {
 		switch has := m.Installed(r.Name); {
 		case has.Number != v.Number || !v.HasCheck():
-		case has.CheckUnbound || !m.Report.Rings: // an agent that predates rings does not track who wrote a check
+		case has.CheckUnbound || !m.Report.SupportsRings: // an agent that predates rings does not track who wrote a check
 			work.Unbound = append(work.Unbound, m.DisplayName())
 		default:
 			work.Checks = append(work.Checks, m.DisplayName())
@@ -75,7 +75,7 @@ func (r *Release) WasAllowed(v *Revision) bool {
 		return false
 	}
 	sample := v.Content.Work.Sample(v.Content.Env, v.Content.Input, r.Rights.Now)
-	return slices.ContainsFunc(r.Rights.past[v.AuthorKey()], func(key wire.Signer) bool { return order.WithinLimits(key, sample) == nil })
+	return slices.ContainsFunc(r.Rights.past[v.AuthorKey()], func(key wire.Signer) bool { return order.CheckLimits(key, sample) == nil })
 }
 
 // WorkOf returns the versions that would be affected if the keys with these fingerprints left the team. There are two

@@ -143,7 +143,7 @@ func (s Selection) setting(m *Machine, allowed bool) Selection {
 func (r *Release) keeps(m *Machine, v *Revision, c Clash) bool {
 	has := m.Installed(r.Name).Number
 	if has == 0 && !m.hasOwnName() { // a replacement stands for its predecessor
-		deleted := Machine{Report: wire.ReleaseMachine{Has: r.Reinstalled[m.ID]}}
+		deleted := Machine{Report: wire.ReleaseMachine{HasReleases: r.Reinstalled[m.ID]}}
 		has = deleted.Installed(r.Name).Number
 		for _, old := range r.Machines {
 			if old.Labels[naming.ReplacedLabel] == m.Name {

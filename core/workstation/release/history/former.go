@@ -13,7 +13,7 @@ import (
 
 // Forgotten returns the version of a release that the machine reports from its former ID. Its number is 0 if there is none.
 func (m *Machine) Forgotten(release string) wire.ReleaseMark {
-	for _, former := range m.Report.Former {
+	for _, former := range m.Report.FormerReleases {
 		if former.Name == release && m.Installed(release).Number == 0 {
 			return former.ReleaseMark
 		}

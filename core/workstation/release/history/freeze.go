@@ -33,7 +33,7 @@ func (r *Release) IsSettingUp(m *Machine) bool {
 	admitted := m.Report.AdmittedAt.Time
 	isNew := admitted.IsZero() || r.Rights.Now.Sub(admitted) < newFor
 	cameLater := r.Exists() && admitted.UnixMilli() > r.First()
-	if len(m.Report.Has) == 0 { // a spare may be unused for months, and a new machine may be older than the release
+	if len(m.Report.HasReleases) == 0 { // a spare may be unused for months, and a new machine may be older than the release
 		return isNew || cameLater
 	}
 

@@ -18,7 +18,7 @@ func TestOnlyFirstSetUpIsExempt(t *testing.T) { // R53
 		}
 	}
 
-	hasOther := reports(func(m *wire.ReleaseMachine) { m.Has = make([]wire.MachineRelease, 1) })
+	hasOther := reports(func(m *wire.ReleaseMachine) { m.HasReleases = make([]wire.MachineRelease, 1) })
 	basis := func(setUp bool) func(*wire.OrderRecord) {
 		return func(o *wire.OrderRecord) { o.Basis = &wire.OrderBasis{SetUp: setUp} }
 	}

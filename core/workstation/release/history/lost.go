@@ -27,7 +27,7 @@ type Gap struct {
 // IsAhead reports whether a revision number, which is a timestamp, is so far in the future that machines would refuse
 // it.
 func IsAhead(number int64, now time.Time) bool {
-	return number > now.Add(wire.MaxOrderAhead).UnixMilli()
+	return number > now.Add(wire.MaxOrderClockAhead).UnixMilli()
 }
 
 // VersionMention is evidence from outside the depot that a version exists. Source says who mentions it.
@@ -44,7 +44,7 @@ func VersionMentions(remembered map[string]int64, machines []*Machine, report wi
 	}
 
 	for _, m := range machines {
-		for _, has := range m.Report.Has {
+		for _, has := range m.Report.HasReleases {
 			all = append(all, VersionMention{m.DisplayName(), has.ReleaseMark})
 			if has.Entry > has.Number {
 				all = append(all, VersionMention{m.DisplayName(), wire.ReleaseMark{Name: has.Name, Number: has.Entry}})

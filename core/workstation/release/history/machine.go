@@ -77,8 +77,8 @@ func (m *Machine) NeverJoins() bool { return m.Report.Admission != nil && m.Repo
 
 // Installed returns the machine's version of a release. Its number is 0 if there is none.
 func (m *Machine) Installed(release string) wire.MachineRelease {
-	if i := slices.IndexFunc(m.Report.Has, func(has wire.MachineRelease) bool { return has.Name == release }); i >= 0 {
-		return m.Report.Has[i]
+	if i := slices.IndexFunc(m.Report.HasReleases, func(has wire.MachineRelease) bool { return has.Name == release }); i >= 0 {
+		return m.Report.HasReleases[i]
 	}
 	return wire.MachineRelease{}
 }
@@ -91,12 +91,12 @@ func (m *Machine) OrderFor(v *Revision) *wire.OrderRecord {
 // RepeatOf returns the latest order that installs the machine's current version again, as --again does. It returns nil
 // if there is no such order, or if it succeeded.
 func (m *Machine) RepeatOf(release string) *wire.OrderRecord {
-	return releasestate.OrderFor(m.Report.Repeats, m.Installed(release).ReleaseMark)
+	return releasestate.OrderFor(m.Report.RepeatOrders, m.Installed(release).ReleaseMark)
 }
 
 // WaitingFor returns the machine's orders for a release that are still queued at the plane.
 func (m *Machine) WaitingFor(release string) []wire.OrderRecord {
-	return slices.DeleteFunc(slices.Concat(m.Report.Orders, m.Report.Repeats), func(o wire.OrderRecord) bool {
+	return slices.DeleteFunc(slices.Concat(m.Report.Orders, m.Report.RepeatOrders), func(o wire.OrderRecord) bool {
 		return o.Release == nil || o.Release.Name != release || o.State != wire.OrderWaiting
 	})
 }
@@ -131,6 +131,6 @@ func (m *Machine) WithOutdated(outdated func(wire.OrderRecord) bool) *Machine {
 
 	after := *m
 	after.Report.Orders = cancel(m.Report.Orders)
-	after.Report.Repeats = cancel(m.Report.Repeats)
+	after.Report.RepeatOrders = cancel(m.Report.RepeatOrders)
 	return &after
 }

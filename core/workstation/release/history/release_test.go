@@ -21,7 +21,7 @@ func TestDepotCannotGoBackUnnoticed(t *testing.T) { // R53
 		"a number from next year": {2, 2, historytest.Now.AddDate(1, 0, 0).UnixMilli(), ""},
 	} {
 		r := historytest.Plain("v1 good", "v2 good")
-		historytest.AddMachine(r, "kiosk", 0).Report.Has = []wire.MachineRelease{{ReleaseMark: mark(c.atMachine)}}
+		historytest.AddMachine(r, "kiosk", 0).Report.HasReleases = []wire.MachineRelease{{ReleaseMark: mark(c.atMachine)}}
 		report := wire.ReleaseReport{Latest: []wire.ReleaseMark{mark(c.atPlane)}}
 		r.Gaps = r.FindGaps(history.VersionMentions(map[string]int64{"till": c.remembered, "site": 9}, r.Machines, report, historytest.Now), report)
 		if append(r.Gaps, history.Gap{})[0].KnownBy != c.want || (r.CheckComplete() == nil) != (c.want == "") {

@@ -88,7 +88,7 @@ func (r *Release) Needed(good int) []*Revision {
 		if r.HasRings && a.Target != nil { // the machine may have come from another ring
 			kept[Find(versions, func(earlier *Revision) bool { return a.Target.canReturnTo(earlier) && earlier.Selects(m) })] = true
 		}
-		for _, o := range slices.Concat(m.Report.Orders, m.Report.Repeats) {
+		for _, o := range slices.Concat(m.Report.Orders, m.Report.RepeatOrders) {
 			if o.Release != nil && o.Release.Name == r.Name && !wire.OrderEnded(o.State) {
 				kept[r.Revision(o.Release.Number)] = true
 			}

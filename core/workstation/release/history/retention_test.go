@@ -107,7 +107,7 @@ func TestHotfixKeepsVersionOfFrozenMachine(t *testing.T) { // R53
 		"fix1 good ring=beta", "fix2 good ring=beta", "fix3 good ring=beta")
 	m := r.MachineNamed("pilot")
 	m.Labels[releasestate.FreezeLabel] = r.Name
-	install := func(v *history.Revision) { m.Report.Has = []wire.MachineRelease{{ReleaseMark: v.Mark()}} }
+	install := func(v *history.Revision) { m.Report.HasReleases = []wire.MachineRelease{{ReleaseMark: v.Mark()}} }
 	install(r.Revision(1))
 	for _, name := range []string{"fix1", "fix2", "fix3"} {
 		r.LastNamed(name).Replaces = r.ReplacedOn(r.Machines)

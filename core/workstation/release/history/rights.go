@@ -22,7 +22,7 @@ const (
 // Rights records what each of the team's keys may do now, and what it was allowed to do in the past.
 type Rights struct {
 	Keys   []teamlist.Key // the present keys
-	former []teamlist.Former
+	former []teamlist.FormerKey
 	past   map[string][]wire.Signer // by fingerprint, all rights that a key has had in any list
 	byTag  map[string]string        // the fingerprints in past, by SignerTag
 	Now    time.Time
@@ -30,7 +30,7 @@ type Rights struct {
 
 // NewRights returns the rights at the time "now". "keys" are the current keys, "removed" are those of former members,
 // and "listed" are the keys from every member list that the team has had.
-func NewRights(keys []teamlist.Key, removed []teamlist.Former, listed []teamlist.Key, now time.Time) Rights {
+func NewRights(keys []teamlist.Key, removed []teamlist.FormerKey, listed []teamlist.Key, now time.Time) Rights {
 	t := Rights{keys, removed, map[string][]wire.Signer{}, map[string]string{}, now}
 	byPerson := map[string][]wire.Signer{}
 	for _, key := range slices.Concat(keys, listed) {
@@ -78,7 +78,7 @@ func mayWrite(key wire.Signer, release, kind string) bool {
 	case KindVersion, KindVerdict:
 		return key.MayPublish(release)
 	case KindEntries, KindCopies: // these put files on machines, which a limited key needs permission for
-		mayBringFiles := !key.Confined() || key.Limits.Files
+		mayBringFiles := !key.HasAllowlist() || key.Limits.AllowFiles
 		return key.MayPublish(release) && mayBringFiles
 	}
 	return IsFull(key) // an index can hide the loss of versions, so only a full member may write one
@@ -113,13 +113,13 @@ func (t Rights) WasNarrowed(fingerprint string) bool {
 // Reaches reports whether a key is, or ever was, allowed on the machine whose Machine.AudienceKey is "address". If
 // "address" is empty, it reports whether the key was allowed on all machines.
 func (t Rights) Reaches(fingerprint, address string) bool {
-	return slices.ContainsFunc(t.past[fingerprint], func(key wire.Signer) bool { return key.CountsOn(address) })
+	return slices.ContainsFunc(t.past[fingerprint], func(key wire.Signer) bool { return key.IsValidOn(address) })
 }
 
 // withEarlierScripts returns the key with permission to also run the earlier contents of its allowed scripts.
 // Otherwise, allowing a new deploy.sh would put every version that was published with the old one on hold.
 func (t Rights) withEarlierScripts(key wire.Signer) wire.Signer {
-	if !key.Confined() {
+	if !key.HasAllowlist() {
 		return key
 	}
 

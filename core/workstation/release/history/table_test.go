@@ -108,8 +108,8 @@ func reports(f func(*wire.ReleaseMachine)) change {
 func has(number int64) change {
 	return func(r *history.Release) {
 		v := r.Revision(number)
-		stable(r).Report.Rings = true
-		stable(r).Report.Has = []wire.MachineRelease{{ReleaseMark: v.Mark(), Entry: v.Entries}}
+		stable(r).Report.SupportsRings = true
+		stable(r).Report.HasReleases = []wire.MachineRelease{{ReleaseMark: v.Mark(), Entry: v.Entries}}
 	}
 }
 

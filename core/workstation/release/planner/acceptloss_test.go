@@ -58,7 +58,7 @@ func summaryOf(t *testing.T, r *history.Release) Summary {
 func TestLostBackCanBeRepeated(t *testing.T) { // R53
 	for _, revisions := range []string{historytest.StableAndBeta, "v4 good role=kiosk;v5 good role=kiosk", historytest.StableAndBeta + ";v6 failed ring=beta"} {
 		r, pilot := historytest.AfterLoss(strings.Split(revisions, ";")...)
-		pilot.Report.Has[0].Version = "v4"
+		pilot.Report.HasReleases[0].Version = "v4"
 		rollback, err := ChooseRollback(r, &history.Selection{Selector: "ring=beta"})
 		if err != nil || rollback.To.Version != "v4" || rollback.From != r.Revision(2) {
 			t.Errorf("%s: the rollback is %+v, %v", revisions, rollback.To, err)
@@ -99,7 +99,7 @@ func TestReleaseThatOnlyMachinesHaveNeedsAttention(t *testing.T) {
 func TestUnreportedEntryOfLostVersionCountsAsLost(t *testing.T) { // R53
 	for reported, want := range map[int64]string{0: RemedyEach, 1: "", 9: RemedyEach} {
 		r, pilot := historytest.AfterLoss("v1 good ring=beta each")
-		pilot.Report.Has[0].Entry = reported
+		pilot.Report.HasReleases[0].Entry = reported
 		if got := summaryOf(t, r).Machines[0].Remedy; got != want {
 			t.Errorf("with the entry %d, the remedy is %q", reported, got)
 		}

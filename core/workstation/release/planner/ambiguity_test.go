@@ -98,7 +98,7 @@ func TestAmbiguousNameMovesNoMachineToAnotherRing(t *testing.T) { // R53
 func TestReinstallKeepsReleaseDespiteAmbiguousName(t *testing.T) { // R53
 	tm := newTeam()
 	tm.play("own-id; publish v1 a; install; rename a x; join a")
-	had := tm.machine("x").Report.Has
+	had := tm.machine("x").Report.HasReleases
 	tm.play("delete x; join x")
 	tm.r.Reinstalled = map[string][]wire.MachineRelease{tm.machine("x").ID: had}
 	tm.reread()

@@ -91,7 +91,7 @@ func typable(r *history.Release, ring history.Selection, machines []*history.Mac
 }
 
 // failsCheck reports whether the health check of the machine's installed version is running and failing.
-func (s MachineState) failsCheck() bool { return releasestate.FailsCheck(s.Has) }
+func (s MachineState) failsCheck() bool { return releasestate.FailsHealthCheck(s.Has) }
 
 // failsAtTarget reports whether the machine has the version that it should have, and that version's health check fails.
 func (s MachineState) failsAtTarget() bool {

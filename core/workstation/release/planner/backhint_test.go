@@ -17,7 +17,7 @@ func installedRelease(revisions, unhealthy string) *history.Release {
 	r := historytest.WithRings(strings.Split(revisions, ";")...)
 	for _, m := range r.Machines {
 		if v := r.Candidates().Assign(m).Target; v != nil {
-			m.Report.Has = []wire.MachineRelease{{ReleaseMark: v.Mark(), Unhealthy: strings.Contains(unhealthy, m.Name)}}
+			m.Report.HasReleases = []wire.MachineRelease{{ReleaseMark: v.Mark(), Unhealthy: strings.Contains(unhealthy, m.Name)}}
 		}
 	}
 	return r
@@ -91,7 +91,7 @@ func TestPromotionHeedsChecksOfPilots(t *testing.T) { // R53
 
 func TestFailedRepairDoesNotHideFailingCheck(t *testing.T) { // R53
 	r := installedRelease(historytest.StableAndBeta, "pilot")
-	r.Machines[1].Report.Repeats = []wire.OrderRecord{{State: wire.OrderDone, Exit: new(1), Release: new(r.Mark())}}
+	r.Machines[1].Report.RepeatOrders = []wire.OrderRecord{{State: wire.OrderDone, Exit: new(1), Release: new(r.Mark())}}
 	if _, err := ChoosePromotion(r, "v5", nil); historytest.CodeOf(err) != "version_not_good" {
 		t.Errorf("the promotion gets %v", err)
 	}

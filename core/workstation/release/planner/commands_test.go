@@ -375,22 +375,22 @@ func (tm *team) changeMachines(c command) {
 		case "own-id": // otherwise a former name still selects the machine, as its ID
 			m.ID = "m_" + name
 		case "crash", "recover":
-			for i := range m.Report.Has {
-				m.Report.Has[i].Unhealthy = c.verb == "crash"
+			for i := range m.Report.HasReleases {
+				m.Report.HasReleases[i].Unhealthy = c.verb == "crash"
 			}
 		case "readmit":
-			m.Report = wire.ReleaseMachine{Rings: true, Former: m.Report.Has}
+			m.Report = wire.ReleaseMachine{SupportsRings: true, FormerReleases: m.Report.HasReleases}
 		case "stop-check":
-			m.Report.Has[0].CheckStopped = true
+			m.Report.HasReleases[0].CheckStopped = true
 		case "other-release":
 			other := wire.ReleaseMark{Name: "base", Version: "v1", Number: 1}
-			m.Report.Has = append(m.Report.Has, wire.MachineRelease{ReleaseMark: other})
+			m.Report.HasReleases = append(m.Report.HasReleases, wire.MachineRelease{ReleaseMark: other})
 		case "other-order":
 			m.Report.Orders = append(m.Report.Orders, wire.OrderRecord{State: wire.OrderWaiting, Release: &wire.ReleaseMark{Name: "base", Number: 99}})
 		case "no-entry-number":
-			m.Report.Has[0].Entry = 0
+			m.Report.HasReleases[0].Entry = 0
 		case "old-agent":
-			m.Report.Rings = false
+			m.Report.SupportsRings = false
 		case "old-plane":
 			tm.r.PlaneHasRings, tm.r.PlaneHasBases = false, false
 			tm.r.PlaneHasSwaps = false

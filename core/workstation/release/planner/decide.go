@@ -130,7 +130,7 @@ func (p *Planner) Decide(m *history.Machine) (decisions []Decision) {
 
 // ordersFor returns the orders that a machine lacks.
 func (p *Planner) ordersFor(m MachineState) (orders []Decision) {
-	if m.Lacks && p.mayOrder(m) && !p.awaitsUnsentRollback(m.Machine) && !p.wouldDowngrade(m) {
+	if m.NeedsLastGood && p.mayOrder(m) && !p.awaitsUnsentRollback(m.Machine) && !p.wouldDowngrade(m) {
 		orders = append(orders, Decision{Action: Installs, Reason: Behind, Version: m.Target})
 	}
 
@@ -146,7 +146,7 @@ func (p *Planner) ordersFor(m MachineState) (orders []Decision) {
 		}
 	}
 
-	if m.Renew && m.Latest.Batch != nil {
+	if m.NeedsNewOrder && m.Latest.Batch != nil {
 		orders = append(orders, Decision{Action: Installs, Reason: Missed, Version: m.Latest})
 	}
 	if v := p.outdatedHotfix(m); v != nil {
@@ -181,14 +181,14 @@ func (p *Planner) outdatedHotfix(m MachineState) *history.Revision {
 // for the update. It returns nil if no update is delayed, or if the installed version cannot be installed again.
 func (p *Planner) keptMeanwhile(m MachineState) *history.Revision {
 	isBehind := m.Target != nil && m.Target.Content != nil && p.r.VersionOn(m.Machine).Number < m.Target.Mark().Number
-	if !isBehind || !m.Report.Rings {
+	if !isBehind || !m.Report.SupportsRings {
 		return nil
 	}
 
 	hasWindow := m.Labels[releasestate.WindowLabel] != "" || !m.Target.Content.Work.Window.IsZero()
 	waitsForWindow := hasWindow && !p.Window.DailySet // with --window, the repair would start no earlier than the update
 	isNamed := p.Again != nil && p.Again.NamesMachine(m.Machine)
-	waitsForHealth := p.health[m.Target.Mark().Number].Holds() && !isNamed
+	waitsForHealth := p.health[m.Target.Mark().Number].BlocksRollout() && !isNamed
 	if !waitsForWindow && !waitsForHealth {
 		return nil
 	}
@@ -224,7 +224,7 @@ func (p *Planner) decideRepair(m MachineState, installed *history.Revision) (Act
 		return Installs, ReplacedEntry
 	case mayRepair && m.Has.CheckStopped:
 		return RenewsCheck, CheckStopped
-	case p.Kept[m.Has.Number] && installed.HasCheck() && m.Report.Rings: // an older agent does not track who wrote a check
+	case p.Kept[m.Has.Number] && installed.HasCheck() && m.Report.SupportsRings: // an older agent does not track who wrote a check
 		return RenewsCheck, OtherAuthor
 	}
 

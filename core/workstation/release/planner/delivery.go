@@ -98,7 +98,7 @@ func (d *Delivery) Action() Action {
 	switch {
 	case d.Version.Removes():
 		return Leaves
-	case d.Repeats && d.Content.Env[wire.AgainVariable] == "":
+	case d.Repeats && d.Content.Env[wire.ReinstallEnvVar] == "":
 		return RenewsCheck
 	}
 	return Installs

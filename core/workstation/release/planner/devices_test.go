@@ -25,10 +25,10 @@ func (tm *team) join(c command) error {
 func (tm *team) swap(c command) error {
 	old := tm.machine(c.words[0])
 	labels := maps.Clone(old.Labels)
-	releasestate.NoteFrozenVersions(labels, old.Report.Has)
+	releasestate.AddFrozenVersionLabels(labels, old.Report.HasReleases)
 	old.Labels = map[string]string{naming.ReplacedLabel: old.Name}
 	old.Name = "old-" + old.ID
-	old.Report.Orders, old.Report.Repeats = nil, nil // broken hardware claims nothing
+	old.Report.Orders, old.Report.RepeatOrders = nil, nil // broken hardware claims nothing
 	tm.join(c)
 	tm.machine(c.words[0]).Labels = labels
 	return nil

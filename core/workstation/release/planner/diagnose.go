@@ -67,7 +67,7 @@ func missesCopy(r *history.Release, m MachineState) bool {
 	isCopy := func(v *history.Revision) bool {
 		return v.CopiedFrom != 0 && v.Number > m.Has.Number && v.Selects(m.Machine)
 	}
-	return !m.Report.Rings && m.isUpToDate() && slices.ContainsFunc(r.Revisions, isCopy)
+	return !m.Report.SupportsRings && m.isUpToDate() && slices.ContainsFunc(r.Revisions, isCopy)
 }
 
 func errFrozenEmpty(r *history.Release, m *history.Machine) *fault.Error {

@@ -15,7 +15,7 @@ import (
 // its version, so it would not refuse. A user can insist by naming it in --again.
 func (p *Planner) wouldDowngrade(m MachineState) bool {
 	isNamed := p.Again != nil && p.Again.NamesMachine(m.Machine)
-	return m.Lacks && !isNamed && p.r.FormerVersion(m.Machine).Number > m.Target.Mark().Number
+	return m.NeedsLastGood && !isNamed && p.r.FormerVersion(m.Machine).Number > m.Target.Mark().Number
 }
 
 func errDowngrade(r *history.Release, m MachineState) *fault.Error {

@@ -144,7 +144,7 @@ func (p *Preview) AddExceptions(r *history.Release, d *Delivery) {
 	if overridden != "" {
 		p.AddDoubt(fmt.Sprintf("--window overrides %s on %s", releasestate.WindowLabel, overridden))
 	}
-	if !d.ChangesVersion() || !healthOf(r)[mark.Number].Holds() {
+	if !d.ChangesVersion() || !healthOf(r)[mark.Number].BlocksRollout() {
 		return
 	}
 
@@ -193,10 +193,10 @@ func pin(r *history.Release, m *history.Machine, a history.Assignment) history.A
 // ShownState returns the state for fleet release ls.
 func (s MachineState) ShownState() string {
 	lacksEntry := s.State == releasestate.Behind && s.current() != nil
-	if !s.frozen || s.Lacks || lacksEntry {
+	if !s.frozen || s.NeedsLastGood || lacksEntry {
 		return s.State
 	}
-	return s.WhileFrozen(s.Has)
+	return s.StateWhileFrozen(s.Has)
 }
 
 // isLeftBy reports whether to record rollback.From as taken back (see history.MemberFields.TakesBack). It returns false

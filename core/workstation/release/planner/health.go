@@ -20,7 +20,7 @@ import (
 func healthOf(r *history.Release) map[int64]releasestate.Health {
 	all := map[int64]releasestate.Health{}
 	for _, number := range r.LeftFailing {
-		all[number] = releasestate.Health{LeftFailing: true}
+		all[number] = releasestate.Health{AbandonedFailing: true}
 	}
 
 	for _, m := range r.Machines {
@@ -30,12 +30,12 @@ func healthOf(r *history.Release) map[int64]releasestate.Health {
 
 		has := m.Installed(r.Name)
 		health := all[has.Number]
-		health.Fails = health.Fails || releasestate.FailsCheck(has)
-		health.Passes = health.Passes || !releasestate.FailsCheck(has)
+		health.AnyFailing = health.AnyFailing || releasestate.FailsHealthCheck(has)
+		health.AnyPassing = health.AnyPassing || !releasestate.FailsHealthCheck(has)
 		all[has.Number] = health
 		for _, o := range m.WaitingFor(r.Name) {
 			health := all[o.Release.Number]
-			health.LeftFailing = health.LeftFailing || slices.Contains(o.WaitsFor, wire.OrderWaitsHealth)
+			health.AbandonedFailing = health.AbandonedFailing || slices.Contains(o.WaitsFor, wire.OrderWaitsHealth)
 			all[o.Release.Number] = health
 		}
 	}
@@ -91,7 +91,7 @@ func (p *Planner) isHeldInVain(m *history.Machine, o wire.OrderRecord) bool {
 	return p.inherits(m, target) && target.Mark() == *o.Release
 }
 
-// Halt describes a version whose orders the plane is holding because it is unhealthy. See releasestate.Health.Holds.
+// Halt describes a version whose orders the plane is holding because it is unhealthy. See releasestate.Health.BlocksRollout.
 type Halt struct {
 	Version string
 	Waiting []string  // the names of the machines

@@ -43,7 +43,7 @@ func (p *Planner) isUnselected(m *history.Machine, o wire.OrderRecord) bool {
 	switch {
 	case !p.knowsMembership(m):
 		return false
-	case o.Release.Removes():
+	case o.Release.IsRemoval():
 		return p.belongs(m) && o.Release.Number == m.Installed(p.r.Name).Number
 	}
 	selects := func(v *history.Revision) bool { return v.Mark() == *o.Release && v.Selects(m) }
@@ -59,13 +59,15 @@ func (p *Planner) mustForget(m *history.Machine) bool {
 	if isLeftBehind(p.r, m, p.FormerName) { // fleet rename warns instead
 		return false
 	}
-	return !slices.ContainsFunc(slices.Concat(m.Report.Orders, m.Report.Repeats), func(o wire.OrderRecord) bool {
-		removes := history.IsOrderOf(o, p.r.Name) && o.Release.Removes()
+	return !slices.ContainsFunc(slices.Concat(m.Report.Orders, m.Report.RepeatOrders), func(o wire.OrderRecord) bool {
+		removes := history.IsOrderOf(o, p.r.Name) && o.Release.IsRemoval()
 		return removes && (releasestate.IsOpen(&o) || (releasestate.HasFailed(&o) && !p.Failed))
 	})
 }
 
-func canForget(r *history.Release, m *history.Machine) bool { return m.Report.Rings && r.PlaneHasRings }
+func canForget(r *history.Release, m *history.Machine) bool {
+	return m.Report.SupportsRings && r.PlaneHasRings
+}
 
 // Displaced returns the IDs of the machines that a good version with --only takes out of the release. v can be nil.
 func Displaced(r *history.Release, v *history.Revision) map[string]bool {

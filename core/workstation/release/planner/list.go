@@ -294,7 +294,7 @@ func (p *Planner) remedyFor(m MachineState) string {
 		return ""
 	case m.State == releasestate.Ahead && m.Has.Version == m.Target.Version: // a former pilot that has gone back
 		return ""
-	case m.State == releasestate.Unhealthy && r.HasRings && m.Report.Rings:
+	case m.State == releasestate.Unhealthy && r.HasRings && m.Report.SupportsRings:
 		return RemedyAgain
 	case m.State == releasestate.Unhealthy:
 		return ""
@@ -336,7 +336,7 @@ func (s MachineState) describe() MachineSummary {
 	}
 
 	sum.CheckStopped = s.Has.CheckStopped
-	sum.MachineRef = wire.RefTo(s.ID, s.Name)
+	sum.MachineRef = wire.NewMachineRef(s.ID, s.Name)
 	if s.Target != nil && s.Target.State == history.Good {
 		sum.Target = s.Target.Version
 	}
@@ -355,7 +355,7 @@ func describeVersion(r *history.Release, v *history.Revision) *VersionSummary {
 	sum := &VersionSummary{
 		Version:  v.Version,
 		Number:   v.Mark().Number,
-		SignedAt: wire.Time{Time: v.Mark().Time()},
+		SignedAt: wire.Time{Time: v.Mark().SignedAt()},
 		SignedBy: r.Rights.PersonOf(v.Signer),
 		State:    v.State,
 	}

@@ -252,7 +252,7 @@ func Replace(r *history.Release, machines []MachineState, archives map[string][]
 func lacksEntry(r *history.Release, m *history.Machine) bool {
 	has := m.Installed(r.Name)
 	installed := r.Revision(has.Number)
-	return m.Report.Rings && installed != nil && installed.Entries != 0 && hasReplacement(r, m, max(has.Entry, installed.Entries))
+	return m.Report.SupportsRings && installed != nil && installed.Entries != 0 && hasReplacement(r, m, max(has.Entry, installed.Entries))
 }
 
 // hasReplacement reports whether a member has replaced the per-machine file that a machine got from the set with this

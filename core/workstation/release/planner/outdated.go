@@ -25,7 +25,7 @@ func (p *Planner) whyOutdated(m *history.Machine, o wire.OrderRecord) Reason {
 	switch {
 	case p.isUnselected(m, o):
 		return NotSelected
-	case o.Release.Removes():
+	case o.Release.IsRemoval():
 		return ""
 	case v != nil && v.State == history.Cancelled, changesVersion && p.awaitsUnsentRollback(m):
 		return VersionCancelled

@@ -25,18 +25,18 @@ func (ref *referee) recheck() {
 	for _, m := range ref.r.Machines {
 		eachOrder(m, func(o *wire.OrderRecord) {
 			o.WaitsFor = nil
-			if o.State != wire.OrderWaiting || o.Release.Removes() {
+			if o.State != wire.OrderWaiting || o.Release.IsRemoval() {
 				return
 			}
 
 			repeats := o.Release.Number == m.Installed("till").Number
-			pending := releasestate.Pending{Version: *o.Release, Basis: o.Basis, Window: o.Window, Repeats: repeats}
+			pending := releasestate.PendingOrder{Version: *o.Release, Basis: o.Basis, Window: o.Window, IsReapply: repeats}
 			if pending.ConflictsWith(m.Name, m.Labels) {
 				o.WaitsFor = []string{wire.OrderOutdated}
 				return
 			}
 
-			if !repeats && !o.Basis.Urgent && !o.Basis.Inherited && health[o.Release.Number].Holds() {
+			if !repeats && !o.Basis.Urgent && !o.Basis.Inherited && health[o.Release.Number].BlocksRollout() {
 				o.WaitsFor = []string{wire.OrderWaitsHealth}
 			}
 			ref.checkClaim(m, *o)
@@ -64,7 +64,7 @@ func (ref *referee) trackHealth() map[int64]releasestate.Health {
 		}
 		ref.reported[m.ID] = has
 		h := health[has.Number]
-		health[has.Number] = releasestate.Health{Passes: h.Passes || !has.Unhealthy, Fails: h.Fails || has.Unhealthy}
+		health[has.Number] = releasestate.Health{AnyPassing: h.AnyPassing || !has.Unhealthy, AnyFailing: h.AnyFailing || has.Unhealthy}
 	}
 
 	ref.r.LeftFailing = nil
@@ -73,7 +73,7 @@ func (ref *referee) trackHealth() map[int64]releasestate.Health {
 			ref.r.LeftFailing = append(ref.r.LeftFailing, number)
 		}
 		h := health[number]
-		h.LeftFailing = left
+		h.AbandonedFailing = left
 		health[number] = h
 	}
 

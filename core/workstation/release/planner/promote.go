@@ -137,10 +137,10 @@ func describeRings(r *history.Release, machines []*history.Machine) (rings []str
 func judgePilots(r *history.Release, v *history.Revision) (warnings []string, _ error) {
 	failing := history.NamesOf(history.Filter(r.Machines, func(m *history.Machine) bool {
 		has := m.Installed(r.Name)
-		return !m.IsRetired() && has.Number == v.Number && releasestate.FailsCheck(has)
+		return !m.IsRetired() && has.Number == v.Number && releasestate.FailsHealthCheck(has)
 	}))
 
-	if !healthOf(r)[v.Number].Holds() {
+	if !healthOf(r)[v.Number].BlocksRollout() {
 		if len(failing) > 0 {
 			warnings = append(warnings, fmt.Sprintf("the health check for %s is failing on %s", v.Mark(), phrase.JoinNames(failing)))
 		}

@@ -24,7 +24,7 @@ type RetryOptions struct {
 // by ID, which says whether the user wants its order retried.
 func PlanRetry(r *history.Release, live *wire.Batch, repeats map[string]bool, opts RetryOptions, now time.Time) (*Delivery, error) {
 	mark := *live.About.Release
-	if mark.Removes() {
+	if mark.IsRemoval() {
 		return nil, fault.Usagef("cannot retry a batch that removes release %s", mark.Name).
 			WithSteps(remedy.Fix("to repeat that", "release", "sync", "--failed"))
 	}

@@ -129,7 +129,7 @@ func TestOnlyMemberTakesMachinesOutOfRelease(t *testing.T) { // R53
 		if r.Candidates().Assign(r.Machines[0]).Target != nil {
 			t.Errorf("%s: the ended version is back", name)
 		}
-		r.Machines[0].Report.Has = []wire.MachineRelease{{ReleaseMark: r.Revision(1).Mark()}}
+		r.Machines[0].Report.HasReleases = []wire.MachineRelease{{ReleaseMark: r.Revision(1).Mark()}}
 		if got := len(New(r, Request{}).Affected()) > 0; got != c.leaves {
 			t.Errorf("%s: the machine leaves: %v", name, got)
 		}
@@ -138,7 +138,7 @@ func TestOnlyMemberTakesMachinesOutOfRelease(t *testing.T) { // R53
 
 func TestPromotionThatReachesNobodyIsRefused(t *testing.T) {
 	r := historytest.WithRings("v4 good role=kiosk", "v5 good ring=beta", "hotfix good site=north")
-	r.Machines[1].Report.Has = []wire.MachineRelease{{ReleaseMark: r.Revision(2).Mark()}}
+	r.Machines[1].Report.HasReleases = []wire.MachineRelease{{ReleaseMark: r.Revision(2).Mark()}}
 	if _, err := ChoosePromotion(r, "v5", nil); historytest.CodeOf(err) != wire.OrderReplaced {
 		t.Errorf(`ChoosePromotion(r, "v5", nil): got %v, want code wire.OrderReplaced`, err)
 	}

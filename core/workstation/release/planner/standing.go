@@ -12,8 +12,8 @@ import (
 	"fleet.example/fleet/core/workstation/release/history"
 )
 
-// position lets MachineState embed releasestate.Machine, whose name would clash with the embedded history.Machine.
-type position = releasestate.Machine
+// position lets MachineState embed releasestate.MachineStatus, whose name would clash with the embedded history.Machine.
+type position = releasestate.MachineStatus
 
 // MachineState is the state of one machine in one release.
 type MachineState struct {
@@ -58,24 +58,24 @@ func MachineStates(r *history.Release) (machines []MachineState, _ error) {
 func stateOf(r *history.Release, m *history.Machine, a history.Assignment) MachineState {
 	a = pin(r, m, a)
 	has := m.Installed(r.Name)
-	versions := releasestate.Release{Latest: a.Latest.Mark(), Trying: a.Latest.State == history.Unproven}
+	versions := releasestate.Release{Latest: a.Latest.Mark(), LatestOnTrial: a.Latest.State == history.Unproven}
 	if a.Target != nil {
-		versions.Good = new(a.Target.Mark())
+		versions.LastGood = new(a.Target.Mark())
 	}
 
 	lost := keepsLost(r, m, a.Target)
 	if lost {
-		versions.Good = &has.ReleaseMark
+		versions.LastGood = &has.ReleaseMark
 		if has.Number > versions.Latest.Number {
 			versions.Latest = has.ReleaseMark
 		}
 	}
 
-	s := MachineState{m, versions.Of(has, m.Report.Orders), a, has, lost, r.IsFrozen(m)}
-	s.Renew = s.Renew || s.wasDeferred()
+	s := MachineState{m, versions.StatusOf(has, m.Report.Orders), a, has, lost, r.IsFrozen(m)}
+	s.NeedsNewOrder = s.NeedsNewOrder || s.wasDeferred()
 	if s.frozen {
-		s.Lacks = s.Lacks && r.FrozenAt(m) != nil // only a machine with a new ID can be missing the version that it is frozen at
-		s.Renew = false
+		s.NeedsLastGood = s.NeedsLastGood && r.FrozenAt(m) != nil // only a machine with a new ID can be missing the version that it is frozen at
+		s.NeedsNewOrder = false
 	}
 
 	installed := r.Revision(has.Number)

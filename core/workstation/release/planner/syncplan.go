@@ -79,7 +79,7 @@ func (p *Planner) Sync() (plan SyncPlan, _ error) {
 			case d.Action == Leaves:
 				number := m.Installed(r.Name).Number
 				leaving[number] = append(leaving[number], m)
-			case d.batch().kind == repairBatch && !m.Report.Rings:
+			case d.batch().kind == repairBatch && !m.Report.SupportsRings:
 				plan.miss(m, tooold.Agent(m.DisplayName(), "for --again"))
 			case d.batch().kind == repairBatch && p.Moves[m.ID].isStranded(): // it has no current file, and a repair could send it an obsolete one
 				plan.miss(m, errNoCurrentEntry(r, m.DisplayName()))
@@ -122,7 +122,7 @@ func (p *Planner) Sync() (plan SyncPlan, _ error) {
 }
 
 func (plan *SyncPlan) miss(m *history.Machine, why error) {
-	plan.Missed = append(plan.Missed, Miss{m.DisplayName(), DetailOf(why), wire.RefTo(m.ID, m.Name)})
+	plan.Missed = append(plan.Missed, Miss{m.DisplayName(), DetailOf(why), wire.NewMachineRef(m.ID, m.Name)})
 }
 
 // typedWindow returns the window of the orders for v that are being replaced, so that the new orders keep it. The
@@ -189,7 +189,7 @@ func (key batchKey) delivery(machines []*history.Machine, now time.Time) *Delive
 	d.dropPacingIfNoneJoined()
 	if key.kind == repairBatch {
 		d.Repeats = true
-		d.Content.Env = map[string]wire.Exact{wire.AgainVariable: "1"}
+		d.Content.Env = map[string]wire.Exact{wire.ReinstallEnvVar: "1"}
 		maps.Copy(d.Content.Env, v.Content.Env)
 	}
 

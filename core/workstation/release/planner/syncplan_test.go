@@ -113,10 +113,10 @@ func TestWhenMachineRepeatsItsVersion(t *testing.T) { // R53
 		}
 
 		m := r.MachineNamed("pilot")
-		m.Report.Rings = !c.oldAgent
-		m.Report.Has = []wire.MachineRelease{{ReleaseMark: v.Mark(), CheckStopped: c.checkStopped}}
+		m.Report.SupportsRings = !c.oldAgent
+		m.Report.HasReleases = []wire.MachineRelease{{ReleaseMark: v.Mark(), CheckStopped: c.checkStopped}}
 		if c.repeat != "" {
-			m.Report.Repeats = []wire.OrderRecord{{State: c.repeat, Release: new(v.Mark())}}
+			m.Report.RepeatOrders = []wire.OrderRecord{{State: c.repeat, Release: new(v.Mark())}}
 		}
 
 		plan, err := New(r, c.opts).Sync()
@@ -140,7 +140,7 @@ func TestRepairDoesNotWaitForWindowOfUpdate(t *testing.T) { // R53
 		"it does not wait":       {func(_ *history.Release, m *history.Machine, _ *Request) { delete(m.Labels, releasestate.WindowLabel) }, onlyUpdates},
 		"--window":               {func(_ *history.Release, _ *history.Machine, s *Request) { s.Window.DailySet = true }, onlyUpdates},
 		"nothing needs a repair": {func(_ *history.Release, _ *history.Machine, s *Request) { s.Again = nil }, onlyUpdates},
-		"an old agent":           {func(_ *history.Release, m *history.Machine, _ *Request) { m.Report.Rings = false }, onlyUpdates},
+		"an old agent":           {func(_ *history.Release, m *history.Machine, _ *Request) { m.Report.SupportsRings = false }, onlyUpdates},
 		"it has left its ring":   {func(_ *history.Release, m *history.Machine, _ *Request) { delete(m.Labels, "ring") }, onlyUpdates},
 		"its version has failed": {func(r *history.Release, _ *history.Machine, _ *Request) { r.Revision(1).State = history.Failed }, onlyUpdates},
 		"its version is held":    {func(r *history.Release, _ *history.Machine, _ *Request) { r.Revision(1).VouchedBy = "gone" }, onlyUpdates},
@@ -148,8 +148,8 @@ func TestRepairDoesNotWaitForWindowOfUpdate(t *testing.T) { // R53
 		r := historytest.WithRings("v1 good ring=beta", "v2 good role=kiosk")
 		m := r.MachineNamed("pilot")
 		m.Labels[releasestate.WindowLabel] = "sun"
-		m.Report.Rings = true
-		m.Report.Has = []wire.MachineRelease{{ReleaseMark: r.Revision(1).Mark()}}
+		m.Report.SupportsRings = true
+		m.Report.HasReleases = []wire.MachineRelease{{ReleaseMark: r.Revision(1).Mark()}}
 		opts := Request{Again: new(history.Selection), Only: map[string]bool{m.ID: true}}
 		c.change(r, m, &opts)
 

@@ -49,7 +49,7 @@ func (tm *team) machine(name string) *history.Machine {
 	if m == nil {
 		m = historytest.AddMachine(tm.r, name, 0)
 		m.Labels = map[string]string{"role": "kiosk", "site": "x"}
-		m.Report.Rings = true
+		m.Report.SupportsRings = true
 	}
 	return m
 }
@@ -175,7 +175,7 @@ func (tm *team) send(d *Delivery) {
 		tm.secrets[m.ID+o.ID] = entry
 		list := &m.Report.Orders
 		if o.Release.Number == m.Installed(r.Name).Number {
-			list = &m.Report.Repeats
+			list = &m.Report.RepeatOrders
 		}
 
 		*list = append(slices.DeleteFunc(*list, func(old wire.OrderRecord) bool { return old.Release.Number == o.Release.Number }), o)
@@ -200,7 +200,7 @@ func (tm *team) seal(v *history.Revision, m *history.Machine, basis *wire.OrderB
 }
 
 func eachOrder(m *history.Machine, change func(*wire.OrderRecord)) {
-	for _, orders := range [][]wire.OrderRecord{m.Report.Orders, m.Report.Repeats} {
+	for _, orders := range [][]wire.OrderRecord{m.Report.Orders, m.Report.RepeatOrders} {
 		for i := range orders {
 			change(&orders[i])
 		}
@@ -244,9 +244,9 @@ func (tm *team) finish(m *history.Machine, exit int) {
 		has.Entry = max(has.Entry, last.Basis.Entry)
 	}
 
-	m.Report.Has = slices.DeleteFunc([]wire.MachineRelease{has}, wire.MachineRelease.Removes)
+	m.Report.HasReleases = slices.DeleteFunc([]wire.MachineRelease{has}, wire.MachineRelease.IsRemoval)
 	m.Report.Orders = slices.DeleteFunc(m.Report.Orders, func(o wire.OrderRecord) bool { return o.Release.Number <= has.Number })
-	m.Report.Repeats = nil
+	m.Report.RepeatOrders = nil
 	tm.installed[m.ID] = tm.secrets[m.ID+last.ID]
 }
 

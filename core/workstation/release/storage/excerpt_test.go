@@ -14,7 +14,7 @@ func TestExcerptFitsOnlyWhileNothingNeedsOldVersions(t *testing.T) { // R53
 		return wire.ReleaseMark{Name: "till", Version: "v", Number: number}
 	}
 	has := func(release wire.MachineRelease) func(*history.Release) {
-		return func(r *history.Release) { r.Machines[0].Report.Has = []wire.MachineRelease{release} }
+		return func(r *history.Release) { r.Machines[0].Report.HasReleases = []wire.MachineRelease{release} }
 	}
 	order := func(state string) func(*history.Release) {
 		return func(r *history.Release) {

@@ -60,9 +60,9 @@ func (s *Shelf) Read(ctx context.Context, names []string) ([]*history.Release, e
 	keys := history.NewRights(accepted.Keys, client.Plane.Team().List.Former, history.ListedKeys(accepted), now)
 	var releases []*history.Release
 	for _, name := range slices.Compact(slices.Sorted(slices.Values(names))) {
-		r := &history.Release{Name: name, Machines: machines, Rights: keys, HasRings: client.Plane.Team().Mode().IsUpgraded(), PlaneHasRings: report.Rings}
-		r.PlaneHasBases = report.Bases
-		r.PlaneHasSwaps = report.Swaps
+		r := &history.Release{Name: name, Machines: machines, Rights: keys, HasRings: client.Plane.Team().Mode().IsUpgraded(), PlaneHasRings: report.SupportsRings}
+		r.PlaneHasBases = report.SupportsBases
+		r.PlaneHasSwaps = report.SupportsSwaps
 		r.LeftFailing = report.LeftFailing[name]
 		r.Absent = absent
 		r.Reinstalled = client.Reinstalled

@@ -207,7 +207,7 @@ func (l *Links) Unblocked(ctx context.Context, one *fanout.MachineCall, order st
 	ctx, cancel := context.WithTimeout(ctx, agentRequestTimeout)
 	defer cancel()
 	status, err := agent.Status(ctx)
-	return err == nil && !slices.ContainsFunc(status.Blockers, func(b wire.Blocker) bool { return b.Blocks() && wire.HoldsOrders(b.Code) })
+	return err == nil && !slices.ContainsFunc(status.Blockers, func(b wire.Blocker) bool { return b.Blocks() && wire.BlocksOrders(b.Code) })
 }
 
 // ErrNoSession means that the machine has no session for an order.
@@ -254,7 +254,7 @@ func (l *Links) print(ctx context.Context, one *fanout.MachineCall, order string
 		},
 	})
 	one.StdoutComplete = err == nil && exit.StdoutBytes != nil && *exit.StdoutBytes == one.StdoutBytes
-	if err == nil && exit.Error != "" && exit.End == 0 { // older agents do not put a start error in the output
+	if err == nil && exit.Error != "" && exit.EndOffset == 0 { // older agents do not put a start error in the output
 		one.Notef("fleet: %s", exit.Error)
 	}
 

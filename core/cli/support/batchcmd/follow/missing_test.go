@@ -71,7 +71,7 @@ func TestMissingOutputIsNamedWithCauseAndCommand(t *testing.T) {
 func TestWatchShowsDownload(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		f := newFakeFleet(present(1)...)
-		for i, d := range []wire.OrderDownload{{ReceivedBytes: 2e6}, {ReceivedBytes: 2.1e6}, {ReceivedBytes: 2.1e6, Stuck: wire.StuckSilent}} {
+		for i, d := range []wire.OrderDownload{{ReceivedBytes: 2e6}, {ReceivedBytes: 2.1e6}, {ReceivedBytes: 2.1e6, StuckReason: wire.StuckSilent}} {
 			f.after(time.Duration(i)*time.Minute, func() {
 				d.SizeBytes = 5e6
 				f.orders[0].State = wire.OrderRunning

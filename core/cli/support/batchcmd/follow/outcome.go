@@ -140,7 +140,7 @@ func IsStalled(o wire.OrderRecord) bool {
 func isHeldByMachine(o wire.OrderRecord) bool {
 	other := func(reason string) bool {
 		away := reason == wire.Absent || reason == wire.Never || reason == wire.LifecycleStopped
-		return !away && !wire.HoldsOrders(reason) && !endsByItself(reason)
+		return !away && !wire.BlocksOrders(reason) && !endsByItself(reason)
 	}
 	return o.State == wire.OrderWaiting && IsStalled(o) && !slices.ContainsFunc(o.WaitsFor, other)
 }

@@ -23,7 +23,7 @@ func (s *watchRun) noteDownload(m *watchedOrder) {
 		return
 	}
 
-	now := downloadNote{d.Percent()/10 + 1, d.Stuck}
+	now := downloadNote{d.Percent()/10 + 1, d.StuckReason}
 	if now == m.lastDownloadNote {
 		return
 	}
@@ -31,18 +31,18 @@ func (s *watchRun) noteDownload(m *watchedOrder) {
 	m.lastDownloadNote = now
 	name := s.Report.Label(m.Machine)
 	description := phrase.DescribeDownload(*d)
-	if cause := describeStuck(d.Stuck); cause != "" {
+	if cause := describeStuck(d.StuckReason); cause != "" {
 		description += " (" + cause + ")"
 	}
 
 	if len(s.targets) <= maxProgressMachines {
 		s.notef("fleet: %s: %s", name, description)
-	} else if s.isFirstNote("download " + describeStuck(d.Stuck)) {
+	} else if s.isFirstNote("download " + describeStuck(d.StuckReason)) {
 		s.notef("fleet: %s: %s; for the other machines, see fleet order ls --batch %s", name, description, command.Quote(s.BatchName))
 	}
 }
 
-// describeStuck explains a value of wire.OrderDownload.Stuck, or returns "".
+// describeStuck explains a value of wire.OrderDownload.StuckReason, or returns "".
 func describeStuck(code string) string {
 	switch code {
 	case wire.StuckUnreachable:

@@ -18,7 +18,7 @@ import (
 func AfterLoss(revisions ...string) (r *history.Release, pilot *history.Machine) {
 	r = WithRings(revisions...)
 	pilot = r.MachineNamed("pilot")
-	pilot.Report.Has = []wire.MachineRelease{{ReleaseMark: wire.ReleaseMark{Name: r.Name, Version: "v9", Number: 9}}}
+	pilot.Report.HasReleases = []wire.MachineRelease{{ReleaseMark: wire.ReleaseMark{Name: r.Name, Version: "v9", Number: 9}}}
 	r.Indexes = []history.IndexDoc{r.IndexWithoutGaps(history.Header{Number: 20}, 0)}
 	return r, pilot
 }
@@ -45,21 +45,21 @@ var Now = time.Date(2027, 1, 1, 0, 0, 0, 0, time.UTC)
 var Rights = history.NewRights([]teamlist.Key{
 	{Signer: wire.Signer{Fingerprint: "member", Comment: "member"}},
 	LimitedKey("job", wire.SignerLimits{Commands: [][]string{{"deploy"}}, Releases: []string{"till"}}),
-	LimitedKey("uploader", wire.SignerLimits{Commands: [][]string{{"deploy"}}, Releases: []string{"till"}, Files: true}),
+	LimitedKey("uploader", wire.SignerLimits{Commands: [][]string{{"deploy"}}, Releases: []string{"till"}, AllowFiles: true}),
 	LimitedKey("narrowed", wire.SignerLimits{Commands: [][]string{{"true"}}, Releases: []string{"till"}}),
 	LimitedKey("other", wire.SignerLimits{Commands: [][]string{{"deploy"}}, Releases: []string{"site"}}),
 	LimitedKey("expired", wire.SignerLimits{Until: wire.Time{Time: Now}}),
 	LimitedKey("moved", wire.SignerLimits{Commands: [][]string{{"deploy"}}, Releases: []string{"site"}}),
 	LimitedKey("demoted", wire.SignerLimits{Commands: [][]string{{"deploy"}}, Releases: []string{"till"}}),
-	LimitedKey("local", wire.SignerLimits{Commands: [][]string{{"deploy"}}, Releases: []string{"till"}, Files: true, On: []string{wire.MachineTag("another")}}),
-	LimitedKey("other-uploader", wire.SignerLimits{Commands: [][]string{{"deploy"}}, Releases: []string{"site"}, Files: true}),
+	LimitedKey("local", wire.SignerLimits{Commands: [][]string{{"deploy"}}, Releases: []string{"till"}, AllowFiles: true, OnMachines: []string{wire.MachineTag("another")}}),
+	LimitedKey("other-uploader", wire.SignerLimits{Commands: [][]string{{"deploy"}}, Releases: []string{"site"}, AllowFiles: true}),
 	{Signer: wire.Signer{Fingerprint: "promoted"}},
-}, []teamlist.Former{{Name: "gone", Fingerprint: "gone"}}, []teamlist.Key{
+}, []teamlist.FormerKey{{Name: "gone", Fingerprint: "gone"}}, []teamlist.Key{
 	{Signer: wire.Signer{Fingerprint: "demoted"}},
 	{Signer: wire.Signer{Fingerprint: "demoted-and-gone"}},
 	LimitedKey("demoted-and-gone", wire.SignerLimits{}),
 	LimitedKey("promoted", wire.SignerLimits{}),
-	LimitedKey("gone-uploader", wire.SignerLimits{Commands: [][]string{{"deploy"}}, Releases: []string{"till"}, Files: true}),
+	LimitedKey("gone-uploader", wire.SignerLimits{Commands: [][]string{{"deploy"}}, Releases: []string{"till"}, AllowFiles: true}),
 	{Signer: wire.Signer{Fingerprint: "gone"}},
 	LimitedKey("moved", wire.SignerLimits{Commands: [][]string{{"deploy"}}, Releases: []string{"till"}}),
 }, Now)
@@ -98,7 +98,7 @@ func Plain(versions ...string) *history.Release {
 func AddMachine(r *history.Release, name string, has int64, orders ...string) *history.Machine {
 	m := &history.Machine{ID: name, Name: name}
 	if has != 0 {
-		m.Report.Has = []wire.MachineRelease{{ReleaseMark: r.Revision(has).Mark()}}
+		m.Report.HasReleases = []wire.MachineRelease{{ReleaseMark: r.Revision(has).Mark()}}
 	}
 
 	for _, text := range orders {
