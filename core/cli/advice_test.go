@@ -29,9 +29,9 @@ func everythingWrong(caller advice.Caller, host string) *advice.Facts {
 	m.Readiness.Blockers = []wire.Blocker{{Code: "disk_floor", Remedy: "fleet run MACHINE --repair -- rm big"}}
 
 	f := &advice.Facts{Now: time.Now(), Caller: caller, HasDepot: true, CanRelay: true, WaitingCopies: 1,
-		Machines: map[string]wire.Machine{"box": m, troubledID: m}, Hosts: map[string]string{troubledID: host},
+		Machines: map[string]wire.Machine{"box": m, troubledID: m}, SSHHostByID: map[string]string{troubledID: host},
 		OpenOrders: map[string][]wire.OrderRecord{troubledID: {{ID: "long", State: wire.OrderRunning}}},
-		Usage:      &depot.Usage{Space: depot.Space{UsedBytes: 9, LimitBytes: 10}}, Outdated: staleimages.Names{Images: names, Admissions: names},
+		DepotUsage: &depot.Usage{Space: depot.Space{UsedBytes: 9, LimitBytes: 10}}, OutdatedImages: staleimages.Names{Images: names, Admissions: names},
 		Rotations: map[string]wire.MaterialRotation{wire.MaterialTrust: {Stragglers: []wire.RotationStraggler{{Machine: troubledID}}}},
 	}
 
@@ -56,30 +56,30 @@ func everythingWrong(caller advice.Caller, host string) *advice.Facts {
 	}
 
 	key := "SHA256:" + strings.Repeat("A", 43)
-	f.Team = &advice.Team{Forked: true, Unsealed: 1, ExpiringKeys: []team.KeyExpiry{{Name: "stu", Until: wire.Time{Time: f.Now}}}}
-	f.Team.StaleAccess = team.StaleAccess{OtherSide: names, Contested: map[string][]string{"db": {troubledID, "m_new"}},
-		NotInTeam: box, OlderAgents: names, NotAtPlane: []string{troubledID}, Forgotten: []string{"m_forgottenaaaaaaa"}, Revived: []string{troubledID},
+	f.Team = &advice.Team{Forked: true, WorkstationsWithoutKey: 1, ExpiringKeys: []team.KeyExpiry{{Name: "stu", Until: wire.Time{Time: f.Now}}}}
+	f.Team.StaleAccess = team.StaleAccess{OtherSide: names, IDsByContestedName: map[string][]string{"db": {troubledID, "m_new"}},
+		NotInTeam: box, OlderAgents: names, NotAtPlane: []string{troubledID}, Readmittable: []string{"m_forgottenaaaaaaa"}, Revived: []string{troubledID},
 		FormerKeys:    []team.FormerKey{{Person: "ira", Fingerprint: key, Still: names, Logins: names, Plane: "ira"}},
 		Unexplained:   []team.UnexplainedKey{{Fingerprint: key, Machines: names}},
 		LabelDisputes: []team.LabelDispute{{Machine: troubledID, Name: "box", Plane: map[string]string{"site": "moor"}}},
 	}
 
 	f.Releases = []planner.Summary{
-		{Name: "tide", Outdated: names, Unsent: []planner.Unsent{{Version: "v3"}, {Version: "v1", Args: []string{"release", "back", "tide"}}},
-			Halts: []planner.Halt{{
-				Version: "v2",
-				Waiting: names,
-				CanSync: true,
-				Back:    &planner.BackHint{From: "v2", To: "v1", Machines: names, Args: []string{"tide"}},
+		{Name: "tide", OutdatedMachines: names, UnsentRevisions: []planner.UnsentRevision{{Version: "v3"}, {Version: "v1", RepeatArgs: []string{"release", "back", "tide"}}},
+			HaltedVersions: []planner.HaltedVersion{{
+				Version:         "v2",
+				WaitingMachines: names,
+				CanSync:         true,
+				Rollback:        &planner.RollbackHint{From: "v2", To: "v1", Machines: names, Args: []string{"tide"}},
 			}},
 			Machines: []planner.MachineSummary{{Name: "a", ForeignEntry: "site=moor"}, {Name: "b", ForeignEntry: "site=moor", Remedy: planner.RemedySync}}},
 		{Name: "held", BackTo: "v1", Problem: &wire.ErrorDetail{Code: history.CodeHeld}},
 		{Name: "open", Problem: &wire.ErrorDetail{Code: history.CodeUndecided},
 			ProblemSteps: []remedy.Step{remedy.Remove("if it is not good", "order", "cancel", "dana:v2").Destroying("its orders")}},
-		{Name: "till", BackArgs: []string{"till", "c"}, Machines: []planner.MachineSummary{
+		{Name: "till", RollbackArgs: []string{"till", "c"}, Machines: []planner.MachineSummary{
 			{Name: "a", Remedy: planner.RemedySync}, {Name: "b", Remedy: planner.RemedyFailed}, {Name: "c", Remedy: planner.RemedyBack},
 			{ID: troubledID, Name: "box", State: releasestate.Unhealthy, Remedy: planner.RemedyAgain,
-				Back: &planner.BackHint{From: "v2", To: "v1", Machines: names, Args: []string{"till", "-l", "ring=beta"}}}}},
+				Rollback: &planner.RollbackHint{From: "v2", To: "v1", Machines: names, Args: []string{"till", "-l", "ring=beta"}}}}},
 	}
 
 	return f
@@ -154,7 +154,7 @@ func TestAdviceNamesOrderDuringWhichMachineWentAway(t *testing.T) {
 
 func TestAdviceRestsOnNoOldCopyOfTeam(t *testing.T) {
 	f := everythingWrong(adviceAdmin, "")
-	f.Team.ExchangeErr = errors.New("the depot is down")
+	f.Team.SyncErr = errors.New("the depot is down")
 	for _, item := range f.Items() {
 		if containsAny(item.Kind, "disputed_labels", "other_list", "unexplained_signer", "not_at_plane") {
 			t.Error(item)
@@ -216,8 +216,8 @@ func TestAbsentMachineWithRemovedKeyHasWayOut(t *testing.T) {
 
 func TestRetryIsOfferedToThoseWhoCanDoIt(t *testing.T) {
 	member := adviceAdmin
-	member.Limited = []string{"pull"}
-	member.Former = []string{"ira"}
+	member.LimitedUsers = []string{"pull"}
+	member.FormerUsers = []string{"ira"}
 
 	job := advice.Caller{Name: "pull", Role: wire.RoleLimited, InTeam: true}
 	for _, c := range []struct {
@@ -264,7 +264,7 @@ func TestFailedSyncOfOlderFleetIsOfferedSync(t *testing.T) {
 }
 
 func TestOtherProblemDoesNotHideThatReleaseIsHeld(t *testing.T) {
-	f := advice.Facts{Releases: []planner.Summary{{Name: "till", Held: "v2 is held", Problem: &wire.ErrorDetail{Code: history.CodeUndecided}}}}
+	f := advice.Facts{Releases: []planner.Summary{{Name: "till", HeldReason: "v2 is held", Problem: &wire.ErrorDetail{Code: history.CodeUndecided}}}}
 	if text := fmt.Sprint(f.Items()); !strings.Contains(text, "v2 is held") {
 		t.Error(text)
 	}

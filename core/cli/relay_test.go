@@ -32,7 +32,7 @@ func planeWithoutLinks(t *testing.T) *inprocess.Plane {
 		p.Machines = append(p.Machines, wire.Machine{ID: "m_" + strings.Repeat(string(rune('e'+i)), 26), Name: fmt.Sprint("pi-", i+1), Presence: wire.Present})
 	}
 	p.Machines[11].Presence = wire.Absent
-	if err := p.Dirs().KeepRelayDepot(&depot.Location{URL: p.URL}); err != nil {
+	if err := p.Dirs().SaveRelayDepot(&depot.Location{URL: p.URL}); err != nil {
 		t.Fatal(err)
 	}
 	return p

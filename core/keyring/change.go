@@ -45,7 +45,7 @@ func keyForChange(c *command.Call, p *localstate.Plane, touch bool) (ssh.Signer,
 	}
 
 	key, done, err := OpenLoginKey(c, "--key", "", p)
-	if err == nil && ssh.FingerprintSHA256(key.PublicKey()) == p.Login().Key() {
+	if err == nil && ssh.FingerprintSHA256(key.PublicKey()) == p.Login().KeyFingerprint() {
 		return key, done, nil
 	}
 	if err == nil {
@@ -53,6 +53,6 @@ func keyForChange(c *command.Call, p *localstate.Plane, touch bool) (ssh.Signer,
 	}
 
 	return nil, nil, fault.New(fault.NeedPerson, wire.CodeSignatureRequired,
-		"cannot sign this change: your login key %s is neither in the ssh-agent nor in ~/.ssh", p.Login().Key()).
+		"cannot sign this change: your login key %s is neither in the ssh-agent nor in ~/.ssh", p.Login().KeyFingerprint()).
 		WithHint("log in with fleet login %s --key FILE, and run the command again within ten minutes", command.Quote(p.URL()))
 }

@@ -74,7 +74,7 @@ func (k *Key) open() error {
 
 	// Do not fall back to a different key. If the machine does not accept that key, the person would find out
 	// only when the machine fetches the order.
-	if fp := k.Plane.Login().Key(); !k.Source.specifiesKey() && fp != "" && fp != ssh.FingerprintSHA256(signer.PublicKey()) {
+	if fp := k.Plane.Login().KeyFingerprint(); !k.Source.specifiesKey() && fp != "" && fp != ssh.FingerprintSHA256(signer.PublicKey()) {
 		done()
 		return fault.New(fault.NeedPerson, wire.CodeSignatureRequired,
 			"cannot sign the order: your login key %s is neither in the ssh-agent nor in ~/.ssh", fp).

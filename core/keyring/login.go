@@ -23,8 +23,8 @@ func OpenLoginKey(c *command.Call, flag, named string, known *localstate.Plane) 
 
 // find returns a key with one of these fingerprints. It prefers the key of the last login.
 func (k *keyring) find(flag string, fingerprints []string, known *localstate.Plane) (ssh.Signer, error) {
-	if known != nil && slices.Contains(fingerprints, known.Login().Key()) {
-		fingerprints = append([]string{known.Login().Key()}, fingerprints...)
+	if known != nil && slices.Contains(fingerprints, known.Login().KeyFingerprint()) {
+		fingerprints = append([]string{known.Login().KeyFingerprint()}, fingerprints...)
 		k.files = append(k.files, known.Login().KeyFile())
 	}
 
@@ -67,7 +67,7 @@ func (k *keyring) notFoundError(flag string, fingerprints []string) error {
 func (k *keyring) chooseDefault(flag string, known *localstate.Plane) (ssh.Signer, error) {
 	remembered := ""
 	if known != nil {
-		remembered = known.Login().Key()
+		remembered = known.Login().KeyFingerprint()
 	}
 
 	if known != nil && known.Login().KeyFile() != "" {

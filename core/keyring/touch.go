@@ -59,7 +59,7 @@ func securityKey(c *command.Call, p *localstate.Plane) (key ssh.Signer, done fun
 			continue
 		}
 		fp := ssh.FingerprintSHA256(held.signer.PublicKey())
-		if fp == p.Login().Key() {
+		if fp == p.Login().KeyFingerprint() {
 			return held.signer, done, nil
 		}
 		keys = append(keys, held.signer)

@@ -80,7 +80,7 @@ func (b *bench) deletions() error {
 		return err
 	}
 
-	token, err := plane.Login().Session()
+	token, err := plane.Login().SessionToken()
 	if err != nil {
 		return err
 	}

@@ -69,7 +69,7 @@ func (l limits) keys(machines []teamdir.Machine) []wire.Signer {
 		return []wire.Signer{key}
 	}
 
-	keys, _, err := team.Scope{Names: l.on}.Limit([]wire.Signer{key}, machines)
+	keys, _, err := team.MachineScope{Names: l.on}.RestrictKeys([]wire.Signer{key}, machines)
 	return must(keys, err)
 }
 
@@ -96,7 +96,7 @@ func (l limits) drawWork(r *rand.Rand) (w orderspec.Work, inside bool) {
 		w.Release = &wire.ReleaseMark{Name: one(r, releases...), Version: one(r, "v1", "v2", ""), Number: today.UnixMilli()}
 		return w, inside && w.Fetch == nil && w.Release.Version != "" && slices.Contains(l.releases, w.Release.Name)
 	case 2, 3:
-		w.Files = batch.ChooseFiles("/build").Names()
+		w.Files = batch.NewLocalFiles("/build").Names()
 		return w, inside && l.files && w.Script != nil
 	case 4:
 		w.Dir = "/etc"
@@ -124,16 +124,16 @@ func orderOf(w orderspec.Work) wire.Order {
 
 // documents has the changes of the directory that the key tries to sign.
 var documents = []func(teamdir.Writer){
-	func(w teamdir.Writer) { check(w.Add(string(job), teamdir.KindKey, emergency.key().Key)) },
-	func(w teamdir.Writer) { check(w.Add(string(job), teamdir.KindKey, stranger.key().Key)) },
+	func(w teamdir.Writer) { check(w.AddKey(string(job), teamdir.KindKey, emergency.key().Key)) },
+	func(w teamdir.Writer) { check(w.AddKey(string(job), teamdir.KindKey, stranger.key().Key)) },
 	func(w teamdir.Writer) {
-		check(w.Add(string(job), teamdir.KindComputer, must(depot.NewKey()).PublicKey()))
+		check(w.AddKey(string(job), teamdir.KindComputer, must(depot.NewKey()).PublicKey()))
 	},
 	func(w teamdir.Writer) {
-		must(w.Change(teamdir.Settings{Plane: "https://other.example", Pin: "system"}, nil))
+		must(w.WriteChanges(teamdir.Settings{Plane: "https://other.example", Pin: "system"}, nil))
 	},
 	func(w teamdir.Writer) {
-		must(w.Change(teamdir.Settings{}, []teamdir.Machine{{ID: wire.NewMachineID(), Name: "planted"}}))
+		must(w.WriteChanges(teamdir.Settings{}, []teamdir.Machine{{ID: wire.NewMachineID(), Name: "planted"}}))
 	},
 	func(w teamdir.Writer) { addJob(w, []wire.Signer{job.key()}) },
 }
@@ -170,7 +170,7 @@ func TestLimitedKeyHasOnlyWhatItWasGiven(t *testing.T) { // R37, R46
 
 func newModel(t *testing.T, seed uint64) *model {
 	m := &model{t: t, random: rand.New(rand.NewPCG(seed, 0)), computer: newComputer(t)}
-	lists := m.computer.read().Chain.Given
+	lists := m.computer.read().Chain.ListsToSend
 	m.machines = []*machine{newMachine(t, "a", lists), newMachine(t, "b", lists)}
 	m.limits = drawLimits(m.random)
 	addJob(m.computer.writer(), m.limits.keys([]teamdir.Machine{m.machines[0].Machine, m.machines[1].Machine}))
@@ -181,7 +181,7 @@ func newModel(t *testing.T, seed uint64) *model {
 
 func (m *model) sync() {
 	for _, machine := range m.machines {
-		check(machine.follow(m.t, m.computer.read().Chain.Given.UpdateSince("")))
+		check(machine.follow(m.t, m.computer.read().Chain.ListsToSend.UpdateSince("")))
 	}
 }
 
@@ -206,7 +206,7 @@ type state struct {
 
 func (m *model) state() state {
 	accepted := m.computer.read()
-	return state{accepted.View.People, accepted.View.Settings, accepted.All(), must(m.machines[0].signers())}
+	return state{accepted.View.People, accepted.View.Settings, accepted.AllMachines(), must(m.machines[0].signers())}
 }
 
 func (m *model) writesDocuments() {

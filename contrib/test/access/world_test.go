@@ -69,12 +69,12 @@ func newComputer(t *testing.T) computer {
 }
 
 func (c computer) read() *teamdir.Accepted {
-	return must(teamdir.Read(c.dir, teamdir.Unconfirmed(string(c.pin))))
+	return must(teamdir.Read(c.dir, teamdir.InitialState(string(c.pin))))
 }
 
 func (c computer) writer() teamdir.Writer {
 	accepted := c.read()
-	return teamdir.Writer{Accepted: accepted, Key: admin, Computer: c.own.PublicKey(), TeamKeys: accepted.OpenTeamKeys(c.own, nil)}
+	return teamdir.Writer{Accepted: accepted, Key: admin, ComputerKey: c.own.PublicKey(), TeamKeys: accepted.OpenTeamKeys(c.own, nil)}
 }
 
 // forge lets the administrator make a change in a copy of the directory. It puts the new files into the real directory with
@@ -85,7 +85,7 @@ func (c computer) forge(t *testing.T, change func(teamdir.Writer)) teamlist.Upda
 	check(os.CopyFS(draft.dir, os.DirFS(c.dir)))
 	change(draft.writer())
 
-	update := c.read().Chain.Given.UpdateSince("")
+	update := c.read().Chain.ListsToSend.UpdateSince("")
 	for _, path := range must(filepath.Glob(draft.dir + "/*/*")) {
 		name := strings.TrimPrefix(path, draft.dir+"/")
 		text := teamlist.File(must(os.ReadFile(path))).Text()

@@ -286,7 +286,7 @@ func (u nameUser) teamState(pattern string) []string {
 }
 
 func (u nameUser) ageNames() {
-	then := time.Now().Add(-localstate.NamesFreshFor)
+	then := time.Now().Add(-localstate.NameCacheTTL)
 	for _, file := range u.teamState("name-check-*.passed") {
 		os.Chtimes(file, then, then)
 	}

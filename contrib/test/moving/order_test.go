@@ -41,7 +41,7 @@ func (w *world) ask(method, path string, body any) (o wire.OrderRecord, err erro
 		return o, err
 	}
 
-	token, err := p.Login().Session()
+	token, err := p.Login().SessionToken()
 	if err != nil {
 		return o, err
 	}

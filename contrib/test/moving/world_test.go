@@ -277,7 +277,7 @@ func (w *world) client() *planeclient.Client {
 		w.t.Fatal(err)
 	}
 
-	token, err := p.Login().Session()
+	token, err := p.Login().SessionToken()
 	if err != nil {
 		w.t.Fatal(err)
 	}

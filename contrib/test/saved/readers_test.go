@@ -36,7 +36,7 @@ func TestRevocationInFirstLineOfKnownHosts(t *testing.T) {
 
 func TestToken(t *testing.T) {
 	Files(t, "ft_secret\n", func(t *testing.T, path string) {
-		if token, err := localstate.TokenFile(path); token.Reveal() != "ft_secret" {
+		if token, err := localstate.ReadTokenFile(path); token.Reveal() != "ft_secret" {
 			t.Errorf("TokenFile: got %q, error %v; want the token in the file", token.Reveal(), err)
 		}
 	})

@@ -81,7 +81,7 @@ func probeOverSSH(ctx context.Context, one *fanout.MachineCall, via reach.Reach,
 	status, err := agent.Probe(ctx)
 	if err != nil {
 		if errors.Is(ctx.Err(), context.DeadlineExceeded) {
-			err = fault.New(fault.NotYet, "not_yet", "%s did not respond within %v", one.Label(), limit)
+			err = fault.New(fault.NotYet, "not_yet", "%s did not respond within %v", one.DisplayName(), limit)
 		}
 		return fanout.Outcome{}, err
 	}
@@ -129,8 +129,8 @@ func probeOutcome(one *fanout.MachineCall, r wire.MachineReadiness) fanout.Outco
 	doc := wire.Probed{Schema: wire.SchemaProbed, Machine: one.ID, State: r.State, Blockers: append([]wire.Blocker{}, r.Blockers...)}
 	return fanout.Outcome{Document: doc, Description: phrase.Sanitize(phrase.DescribeReadiness(r)), PrintText: func(c *command.Call) error {
 		w, flush := c.Stdout.Buffered()
-		w.Printf("%s  %s\n", one.Label(), r.State)
-		termtable.PrintBlockers(w, one.Label(), one.Call.Factory.SSHDestinationOf(one.ID), r.Blockers)
+		w.Printf("%s  %s\n", one.DisplayName(), r.State)
+		termtable.PrintBlockers(w, one.DisplayName(), one.Call.Factory.SSHDestinationOf(one.ID), r.Blockers)
 		return flush()
 	}}
 }

@@ -46,7 +46,7 @@ func changeStateOf(ctx context.Context, one *fanout.MachineCall, via reach.Reach
 
 	status, err := change(ctx, agent)
 	if f := fault.Of(err); f != nil && strings.Contains(f.Hint, " MACHINE") {
-		err = f.WithHint("%s", fault.FillMachineName(f.Hint, command.Quote(one.Label())))
+		err = f.WithHint("%s", fault.FillMachineName(f.Hint, command.Quote(one.DisplayName())))
 	}
 	if err != nil {
 		return fanout.Outcome{}, err

@@ -127,7 +127,7 @@ func (p *updatePlan) completeOrder(order *agentmaint.Order, agent wire.MachineAg
 	work.Replaces = order.Replaces
 	work.Alone = !p.opts.now
 	order.Work = work
-	order.LocalFiles = batch.ChooseFiles(manifest, manifest+".sig", archive)
+	order.LocalFiles = batch.NewLocalFiles(manifest, manifest+".sig", archive)
 	return nil
 }
 

@@ -152,7 +152,7 @@ func (p *updatePlan) Confirm(ctx context.Context, machines []lookup.Machine) err
 	var older []string
 	for _, m := range machines {
 		if step, _ := p.versionStepFor(p.agentByMachine[m.ID]); step.downgrades() {
-			older = append(older, fmt.Sprintf("%s from %s to %s", m.Label(), step.from, step.to))
+			older = append(older, fmt.Sprintf("%s from %s to %s", m.DisplayName(), step.from, step.to))
 		}
 	}
 

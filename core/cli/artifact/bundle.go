@@ -102,7 +102,7 @@ func (opts *bundleOptions) run(ctx context.Context, e *installenv.Env, c *factor
 		if err := addImage(ctx, c, p, opts.image, &b); err != nil {
 			return err
 		}
-		if err := p.Admissions().KeepImageBuild(opts.image, localstate.ImageBuild{OS: opts.goos, Arch: opts.goarch, Out: filepath.Base(out)}); err != nil {
+		if err := p.Admissions().SaveImageBuild(opts.image, localstate.ImageBuild{OS: opts.goos, Arch: opts.goarch, Out: filepath.Base(out)}); err != nil {
 			return err
 		}
 	}
@@ -127,7 +127,7 @@ func (opts *bundleOptions) run(ctx context.Context, e *installenv.Env, c *factor
 		if opts.image == "" {
 			c.Notef("Copy the file to the machine, verify its SHA-256 there, and run it with sh.")
 		} else {
-			c.Notef("recorded the image %s in %s%s", opts.image, p.Team().Dir, team.WithGit(p.Team(), "; commit the change to share it with your team"))
+			c.Notef("recorded the image %s in %s%s", opts.image, p.Team().Dir, team.TextIfGit(p.Team(), "; commit the change to share it with your team"))
 			c.Notef("Keep this file secret. In the image, run as root: %s", command.Quote("sh", filepath.Base(out), "--at-boot"))
 		}
 		_, err := c.Stdout.Printf("%s  %s\n", doc.SHA256, out)

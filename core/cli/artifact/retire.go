@@ -54,7 +54,7 @@ func runRetire(ctx context.Context, c *factory.Call) error {
 
 	if retired > 0 {
 		c.Notef("retired %s in %s%s", phrase.Count(retired, "image", "images"), p.Team().Dir,
-			team.WithGit(p.Team(), "; commit the change to share it with your team"))
+			team.TextIfGit(p.Team(), "; commit the change to share it with your team"))
 	}
 
 	return showImages(ctx, c, p)

@@ -42,7 +42,7 @@ func Command() *command.Command {
 
 func (o auditOptions) check() error {
 	if o.machineSet {
-		return lookup.CheckWord(o.machine)
+		return lookup.CheckNameOrID(o.machine)
 	}
 	return nil
 }

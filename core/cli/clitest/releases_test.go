@@ -127,8 +127,8 @@ func (p *plane) addKiosk(ctx context.Context, getenv func(string) string, name s
 		return err
 	}
 
-	return errors.Join(state.Machines().KeepAudienceKey(id, localstate.AudienceKey{Name: name, Value: k.audienceKey.String()}),
-		state.Machines().KeepKey(id, k.signing.Public()),
+	return errors.Join(state.MachineKeys().SaveAudienceKey(id, localstate.AudienceKey{Name: name, Value: k.audienceKey.String()}),
+		state.MachineKeys().SaveSigningKey(id, k.signing.Public()),
 		p.checkIn(ctx, name, k.checkBody()))
 }
 

@@ -28,15 +28,15 @@ func BenchmarkTeamInDepot(b *testing.B) {
 	dir := b.TempDir()
 	fleet := teamWithReleases(b, dir, 0, 0)
 	dirs := localstate.DirsOf(func(name string) string { return map[string]string{"HOME": dir + "/home"}[name] })
-	v := orPanic(dirs.TeamAt(dir + "/team"))
-	state := orPanic(dirs.TeamState(v.List.Team))
+	v := orPanic(dirs.CachedTeamView(dir + "/team"))
+	state := orPanic(dirs.TeamStateDir(v.List.Team))
 	outbox := teamdir.Outbox(filepath.Join(state, localstate.TeamOutboxDir))
 	key := benchKey{orPanic(ssh.ParsePrivateKey(orPanic(os.ReadFile(dir + "/key"))))}
-	growTeam(teamdir.Writer{Accepted: orPanic(teamdir.Read(v.Dir, teamdir.Unconfirmed(v.ListDigest))), Key: key, Writing: outbox.Add})
+	growTeam(teamdir.Writer{Accepted: orPanic(teamdir.Read(v.Dir, teamdir.InitialState(v.ListDigest))), Key: key, BeforeWrite: outbox.Add})
 	fleet("team", "save")
 
 	b.Run("nothing new", func(b *testing.B) {
-		v := orPanic(dirs.TeamAt(v.Dir))
+		v := orPanic(dirs.CachedTeamView(v.Dir))
 		var times []time.Duration
 		for b.Loop() {
 			for range 25 {
@@ -45,7 +45,7 @@ func BenchmarkTeamInDepot(b *testing.B) {
 					Client: depot.NewClient(v.Settings.Depot.URL, v.Settings.Depot.Pin, depot.Route{}),
 					Pass:   orPanic(dirs.TeamPass(v.List.Team, nil)),
 				}
-				mirror := teamdir.Mirror{Dir: v.Dir, Ledger: filepath.Join(state, localstate.TeamLedgerFile), Outbox: outbox, Remote: remote}
+				mirror := teamdir.Mirror{Dir: v.Dir, LedgerPath: filepath.Join(state, localstate.TeamLedgerFile), Outbox: outbox, Remote: remote}
 				if !orPanic(mirror.IsCurrent(b.Context(), v)) {
 					b.Fatal("the directory is not current")
 				}
@@ -82,11 +82,11 @@ func growTeam(w teamdir.Writer) {
 	for i := range 1000 {
 		letters := strings.Map(func(digit rune) rune { return digit - '0' + 'a' }, fmt.Sprintf("%025d", i))
 		m := teamdir.Machine{ID: "m_" + letters + "a", Name: fmt.Sprint("kiosk-", i), Labels: map[string]string{"role": "kiosk"}}
-		orPanic(w.Change(*w.Accepted.View.Settings, []teamdir.Machine{m}))
+		orPanic(w.WriteChanges(*w.Accepted.View.Settings, []teamdir.Machine{m}))
 	}
 
 	var files []teamlist.File
-	for head := w.Accepted.Chain.Given.Head; head.Number < 300; {
+	for head := w.Accepted.Chain.ListsToSend.Head; head.Number < 300; {
 		list := teamlist.List{Key: head.Key, Carrier: head.Carrier, DirectoryKey: head.DirectoryKey, Roster: head.Clone()}
 		if len(list.Members) < 30 {
 			public := ed25519.NewKeyFromSeed(fmt.Appendf(nil, "%32d", head.Number)).Public()

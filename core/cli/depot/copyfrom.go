@@ -68,7 +68,7 @@ func (opts *copyFromOptions) run(ctx context.Context, c *factory.Call) error {
 	if err := m.copy(ctx); err != nil {
 		return err
 	}
-	if len(m.lastCopy.Releases) == 0 {
+	if len(m.lastCopy.Completed) == 0 {
 		c.Notef("no releases to copy from %s", opts.url)
 	}
 

@@ -51,7 +51,7 @@ func runForget(_ context.Context, c *factory.Call) error {
 	if err := c.Factory.Dirs.ForgetDepot(); err != nil {
 		return err
 	}
-	if err := c.Factory.Dirs.KeepRelayDepot(nil); err != nil {
+	if err := c.Factory.Dirs.SaveRelayDepot(nil); err != nil {
 		return err
 	}
 	return c.Factory.QueueTeamChange(localstate.DepotChange)

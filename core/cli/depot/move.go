@@ -29,7 +29,7 @@ type depotMove struct {
 	plane    *localstate.Plane
 	key      batch.Key
 	from, to depot.Location
-	lastCopy storage.Copied // the result of the latest copy
+	lastCopy storage.CopyResult // the result of the latest copy
 }
 
 // previousDepot returns the team's depot, or else the user's, or nil.
@@ -46,7 +46,7 @@ func (m *depotMove) mayMoveTeam() bool {
 	if !v.Mode().HasChain() {
 		return true
 	}
-	own, _ := teamlist.FindKey(v.List.Keys(), m.plane.Login().Key())
+	own, _ := teamlist.FindKey(v.List.Keys(), m.plane.Login().KeyFingerprint())
 	return own.Admin
 }
 
@@ -85,14 +85,14 @@ func (m *depotMove) copy(ctx context.Context) error {
 		},
 		FreeBytes:    func() int64 { return freeBytes(ctx, to) },
 		RecordExpiry: func(item depot.ShelfItem, file []byte) time.Time { return batch.RecordExpiry(v, from.Key, item, file) },
-		Progress:     bar.show,
+		OnProgress:   bar.show,
 	}.Run(ctx)
 	bar.erase()
 
-	if len(m.lastCopy.Releases) > 0 {
-		m.call.Notef("copied releases: %s", strings.Join(m.lastCopy.Releases, ", "))
+	if len(m.lastCopy.Completed) > 0 {
+		m.call.Notef("copied releases: %s", strings.Join(m.lastCopy.Completed, ", "))
 	}
-	return localstate.DepotFault(err)
+	return localstate.WrapDepotError(err)
 }
 
 // freeBytes implements storage.Copy.FreeBytes.
@@ -110,8 +110,8 @@ func (m *depotMove) warnOfUncopied(cause error) {
 	c.Notef("fleet: warning: cannot copy all releases and batch records: %s", fault.Of(cause).Msg)
 
 	releases := m.lastCopy.Unfinished
-	if !m.lastCopy.Listed {
-		known, _, _ := storage.ReadNumbers(&batch.Client{Finder: &batch.Finder{Plane: m.plane}, Dirs: c.Factory.Dirs})
+	if !m.lastCopy.SourceListed {
+		known, _, _ := storage.ReadSeenRevisions(&batch.Client{Finder: &batch.Finder{Plane: m.plane}, Dirs: c.Factory.Dirs})
 		releases = slices.Sorted(maps.Keys(known))
 	}
 	if len(releases) > 0 {

@@ -84,7 +84,7 @@ func (opts *useOptions) run(ctx context.Context, e *installenv.Env, c *factory.C
 	defer d.Close()
 
 	if err := testDepot(ctx, c, d, key); err != nil {
-		return localstate.DepotFault(err)
+		return localstate.WrapDepotError(err)
 	}
 	if err := opts.switchTo(ctx, &depotMove{call: c, plane: plane, key: key, to: location}); err != nil {
 		return err
@@ -96,7 +96,7 @@ func (opts *useOptions) run(ctx context.Context, e *installenv.Env, c *factory.C
 		}
 	}
 
-	return printDepot(c, depotDoc{Location: location, Uploads: d.Uploads()})
+	return printDepot(c, depotDoc{Location: location, Uploads: d.UploadMethod()})
 }
 
 // switchTo selects m.to. If that moves the team, it brings the releases along.
@@ -125,7 +125,7 @@ func (opts *useOptions) switchTo(ctx context.Context, m *depotMove) error {
 	if mode.InDepot() && m.to.Bucket == "" {
 		// Once the new depot has the team's directory, it serves the copies only to members. The exchange also shows
 		// whether a colleague has already moved the team.
-		copyErr = team.ExchangeAt(ctx, factory.TeamSession(c, m.plane, opts.signKey), m.to)
+		copyErr = team.SyncDirectoryAt(ctx, factory.TeamSession(c, m.plane, opts.signKey), m.to)
 		if now, _ := m.previousDepot(); now != nil && *now == m.to {
 			return saveChoice(c, m.plane, m.to)
 		}
@@ -165,10 +165,10 @@ func (opts *useOptions) switchTo(ctx context.Context, m *depotMove) error {
 
 // saveChoice stores the choice for this workstation, and for the plane's team if it has one.
 func saveChoice(c *factory.Call, plane *localstate.Plane, location depot.Location) error {
-	if err := c.Factory.Dirs.KeepDepot(location); err != nil {
+	if err := c.Factory.Dirs.SaveDepot(location); err != nil {
 		return err
 	}
-	return plane.Changes().Note(localstate.DepotChange)
+	return plane.Changes().Queue(localstate.DepotChange)
 }
 
 func useForRelays(ctx context.Context, c *factory.Call, location depot.Location, key batch.Key) error {
@@ -178,7 +178,7 @@ func useForRelays(ctx context.Context, c *factory.Call, location depot.Location,
 	if _, err := batch.ReserveRelays(ctx, batchcmd.Printer(c.Call), c.Factory.DepotClient(location), key, time.Now().Add(2*time.Hour)); err != nil {
 		return err
 	}
-	if err := c.Factory.Dirs.KeepRelayDepot(&location); err != nil {
+	if err := c.Factory.Dirs.SaveRelayDepot(&location); err != nil {
 		return err
 	}
 	return printDepot(c, depotDoc{Location: location})
@@ -187,7 +187,7 @@ func useForRelays(ctx context.Context, c *factory.Call, location depot.Location,
 // testDepot checks a depot end to end: it reserves storage as a submission does, uploads an object as a machine does,
 // and reads it back.
 func testDepot(ctx context.Context, c *factory.Call, d *localstate.Depot, key batch.Key) error {
-	if err := d.LearnUploads(ctx, c.Factory.Dirs, true); err != nil {
+	if err := d.DetectUploadMethod(ctx, c.Factory.Dirs, true); err != nil {
 		return err
 	}
 

@@ -151,7 +151,7 @@ func (p copyArg) checkForm() error {
 	case p.isLocal(), strings.HasPrefix(p.raw, ":"):
 		return nil
 	}
-	return lookup.CheckWord(p.machine)
+	return lookup.CheckNameOrID(p.machine)
 }
 
 // localError gives an error about a local file the general exit code 1. Exit code 5 (not found) is reserved

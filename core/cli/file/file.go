@@ -46,7 +46,7 @@ func (p remotePath) split() (machine, path string, ok bool) {
 func (p remotePath) check(mayBeHome bool) error {
 	machine, _, ok := p.split()
 	if ok {
-		return cmp.Or(lookup.CheckWord(machine), p.workspace.Check())
+		return cmp.Or(lookup.CheckNameOrID(machine), p.workspace.Check())
 	}
 	word := strings.Trim(p.raw, ":")
 	f := fault.Usagef("%q is not MACHINE:PATH", p.raw)

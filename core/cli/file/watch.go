@@ -82,7 +82,7 @@ func (p eventPrinter) print(ev wire.WatchEvent) error {
 	if p.one.JSONLines {
 		ev.Schema = wire.SchemaWatch
 		ev.Machine = p.one.ID
-		return p.one.Stdout.WriteJSON(p.one.Stdout.Raw(), p.one.About(ev), false)
+		return p.one.Stdout.WriteJSON(p.one.Stdout.Raw(), p.one.AnnotateJSON(ev), false)
 	}
 
 	switch ev.Event {

@@ -89,8 +89,8 @@ func runWrite(ctx context.Context, c *factory.Call, via reach.Reach, opts writeO
 
 	info, err := agent.Write(ctx, path, put, c.Input())
 	if f := fault.Of(err); f != nil && f.Code == wire.CodeNotFound && f.Hint == "" {
-		err = f.WithSteps(remedy.Fix("older agents do not create directories; to update the agent", "update", agent.MachineCall.Label()))
+		err = f.WithSteps(remedy.Fix("older agents do not create directories; to update the agent", "update", agent.MachineCall.DisplayName()))
 	}
 
-	return c.PrintResult(agent.MachineCall.About(info), err, nil)
+	return c.PrintResult(agent.MachineCall.AnnotateJSON(info), err, nil)
 }

@@ -38,7 +38,7 @@ old encryption key and the signing key, so you do not need access to the machine
 // runAudience runs `fleet host audience`. It stores the encryption key and audience that the user read on the machine
 // itself.
 func runAudience(ctx context.Context, e *installenv.Env, c *factory.Call) error {
-	if err := lookup.CheckWord(c.Arg(0)); err != nil {
+	if err := lookup.CheckNameOrID(c.Arg(0)); err != nil {
 		return err
 	}
 
@@ -61,7 +61,7 @@ func runAudience(ctx context.Context, e *installenv.Env, c *factory.Call) error 
 	if order.IsAnnouncement(value) {
 		a, err = renewedAudienceKey(p, m, value)
 	} else {
-		err = p.Machines().ForgetKey(m.ID) // the machine may have a new key, or an older agent
+		err = p.MachineKeys().ForgetSigningKey(m.ID) // the machine may have a new key, or an older agent
 	}
 	if err != nil {
 		return err
@@ -69,14 +69,14 @@ func runAudience(ctx context.Context, e *installenv.Env, c *factory.Call) error 
 
 	name := m.Name
 	if p.Team().Mode().HasChain() && c.Arg(0) != m.Name { // the user typed an ID, so do not sign the plane's name for the team
-		known, err := p.Machines().AudienceKey(m.ID)
+		known, err := p.MachineKeys().AudienceKey(m.ID)
 		if err != nil {
 			return err
 		}
 		name = known.Name
 	}
 
-	if err := p.Machines().KeepAudienceKey(m.ID, localstate.AudienceKey{Name: name, Value: a.String()}); err != nil {
+	if err := p.MachineKeys().SaveAudienceKey(m.ID, localstate.AudienceKey{Name: name, Value: a.String()}); err != nil {
 		return err
 	}
 
@@ -87,7 +87,7 @@ func runAudience(ctx context.Context, e *installenv.Env, c *factory.Call) error 
 // renewedAudienceKey verifies a machine's announcement of a new encryption key, using the old order.AudienceKey and the signing
 // key that this workstation has for the machine.
 func renewedAudienceKey(p *localstate.Plane, m wire.Machine, announcement string) (order.AudienceKey, error) {
-	known, err := p.Machines().AudienceKey(m.ID)
+	known, err := p.MachineKeys().AudienceKey(m.ID)
 	if err != nil {
 		return order.AudienceKey{}, err
 	}
@@ -103,7 +103,7 @@ func renewedAudienceKey(p *localstate.Plane, m wire.Machine, announcement string
 		return next, fault.New(fault.Refused, "address_unverified", "cannot use ADDRESS: %s", err)
 	}
 
-	key, err := p.Machines().Key(m.ID)
+	key, err := p.MachineKeys().SigningKey(m.ID)
 	if err != nil || key == "" {
 		return next, err
 	}

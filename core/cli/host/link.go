@@ -45,7 +45,7 @@ In a team, the new link replaces the team's link, unless you pass --local.`,
 }
 
 func (opts *linkOptions) run(ctx context.Context, e *installenv.Env, c *factory.Call) error {
-	if err := lookup.CheckWord(opts.machine); err != nil {
+	if err := lookup.CheckNameOrID(opts.machine); err != nil {
 		return err
 	}
 	if err := opts.destination.Check(c.Call, opts.host); err != nil {
@@ -75,10 +75,10 @@ func (opts *linkOptions) run(ctx context.Context, e *installenv.Env, c *factory.
 
 	l, err := in.Link(ctx, m.ID, opts.host, opts.destination.SSH.WithAbsolutePaths(), opts.sudo || former.UsesSudo())
 	if err == nil && opts.local {
-		err = p.Changes().Drop(localstate.TeamChange{Kind: localstate.ChangeLink, Subject: m.ID})
+		err = p.Changes().Remove(localstate.TeamChange{Kind: localstate.ChangeLink, Subject: m.ID})
 	}
 	if err == nil && !opts.local && l.Name == opts.machine {
-		err = p.Changes().NoteName(m.ID, l.Name)
+		err = p.Changes().QueueName(m.ID, l.Name)
 	}
 
 	return c.PrintResult(phrase.WithMachineRef(l.Machine, l.Name, linkDoc{wire.SchemaLink, l}), err, func() error {

@@ -23,7 +23,7 @@ func TestLinksFromOldURLAreImported(t *testing.T) {
 	if _, errOut, exit := p.RunWithInput(doc, "host", "import"); exit != 2 || !strings.Contains(errOut, "belong to the plane") {
 		t.Errorf(`host import: got exit %v, stderr %q; want exit 2 and stderr containing "belong to the plane"`, exit, errOut)
 	}
-	if err := p.State().KeepURLs(t.Context(), "", "https://old.example"); err != nil {
+	if err := p.State().RecordURLs(t.Context(), "", "https://old.example"); err != nil {
 		t.Fatal(err)
 	}
 	if _, errOut, exit := p.RunWithInput(doc, "host", "import"); exit != 0 || !strings.HasPrefix(errOut, "1 links imported") {

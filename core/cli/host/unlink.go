@@ -29,7 +29,7 @@ func unlinkCommand() *command.Command {
 }
 
 func runUnlink(ctx context.Context, c *factory.Call, opts unlinkOptions) error {
-	if err := lookup.CheckWord(opts.machine); err != nil {
+	if err := lookup.CheckNameOrID(opts.machine); err != nil {
 		return err
 	}
 

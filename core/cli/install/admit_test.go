@@ -45,7 +45,7 @@ func newJoinPlane(t *testing.T) *joinPlane {
 		t.Fatal(err)
 	}
 
-	if err := p.state.Login().KeepKey(t.Context(), clitest.LoginKey); err != nil {
+	if err := p.state.Login().SavePublicKey(t.Context(), clitest.LoginKey); err != nil {
 		t.Fatal(err)
 	}
 

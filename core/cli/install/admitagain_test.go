@@ -21,12 +21,12 @@ func TestStaleDirectoryReadmitsNoMachine(t *testing.T) { // R57
 	env := map[string]string{"HOME": t.TempDir()}
 	plane := statetest.InDepotTeam(t, env["HOME"], depot.URL)
 	c := factory.CallOf(&command.Call{Stderr: command.NewText(io.Discard), Getenv: func(name string) string { return env[name] }})
-	if err := c.Factory.UpdateTeamChoice(plane, plane.Team(), func(choice *localstate.TeamChoice) { choice.Dir = plane.Team().Dir }); err != nil {
+	if err := c.Factory.UpdateTeamChoice(plane, plane.Team(), func(choice *localstate.TeamSettings) { choice.Dir = plane.Team().Dir }); err != nil {
 		t.Fatal(err)
 	}
 	c.Factory.RefetchTeam(plane)
 
-	_, err := newReadmitter(t.Context(), c, statetest.ClientOf(t, wire.Machine{}))
+	_, err := newReadmitter(t.Context(), c, statetest.ClientWithMachine(t, wire.Machine{}))
 	if err == nil || !strings.Contains(err.Error(), "cannot check whether a colleague has deleted") {
 		t.Errorf("got %v, want a refusal because the fetch failed", err)
 	}

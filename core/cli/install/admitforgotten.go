@@ -38,7 +38,7 @@ func (plan *readmissionPlan) addForgotten(ctx context.Context) error {
 		ids = append(ids, m.ID)
 	}
 
-	if silent := plan.readmitter.NotAsking(forgotten); len(silent) > 0 {
+	if silent := plan.readmitter.WithoutRequest(forgotten); len(silent) > 0 {
 		plan.call.Notef("waiting up to %.0f seconds for %s to ask", requestTimeout.Seconds(), phrase.Count(len(silent), "machine", "machines"))
 		if err := awaitRequests(ctx, plan.readmitter, silent, plan.client.Readmissions); err != nil {
 			return err
@@ -52,7 +52,7 @@ func (plan *readmissionPlan) addForgotten(ctx context.Context) error {
 		return err
 	}
 
-	if silent := plan.readmitter.NotAsking(forgotten); len(silent) > 1 { // a whole site may be offline
+	if silent := plan.readmitter.WithoutRequest(forgotten); len(silent) > 1 { // a whole site may be offline
 		plan.failures = append(slices.DeleteFunc(plan.failures, isNoReadmissionRequest), errManyNotAsking(silent))
 	}
 	return nil
@@ -64,7 +64,7 @@ func (plan *readmissionPlan) findForgotten(ctx context.Context) ([]teamdir.Machi
 		rows[m.ID] = m
 		return nil
 	})
-	return plan.readmitter.Forgotten(rows), err
+	return plan.readmitter.ForgottenMachines(rows), err
 }
 
 // awaitRequests returns when all the machines have asked, or after requestTimeout.
@@ -83,7 +83,7 @@ func awaitRequests(ctx context.Context, r team.Readmitter, machines []teamdir.Ma
 		}
 		r.Requests = list.Requests
 		r.Now = time.Now()
-		machines = r.NotAsking(machines)
+		machines = r.WithoutRequest(machines)
 	}
 
 	return nil
@@ -92,7 +92,7 @@ func awaitRequests(ctx context.Context, r team.Readmitter, machines []teamdir.Ma
 func errManyNotAsking(machines []teamdir.Machine) error {
 	var names []string
 	for _, m := range machines {
-		names = append(names, m.Label())
+		names = append(names, m.DisplayName())
 	}
 	return fault.New(fault.NotYet, team.CodeNotAsking, "%d machines have not asked to be admitted again: %s", len(names), phrase.JoinNames(names)).
 		WithSteps(

@@ -156,9 +156,9 @@ func (opts *approveOptions) approveCode(ctx context.Context, plane keyring.Admit
 		return longCodeUnsupported(code)
 	}
 	if err == nil {
-		err = p.Changes().NoteFirstLabels(did.Machine, n.labels)
+		err = p.Changes().QueueInitialLabels(did.Machine, n.labels)
 		if err == nil && n.name != "" && checkNewMachineID(p, did.Machine) == nil {
-			err = p.Changes().NoteName(did.Machine, n.name)
+			err = p.Changes().QueueName(did.Machine, n.name)
 		}
 
 		shared.storeAudienceKey(c, p, did.Machine, n.name)

@@ -46,7 +46,7 @@ func TestCorrectedArgumentsRepeatNoApproval(t *testing.T) { // R7
 
 func TestApprovedCopyCannotTakeIDOfKnownMachine(t *testing.T) { // R7
 	p, known := statetest.InTeam(t), wire.NewMachineID()
-	if err := p.Machines().KeepAudienceKey(known, localstate.AudienceKey{Name: "vault", Value: "audience.key"}); err != nil {
+	if err := p.MachineKeys().SaveAudienceKey(known, localstate.AudienceKey{Name: "vault", Value: "audience.key"}); err != nil {
 		t.Fatal(err)
 	}
 

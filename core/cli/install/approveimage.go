@@ -341,12 +341,12 @@ func (a *approvalRun) admit(ctx context.Context, one chosenCopy) (string, error)
 		return "", err
 	}
 
-	err = p.Changes().NoteFirstLabels(answer.Machine, one.newMachine.labels)
+	err = p.Changes().QueueInitialLabels(answer.Machine, one.newMachine.labels)
 	if err == nil {
-		err = p.Machines().KeepKey(answer.Machine, one.SigningKey)
+		err = p.MachineKeys().SaveSigningKey(answer.Machine, one.SigningKey)
 	}
 	if err == nil { // store the key last: without its labels, the machine must get no orders
-		err = p.Machines().KeepAudienceKey(answer.Machine, localstate.AudienceKey{Name: one.name, Value: one.AudienceKey.String()})
+		err = p.MachineKeys().SaveAudienceKey(answer.Machine, localstate.AudienceKey{Name: one.name, Value: one.AudienceKey.String()})
 	}
 	if err != nil {
 		return "", fault.Of(err).WithHint("the machine was admitted; rerun the command once this workstation can save the result")
@@ -368,8 +368,8 @@ func checkAdmitted(p *localstate.Plane, one chosenCopy, answer wire.AdmitAnswer)
 		return fault.New(fault.Refused, wire.CodeConflict, "this installation is already registered at the plane as %q", answer.Machine).
 			WithHint("either a colleague just approved it, or the image was copied from a machine that had already booted")
 	}
-	if known, err := p.Machines().AudienceKey(answer.Machine); err == nil && one.interruptedApproval != nil && known.Value == one.AudienceKey.String() {
-		return p.Changes().Note(localstate.TeamChange{Kind: localstate.ChangeAudienceKey, Subject: answer.Machine})
+	if known, err := p.MachineKeys().AudienceKey(answer.Machine); err == nil && one.interruptedApproval != nil && known.Value == one.AudienceKey.String() {
+		return p.Changes().Queue(localstate.TeamChange{Kind: localstate.ChangeAudienceKey, Subject: answer.Machine})
 	}
 	return checkNewMachineID(p, answer.Machine)
 }

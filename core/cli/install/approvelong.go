@@ -60,7 +60,7 @@ func (x keyExchange) savePending(p *localstate.Plane, code join.Code, name strin
 // withInterruptedHint adds a hint if a code is no longer waiting because its approval was interrupted. The machine's ID
 // was in the lost response, so fleet cannot finish by itself; the hint gives the command that stores the saved key.
 func withInterruptedHint(p *localstate.Plane, code join.Code, err error) error {
-	all, _ := p.Admissions().BegunApprovals() // they only improve the hint
+	all, _ := p.Admissions().PendingApprovals() // they only improve the hint
 	begun := all[code.Short]
 	if begun.AudienceKey == "" || fault.Of(err).Exit != fault.NotFound {
 		return err
@@ -77,12 +77,12 @@ func (x keyExchange) storeAudienceKey(c *command.Call, p *localstate.Plane, mach
 	}
 
 	audienceKey := localstate.AudienceKey{Name: name, Value: x.audienceKey.String()}
-	known, err := p.Machines().AudienceKey(machine)
+	known, err := p.MachineKeys().AudienceKey(machine)
 	if err == nil && known.Value != audienceKey.Value { // the same installation can be approved twice
 		err = checkNewMachineID(p, machine)
 	}
 	if err == nil {
-		err = p.Machines().KeepAudienceKey(machine, audienceKey)
+		err = p.MachineKeys().SaveAudienceKey(machine, audienceKey)
 	}
 	if err != nil {
 		c.Notef("cannot store the machine's encryption key: %s", err)

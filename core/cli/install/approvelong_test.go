@@ -38,7 +38,7 @@ func (p *joinPlane) waits() join.Code {
 
 func (p *joinPlane) wantAddress(machine, want string) {
 	p.t.Helper()
-	got, err := p.state.Machines().AudienceKey(machine)
+	got, err := p.state.MachineKeys().AudienceKey(machine)
 	if err != nil || got.Value != want {
 		p.t.Errorf("the stored address is %q, %v; want %q", got.Value, err, want)
 	}
@@ -64,7 +64,7 @@ func TestApproveKeepsSecretPartFromPlane(t *testing.T) { // R7
 func TestApproveReplacesNoKnownAddress(t *testing.T) { // R37
 	p := newJoinPlane(t)
 	vault := wire.NewMachineID()
-	if err := p.state.Machines().KeepAudienceKey(vault, localstate.AudienceKey{Value: "the address of the vault"}); err != nil {
+	if err := p.state.MachineKeys().SaveAudienceKey(vault, localstate.AudienceKey{Value: "the address of the vault"}); err != nil {
 		t.Fatal(err)
 	}
 	p.answer("POST "+wire.PathEnrollmentApprove, http.StatusOK, wire.Enrolled{Schema: wire.SchemaEnrolled, Status: wire.AdmitNew, Machine: vault})

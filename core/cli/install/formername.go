@@ -66,7 +66,7 @@ func formerMachine(ctx context.Context, e *installenv.Env, p *localstate.Plane, 
 		return old, false
 	}
 
-	entry, err := p.Entries().Get(links[0].Machine)
+	entry, err := p.TeamEntries().Get(links[0].Machine)
 	if err != nil || entry.Labels[naming.UnconfirmedLabel] != "" { // the install would confirm a name that the machine has chosen
 		return old, false
 	}

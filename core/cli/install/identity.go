@@ -62,10 +62,10 @@ func checkNaming(name string, labels map[string]string) error {
 // queueConfirmedName queues an installed machine's name for the team as confirmed, if the user chose it or accepted it with
 // --with-each.
 func queueConfirmedName(p *localstate.Plane, m *wire.Machine, o install.Options, withEach bool) error {
-	entry, err := p.Entries().Get(m.ID)
+	entry, err := p.TeamEntries().Get(m.ID)
 	accepted := withEach && o.Name == "" && (entry.Name == "" || entry.Name == m.Name)
 	if err != nil || (o.Name != m.Name && !accepted) {
 		return err
 	}
-	return p.Changes().NoteName(m.ID, m.Name)
+	return p.Changes().QueueName(m.ID, m.Name)
 }

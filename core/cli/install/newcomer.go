@@ -96,7 +96,7 @@ func planNewMachine(ctx context.Context, plane keyring.Admitter, name string, la
 
 // checkFreeInTeam checks a name that no machine has at the plane. If the team has it, a restore may have lost that machine.
 func checkFreeInTeam(p *localstate.Plane, name string) error {
-	err := p.Entries().CheckNameIsFree("", name)
+	err := p.TeamEntries().CheckNameIsFree("", name)
 	if fault.CodeOf(err) != localstate.CodeNameTaken {
 		return err
 	}
@@ -126,7 +126,7 @@ func isTimingLabel(key string) bool {
 // inheritedLabels returns the labels that a replacement takes over from the old machine, omitting those about the old
 // hardware. The user will sign them, so in a team they come from the signed entry and never from the plane (R48).
 func inheritedLabels(p *localstate.Plane, old wire.Machine, name string, notef func(string, ...any)) (map[string]string, error) {
-	known, err := p.Machines().AudienceKey(old.ID)
+	known, err := p.MachineKeys().AudienceKey(old.ID)
 	if err != nil {
 		return nil, err
 	}
@@ -141,7 +141,7 @@ func inheritedLabels(p *localstate.Plane, old wire.Machine, name string, notef f
 	labels := map[string]string{}
 	maps.Copy(labels, old.Labels)
 	if p.Team().Mode().HasChain() {
-		entry, err := p.Entries().Get(old.ID)
+		entry, err := p.TeamEntries().Get(old.ID)
 		if err != nil {
 			return nil, err
 		}
@@ -211,7 +211,7 @@ func (n newMachine) admitAndReplace(ctx context.Context, plane keyring.Admitter,
 
 // noteLimitedKeys names the keys that --on has limited to the old machine. Their rights do not move to the new one.
 func (n newMachine) noteLimitedKeys(plane keyring.Admitter) {
-	audienceKey, err := plane.Plane.Machines().AudienceKey(n.replacedID)
+	audienceKey, err := plane.Plane.MachineKeys().AudienceKey(n.replacedID)
 	if err != nil || audienceKey.Value == "" || plane.Plane.Team() == nil {
 		return
 	}
@@ -241,7 +241,7 @@ func (n newMachine) retireReplaced(ctx context.Context, plane keyring.Admitter) 
 		changes = append(changes, key+"-")
 	}
 
-	err := plane.Plane.Changes().NoteLabels(n.replacedID, req) // releases follow the team's entry, so change that first
+	err := plane.Plane.Changes().QueueLabels(n.replacedID, req) // releases follow the team's entry, so change that first
 	if err == nil {
 		_, err = plane.Label(ctx, n.replacedID, req)
 	}

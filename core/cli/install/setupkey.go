@@ -40,8 +40,8 @@ func (s *setup) chooseKey(ctx context.Context, account *ssh.Conn, isRerun bool) 
 		return err
 	}
 
-	known, _ := s.call.Factory.Dirs.OpenPlane(s.record.URL) // the login reports a damaged plane
-	if known != nil && known.Login().Key() != "" {          // that key has used the invitation
+	known, _ := s.call.Factory.Dirs.OpenPlane(s.record.URL)   // the login reports a damaged plane
+	if known != nil && known.Login().KeyFingerprint() != "" { // that key has used the invitation
 		earlier = ""
 	}
 

@@ -63,7 +63,7 @@ func (opts *installOptions) planSudo(ctx context.Context, e *installenv.Env, p *
 		return nil, nil
 	}
 
-	e.Call.Factory.Sudo.ConfirmsAll = opts.yes && !wire.IsMachineID(opts.host) // --yes does not cover a stored link, which a colleague could have changed
+	e.Call.Factory.Sudo.ApproveAllHosts = opts.yes && !wire.IsMachineID(opts.host) // --yes does not cover a stored link, which a colleague could have changed
 	return moves, opts.confirmRootSigners(ctx, e.Call.Call, p, hosts[0].StatementSigners)
 }
 
@@ -120,13 +120,13 @@ func (opts *installOptions) confirmRootSigners(ctx context.Context, c *command.C
 
 	if len(keys) == 0 {
 		if p.Team() != nil {
-			list, err := p.Lists().ForMachines()
+			list, err := p.MemberLists().ForMachines()
 			if err != nil {
 				return err
 			}
 			keys = slices.Clone(list.Keys)
 		}
-		own := wire.Signer{Fingerprint: p.Login().Key(), Comment: p.Login().Person()}
+		own := wire.Signer{Fingerprint: p.Login().KeyFingerprint(), Comment: p.Login().Person()}
 		if own.Fingerprint != "" && !slices.ContainsFunc(keys, func(k wire.Signer) bool { return k.Fingerprint == own.Fingerprint }) {
 			keys = append(keys, own)
 		}

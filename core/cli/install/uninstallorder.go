@@ -48,21 +48,21 @@ func (uninstall) Finish(ctx context.Context, o *batch.Client, ordered []batch.Ta
 			continue
 		}
 		if err != nil || order.State != wire.OrderDone || !awaitUninstall(ctx, o.Client, m.ID, end, explainWait) {
-			left = append(left, m.Label())
+			left = append(left, m.DisplayName())
 			continue
 		}
 
 		if _, err := o.Client.Delete(ctx, m.ID); err != nil {
-			o.Progress.Notef("%s: the agent is uninstalled, but the machine cannot be deleted: %s", m.Label(), fault.Of(err).Msg)
+			o.Progress.Notef("%s: the agent is uninstalled, but the machine cannot be deleted: %s", m.DisplayName(), fault.Of(err).Msg)
 			f := fault.Of(err)
-			failure = fault.New(f.Exit, f.Code, "the credential of %s is still valid", m.Label()).WithHint("fleet delete %s", m.ID)
+			failure = fault.New(f.Exit, f.Code, "the credential of %s is still valid", m.DisplayName()).WithHint("fleet delete %s", m.ID)
 			continue
 		}
 
-		if err := o.Plane.Machines().Forget(ctx, m.ID); err != nil {
-			o.Progress.Notef("%s: cannot remove the link: %s", m.Label(), fault.Of(err).Msg)
+		if err := o.Plane.MachineKeys().Forget(ctx, m.ID); err != nil {
+			o.Progress.Notef("%s: cannot remove the link: %s", m.DisplayName(), fault.Of(err).Msg)
 		}
-		o.Progress.Notef("%s: deleted at the plane", m.Label())
+		o.Progress.Notef("%s: deleted at the plane", m.DisplayName())
 	}
 
 	if len(left) > 0 {

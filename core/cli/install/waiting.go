@@ -57,7 +57,7 @@ func findCopies(ctx context.Context, plane keyring.Admitter) (waitingCopies, err
 		return waitingCopies{}, err
 	}
 
-	entries, err := p.Entries().All()
+	entries, err := p.TeamEntries().All()
 	if err != nil {
 		return waitingCopies{}, err
 	}
@@ -67,7 +67,7 @@ func findCopies(ctx context.Context, plane keyring.Admitter) (waitingCopies, err
 		return waitingCopies{}, err
 	}
 
-	begun, err := p.Admissions().BegunApprovals()
+	begun, err := p.Admissions().PendingApprovals()
 	if err != nil {
 		return waitingCopies{}, err
 	}
@@ -104,7 +104,7 @@ func decryptRequests(images []team.Image, entries []localstate.TeamEntry, reques
 	w.countBySerial = map[string]int{}
 	seen := map[join.Request]bool{} // anyone can send a request again that they have seen
 	for _, sealed := range requests {
-		request, image, opened := team.OpenRequest(images, sealed)
+		request, image, opened := team.DecryptJoinRequest(images, sealed)
 		one := imageCopy{Request: request, sealedRequest: sealed, image: image.Name, imageRetired: image.Retired}
 		if !opened {
 			unknown++

@@ -89,7 +89,7 @@ func runDelete(ctx context.Context, c *factory.Call) error {
 
 	replaced := map[string]bool{}
 	for _, m := range machines {
-		entry, _ := plane.Entries().Get(m.ID) // a restored plane can lack the label
+		entry, _ := plane.TeamEntries().Get(m.ID) // a restored plane can lack the label
 		replaced[m.ID] = rows[m.ID].Labels[naming.ReplacedLabel] != "" || entry.Labels[naming.ReplacedLabel] != ""
 	}
 	deleteErr := selection.Each(ctx, c, machines, d.deleteOne, nil)
@@ -106,19 +106,19 @@ func runDelete(ctx context.Context, c *factory.Call) error {
 	if !c.WantsJSON() {
 		for _, m := range deleted {
 			if rows[m.ID].Admission != nil {
-				c.Notef("%s had not joined yet; its admission is revoked", m.Label())
+				c.Notef("%s had not joined yet; its admission is revoked", m.DisplayName())
 				continue
 			}
 
 			if replaced[m.ID] { // an uninstall there could remove the new agent
-				c.Notef("%s was replaced by another machine; if you removed the old disk, it still contains the agent and your files", m.Label())
+				c.Notef("%s was replaced by another machine; if you removed the old disk, it still contains the agent and your files", m.DisplayName())
 				continue
 			}
 
 			if _, isForgotten := d.teamOnlyIDs.Load(m.ID); isForgotten {
-				c.Notef("%s existed only in the team's directory; to let it rejoin, reflash it, or remove its agent and add it as a new machine", m.Label())
+				c.Notef("%s existed only in the team's directory; to let it rejoin, reflash it, or remove its agent and add it as a new machine", m.DisplayName())
 			}
-			c.Notef("the agent may still be on %s; to remove it, %s", m.Label(), uninstallInstructions(links, m.ID, rows[m.ID].Agent))
+			c.Notef("the agent may still be on %s; to remove it, %s", m.DisplayName(), uninstallInstructions(links, m.ID, rows[m.ID].Agent))
 		}
 	}
 
@@ -140,7 +140,7 @@ func confirmUnlinkedDeletes(ctx context.Context, c *command.Call, machines []loo
 	var names []string
 	for _, m := range machines {
 		if _, linked := links[m.ID]; !linked && rows[m.ID].Presence == wire.Present {
-			names = append(names, m.Label())
+			names = append(names, m.DisplayName())
 		}
 	}
 
@@ -195,7 +195,7 @@ func (d *deletion) find(ctx context.Context, _ *factory.Call, idOrName string) (
 
 // findOnlyInTeam finds a machine of the team that the plane lacks, as after a restore or an interrupted deletion.
 func (d *deletion) findOnlyInTeam(ctx context.Context, idOrName string) (entry localstate.TeamEntry, found bool) {
-	entries, _ := d.plane.Entries().All() // the caller has an error already
+	entries, _ := d.plane.TeamEntries().All() // the caller has an error already
 	entries = slices.DeleteFunc(entries, func(e localstate.TeamEntry) bool { return e.ID != idOrName && e.Name != idOrName })
 	if len(entries) != 1 || d.plane.Team() == nil || d.plane.Login().HasLimitedKey() {
 		return entry, false
@@ -230,7 +230,7 @@ func unlinkIfDeleted(ctx context.Context, p *localstate.Plane, err error) error 
 	if !errors.As(err, &gone) {
 		return nil
 	}
-	return p.Machines().Forget(ctx, gone.Deleted.Machine)
+	return p.MachineKeys().Forget(ctx, gone.Deleted.Machine)
 }
 
 // unlinkDeleted removes the local SSH links of deleted machines in one write, even if ctx is canceled. Links
@@ -245,7 +245,7 @@ func unlinkDeleted(ctx context.Context, p *localstate.Plane, machines []lookup.M
 		ids[i] = m.ID
 	}
 
-	if err := p.Machines().Forget(ctx, ids...); err != nil {
+	if err := p.MachineKeys().Forget(ctx, ids...); err != nil {
 		return fault.New(fault.Failure, fault.CodeFailure, "cannot remove the links of the deleted machines: %w", err).
 			WithHint("remove each link with a command such as: fleet host unlink %s", ids[0])
 	}
@@ -284,14 +284,14 @@ func successorOf(p *localstate.Plane, deleted lookup.Machine) (next localstate.L
 // assignFreedName names a machine that has no name in the team, because a deleted machine had that name. The name is confirmed
 // if the deleted machine had it confirmed, at the same SSH destination.
 func assignFreedName(p *localstate.Plane, deleted, next localstate.Link) error {
-	entry, err := p.Entries().Get(next.Machine)
+	entry, err := p.TeamEntries().Get(next.Machine)
 	if err != nil || entry.ID == "" || entry.Name != "" {
 		return err
 	}
-	old, _ := p.Entries().Get(deleted.Machine) // the entries have just been read
+	old, _ := p.TeamEntries().Get(deleted.Machine) // the entries have just been read
 	isReinstall := deleted.Host == next.Host && slices.Equal(deleted.SSHArgs, next.SSHArgs)
-	if isReinstall && old.Name == next.Name && !old.HasOwnName() {
-		return p.Changes().NoteName(next.Machine, next.Name)
+	if isReinstall && old.Name == next.Name && !old.HasSelfChosenName() {
+		return p.Changes().QueueName(next.Machine, next.Name)
 	}
-	return p.Changes().Note(localstate.TeamChange{Kind: localstate.ChangeLink, Subject: next.Machine})
+	return p.Changes().Queue(localstate.TeamChange{Kind: localstate.ChangeLink, Subject: next.Machine})
 }

@@ -156,20 +156,20 @@ func labelRequest(args []string) (wire.LabelRequest, error) {
 
 // collectUnsignedLabels keeps the labels that a machine's first signed label would void.
 func (l *labelRun) collectUnsignedLabels(one *fanout.MachineCall, atPlane map[string]string) error {
-	entry, err := l.plane.Entries().Get(one.ID)
-	if err != nil || !l.plane.Team().Mode().HasChain() || len(entry.GivenLabels()) > 0 {
+	entry, err := l.plane.TeamEntries().Get(one.ID)
+	if err != nil || !l.plane.Team().Mode().HasChain() || len(entry.LabelsForPlane()) > 0 {
 		return err
 	}
 	l.mu.Lock()
 	defer l.mu.Unlock()
-	l.unsignedLabels = append(l.unsignedLabels, team.NewLabelDispute(localstate.TeamEntry{ID: one.ID, Name: one.Label(), Labels: l.req.Set}, atPlane))
+	l.unsignedLabels = append(l.unsignedLabels, team.NewLabelDispute(localstate.TeamEntry{ID: one.ID, Name: one.DisplayName(), Labels: l.req.Set}, atPlane))
 	return nil
 }
 
 func (l *labelRun) previewOne(_ context.Context, one *fanout.MachineCall) (fanout.Outcome, error) {
 	const description = "would label"
 	show := func(c *command.Call) error {
-		_, err := c.Stdout.Printf("%s  %s\n", one.Label(), description)
+		_, err := c.Stdout.Printf("%s  %s\n", one.DisplayName(), description)
 		return err
 	}
 	return fanout.Outcome{Description: description, Changes: l.catchUp.Changes(one.ID), PrintText: show}, nil
@@ -181,7 +181,7 @@ func (l *labelRun) labelOne(ctx context.Context, one *fanout.MachineCall) (fanou
 		return fanout.Outcome{}, err
 	}
 
-	if err := l.plane.Changes().NoteLabels(one.ID, l.req); err != nil {
+	if err := l.plane.Changes().QueueLabels(one.ID, l.req); err != nil {
 		return fanout.Outcome{}, err
 	}
 	if err := l.collectUnsignedLabels(one, m.Labels); err != nil {

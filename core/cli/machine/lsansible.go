@@ -50,18 +50,18 @@ func applyTeamEntries(c *command.Call, p *localstate.Plane, machines []wire.Mach
 	var disputed, unsigned []string
 	for i := range machines {
 		m := &machines[i]
-		entry, err := p.Entries().Get(m.ID)
+		entry, err := p.TeamEntries().Get(m.ID)
 		if err != nil {
 			return err
 		}
 
 		m.Name = cmp.Or(entry.Name, m.Name)
-		unconfirmed := entry.HasOwnName() || (entry.ID != "" && entry.Name == "")
-		if unconfirmed || p.Entries().CheckNameIsFree(m.ID, m.Name) != nil {
+		unconfirmed := entry.HasSelfChosenName() || (entry.ID != "" && entry.Name == "")
+		if unconfirmed || p.TeamEntries().CheckNameIsFree(m.ID, m.Name) != nil {
 			m.Name = m.ID
 		}
 
-		switch signed := entry.GivenLabels(); {
+		switch signed := entry.LabelsForPlane(); {
 		case maps.Equal(signed, m.Labels):
 		case len(signed) == 0:
 			unsigned = append(unsigned, phrase.MachineName(m.Name, m.ID))

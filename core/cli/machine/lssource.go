@@ -75,7 +75,7 @@ func (n *namedMachines) all(ctx context.Context) (list wire.Machines, err error)
 
 		switch {
 		case err == nil && len(found.Machines) == 0:
-			err = lookup.NoMachine(name, found.SimilarNames)
+			err = lookup.NotFoundError(name, found.SimilarNames)
 		case found.MoreMatches > 0:
 			err = fault.New(fault.Usage, "ambiguous", "%q matches %d machines (limit %d per argument)",
 				name, len(found.Machines)+found.MoreMatches, len(found.Machines)).

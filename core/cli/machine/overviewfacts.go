@@ -41,7 +41,7 @@ type overviewReader struct {
 	depotUsageMissing bool // the built-in depot has not said how full it is
 }
 
-func (s *overviewReader) teamSession() team.Session { return factory.TeamSession(s.call, s.plane, "") }
+func (s *overviewReader) teamSession() team.Deps { return factory.TeamSession(s.call, s.plane, "") }
 
 // gather gives the plane only greetTimeout for its first answer to a greeting. The other parts have their own time, so that a
 // slow line causes no false alarm.
@@ -135,26 +135,26 @@ func (s *overviewReader) readTeam(ctx context.Context) error {
 
 	dirs := s.call.Factory.Dirs
 	s.Team = &advice.Team{
-		StaleAccess:  staleAccess,
-		Dir:          v.Dir,
-		InGit:        !s.plane.Membership().FollowsDepot() && teamdir.IsInCheckout(v.Dir),
-		ExchangeErr:  s.call.Factory.ExchangeError(),
-		Unsaved:      len(unsaved),
-		Unstored:     team.Unstored(dirs, v),
-		Ignored:      v.Problems,
-		ExpiringKeys: team.ExpiringKeys(v, time.Now()),
+		StaleAccess:     staleAccess,
+		Dir:             v.Dir,
+		InGit:           !s.plane.Membership().SyncsThroughDepot() && teamdir.IsInCheckout(v.Dir),
+		SyncErr:         s.call.Factory.ExchangeError(),
+		UnsignedChanges: len(unsaved),
+		FilesNotInDepot: team.CountPendingUploads(dirs, v),
+		Ignored:         v.Problems,
+		ExpiringKeys:    team.ExpiringKeys(v, time.Now()),
 	}
 
 	for _, former := range v.List.Former {
-		if former.At.After(s.Team.LastRemoval) {
-			s.Team.LastRemoval = former.At
+		if former.At.After(s.Team.LastKeyRemovalAt) {
+			s.Team.LastKeyRemovalAt = former.At
 		}
 	}
 
 	if v.Mode().HasChain() {
-		s.Team.Forked = slices.ContainsFunc(v.Chain.Sides, func(side teamdir.Side) bool { return v.Chain.Withheld || !v.List.IsFormer(side.Signer) })
+		s.Team.Forked = slices.ContainsFunc(v.Chain.Sides, func(side teamdir.Branch) bool { return v.Chain.Withheld || !v.List.IsFormer(side.Signer) })
 		s.Team.KeyAdvice = dirs.TeamKeyAdvice(v)
-		s.Team.Unsealed = len(v.Chain.Unsealed)
+		s.Team.WorkstationsWithoutKey = len(v.Chain.Unsealed)
 	}
 
 	return nil
@@ -166,11 +166,11 @@ func (s *overviewReader) readMachines(ctx context.Context) {
 	defer cancel()
 
 	words := s.Team.MachinesToLookUp()
-	if names := s.Outdated.Admissions; len(names) > 0 {
+	if names := s.OutdatedImages.Admissions; len(names) > 0 {
 		words = append(words, names[0])
 	}
 
-	s.Hosts = map[string]string{}
+	s.SSHHostByID = map[string]string{}
 	s.OpenOrders = map[string][]wire.OrderRecord{}
 	for _, c := range advice.Concerns(s.Overview) {
 		for _, m := range c.FirstMachines[:min(len(c.FirstMachines), wire.MaxOverviewNames)] {
@@ -179,7 +179,7 @@ func (s *overviewReader) readMachines(ctx context.Context) {
 				words = append(words, m.Name)
 			}
 			link, _, _ := s.plane.Links().Get(m.ID)
-			s.Hosts[m.ID] = link.Host
+			s.SSHHostByID[m.ID] = link.Host
 		}
 
 		switch {
@@ -192,7 +192,7 @@ func (s *overviewReader) readMachines(ctx context.Context) {
 	}
 
 	s.Machines, _ = s.client.Resolve(ctx, words)
-	for _, id := range s.AwayWithRemovedKey() {
+	for _, id := range s.OfflineWithRemovedKey() {
 		s.readOrders(ctx, id, wire.OrderWaiting)
 	}
 }
@@ -229,8 +229,8 @@ func (s *overviewReader) readDepot(ctx context.Context) {
 	s.HasDepot = location != nil
 	relays, _ := s.call.Factory.RelayDepot()
 	s.CanRelay = relays != nil
-	s.Usage = s.call.Factory.DepotUsage(ctx)
-	s.depotUsageMissing = s.HasDepot && location.Bucket == "" && s.Usage == nil
+	s.DepotUsage = s.call.Factory.DepotUsage(ctx)
+	s.depotUsageMissing = s.HasDepot && location.Bucket == "" && s.DepotUsage == nil
 }
 
 func (s *overviewReader) readReleases(ctx context.Context) {
@@ -247,16 +247,16 @@ func (s *overviewReader) readImages(ctx context.Context) {
 	ctx, cancel := context.WithTimeout(ctx, optionalPartTimeout)
 	defer cancel()
 
-	s.Approvals, _ = s.plane.Admissions().BegunApprovals() // fleet approve reports a damaged record
-	s.WaitingCopies = team.CountWaiting(ctx, s.teamSession(), s.client)
+	s.Approvals, _ = s.plane.Admissions().PendingApprovals() // fleet approve reports a damaged record
+	s.WaitingCopies = team.CountImageRequests(ctx, s.teamSession(), s.client)
 	if s.Overview.Machines.Never > 0 || team.HasImages(s.plane) {
 		files, err := staleimages.Find(ctx, s.teamSession(), s.client)
 		if err != nil && (ctx.Err() != nil || fault.Of(err).Exit == fault.Unreachable) { // not everybody may read them
 			s.recordUnreadPart("which images and admissions are outdated")
 		}
-		s.Outdated = files.Outdated()
-		if len(s.Outdated.Images) > 0 {
-			s.ImageBuild = s.plane.Admissions().ImageBuild(s.Outdated.Images[0])
+		s.OutdatedImages = files.Outdated()
+		if len(s.OutdatedImages.Images) > 0 {
+			s.ImageBuild = s.plane.Admissions().ImageBuild(s.OutdatedImages.Images[0])
 		}
 	}
 }

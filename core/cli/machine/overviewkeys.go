@@ -14,14 +14,14 @@ import (
 // restore (R57). fleet signs the queue when the command ends. If the user would notice that, it only suggests the command.
 func (s *overviewReader) recordMachineKeys(ctx context.Context) {
 	login := s.plane.Login()
-	if s.Team == nil || len(s.Team.Unrecorded) == 0 || !s.call.Factory.ActsAsUser() || login.HasLimitedKey() {
+	if s.Team == nil || len(s.Team.KeyUnrecorded) == 0 || !s.call.Factory.ActsAsUser() || login.HasLimitedKey() {
 		return
 	}
 
 	if !s.canSaveSilently() {
 		var names []string
-		for _, id := range s.Team.Unrecorded {
-			names = append(names, s.Team.Names[id])
+		for _, id := range s.Team.KeyUnrecorded {
+			names = append(names, s.Team.NamesByID[id])
 		}
 		s.call.Notef("So that %s can return after a restore, run: fleet team save", phrase.JoinNames(names))
 		return
@@ -31,13 +31,13 @@ func (s *overviewReader) recordMachineKeys(ctx context.Context) {
 	defer cancel()
 
 	finder := batch.NewFinder(s.plane, s.client, batchcmd.Printer(s.call.Call))
-	for _, id := range s.Team.Unrecorded {
-		err := finder.OpenAdmitted(ctx, id)
+	for _, id := range s.Team.KeyUnrecorded {
+		err := finder.LearnAdmittedKey(ctx, id)
 		if ctx.Err() != nil {
 			return
 		}
 		if err != nil {
-			s.call.Notef("fleet: cannot record the keys of %s: %s", s.Team.Names[id], fault.Of(err).Msg)
+			s.call.Notef("fleet: cannot record the keys of %s: %s", s.Team.NamesByID[id], fault.Of(err).Msg)
 		}
 	}
 }
@@ -45,7 +45,7 @@ func (s *overviewReader) recordMachineKeys(ctx context.Context) {
 // canSaveSilently reports whether a change reaches the team without a commit or a prompt, and takes no other change with it.
 func (s *overviewReader) canSaveSilently() bool {
 	t := s.Team
-	if !s.plane.Membership().FollowsDepot() || t.ExchangeErr != nil || t.Forked || t.Unsaved > 0 {
+	if !s.plane.Membership().SyncsThroughDepot() || t.SyncErr != nil || t.Forked || t.UnsignedChanges > 0 {
 		return false
 	}
 

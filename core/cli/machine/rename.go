@@ -36,7 +36,7 @@ func renameCommand(via reach.Reach) *command.Command {
 }
 
 func (o renameOptions) check() error {
-	if err := lookup.CheckWord(o.machine); err != nil {
+	if err := lookup.CheckNameOrID(o.machine); err != nil {
 		return err
 	}
 	if err := wire.CheckName(o.name); err != nil {

@@ -25,21 +25,21 @@ type attemptLog struct {
 	isPrivateMux bool
 
 	mu          sync.Mutex
-	lastCommand string                                   // the last command whose first attempt was written
-	pending     map[string]map[string]localstate.Attempt // by plane and machine
+	lastCommand string                                          // the last command whose first attempt was written
+	pending     map[string]map[string]localstate.ConnectAttempt // by plane and machine
 	timer       *time.Timer
 }
 
 // record queues the result of a connection attempt. It skips a success if the stored result is already a success.
 func (l *attemptLog) record(h mux.Hello, err error) {
-	attempt := localstate.Attempt{Last: "ok", At: wire.TimeTextOf(time.Now())}
+	attempt := localstate.ConnectAttempt{Result: "ok", At: wire.TimeTextOf(time.Now())}
 	switch f := fault.Of(err); {
 	case errors.Is(err, context.Canceled):
 		return
 	case f != nil && f.Exit == fault.HostKey:
-		attempt.Last = "host_key_changed"
+		attempt.Result = "host_key_changed"
 	case f != nil:
-		attempt.Last = "unreachable"
+		attempt.Result = "unreachable"
 	}
 
 	p, err := l.env.cachedPlane(h.Plane)
@@ -52,14 +52,14 @@ func (l *attemptLog) record(h mux.Hello, err error) {
 	defer l.mu.Unlock()
 
 	_, pending := l.pending[h.Plane][h.Machine]
-	if !linked || (!pending && link.LastResult == "ok" && attempt.Last == "ok") {
+	if !linked || (!pending && link.LastResult == "ok" && attempt.Result == "ok") {
 		return
 	}
 	if l.pending == nil {
-		l.pending = map[string]map[string]localstate.Attempt{}
+		l.pending = map[string]map[string]localstate.ConnectAttempt{}
 	}
 	if l.pending[h.Plane] == nil {
-		l.pending[h.Plane] = map[string]localstate.Attempt{}
+		l.pending[h.Plane] = map[string]localstate.ConnectAttempt{}
 	}
 
 	l.pending[h.Plane][h.Machine] = attempt

@@ -74,14 +74,14 @@ func runCancel(ctx context.Context, c *factory.Call, via reach.Reach, opts *canc
 	}
 	found.AsBatch = opts.asBatch
 	defer freeCancelledFiles(ctx, o.Batches, found)
-	if found.Single() && !opts.running {
+	if found.IsSingleOrder() && !opts.running {
 		if b := found.Batch; b != nil && b.Counts.All == 1 && b.EndedAt != nil && cancelVersion(ctx, c.Call, o.Batches, b, false) {
 			return printCancellation(c.Call, batch.NewCancellation(found, found), o.Finder)
 		}
 		return cancelOrder(ctx, c, via, o.Finder, found.Orders[0])
 	}
 
-	var after *batch.Found
+	var after *batch.FoundOrders
 	confirmed, err := o.CancelWaiting(ctx, found)
 	if err == nil {
 		after, err = o.Find(ctx, opts.order)
@@ -95,7 +95,7 @@ func runCancel(ctx context.Context, c *factory.Call, via reach.Reach, opts *canc
 
 	after.AsBatch = opts.asBatch
 	defer cancelOverSSH(ctx, c, via, o.Finder, after.Orders)
-	if b := found.Batch; b != nil && (!found.Single() || b.Counts.All == 1) {
+	if b := found.Batch; b != nil && (!found.IsSingleOrder() || b.Counts.All == 1) {
 		defer cancelVersion(ctx, c.Call, o.Batches, b, b.EndedAt == nil || b.State == wire.BatchCancelled)
 	}
 	cancellation := batch.NewCancellation(found, after)
@@ -105,10 +105,10 @@ func runCancel(ctx context.Context, c *factory.Call, via reach.Reach, opts *canc
 	if printErr := printCancellation(c.Call, cancellation, o.Finder); printErr != nil || err != nil {
 		return cmp.Or(err, printErr)
 	}
-	return cancellation.Verdict(opts.running)
+	return cancellation.CheckAllEnded(opts.running)
 }
 
-func freeCancelledFiles(ctx context.Context, client *batch.Client, found *batch.Found) {
+func freeCancelledFiles(ctx context.Context, client *batch.Client, found *batch.FoundOrders) {
 	freed, err := client.FreeCancelled(ctx, found)
 	if err != nil {
 		client.Progress.Notef("fleet: the batch's files remain in the depot for now: %s", err)
@@ -117,7 +117,7 @@ func freeCancelledFiles(ctx context.Context, client *batch.Client, found *batch.
 	}
 }
 
-// cancelVersion signs that the version which a batch has published is not good: see release.Snapshot.SignCancel.
+// cancelVersion signs that the version which a batch has published is not good: see release.Snapshot.StoreCancelVerdict.
 func cancelVersion(ctx context.Context, c *command.Call, client *batch.Client, b *wire.Batch, cancelled bool) (signed bool) {
 	if b.About == nil || b.About.Release == nil || b.About.Release.IsRemoval() || b.About.CatchesUp {
 		return false
@@ -130,7 +130,7 @@ func cancelVersion(ctx context.Context, c *command.Call, client *batch.Client, b
 
 	snapshot, err := release.Open(ctx, client, b.About.Release.Name)
 	if err == nil {
-		signed, err = snapshot.SignCancel(ctx, b, cancelled)
+		signed, err = snapshot.StoreCancelVerdict(ctx, b, cancelled)
 	}
 	if err != nil {
 		c.Notef("fleet: cannot mark %s as not good: %s", what, err)
@@ -153,7 +153,7 @@ func cancelOrder(ctx context.Context, c *factory.Call, via reach.Reach, finder *
 	}
 
 	cancelled, err := finder.Results.CancelOrder(ctx, o.Machine, o.ID)
-	if batch.IsConflict(err) && o.State == wire.OrderClaimed {
+	if batch.IsAlreadyClaimed(err) && o.State == wire.OrderClaimed {
 		return fault.Of(err).WithSteps(stop)
 	}
 	if err != nil {
@@ -174,7 +174,7 @@ func printCancellation(c *command.Call, s *batch.Cancellation, finder *batch.Fin
 	latest := map[string]wire.OrderRecord{}
 	for _, o := range s.Claimed {
 		latest[o.Machine] = o
-		if err := s.Unsent[o.Machine]; err != nil && s.Refused(o) {
+		if err := s.StopErrByMachine[o.Machine]; err != nil && s.StopFailed(o) {
 			follow.NoteFailure(c, phrase.MachineName(o.MachineName, o.Machine), err)
 		}
 	}
@@ -187,14 +187,14 @@ func printCancellation(c *command.Call, s *batch.Cancellation, finder *batch.Fin
 
 	lines := s.Claimed
 	switch {
-	case c.WantsJSON() && s.Found.Single():
+	case c.WantsJSON() && s.Found.IsSingleOrder():
 		return printOrder(c, s.Found.Orders[0])
 	case c.WantsJSON():
-		return c.PrintJSON(finder.Describe(s.Found))
-	case s.Found.Single():
+		return c.PrintJSON(finder.BatchSummary(s.Found))
+	case s.Found.IsSingleOrder():
 		lines = s.Found.Orders
 	default:
-		c.Stdout.Printf("%s  %s cancelled\n", s.Found.Name, phrase.Count(s.Cancelled, "order", "orders"))
+		c.Stdout.Printf("%s  %s cancelled\n", s.Found.Name, phrase.Count(s.CancelledCount, "order", "orders"))
 	}
 
 	for _, o := range lines {

@@ -35,7 +35,7 @@ func stopRunning(ctx context.Context, c *factory.Call, via reach.Reach, client *
 	var waking sync.WaitGroup
 	waking.Go(func() { wakeAll(timeoutCtx, c, via, stopping) })
 	follower := follow.New(c.Call, client.Results, s.Claimed)
-	err = follower.PollUntil(timeoutCtx, func(o wire.OrderRecord) bool { return o.Silent || s.Refused(o) }, nil)
+	err = follower.PollUntil(timeoutCtx, func(o wire.OrderRecord) bool { return o.Silent || s.StopFailed(o) }, nil)
 	timedOut := timeoutCtx.Err() != nil
 	cancel()
 	waking.Wait()
@@ -95,7 +95,7 @@ func cancelOverSSH(ctx context.Context, c *factory.Call, via reach.Reach, finder
 		}
 		group.Go(func() error {
 			if err := links.Cancel(ctx, fanout.NewMachineCall(c, m), orders[i].ID); err != nil {
-				cmdflags.Verbosef(c.Call, "cannot notify %s: %v", m.Label(), err)
+				cmdflags.Verbosef(c.Call, "cannot notify %s: %v", m.DisplayName(), err)
 				return nil
 			}
 			notified.Add(1)

@@ -67,7 +67,7 @@ func (r outputReader) printWithDepot(ctx context.Context, c *factory.Call, finde
 		return true, err
 	}
 
-	follow.NoteFailure(c.Call, one.Label(), err)
+	follow.NoteFailure(c.Call, one.DisplayName(), err)
 	c.Notef("fleet: retrying over SSH")
 	return false, nil
 }
@@ -92,12 +92,12 @@ func (r outputReader) addOutputHint(err error, one *fanout.MachineCall, order st
 		return fault.New(fault.NotFound, "not_uploaded", "cannot get all of the output: %w", err).
 			WithSteps(
 				remedy.Fix("machines retry a failed upload for about a week"),
-				remedy.Inspect("to read the output stored on the machine", "run", one.Label(), "--", "sh", "-c", `"$FLEET_AGENTD" output `+order),
+				remedy.Inspect("to read the output stored on the machine", "run", one.DisplayName(), "--", "sh", "-c", `"$FLEET_AGENTD" output `+order),
 			)
 	case r.depot != nil && f.Code == "no_destination":
 		return f.AddSteps(remedy.Inspect("the depot works only if this workstation has the machine's encryption key", "help", "host", "audience"))
 	case r.depot != nil:
-		return localstate.DepotFault(err)
+		return localstate.WrapDepotError(err)
 	case f.Code != "no_destination" && f.Exit != fault.Unreachable:
 		return err
 	default:

@@ -53,7 +53,7 @@ func (o *eachOptions) addTo(job *batch.Job) (err error) {
 		if filepath.Base(path) == string(job.Work.Each) {
 			return fault.Usagef("--each and --file have the same base name %s", string(job.Work.Each))
 		}
-		if dir.IsIn(path) {
+		if dir.IsBelow(path) {
 			return fault.Usagef("--file %s would send all per-machine files from --each to every machine", path)
 		}
 	}

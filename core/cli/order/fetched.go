@@ -156,7 +156,7 @@ func storeOrders(ctx context.Context, c *factory.Call, finder *batch.Finder, sou
 			return fanout.Outcome{}, errors.New("the plane sent an invalid machine ID")
 		}
 		description, err := storeArchive(ctx, source, one, ids[one.ID], filepath.Join(dir, name))
-		return fanout.Outcome{Description: description}, localstate.DepotFault(err)
+		return fanout.Outcome{Description: description}, localstate.WrapDepotError(err)
 	}
 
 	return fanout.Spec{SummaryPrefix: "storing the files"}.ListSelection().Each(ctx, c, machines, storeOne, nil)

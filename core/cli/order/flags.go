@@ -73,9 +73,9 @@ func (o *orderOptions) flags(timeout time.Duration, timeoutUsage string) command
 func (o *orderOptions) check() error {
 	switch {
 	case o.idSet && !wire.IsOrderID(o.id):
-		return fault.Usagef("--id %q: %s", o.id, batch.IDForm)
+		return fault.Usagef("--id %q: %s", o.id, batch.IDFormatHelp)
 	case o.replacesSet && !wire.IsOrderID(o.replaces):
-		return fault.Usagef("--replaces %q: %s", o.replaces, batch.IDForm)
+		return fault.Usagef("--replaces %q: %s", o.replaces, batch.IDFormatHelp)
 	case o.scriptSet && o.script == "":
 		return fault.Usagef("--script is empty")
 	case o.script == "-" && (o.values.input.Send || o.values.variables.ReadsStdin()):
@@ -164,7 +164,7 @@ func (o *orderOptions) addPaths(job *batch.Job) error {
 		paths = append(paths, whole)
 	}
 
-	job.Attach(batch.ChooseFiles(paths...))
+	job.AttachFiles(batch.NewLocalFiles(paths...))
 	for _, path := range o.fetch {
 		job.Work.Fetch = append(job.Work.Fetch, wire.Exact(path))
 	}

@@ -97,7 +97,7 @@ func (f freeRun) freeMachine(ctx context.Context, one *fanout.MachineCall) (fano
 		for _, slot := range f.uploads.Slots(ctx, one.ID, o.ID, o.ExpiresAt.Time) {
 			freed, err := f.remover.Remove(ctx, slot)
 			if err != nil {
-				return fanout.Outcome{}, localstate.DepotFault(err)
+				return fanout.Outcome{}, localstate.WrapDepotError(err)
 			}
 			total += freed
 		}

@@ -24,7 +24,7 @@ import (
 func checkKeyLimits(c *factory.Call, client *batchcmd.Client, job batch.Job) error {
 	p := client.Plane
 	isJob := c.WantsJSON() || c.Factory.Identity.JobInvitation != nil || c.Factory.Identity.HasToken()
-	hasLatestList := p.Membership().FollowsDepot() && c.Factory.ExchangeError() == nil
+	hasLatestList := p.Membership().SyncsThroughDepot() && c.Factory.ExchangeError() == nil
 	if isJob || !hasLatestList || !p.Login().HasLimitedKey() {
 		return nil
 	}
@@ -40,12 +40,12 @@ func checkKeyLimits(c *factory.Call, client *batchcmd.Client, job batch.Job) err
 	}
 
 	mayCount := func(m lookup.Machine) bool {
-		audienceKey, _ := p.Machines().AudienceKey(m.ID) // the submission reports a missing address
+		audienceKey, _ := p.MachineKeys().AudienceKey(m.ID) // the submission reports a missing address
 		return audienceKey.Value == "" || key.IsValidOn(audienceKey.Value)
 	}
 
 	allowed := remedy.Inspect("your key allows " + signerfile.DescribeRights(key.Signer))
-	err = order.CheckLimits(key.Signer, job.Sample(time.Now()))
+	err = order.CheckLimits(key.Signer, job.SampleOrder(time.Now()))
 	if !slices.ContainsFunc(job.Machines, mayCount) {
 		err = errors.New("the key is limited to other machines")
 		allowed = remedy.Inspect("to list them", "team", "status")

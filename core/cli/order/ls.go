@@ -94,7 +94,7 @@ func (opts *listOptions) check(c *command.Call, selected bool) (wire.OrderFilter
 		return f, nil
 	}
 
-	ref, err := batch.ParseReference(opts.batch)
+	ref, err := batch.ParseOrderRef(opts.batch)
 	switch {
 	case err != nil:
 		return f, err
@@ -104,7 +104,7 @@ func (opts *listOptions) check(c *command.Call, selected bool) (wire.OrderFilter
 		return f, fault.Usagef("cannot use --batch PERSON:ID with --submitter")
 	}
 
-	f.Batch = ref.Id
+	f.Batch = ref.ID
 	f.Submitter = cmp.Or(ref.Person, f.Submitter)
 	return f, nil
 }
@@ -126,13 +126,13 @@ func (opts *listOptions) run(ctx context.Context, c *factory.Call) error {
 	}
 
 	if opts.machineSet {
-		if filter.Machine, err = finder.OrderMachine(ctx, opts.machine); err != nil {
+		if filter.Machine, err = finder.ResolveMachineID(ctx, opts.machine); err != nil {
 			return err
 		}
 	}
 
 	if filter.Batch != "" {
-		if filter.Submitter, err = finder.Submitter(ctx, batch.Reference{Person: filter.Submitter, Id: filter.Batch}); err != nil {
+		if filter.Submitter, err = finder.Submitter(ctx, batch.OrderRef{Person: filter.Submitter, ID: filter.Batch}); err != nil {
 			return err
 		}
 	}
@@ -214,9 +214,9 @@ func (l orderList) eachPart(ctx context.Context, visit func(part []wire.OrderRec
 		if len(part) == 0 {
 			return nil
 		}
-		l.teamRecords.Recall(ctx, part)
+		l.teamRecords.AnnotateOrders(ctx, part)
 		if !l.reusesRecords {
-			l.teamRecords.Forget()
+			l.teamRecords.ClearCache()
 		}
 		err := visit(part, memory)
 		part = part[:0]
@@ -252,7 +252,7 @@ func (l orderList) eachPlaneOrder(ctx context.Context, visit func(o wire.OrderRe
 	selected := func(o wire.OrderRecord, memory int) error {
 		read++
 		if read%recordCacheOrders == 0 {
-			l.finder.Store.Forget()
+			l.finder.Store.ClearCache()
 			local = l.finder.Store.Records()
 		}
 

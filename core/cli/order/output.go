@@ -57,7 +57,7 @@ long as any other session output: see fleet help attach.`,
 }
 
 func (r outputReader) run(ctx context.Context, c *factory.Call, to string) error {
-	ref, err := batch.ParseReference(c.Arg(0))
+	ref, err := batch.ParseOrderRef(c.Arg(0))
 	if err != nil {
 		return err
 	}
@@ -79,7 +79,7 @@ func (r outputReader) run(ctx context.Context, c *factory.Call, to string) error
 	}
 
 	found.AsBatch = c.WantsJSON()
-	if !found.Single() {
+	if !found.IsSingleOrder() {
 		return r.printForBatch(ctx, c, finder, found)
 	}
 
@@ -110,7 +110,7 @@ const findTimeout = 2 * time.Second
 
 // printForMachine prints the output for MACHINE/ID. If the plane does not say which order the ID stands for, the local
 // record does.
-func (r outputReader) printForMachine(ctx context.Context, c *factory.Call, ref batch.Reference) error {
+func (r outputReader) printForMachine(ctx context.Context, c *factory.Call, ref batch.OrderRef) error {
 	m, err := r.via.Find(ctx, c, ref.Machine)
 	if err != nil {
 		return err
@@ -146,24 +146,24 @@ func (r outputReader) printForMachine(ctx context.Context, c *factory.Call, ref 
 		return noOutputError(o)
 	}
 
-	return fault.New(fault.NotFound, wire.CodeNotFound, "%s has no output for the order %s", m.Label(), ref.Id)
+	return fault.New(fault.NotFound, wire.CodeNotFound, "%s has no output for the order %s", m.DisplayName(), ref.ID)
 }
 
-func findOrderWithTimeout(ctx context.Context, finder *batch.Finder, ref batch.Reference) (wire.OrderRecord, error) {
+func findOrderWithTimeout(ctx context.Context, finder *batch.Finder, ref batch.OrderRef) (wire.OrderRecord, error) {
 	ctx, cancel := context.WithTimeout(ctx, findTimeout)
 	defer cancel()
-	return finder.OnMachine(ctx, ref)
+	return finder.FindOnMachine(ctx, ref)
 }
 
 // latestSubmittedID returns the ID of the last order that this computer has submitted to a machine in a batch. Without
 // such an order, it returns the ID in the reference.
-func latestSubmittedID(c *factory.Call, ref batch.Reference) string {
-	id := ref.Id
+func latestSubmittedID(c *factory.Call, ref batch.OrderRef) string {
+	id := ref.ID
 	p, err := c.Factory.Plane()
 	if err != nil {
 		return id
 	}
-	for _, s := range batch.NewStore(p).Records().Of(ref.Id) {
+	for _, s := range batch.NewStore(p).Records().OfBatch(ref.ID) {
 		if slices.Contains(s.Machines, ref.Machine) && (ref.Person == "" || ref.Person == s.Submitter) {
 			id = s.Order
 		}
@@ -201,11 +201,11 @@ func (r outputReader) printOverSSH(ctx context.Context, c *factory.Call, m looku
 }
 
 // startedOrders returns the orders that have started, or an error if there is none.
-func startedOrders(c *command.Call, found *batch.Found) ([]wire.OrderRecord, error) {
+func startedOrders(c *command.Call, found *batch.FoundOrders) ([]wire.OrderRecord, error) {
 	started := slices.DeleteFunc(slices.Clone(found.Orders), func(o wire.OrderRecord) bool { return o.StartedAt == nil })
 	unsure := slices.DeleteFunc(slices.Clone(found.Orders), func(o wire.OrderRecord) bool { return o.StartedAt != nil || !o.MayHaveRun() })
 	if len(unsure) > 0 && len(started) == 0 {
-		return nil, batch.MayHaveRun(unsure[0])
+		return nil, batch.MayHaveRunError(unsure[0])
 	}
 	if len(unsure) > 0 {
 		c.Notef("fleet: %s may have run; the plane was restored, and the machines have not reported the results yet",
@@ -225,7 +225,7 @@ func startedOrders(c *command.Call, found *batch.Found) ([]wire.OrderRecord, err
 	return started, nil
 }
 
-func (r outputReader) printForBatch(ctx context.Context, c *factory.Call, finder *batch.Finder, found *batch.Found) error {
+func (r outputReader) printForBatch(ctx context.Context, c *factory.Call, finder *batch.Finder, found *batch.FoundOrders) error {
 	started, err := startedOrders(c.Call, found)
 	if err != nil {
 		return err
@@ -263,7 +263,7 @@ func noOutputError(o wire.OrderRecord) error {
 		return fault.New(fault.NotYet, "not_yet", "the order %s has not started: it is %s", name, phrase.OrderState(o)).
 			WithSteps(remedy.Inspect("", "order", "wait", name))
 	case o.StartedAt == nil && o.MayHaveRun():
-		return batch.MayHaveRun(o)
+		return batch.MayHaveRunError(o)
 	case o.StartedAt == nil:
 		return fault.New(fault.NotFound, wire.CodeNotFound, "the order %s did not run: it is %s", name, phrase.OrderState(o))
 	}

@@ -55,11 +55,11 @@ func runShow(ctx context.Context, c *factory.Call, via reach.Reach, asBatch bool
 	teamRecords := batchcmd.OpenTeamRecords(c, finder)
 	defer teamRecords.Close()
 
-	teamRecords.Recall(ctx, found.Orders)
+	teamRecords.AnnotateOrders(ctx, found.Orders)
 	records := teamRecords.Records(found.Orders)
 	found.AsBatch = asBatch
-	if !found.Single() {
-		b := finder.Describe(found)
+	if !found.IsSingleOrder() {
+		b := finder.BatchSummary(found)
 		b.Records = records
 		if len(b.Argv) > 0 && len(records) > 0 && len(records[0].Scripts) > 0 && records[0].Scripts[0].Phase == wire.PhaseScript {
 			b.Script = string(b.Argv[0])
@@ -96,7 +96,7 @@ func readCommandOverSSH(ctx context.Context, c *factory.Call, via reach.Reach, o
 		return nil // the machine was deleted, or has no SSH link
 	}
 
-	agent, err := via.OpenAgentFor(sudo.Quietly(ctx), fanout.NewMachineCall(c, m))
+	agent, err := via.OpenAgentFor(sudo.WithoutPrompts(ctx), fanout.NewMachineCall(c, m))
 	if err != nil {
 		return err
 	}

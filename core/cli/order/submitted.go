@@ -53,7 +53,7 @@ func (opts *runOptions) submitAndList(ctx context.Context, c *factory.Call, clie
 	}
 
 	if opts.wait && len(orders) > 0 {
-		defer client.TryToFree(ctx, request.Batch)
+		defer client.TryFreeFiles(ctx, request.Batch)
 		stop := s.followInBackground(ctx, follow.New(c.Call, client.Results, orders))
 		defer stop()
 	}
@@ -62,7 +62,7 @@ func (opts *runOptions) submitAndList(ctx context.Context, c *factory.Call, clie
 	err = selection.Each(context.WithoutCancel(ctx), c, machines, s.result, nil)
 	switch {
 	case err != nil && s.manyMachines && ctx.Err() != nil && len(orders) > 0:
-		return batch.Interrupted("batch", cmp.Or(orders[0].Batch, orders[0].ID))
+		return batch.InterruptedWaitError("batch", cmp.Or(orders[0].Batch, orders[0].ID))
 	case err != nil && s.manyMachines && ctx.Err() != nil:
 		return ctx.Err()
 	case err == nil && s.notBegun.Load(): // the failures are on machines of another submission to the batch
@@ -101,8 +101,8 @@ func (s *submissionResults) result(ctx context.Context, at *fanout.MachineCall) 
 	if o.ID == "" {
 		return fanout.Outcome{}, e.Err
 	}
-	if e.Err == nil && e.Known && o.State != wire.OrderWaiting {
-		at.Notef("fleet: %s: the order %s was already submitted; its state is %s%s", at.Label(), o.ID, o.State, describeStartTime(o))
+	if e.Err == nil && e.AlreadySubmitted && o.State != wire.OrderWaiting {
+		at.Notef("fleet: %s: the order %s was already submitted; its state is %s%s", at.DisplayName(), o.ID, o.State, describeStartTime(o))
 	}
 
 	done := fanout.Outcome{Description: o.ID, PrintText: func(c *command.Call) error {
@@ -139,13 +139,13 @@ func (s *submissionResults) awaitExit(ctx context.Context, o *wire.OrderRecord) 
 
 	switch {
 	case !ended && errors.Is(s.stopErr, context.Canceled):
-		return 0, batch.Interrupted("order", phrase.OrderName(*o))
+		return 0, batch.InterruptedWaitError("order", phrase.OrderName(*o))
 	case !ended:
 		return 0, s.stopErr
 	}
 
 	*o = last
-	if err := batch.NotBegun(last); err != nil && s.manyMachines {
+	if err := batch.NotBegunError(last); err != nil && s.manyMachines {
 		s.notBegun.Store(true)
 		return 0, err
 	}

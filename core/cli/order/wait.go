@@ -55,7 +55,7 @@ func (opts *waitOptions) run(ctx context.Context, c *factory.Call) error {
 	}
 
 	found.AsBatch = opts.asBatch
-	if found.Single() {
+	if found.IsSingleOrder() {
 		return opts.waitForOrder(ctx, c.Call, finder, found.Orders[0])
 	}
 
@@ -104,7 +104,7 @@ func (opts *waitOptions) waitForOrder(ctx context.Context, c *command.Call, find
 	switch {
 	case err == nil:
 	case ctx.Err() != nil:
-		return batch.Interrupted("order", phrase.OrderName(o))
+		return batch.InterruptedWaitError("order", phrase.OrderName(o))
 	case timeoutCtx.Err() != nil:
 		return fault.New(fault.NotYet, "not_yet", "the order %s did not finish within %v: it is %s", phrase.OrderName(o), opts.timeout, phrase.OrderState(o))
 	default:

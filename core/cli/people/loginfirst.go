@@ -59,7 +59,7 @@ func (opts *Login) withSetupHint(err error, invited *invitation.Servers) error {
 		return err
 	}
 
-	f := fault.Of(localstate.DepotFault(err))
+	f := fault.Of(localstate.WrapDepotError(err))
 	renew := "for a new invitation, run on the server: " + cmp.Or(opts.renewCommand, command.Quote("planed", "setup", "--url", invited.Plane, "--new-invitation"))
 	switch {
 	case f.Code == wire.CodeUnauthorized:
@@ -96,7 +96,7 @@ func (opts *Login) prepareWorkstation(ctx context.Context, c *factory.Call, url 
 
 	quiet := *c.Call // the lines below replace the notes about each entry
 	quiet.JSON = true
-	if err := team.StartOrResume(ctx, factory.TeamSession(factory.CallOf(&quiet), p, ""), dir); err != nil || c.WantsJSON() {
+	if err := team.InitOrResume(ctx, factory.TeamSession(factory.CallOf(&quiet), p, ""), dir); err != nil || c.WantsJSON() {
 		return err
 	}
 
@@ -106,13 +106,13 @@ func (opts *Login) prepareWorkstation(ctx context.Context, c *factory.Call, url 
 	}
 
 	c.Stdout.Printf("your team is in %s\n", dir)
-	if advice := team.SoleAdminAdvice(p.Team(), p.Login().Key()); advice != "" {
+	if advice := team.SoleAdminAdvice(p.Team(), p.Login().KeyFingerprint()); advice != "" {
 		c.Notef("Machines accept orders only from the team's keys. While you are the only member, keep a backup of your SSH key, %s and %s.", dir, state)
 		c.Notef("%s", advice)
 	}
 
 	c.Notef("To share the team, %srun: fleet team add NAME --key NAME.pub --admin --invite NAME.invite",
-		team.WithGit(p.Team(), "commit its directory to git, and "))
+		team.TextIfGit(p.Team(), "commit its directory to git, and "))
 	return nil
 }
 
@@ -173,8 +173,8 @@ func defaultTeamDir(c *factory.Call, p *localstate.Plane) (string, error) {
 	if err != nil {
 		return "", err
 	}
-	if team.IsOfOtherPlane(c.Factory.Dirs, p, dir) {
-		dir = p.TeamDirBeside(dir)
+	if team.BelongsToOtherPlane(c.Factory.Dirs, p, dir) {
+		dir = p.AlternateTeamDir(dir)
 	}
 	return dir, nil
 }

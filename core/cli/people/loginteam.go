@@ -28,8 +28,8 @@ func (opts *Login) FetchDirectory(ctx context.Context, c *factory.Call, dir stri
 		return err
 	}
 	defer done()
-	s := team.Session{Printer: c, Dirs: c.Factory.Dirs, Key: chosenKey{signer, c.Call}, DepotClient: c.Factory.DepotClient}
-	return keyring.AnnotateRefusal(team.FetchInvited(ctx, s, opts.invite, dir), signer.PublicKey(), opts.invite.SSHKeys)
+	s := team.Deps{Printer: c, Dirs: c.Factory.Dirs, Key: chosenKey{signer, c.Call}, DepotClient: c.Factory.DepotClient}
+	return keyring.AnnotateRefusal(team.FetchInvitedTeam(ctx, s, opts.invite, dir), signer.PublicKey(), opts.invite.SSHKeys)
 }
 
 // chosenKey is a team.SigningKey for a key that is already open. The code that opened the key closes it.
@@ -61,7 +61,7 @@ func (opts *Login) confirmInvitedTeam(ctx context.Context, c *factory.Call) (*te
 		return nil, err
 	}
 
-	dir, err := dirs.TeamCopy(id)
+	dir, err := dirs.TeamCopyDir(id)
 	if err != nil {
 		return nil, err
 	}
@@ -96,19 +96,19 @@ func (opts *Login) joinTeam(ctx context.Context, c *factory.Call, url string, ac
 		return err
 	}
 
-	err = c.Factory.UpdateTeamChoice(p, v, func(choice *localstate.TeamChoice) {
+	err = c.Factory.UpdateTeamChoice(p, v, func(choice *localstate.TeamSettings) {
 		choice.Dir = v.Dir
 		if file := opts.keySource(c).File(); file != "" && len(choice.SSHArgs) == 0 {
 			choice.SSHArgs = sshconfig.Flags{Identities: []string{file}}.Args()
 		}
 	})
 	if err == nil && opts.invite.ReplacedKey != "" {
-		err = p.Login().BeginReplacement(opts.invite.ReplacedKey, p.Login().Key())
+		err = p.Login().BeginKeyReplacement(opts.invite.ReplacedKey, p.Login().KeyFingerprint())
 	}
 	if err == nil {
 		s := factory.TeamSession(c, p, opts.KeyFile)
 		s.LastRead.Store(accepted)
-		err = team.Redeem(ctx, s, opts.invite)
+		err = team.RedeemInvitation(ctx, s, opts.invite)
 	}
 	if err != nil {
 		return fmt.Errorf("you are logged in, but this workstation has not joined the team yet; run this command again: %w", err)
@@ -129,7 +129,7 @@ func hasBegunReplacement(c *factory.Call, invite invitation.Invitation) bool {
 	}
 	f := c.Factory
 	p, err := f.Plane()
-	if err != nil || p.Login().KeyReplacedBy(p.Login().Key()) != invite.ReplacedKey {
+	if err != nil || p.Login().KeyReplacedBy(p.Login().KeyFingerprint()) != invite.ReplacedKey {
 		return false
 	}
 	if p.Team() == nil || p.Team().List.Team != invite.Directory.Team { // the same key can be replaced on several servers

@@ -32,12 +32,12 @@ func runLogout(ctx context.Context, c *factory.Call) error {
 		return err
 	}
 
-	if err := plane.Login().End(ctx); err != nil {
+	if err := plane.Login().LogOut(ctx); err != nil {
 		return err
 	}
 
 	sharedErr := closeSharedConnections(ctx, c, plane.URL())
-	if err := plane.Login().EndSessions(ctx, c.Factory.AnonymousClient); err != nil {
+	if err := plane.Login().RevokeOldSessions(ctx, c.Factory.AnonymousClient); err != nil {
 		f := fault.Of(err)
 		return fault.New(f.Exit, f.Code, "logged out on this workstation, but not at the plane: %w", err).
 			WithHint("the login session stays valid for up to 12 hours; to revoke it, run fleet logout again")

@@ -121,7 +121,7 @@ const suspiciousKeyWindow = 24 * time.Hour
 func showRemainingKeys(c *command.Call, name string, p wire.Person, removed []string) {
 	left := slices.DeleteFunc(slices.Clone(p.Keys), func(k wire.PersonKey) bool { return slices.Contains(removed, k.Fingerprint) })
 	if len(left) == 0 {
-		c.Notef("%s has no keys left; invite them again: fleet person add %s --out %s", name, name, team.NewInviteFile(name))
+		c.Notef("%s has no keys left; invite them again: fleet person add %s --out %s", name, name, team.UnusedInviteFileName(name))
 		return
 	}
 

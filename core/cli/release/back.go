@@ -106,16 +106,16 @@ func runBack(ctx context.Context, c *command.Call, o openReleases, opts *backOpt
 		return err
 	}
 
-	plan, err := o.snapshot.PlanBack(ctx, r, rollback, opts.window)
+	plan, err := o.snapshot.PlanRollback(ctx, r, rollback, opts.window)
 	if err != nil {
 		return err
 	}
 
-	mark := cmp.Or(plan.Restores, rollback.To.Mark())
-	what := fmt.Sprintf("%s again, for %s", mark, plan.For)
+	mark := cmp.Or(plan.RestoredVersion, rollback.To.Mark())
+	what := fmt.Sprintf("%s again, for %s", mark, plan.Selection)
 	head := planSummary{mark, "would publish " + what, "publishing " + what}
-	if plan.Restores.Number == 0 {
-		what = fmt.Sprintf("%s at %s", rollback.For, mark)
+	if plan.RestoredVersion.Number == 0 {
+		what = fmt.Sprintf("%s at %s", rollback.Selection, mark)
 		head = planSummary{mark, "would keep " + what, "keeping " + what}
 	}
 

@@ -56,7 +56,7 @@ func runGet(ctx context.Context, c *command.Call, snapshot *release.Snapshot, r 
 		return err
 	}
 
-	mark, err := snapshot.Get(ctx, r, version, opts.dir, opts.entries)
+	mark, err := snapshot.Export(ctx, r, version, opts.dir, opts.entries)
 	if err != nil {
 		return err
 	}

@@ -44,7 +44,7 @@ func runKeep(ctx context.Context, c *command.Call, snapshot *release.Snapshot, o
 		return err
 	}
 
-	reasons, err := snapshot.ReasonsToKeep(r)
+	reasons, err := snapshot.DescribeVersionsToKeep(r)
 	if err != nil {
 		return err
 	}
@@ -66,7 +66,7 @@ func runKeep(ctx context.Context, c *command.Call, snapshot *release.Snapshot, o
 		}
 
 		result = "kept " + r.Name
-		if slices.ContainsFunc(steps, release.Step.HasFailed) {
+		if slices.ContainsFunc(steps, release.SyncResult.HasFailed) {
 			result += ", but orders could not be queued for some machines; to try again: fleet release sync"
 		}
 	}

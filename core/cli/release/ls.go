@@ -55,7 +55,7 @@ each machine reported.`,
 		Flags:   command.ListFlags(),
 		Run: factory.Run(func(ctx context.Context, c *factory.Call) error {
 			err := releasecmd.WithClient(c, via, "", func(client *batchcmd.Client) error {
-				snapshot, err := release.OpenToList(ctx, client.Batches, c.Args...)
+				snapshot, err := release.OpenForListing(ctx, client.Batches, c.Args...)
 				if err != nil {
 					return err
 				}
@@ -71,7 +71,7 @@ each machine reported.`,
 
 func runLs(ctx context.Context, c *command.Call, o openReleases) error {
 	list, err := o.snapshot.Diagnose(ctx)
-	o.snapshot.NoteLeftOutOfRings(ctx, list)
+	o.snapshot.WarnOfSkippedInRings(ctx, list)
 	switch {
 	case err != nil:
 		return err
@@ -114,8 +114,8 @@ func releaseTable(list []planner.Summary) *termtable.Grid {
 
 	for _, r := range list {
 		rings := r.Rings
-		if len(rings) == 0 || r.Unselected != (planner.Counts{}) {
-			rings = append(slices.Clip(rings), planner.Ring{Counts: r.Unselected})
+		if len(rings) == 0 || r.UnselectedCounts != (planner.Counts{}) {
+			rings = append(slices.Clip(rings), planner.Ring{Counts: r.UnselectedCounts})
 		}
 		for _, ring := range rings {
 			table.Add(ringRow(r.Name, ring)[:len(table.Header)]...)

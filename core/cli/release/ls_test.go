@@ -18,8 +18,8 @@ func TestUnhealthyVersionNamesRollback(t *testing.T) {
 		t.Errorf("want no remedy for healthy machines, got %q", got)
 	}
 
-	back := &planner.BackHint{From: "v3", To: "v2", Machines: []string{"k1", "k2"}, Args: []string{"till", "--all"}}
-	r.Machines = []planner.MachineSummary{{Name: "k1", State: releasestate.Unhealthy, Version: "v3", Remedy: planner.RemedyAgain, Back: back}}
+	back := &planner.RollbackHint{From: "v3", To: "v2", Machines: []string{"k1", "k2"}, Args: []string{"till", "--all"}}
+	r.Machines = []planner.MachineSummary{{Name: "k1", State: releasestate.Unhealthy, Version: "v3", Remedy: planner.RemedyAgain, Rollback: back}}
 	if got, want := remedies(advice.Caller{Role: wire.RoleOwner}, r), []string{
 		"k1 is unhealthy",
 		"    to install till once more: fleet release sync till --again k1",

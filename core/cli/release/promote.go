@@ -82,8 +82,8 @@ func runPromote(ctx context.Context, c *command.Call, o openReleases, r *history
 	}
 
 	mark := promotion.Version.Mark()
-	if promotion.Done && !c.WantsJSON() {
-		c.Notef("%s already covers %s; fleet release sync queues any missing orders", mark, promotion.For)
+	if promotion.AlreadyCovered && !c.WantsJSON() {
+		c.Notef("%s already covers %s; fleet release sync queues any missing orders", mark, promotion.Selection)
 		return nil
 	}
 
@@ -93,6 +93,6 @@ func runPromote(ctx context.Context, c *command.Call, o openReleases, r *history
 		return err
 	}
 
-	what := fmt.Sprintf("%s to %s", mark, promotion.For)
+	what := fmt.Sprintf("%s to %s", mark, promotion.Selection)
 	return opts.showAndApply(ctx, c, o, plan, planSummary{mark, "would promote " + what, "promoting " + what})
 }

@@ -86,7 +86,7 @@ func runRemove(ctx context.Context, c *command.Call, snapshot *release.Snapshot,
 			continue
 		}
 		missed++
-		follow.NoteFailure(c, m.Label(), m.Err)
+		follow.NoteFailure(c, m.DisplayName(), m.Err)
 	}
 
 	if c.WantsJSON() {

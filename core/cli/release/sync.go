@@ -22,10 +22,10 @@ import (
 const schemaSync = "fleet.release-sync/v1"
 
 type syncDoc struct {
-	Schema string         `json:"schema"`
-	DryRun bool           `json:"dry_run"`
-	Steps  []release.Step `json:"steps"`
-	Plans  []syncPlan     `json:"plans,omitempty"`
+	Schema string               `json:"schema"`
+	DryRun bool                 `json:"dry_run"`
+	Steps  []release.SyncResult `json:"steps"`
+	Plans  []syncPlan           `json:"plans,omitempty"`
 }
 
 type syncPlan struct {
@@ -34,7 +34,7 @@ type syncPlan struct {
 }
 
 type syncOptions struct {
-	release.Sync
+	release.SyncOptions
 	again   []string
 	each    string
 	eachSet bool
@@ -73,7 +73,7 @@ machine.`,
 		MaxArgs: -1,
 		Flags: command.JSONFlags(false).With(
 			command.Bool(&opts.dryRun, "dry-run", "only show what would change on each machine"),
-			command.Bool(&opts.Failed, "failed", "also retry failed orders"),
+			command.Bool(&opts.RetryFailed, "failed", "also retry failed orders"),
 			command.Bool(&opts.AcceptGap, "accept-gap", "continue without the versions that the depot has lost"),
 			command.Strings(&opts.again, "again", "reinstall the version on these `MACHINES`: names, or a selector such as site=moor"),
 			command.String(&opts.each, "each", "", "first add the per-machine files in `DIR` that the release does not have").SetAnywhere(&opts.eachSet),
@@ -95,7 +95,7 @@ machine.`,
 				return fault.Usagef("--accept-gap needs the name of one release")
 			}
 
-			if opts.Window.DailySet && opts.Again == nil {
+			if opts.Window.DailySet && opts.Reinstall == nil {
 				return fault.Usagef("--window needs --again")
 			}
 			if err := checkWindow(opts.Window); err != nil {
@@ -126,7 +126,7 @@ func (opts *syncOptions) parseAgain(releases []string) error {
 		return err
 	}
 
-	opts.Again = &history.Selection{Names: scope.Names, Selector: scope.Selector}
+	opts.Reinstall = &history.Selection{Names: scope.Names, Selector: scope.Selector}
 	return nil
 }
 
@@ -139,19 +139,19 @@ func runSync(ctx context.Context, c *command.Call, client *batchcmd.Client, opts
 	}
 
 	var plans []syncPlan
-	opts.Show = func(plan *planner.Preview) {
+	opts.OnPreview = func(plan *planner.Preview) {
 		releasecmd.ShowSync(c, plan, opts.dryRun)
 		plans = append(plans, syncPlan{plan.Version.Name, plan.Changes()})
 	}
 
 	opts.Confirm = func(doubts []string) error { return releasecmd.Confirm(ctx, c, doubts, opts.yes || opts.dryRun) }
-	steps, err := snapshot.Sync(ctx, opts.Sync)
+	steps, err := snapshot.Sync(ctx, opts.SyncOptions)
 	if err != nil && len(steps) == 0 {
 		return err
 	}
 
 	if !c.WantsJSON() {
-		releasecmd.NoteSteps(c, steps, releasecmd.NoteOptions{DryRun: opts.dryRun, ShowWithheld: opts.dryRun || opts.eachSet || opts.Again != nil || c.Interactive()})
+		releasecmd.NoteSteps(c, steps, releasecmd.NoteOptions{DryRun: opts.dryRun, ShowWithheld: opts.dryRun || opts.eachSet || opts.Reinstall != nil || c.Interactive()})
 	} else if err := c.PrintJSON(syncDoc{schemaSync, opts.dryRun, steps, plans}); err != nil {
 		return err
 	}
@@ -159,7 +159,7 @@ func runSync(ctx context.Context, c *command.Call, client *batchcmd.Client, opts
 	switch {
 	case err != nil:
 		return err
-	case slices.ContainsFunc(steps, release.Step.HasFailed):
+	case slices.ContainsFunc(steps, release.SyncResult.HasFailed):
 		return fault.New(fault.Partial, "partial", "could not queue orders for some machines")
 	case len(steps) == 0 && c.Interactive() && !c.WantsJSON():
 		c.Notef("no machines need an order")

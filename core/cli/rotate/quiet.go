@@ -57,7 +57,7 @@ func (l *failureLog) wrap(do fanout.MachineFunc) fanout.MachineFunc {
 		if err != nil && ctx.Err() == nil && !errors.As(err, new(awayError)) {
 			l.mu.Lock()
 			defer l.mu.Unlock()
-			line := one.Label() + ": " + phrase.Sanitize(err.Error())
+			line := one.DisplayName() + ": " + phrase.Sanitize(err.Error())
 			if f := fault.Of(err); f.Code == wire.ConcernClone { // otherwise the summary would not show the fix
 				line += "; " + f.Hint
 			}

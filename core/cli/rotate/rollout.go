@@ -83,7 +83,7 @@ func (o rolloutOptions) check(c *command.Call, kind string) error {
 			continue
 		}
 
-		if err := lookup.CheckWord(name); err != nil {
+		if err := lookup.CheckNameOrID(name); err != nil {
 			return err
 		}
 	}

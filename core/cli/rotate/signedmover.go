@@ -103,7 +103,7 @@ func (s *signedRotator) prepareStart(ctx context.Context, current fetchRotation,
 				WithHint("fleet rotate %s --status shows it; --resume waits for it; --abort returns to the previous version", phrase.RotateSubcommand(s.material))
 		}
 		if s.material == wire.MaterialURL { // the user typed this URL, so remember it for a later --resume
-			return true, s.plane.KeepURLs(ctx, s.newValue)
+			return true, s.plane.RecordURLs(ctx, s.newValue)
 		}
 		return true, nil
 	}
@@ -122,7 +122,7 @@ func (s *signedRotator) prepareStart(ctx context.Context, current fetchRotation,
 // says which one remains, but it can only choose among those that fleet already trusts.
 func (s *signedRotator) updateTrust(ctx context.Context, r wire.MaterialRotation) error {
 	if s.statement != nil {
-		if err := s.plane.KeepURLs(ctx, s.statement.URL, s.statement.Planes...); err != nil {
+		if err := s.plane.RecordURLs(ctx, s.statement.URL, s.statement.Planes...); err != nil {
 			return err
 		}
 	}
@@ -258,7 +258,7 @@ func (s *signedRotator) observe(ctx context.Context, r wire.MaterialRotation) {
 			return
 		}
 		s.movedTo = r.Value
-		if err := s.plane.Follow(ctx, s.call.Factory.Dirs, r.Value); err != nil {
+		if err := s.plane.MoveToURL(ctx, s.call.Factory.Dirs, r.Value); err != nil {
 			s.call.Notef("the plane is now at %s; log in there, because fleet could not switch automatically: %s", r.Value, err)
 			return
 		}

@@ -50,7 +50,7 @@ func TestFleetSignsOnlyKnownURLs(t *testing.T) { // R26
 	}
 
 	signs(append(to, "--also", "https://OTHER.example/")...)
-	if err := p.State().KeepURLs(t.Context(), "", "https://other.example"); err != nil {
+	if err := p.State().RecordURLs(t.Context(), "", "https://other.example"); err != nil {
 		t.Fatal(err)
 	}
 	signs(to...)
@@ -86,7 +86,7 @@ func TestFleetUsesOnlyNamedURL(t *testing.T) { // R26
 		t.Errorf("rotate url --resume --leave: got exit %v, url %v, stderr %q; want exit 0, an unchanged URL and a hint to log in", exit, url, errOut)
 	}
 
-	if err := p.State().KeepURLs(t.Context(), other.URL); err != nil {
+	if err := p.State().RecordURLs(t.Context(), other.URL); err != nil {
 		t.Fatal(err)
 	}
 

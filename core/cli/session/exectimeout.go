@@ -60,7 +60,7 @@ func (r *remoteCommand) transferWithTimeout(ctx context.Context, local agentclie
 
 	return nil, fault.New(fault.NotYet, codeTimedOut,
 		"the command timed out after %s (--timeout), but the machine did not confirm that it stopped, so it may still be running", r.timeout).
-		WithHint("fleet sessions %s --running", command.Quote(r.agent.MachineCall.Label()))
+		WithHint("fleet sessions %s --running", command.Quote(r.agent.MachineCall.DisplayName()))
 }
 
 func errStartTimeout(timeout time.Duration) error {

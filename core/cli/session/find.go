@@ -51,7 +51,7 @@ func errNameTaken(agent *reach.Agent, running *wire.Session) error {
 		where = "in the workspace " + running.Workspace
 	}
 	return fault.New(fault.Refused, wire.CodeExists, "your session %s is already running %s; nothing was started", running.Name, where).
-		WithHint("choose another name, or attach to it: %s", command.Quote("fleet", "attach", agent.MachineCall.Label(), running.Name))
+		WithHint("choose another name, or attach to it: %s", command.Quote("fleet", "attach", agent.MachineCall.DisplayName(), running.Name))
 }
 
 // checkSession refuses an argument that cannot name a session.
@@ -70,7 +70,7 @@ func findSession(ctx context.Context, agent *reach.Agent, word string) (*wire.Se
 	}
 
 	found, err := listMatches(ctx, agent, word)
-	machine := agent.MachineCall.Label()
+	machine := agent.MachineCall.DisplayName()
 	list := command.Quote("fleet", "sessions", machine)
 	switch {
 	case err != nil:
@@ -96,7 +96,7 @@ func listMatches(ctx context.Context, agent *reach.Agent, word string) ([]wire.S
 		return nil, err
 	}
 	if !list.HasNames && !sessionid.IsPrefix(word) {
-		return nil, tooold.Agent(agent.MachineCall.Label(), "to look up sessions by anything other than their full ID")
+		return nil, tooold.Agent(agent.MachineCall.DisplayName(), "to look up sessions by anything other than their full ID")
 	}
 	return matchingSessions(list.Sessions, word), nil
 }

@@ -78,7 +78,7 @@ browsers, are refused.`,
 }
 
 func (opts *forwardOptions) check() error {
-	if err := lookup.CheckWord(opts.machine); err != nil {
+	if err := lookup.CheckNameOrID(opts.machine); err != nil {
 		return err
 	}
 	if opts.sessionSet {
@@ -115,7 +115,7 @@ func runForward(ctx context.Context, c *factory.Call, via reach.Reach, opts forw
 			return err
 		}
 		if !identity.ForwardsToHosts {
-			return tooold.Agent(agent.MachineCall.Label(), "to forward to another host")
+			return tooold.Agent(agent.MachineCall.DisplayName(), "to forward to another host")
 		}
 	}
 
@@ -175,7 +175,7 @@ const (
 // or the relay ends. The session can be "".
 func forwardAll(ctx context.Context, agent *reach.Agent, plan forwardPlan, session string) error {
 	one := agent.MachineCall
-	f := &forwarder{call: one.Call.Call, machineName: one.Label(), client: agent.Client, slots: make(chan struct{}, maxForwarded)}
+	f := &forwarder{call: one.Call.Call, machineName: one.DisplayName(), client: agent.Client, slots: make(chan struct{}, maxForwarded)}
 	if one.Interactive() && !one.WantsJSON() {
 		f.status = attach.NewStatusLine(one.Call.Call, f.machineName)
 		defer f.status.SetStatus("")

@@ -76,11 +76,11 @@ func runKill(ctx context.Context, c *factory.Call, via reach.Reach, opts killOpt
 	if slices.Contains(terminationSignals, shortSignalName(signal)) {
 		session = awaitEnd(ctx, agent, session)
 		if session.State == wire.SessionRunning && !c.WantsJSON() {
-			noteStillRunning(c.Call, agent.MachineCall.Label(), session, signal)
+			noteStillRunning(c.Call, agent.MachineCall.DisplayName(), session, signal)
 		}
 	}
 
-	return c.PrintResult(agent.MachineCall.About(session), nil, nil)
+	return c.PrintResult(agent.MachineCall.AnnotateJSON(session), nil, nil)
 }
 
 // terminationSignals ask a session to end.

@@ -178,8 +178,8 @@ func requestLog(ctx context.Context, one *fanout.MachineCall, plane *planeclient
 	if !opts.wait {
 		m.Schema = wire.SchemaMachine
 		return fanout.Outcome{Document: m, Description: "requested", PrintText: func(c *command.Call) error {
-			c.Notef("%s: log requested; %s", one.Label(), planeops.DescribeAnswerTime(m))
-			c.Notef("to read the log, run fleet logs %s --uploaded", command.Quote(one.Label()))
+			c.Notef("%s: log requested; %s", one.DisplayName(), planeops.DescribeAnswerTime(m))
+			c.Notef("to read the log, run fleet logs %s --uploaded", command.Quote(one.DisplayName()))
 			return nil
 		}}, nil
 	}
@@ -196,9 +196,9 @@ func requestLog(ctx context.Context, one *fanout.MachineCall, plane *planeclient
 // upload for that request is accepted too.
 func awaitLog(ctx context.Context, one *fanout.MachineCall, plane *planeclient.Client, m wire.Machine, limit time.Duration) (log wire.Log, err error) {
 	asked := m.Requests.Logs
-	name := command.Quote(one.Label())
-	lost := fault.New(fault.Failure, "request_lost", "the plane has no pending log request and no new log for %s", one.Label()).
-		WithHint("%s", one.RerunCommand(fanout.ReplaceSelection(one.Label())))
+	name := command.Quote(one.DisplayName())
+	lost := fault.New(fault.Failure, "request_lost", "the plane has no pending log request and no new log for %s", one.DisplayName()).
+		WithHint("%s", one.RerunCommand(fanout.ReplaceSelection(one.DisplayName())))
 	if asked == nil {
 		return log, lost
 	}
@@ -244,9 +244,9 @@ func showUploaded(ctx context.Context, one *fanout.MachineCall, plane *planeclie
 			return fanout.Outcome{}, err
 		}
 		if m.Requests.Logs != nil {
-			f = fault.New(fault.NotYet, "not_yet", "%s has not uploaded its log yet: %s", one.Label(), planeops.DescribeAnswerTime(m))
+			f = fault.New(fault.NotYet, "not_yet", "%s has not uploaded its log yet: %s", one.DisplayName(), planeops.DescribeAnswerTime(m))
 		}
-		err = f.WithHint("%s", one.RerunCommand(fanout.ReplaceSelection(one.Label()), command.Without("uploaded"), fanout.AsLogRequest(one.Call.Call)))
+		err = f.WithHint("%s", one.RerunCommand(fanout.ReplaceSelection(one.DisplayName()), command.Without("uploaded"), fanout.AsLogRequest(one.Call.Call)))
 	}
 	if err != nil {
 		return fanout.Outcome{}, err

@@ -134,7 +134,7 @@ func listSessions(ctx context.Context, one *fanout.MachineCall, via reach.Reach,
 	if one.JSONLines {
 		for _, s := range list.Sessions {
 			s.Schema = wire.SchemaSession
-			if err := one.PrintJSON(one.About(s)); err != nil {
+			if err := one.PrintJSON(one.AnnotateJSON(s)); err != nil {
 				return fanout.Outcome{}, err
 			}
 		}
@@ -170,7 +170,7 @@ func (opts *sessionsOptions) print(c *command.Call, done []fanout.Success, many 
 		for _, s := range list.Sessions {
 			row := termtable.PlainCells(sessionRow(s)...)
 			if many {
-				row = append(termtable.PlainCells(d.Label()), row...)
+				row = append(termtable.PlainCells(d.DisplayName()), row...)
 			}
 			g.Add(row...)
 		}
@@ -295,7 +295,7 @@ func changePrinter(c *command.Call, m lookup.Machine, onlyRunning bool) func(*wi
 
 			if c.WantsJSON() {
 				s.Schema = wire.SchemaSession
-				if err := c.PrintJSON(m.About(s)); err != nil {
+				if err := c.PrintJSON(m.AnnotateJSON(s)); err != nil {
 					return err
 				}
 			} else if _, err := c.Stdout.Println(strings.Join(sessionRow(s), "  ")); err != nil {

@@ -55,7 +55,7 @@ func listActivities(ctx context.Context, one *fanout.MachineCall, via reach.Reac
 	if one.JSONLines {
 		for _, a := range list.Activities {
 			a.Schema = wire.SchemaActivity
-			if err := one.PrintJSON(one.About(a)); err != nil {
+			if err := one.PrintJSON(one.AnnotateJSON(a)); err != nil {
 				return fanout.Outcome{}, err
 			}
 		}
@@ -80,7 +80,7 @@ func printActivities(c *command.Call, done []fanout.Success, since time.Time) er
 		}
 
 		if list.BeginsAt.After(since) {
-			shortest = d.Label()
+			shortest = d.DisplayName()
 			since = list.BeginsAt.Time
 		}
 
@@ -89,7 +89,7 @@ func printActivities(c *command.Call, done []fanout.Success, since time.Time) er
 			if a.Order != "" {
 				text += " (order " + a.Order + ")"
 			}
-			g.Add(termtable.PlainCells(d.Label(), a.At.Local().Format(time.DateTime),
+			g.Add(termtable.PlainCells(d.DisplayName(), a.At.Local().Format(time.DateTime),
 				describeActor(a.By), a.Kind, cmp.Or(a.ID, "-"), describeResult(a), text+describeFiles(a))...)
 		}
 	}

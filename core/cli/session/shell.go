@@ -100,7 +100,7 @@ func (s *loginShell) inheritWorkspace(ctx context.Context, previous *wire.Sessio
 
 	one := s.agent.MachineCall
 	one.Notef("fleet: a reboot or crash ended the previous session %s; to read its output: %s",
-		previous.Name, command.Quote("fleet", "attach", "--text", one.Label(), previous.ID))
+		previous.Name, command.Quote("fleet", "attach", "--text", one.DisplayName(), previous.ID))
 	if previous.Workspace == "" || s.opts.workDir != (reach.WorkDir{}) {
 		return
 	}
@@ -139,7 +139,7 @@ func (s *loginShell) streamIO(ctx context.Context, local agentclient.Attachment)
 		return exit, err
 	}
 
-	one.Notef("fleet: warning: an order needs exclusive use of %s; your work may interfere with it, and the machine may reboot", one.Label())
+	one.Notef("fleet: warning: an order needs exclusive use of %s; your work may interfere with it, and the machine may reboot", one.DisplayName())
 	request.BesideOrder = true
 	_, exit, err = s.agent.Run(ctx, request, local)
 	if fault.CodeOf(err) == wire.CodeOrderAlone {

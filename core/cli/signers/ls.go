@@ -200,7 +200,7 @@ const peopleTimeout = 5 * time.Second
 func peopleByKey(ctx context.Context, c *factory.Call) map[string]string {
 	names := map[string]string{}
 	if plane, err := c.Factory.Plane(); err == nil && plane.Team() != nil {
-		defer maps.Copy(names, plane.Team().Names()) // the team's names are signed, so they win
+		defer maps.Copy(names, plane.Team().NamesByFingerprint()) // the team's names are signed, so they win
 	}
 
 	_, client, err := c.Factory.ConnectWithoutPrompt()
@@ -238,21 +238,21 @@ func printSigners(c *command.Call, done []fanout.Success, many bool) error {
 		doc, _ := d.Document.(signersDoc)
 		switch {
 		case doc.AgeS == nil:
-			c.Notef("%s has never reported its signers", d.Label())
+			c.Notef("%s has never reported its signers", d.DisplayName())
 		case doc.Incomplete:
-			c.Notef("%s may accept more keys than it has reported (as of %s)", d.Label(), doc.describeAge())
+			c.Notef("%s may accept more keys than it has reported (as of %s)", d.DisplayName(), doc.describeAge())
 		case len(doc.Signers) == 0:
-			c.Notef("%s has no signers (as of %s)", d.Label(), doc.describeAge())
+			c.Notef("%s has no signers (as of %s)", d.DisplayName(), doc.describeAge())
 		}
 
 		if !many && slices.ContainsFunc(doc.Signers, listedSigner.hasUnknownLimits) {
-			c.Notef("to see the limits of all keys: %s", command.Quote("fleet", "run", d.Label(), "--", "sh", "-c", `"$FLEET_AGENTD" signers ls`))
+			c.Notef("to see the limits of all keys: %s", command.Quote("fleet", "run", d.DisplayName(), "--", "sh", "-c", `"$FLEET_AGENTD" signers ls`))
 		}
 
 		for _, s := range doc.Signers {
 			row := termtable.PlainCells(cmp.Or(s.Person, "-"), s.describeRights(), doc.describeAge(), s.Fingerprint, strings.TrimSpace(s.Comment))
 			if many {
-				row = append(termtable.PlainCells(d.Label()), row...)
+				row = append(termtable.PlainCells(d.DisplayName()), row...)
 			}
 			g.Add(row...)
 		}

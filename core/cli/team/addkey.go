@@ -74,7 +74,7 @@ func (opts *addKeyOptions) run(ctx context.Context, e *installenv.Env, c *factor
 	}
 
 	if !c.WantsJSON() {
-		if holder, _ := p.Team().Holder(key.Fingerprint); p.Team().Mode().HasChain() && holder != nil && holder.Admin {
+		if holder, _ := p.Team().KeyHolder(key.Fingerprint); p.Team().Mode().HasChain() && holder != nil && holder.Admin {
 			c.Notef("The added key cannot sign the member list. To allow that, run: fleet team add %s", command.Quote(holder.Name, "--key", opts.file))
 		}
 	}
@@ -116,9 +116,9 @@ func (opts *addKeyOptions) inviteWorkstation(ctx context.Context, c *factory.Cal
 		file.printUsage(c.Call)
 	case c.WantsJSON():
 	case v.Mode().InDepot():
-		c.Notef("The new workstation needs an invitation: %s", c.RerunCommand(command.WithValue("invite", team.NewInviteFile("laptop"))))
+		c.Notef("The new workstation needs an invitation: %s", c.RerunCommand(command.WithValue("invite", team.UnusedInviteFileName("laptop"))))
 	default:
-		c.Notef("Commit the directory. On the new workstation, run this in a checkout:\n  fleet team use . %s", v.Confirmation())
+		c.Notef("Commit the directory. On the new workstation, run this in a checkout:\n  fleet team use . %s", v.ConfirmationFlag())
 	}
 
 	return nil

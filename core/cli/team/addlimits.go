@@ -65,7 +65,7 @@ func (opts *addOptions) checkLimits(p *localstate.Plane, keys []wire.Signer) err
 // job's invitation, so the job needs one.
 func (opts *addOptions) warnIfUninvited(c *factory.Call, accepted *teamdir.Accepted, keys []wire.Signer) {
 	isUninvited := func(key wire.Signer) bool {
-		return signerfile.AllowsPatches(key) && accepted.JobReader(key.Fingerprint, time.Now()) == ""
+		return signerfile.AllowsPatches(key) && accepted.JobAgeKey(key.Fingerprint, time.Now()) == ""
 	}
 	if opts.invitePath == "" && slices.ContainsFunc(keys, isUninvited) {
 		c.Notef("fleet: warning: --allow-patches has no effect until %s gets a new invitation: %s", opts.Name, team.InviteCommand(opts.Name))
@@ -93,7 +93,7 @@ func (opts *addOptions) limitToMachines(ctx context.Context, c *factory.Call, p 
 		return nil, err
 	}
 
-	keys, chosen, err := scope.Limit(keys, machines)
+	keys, chosen, err := scope.RestrictKeys(keys, machines)
 	if err != nil {
 		return nil, err
 	}
@@ -101,9 +101,9 @@ func (opts *addOptions) limitToMachines(ctx context.Context, c *factory.Call, p 
 	var names []string
 	for _, m := range chosen {
 		if m.AudienceKey == "" {
-			c.Notef("fleet: skipped %s, because the team does not have its encryption key; rerun this command after it joins", m.Label())
+			c.Notef("fleet: skipped %s, because the team does not have its encryption key; rerun this command after it joins", m.DisplayName())
 		} else {
-			names = append(names, m.Label())
+			names = append(names, m.DisplayName())
 		}
 	}
 
@@ -167,5 +167,5 @@ func (opts *addOptions) updatePlane(ctx context.Context, c *factory.Call, p *loc
 	if err != nil {
 		return err
 	}
-	return team.UpdateAccess(ctx, factory.TeamSession(c, p, ""), client, opts.Name, demote)
+	return team.UpdatePlaneAccess(ctx, factory.TeamSession(c, p, ""), client, opts.Name, demote)
 }

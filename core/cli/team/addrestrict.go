@@ -132,7 +132,7 @@ func (r keyRestriction) cancelOrders(ctx context.Context) (work authoredWork, er
 	isAllowed := func(o wire.OrderRecord) bool { return r.allowsOrder(o, records, work.versions) }
 	work.waiting = slices.DeleteFunc(work.waiting, isAllowed)
 	work.running = slices.DeleteFunc(work.running, isAllowed)
-	work.versions = slices.DeleteFunc(work.versions, func(v history.Authored) bool { return !v.Held })
+	work.versions = slices.DeleteFunc(work.versions, func(v history.KeyDependency) bool { return !v.Held })
 
 	for _, o := range unattributed {
 		isSame := func(other wire.OrderRecord) bool { return other.Machine == o.Machine && other.ID == o.ID }
@@ -167,10 +167,10 @@ func (r keyRestriction) planeUsers(ctx context.Context, client *batchcmd.Client)
 }
 
 // allowsOrder reports whether the new limits are known to allow an order.
-func (r keyRestriction) allowsOrder(o wire.OrderRecord, records *batch.TeamRecords, versions []history.Authored) bool {
-	audienceKey, _ := r.plane.Machines().AudienceKey(o.Machine) // without it, --on does not match
+func (r keyRestriction) allowsOrder(o wire.OrderRecord, records *batch.TeamRecords, versions []history.KeyDependency) bool {
+	audienceKey, _ := r.plane.MachineKeys().AudienceKey(o.Machine) // without it, --on does not match
 	isOfUsableVersion := o.Release != nil &&
-		slices.ContainsFunc(versions, func(v history.Authored) bool { return v.Version == *o.Release && !v.Held })
+		slices.ContainsFunc(versions, func(v history.KeyDependency) bool { return v.Version == *o.Release && !v.Held })
 
 	return slices.ContainsFunc(r.plane.Team().List.Keys(), func(key teamlist.Key) bool {
 		if !slices.Contains(r.confinedKeys, key.Fingerprint) || !key.IsValidOn(audienceKey.Value) {

@@ -37,7 +37,7 @@ func (opts *addOptions) amendedKeys(c *factory.Call) ([]wire.Signer, error) {
 		}
 	}
 
-	keys, err := opts.WithPresentRights(&p.Team().List.Roster, named)
+	keys, err := opts.WithCurrentLimits(&p.Team().List.Roster, named)
 	if err != nil {
 		return nil, err
 	}
@@ -94,7 +94,7 @@ func describeRights(key teamlist.Key, machines []teamdir.Machine) string {
 		var names []string
 		for _, m := range machines {
 			if key.IsValidOn(m.AudienceKey) {
-				names = append(names, m.Label())
+				names = append(names, m.DisplayName())
 			}
 		}
 		where = cmp.Or(foldNames(names), "no machine")
@@ -122,7 +122,7 @@ func (opts *addOptions) confirmWidening(ctx context.Context, c *command.Call, ch
 	}
 
 	c.Notef("fleet: warning: this command lets %s %s", opts.Name, strings.Join(texts, "; "))
-	if slices.ContainsFunc(gains, team.Gain.DropsLimit) {
+	if slices.ContainsFunc(gains, team.RightsGain.DropsLimit) {
 		c.Notef("  without --keep-limits, any limit that you do not specify again is removed")
 	}
 

@@ -55,8 +55,8 @@ func (opts *allowOptions) run(ctx context.Context, c *factory.Call) error {
 	var commands []string
 	for _, m := range waiting {
 		if len(c.Args) == 0 || slices.Contains(c.Args, m.Name) || slices.Contains(c.Args, m.ID) {
-			noteLinkOptions(c.Call, m.Label(), m.Link.Choices())
-			commands = append(commands, m.Link.Choices())
+			noteLinkOptions(c.Call, m.DisplayName(), m.Link.PartsToApprove())
+			commands = append(commands, m.Link.PartsToApprove())
 		}
 	}
 
@@ -67,7 +67,7 @@ func (opts *allowOptions) run(ctx context.Context, c *factory.Call) error {
 		return err
 	}
 
-	err = c.Factory.UpdateTeamChoice(p, p.Team(), func(choice *localstate.TeamChoice) { choice.Allowed = append(choice.Allowed, commands...) })
+	err = c.Factory.UpdateTeamChoice(p, p.Team(), func(choice *localstate.TeamSettings) { choice.Allowed = append(choice.Allowed, commands...) })
 	if err != nil {
 		return err
 	}

@@ -18,27 +18,27 @@ import (
 // in their bundle may be outdated (R49). The approval itself is too small to carry the lists. It does not wait for the
 // machines.
 func SyncApproved(ctx context.Context, c *factory.Call, p *localstate.Plane, machines []lookup.Machine) error {
-	inForce, err := p.Lists().Deliverable()
+	inForce, err := p.MemberLists().Deliverable()
 	if inForce == nil || (len(inForce.Lists()) == 1 && inForce.Head.Upgrades == "" && len(inForce.Added) == 0) {
 		return err // the team has only its first member list, which every bundle contains
 	}
 
-	list, err := p.Lists().ForMachines()
+	list, err := p.MemberLists().ForMachines()
 	if err != nil {
 		return err
 	}
 
-	s := &syncRun{opts: new(syncOptions), plane: p, Delivery: team.Delivery{List: *list, InForce: inForce}, changeNumber: agentmaint.ChangeNumberFlag()}
+	s := &syncRun{opts: new(syncOptions), plane: p, ListDelivery: team.ListDelivery{List: *list, InForce: inForce}, changeNumber: agentmaint.ChangeNumberFlag()}
 	job := batch.Job{Machines: machines}
 	var agent wire.MachineAgent
-	if all := inForce.UpdateSince(""); all.Size() > team.OrderStep {
+	if all := inForce.UpdateSince(""); all.Size() > team.OrderStepBytes {
 		// The chain is too long for one order, and we do not know which list the bundle had. So the order makes the
 		// machine start afresh from the current list. The lists that accompany the order are marked as a step, so that
 		// a gap in them cannot make the machine refuse it. An older agent applies them if they reach back far enough.
 		s.List.TakeOver = true
 		agent.Answers = []string{wire.FeatureTeamSteps}
 		all.StepTo = all.Head
-		job.Lists = &all
+		job.MemberLists = &all
 	}
 
 	order, err := s.AsOrder(agent)

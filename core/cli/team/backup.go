@@ -54,8 +54,8 @@ func (opts *backupOptions) run(ctx context.Context, c *factory.Call) error {
 	}
 
 	c.Notef("The depot no longer keeps a key backup for you. Earlier server backups may still contain one.")
-	if team.IsSoleAdmin(p.Team(), p.Login().Key()) {
-		c.Notef("%s", team.SecondAdmin().Sentence())
+	if team.IsSoleAdmin(p.Team(), p.Login().KeyFingerprint()) {
+		c.Notef("%s", team.SecondAdminStep().Sentence())
 	}
 
 	return nil

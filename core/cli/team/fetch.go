@@ -27,7 +27,7 @@ const forkCheckTimeout = 3 * time.Second
 // missing, and adds the valid ones to the team's directory. If the depot or a machine does not respond, it only prints
 // a message.
 func fetchLists(ctx context.Context, e *installenv.Env, p *localstate.Plane, signKey string) error {
-	inForce, _ := p.Lists().InForce() // without lists, the directory needs its repair first
+	inForce, _ := p.MemberLists().InForce() // without lists, the directory needs its repair first
 	if inForce == nil {
 		return nil
 	}
@@ -79,7 +79,7 @@ func (f *listFetcher) keepNewLists(text []byte, err error) error {
 }
 
 func (f *listFetcher) fromDepot(ctx context.Context, signKey string) error {
-	client := team.BuiltInDepot(f.env.Call.Factory.DepotClient, f.plane.Team())
+	client := team.OpenBuiltInDepot(f.env.Call.Factory.DepotClient, f.plane.Team())
 	if client == nil {
 		return nil
 	}
@@ -134,7 +134,7 @@ func (f *listFetcher) fromMachines(ctx context.Context) error {
 // warnOfFork warns if a git checkout is missing a member list that the depot or a machine has.
 // Any list that the caller signs then forks the team's.
 func warnOfFork(ctx context.Context, c *factory.Call, p *localstate.Plane) {
-	if p.Membership().FollowsDepot() || !p.Team().Mode().HasChain() {
+	if p.Membership().SyncsThroughDepot() || !p.Team().Mode().HasChain() {
 		return
 	}
 	_, client, err := c.Factory.ConnectWithoutPrompt()

@@ -67,7 +67,7 @@ func (opts *forgetOptions) run(ctx context.Context, c *factory.Call) error {
 		return err
 	}
 
-	v, err := c.Factory.Dirs.TeamAt(dir)
+	v, err := c.Factory.Dirs.CachedTeamView(dir)
 	if err != nil {
 		return err
 	}
@@ -80,7 +80,7 @@ func (opts *forgetOptions) run(ctx context.Context, c *factory.Call) error {
 		return fault.New(fault.NotFound, "no_team", "this workstation does not use a team in %s", dir)
 	}
 
-	if team.Unstored(c.Factory.Dirs, v) > 0 && !opts.discard && !opts.keepMachines {
+	if team.CountPendingUploads(c.Factory.Dirs, v) > 0 && !opts.discard && !opts.keepMachines {
 		return fault.New(fault.Refused, factory.CodeUnstored, "this workstation has changes that have not been uploaded to the depot").
 			WithSteps(
 				remedy.Fix("to upload them", "team", "status"),
@@ -95,16 +95,16 @@ func (opts *forgetOptions) run(ctx context.Context, c *factory.Call) error {
 	}
 
 	if opts.keepMachines && v != nil && v.Settings != nil && v.Settings.Depot != nil {
-		if err := c.Factory.Dirs.KeepDepot(v.Settings.Depot.Location()); err != nil {
+		if err := c.Factory.Dirs.SaveDepot(v.Settings.Depot.Location()); err != nil {
 			return err
 		}
 	}
 
 	for _, p := range planes {
 		if opts.keepMachines {
-			err = p.Membership().ForgetKeepingMachines()
+			err = p.Membership().LeaveKeepingMachines()
 		} else {
-			err = p.Membership().Forget(ctx)
+			err = p.Membership().Leave(ctx)
 		}
 		if err != nil {
 			return err
@@ -115,7 +115,7 @@ func (opts *forgetOptions) run(ctx context.Context, c *factory.Call) error {
 		return nil
 	}
 
-	state, err := c.Factory.Dirs.TeamState(v.List.Team)
+	state, err := c.Factory.Dirs.TeamStateDir(v.List.Team)
 	if err != nil {
 		return err
 	}
@@ -131,7 +131,7 @@ func rollBackPlanes(ctx context.Context, c *factory.Call, v *teamdir.View, plane
 		return nil, err
 	}
 	for _, p := range planes {
-		if err := p.Membership().ReturnToMachines(ctx, earlier.All()); err != nil {
+		if err := p.Membership().RestoreMachines(ctx, earlier.AllMachines()); err != nil {
 			return nil, err
 		}
 	}
@@ -144,10 +144,10 @@ func dirToForget(c *factory.Call, typed string) (string, error) {
 		return cmdflags.TeamDir(c.Call, typed)
 	}
 
-	var choice localstate.TeamChoice
+	var choice localstate.TeamSettings
 	p, err := c.Factory.Dirs.OpenPlane(cmdflags.GlobalsOf(c.Call).Plane)
 	if err == nil {
-		choice, err = p.Membership().Choice()
+		choice, err = p.Membership().Settings()
 	}
 	if errors.Is(err, localstate.ErrNoPlane) || (err == nil && choice.Dir == "") {
 		return "", fault.New(fault.NotFound, "no_team", "no team is selected on this workstation").

@@ -56,7 +56,7 @@ func (opts *initOptions) run(ctx context.Context, c *factory.Call) error {
 	session := factory.TeamSession(c, p, opts.signKey)
 	session.PrefersGit = opts.git
 	session.NoKeyBackup = opts.noKeyBackup
-	if err := team.Start(ctx, session, dir); err != nil {
+	if err := team.Init(ctx, session, dir); err != nil {
 		return err
 	}
 
@@ -72,7 +72,7 @@ func (opts *initOptions) run(ctx context.Context, c *factory.Call) error {
 	}
 
 	return printTeam(c, p, commitReminder(p.Team())+"To add a colleague, run: fleet team add NAME --key FILE --invite NAME.invite\n"+
-		team.SoleAdminAdvice(p.Team(), p.Login().Key()))
+		team.SoleAdminAdvice(p.Team(), p.Login().KeyFingerprint()))
 }
 
 func gitFlag(into *bool) command.Flag {
@@ -80,4 +80,4 @@ func gitFlag(into *bool) command.Flag {
 }
 
 // commitReminder returns "Commit the directory. " if the team uses git, and otherwise "".
-func commitReminder(v *teamdir.View) string { return team.WithGit(v, "Commit the directory. ") }
+func commitReminder(v *teamdir.View) string { return team.TextIfGit(v, "Commit the directory. ") }

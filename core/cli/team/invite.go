@@ -45,7 +45,7 @@ func (f *invitationFile) writeWithAccess(ctx context.Context, c *factory.Call, p
 	if err != nil {
 		return err
 	}
-	atPlane, err := team.GiveAccess(ctx, factory.TeamSession(c, p, ""), client, f.member)
+	atPlane, err := team.GrantPlaneAccess(ctx, factory.TeamSession(c, p, ""), client, f.member)
 	if err != nil {
 		return err
 	}

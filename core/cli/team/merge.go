@@ -68,7 +68,7 @@ func runMerge(ctx context.Context, e *installenv.Env, c *factory.Call, opts *syn
 
 	syncErr := opts.RunOnAll(ctx, e, p)
 	if !c.WantsJSON() {
-		c.Notef("Merged both sides into member list %d.%s", p.Team().List.Number, team.WithGit(p.Team(), " Commit the directory."))
+		c.Notef("Merged both sides into member list %d.%s", p.Team().List.Number, team.TextIfGit(p.Team(), " Commit the directory."))
 	}
 
 	return syncErr

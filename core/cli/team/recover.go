@@ -65,7 +65,7 @@ func (opts *recoverOptions) run(ctx context.Context, c *factory.Call) error {
 		return err
 	}
 
-	err = f.UpdateTeamChoice(p, v, func(choice *localstate.TeamChoice) {
+	err = f.UpdateTeamChoice(p, v, func(choice *localstate.TeamSettings) {
 		choice.Dir = v.Dir
 		if opts.keyFile != "" {
 			choice.SSHArgs = sshconfig.Flags{Identities: []string{opts.keyFile}}.WithAbsolutePaths().Args()

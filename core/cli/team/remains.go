@@ -109,6 +109,6 @@ func findStaleAccess(ctx context.Context, c *factory.Call, p *localstate.Plane) 
 		return team.StaleAccess{}, err
 	}
 
-	r.FormerKeys = team.WithDepot(ctx, factory.TeamSession(c, p, ""), r.FormerKeys)
+	r.FormerKeys = team.AddDepotFormerKeys(ctx, factory.TeamSession(c, p, ""), r.FormerKeys)
 	return r, nil
 }

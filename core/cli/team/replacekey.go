@@ -99,7 +99,7 @@ func (opts *replaceKeyOptions) plan(c *factory.Call) (*keyReplacement, error) {
 	if err := cmp.Or(v.Mode().RequireUpgraded("fleet team replace-key"), checkDepotInvite(v, opts.invitePath)); err != nil {
 		return nil, err
 	}
-	if c.Factory.Identity.HasToken() || p.Login().Key() == "" {
+	if c.Factory.Identity.HasToken() || p.Login().KeyFingerprint() == "" {
 		return nil, fault.Usagef("fleet team replace-key requires a login, and cannot be used with a token").WithSteps(remedy.Fix("", "login"))
 	}
 
@@ -108,8 +108,8 @@ func (opts *replaceKeyOptions) plan(c *factory.Call) (*keyReplacement, error) {
 		return nil, err
 	}
 
-	r.Old = cmp.Or(strings.TrimSuffix(opts.oldKey, "="), p.Login().KeyReplacedBy(r.New.Fingerprint), p.Login().Key())
-	if r.Old == r.New.Fingerprint && r.Old == p.Login().Key() {
+	r.Old = cmp.Or(strings.TrimSuffix(opts.oldKey, "="), p.Login().KeyReplacedBy(r.New.Fingerprint), p.Login().KeyFingerprint())
+	if r.Old == r.New.Fingerprint && r.Old == p.Login().KeyFingerprint() {
 		return r, nil
 	}
 
@@ -117,12 +117,12 @@ func (opts *replaceKeyOptions) plan(c *factory.Call) (*keyReplacement, error) {
 		return nil, err
 	}
 
-	byAdmin := remedy.Fix("with the new public key", "team", "replace-key", "FILE", "--old", r.Old, "--invite", team.NewInviteFile(r.Member)).WithPlaceholder()
-	if own, _ := teamlist.FindKey(v.List.Keys(), p.Login().Key()); !own.Admin {
+	byAdmin := remedy.Fix("with the new public key", "team", "replace-key", "FILE", "--old", r.Old, "--invite", team.UnusedInviteFileName(r.Member)).WithPlaceholder()
+	if own, _ := teamlist.FindKey(v.List.Keys(), p.Login().KeyFingerprint()); !own.Admin {
 		return nil, fault.New(fault.Refused, "not_an_admin", "only an administrator can remove a key from the member list").
 			WithSteps(byAdmin.PerformedBy("an administrator"))
 	}
-	if opts.invitePath == "" && r.Member != v.SignerName(p.Login().Key()) {
+	if opts.invitePath == "" && r.Member != v.SignerName(p.Login().KeyFingerprint()) {
 		return nil, fault.Usagef("cannot replace the key: its owner %s needs an invitation", r.Member).WithSteps(byAdmin)
 	}
 
@@ -161,7 +161,7 @@ func (opts *replaceKeyOptions) replace(ctx context.Context, r *keyReplacement) e
 			return err
 		}
 		return r.retireOldKey(ctx)
-	case r.Old == r.plane.Login().Key(): // a key cannot remove itself, so the new workstation removes it
+	case r.Old == r.plane.Login().KeyFingerprint(): // a key cannot remove itself, so the new workstation removes it
 		return r.writeInvitation(ctx, opts.invitePath, r.Old)
 	}
 
@@ -183,7 +183,7 @@ func FinishReplacement(b installenv.Build) people.FinishReplacement {
 		}
 
 		login := p.Login()
-		next, _ := teamlist.FindKey(p.Team().List.Keys(), login.Key())
+		next, _ := teamlist.FindKey(p.Team().List.Keys(), login.KeyFingerprint())
 		if !next.Admin {
 			return fault.New(fault.Refused, "not_an_admin", "you are logged in, but only an administrator can remove your old key %s", old)
 		}
@@ -197,7 +197,7 @@ func FinishReplacement(b installenv.Build) people.FinishReplacement {
 			err = r.retireOldKey(ctx)
 		}
 
-		return withResumeHint(err, command.Quote("fleet", "team", "replace-key", cmp.Or(login.KeyFile(), login.Key())))
+		return withResumeHint(err, command.Quote("fleet", "team", "replace-key", cmp.Or(login.KeyFile(), login.KeyFingerprint())))
 	}
 }
 

@@ -34,7 +34,7 @@ type keyReplacement struct {
 
 // session returns a team session that prints only warnings, because the usual messages about a removal would mislead
 // when the member stays.
-func (r *keyReplacement) session() team.Session {
+func (r *keyReplacement) session() team.Deps {
 	s := factory.TeamSession(r.call, r.plane, "")
 	s.Quiet = true
 	return s
@@ -65,7 +65,7 @@ func (r *keyReplacement) preflight(ctx context.Context) error {
 		runsIt := func(o wire.OrderRecord) bool { return o.Release != nil && *o.Release == v.Version }
 		switch {
 		case v.Good:
-		case len(v.Waiting) > 0, slices.ContainsFunc(work.running, runsIt):
+		case len(v.WaitingOrders) > 0, slices.ContainsFunc(work.running, runsIt):
 			return fault.New(fault.NotYet, wire.CodeConflict, "%s is still rolling out, and removing the old key would stop it", v.Version).
 				WithSteps(remedy.Inspect("wait until it is good, or cancel it; to see what it is waiting for", "release", "ls", v.Version.Name))
 		default:
@@ -88,7 +88,7 @@ func (r *keyReplacement) preflight(ctx context.Context) error {
 // warnOfRelayedSessions names the machines whose sessions may depend on the old key. A machine ends the work of a removed
 // key, which includes the sessions of its relayed connections, but not those that began over SSH.
 func (r *keyReplacement) warnOfRelayedSessions() error {
-	entries, err := r.plane.Entries().All()
+	entries, err := r.plane.TeamEntries().All()
 	if err != nil {
 		return err
 	}
@@ -128,7 +128,7 @@ func (r *keyReplacement) findWork(ctx context.Context, client *batchcmd.Client) 
 
 // addNewKey gives the new key to the depot, the plane and the machines.
 func (r *keyReplacement) addNewKey(ctx context.Context) error {
-	if r.plane.Login().KeyReplacedBy(r.plane.Login().Key()) == r.Old { // an earlier run has got past this step
+	if r.plane.Login().KeyReplacedBy(r.plane.Login().KeyFingerprint()) == r.Old { // an earlier run has got past this step
 		return nil
 	}
 
@@ -144,7 +144,7 @@ func (r *keyReplacement) addNewKey(ctx context.Context) error {
 	if err := f.UploadTeam(ctx, r.plane); err != nil {
 		return err
 	}
-	if _, err := team.GiveAccess(ctx, r.session(), client, r.Member); err != nil {
+	if _, err := team.GrantPlaneAccess(ctx, r.session(), client, r.Member); err != nil {
 		return err
 	}
 
@@ -205,7 +205,7 @@ func (b *lockedBuffer) Write(p []byte) (int, error) {
 // switchLogin makes this workstation use the new key, for the plane and for its links.
 func (r *keyReplacement) switchLogin(ctx context.Context, key string) (err error) {
 	f := r.call.Factory
-	if err := r.plane.Login().BeginReplacement(r.Old, r.New.Fingerprint); err != nil {
+	if err := r.plane.Login().BeginKeyReplacement(r.Old, r.New.Fingerprint); err != nil {
 		return err
 	}
 
@@ -223,12 +223,14 @@ func (r *keyReplacement) switchLogin(ctx context.Context, key string) (err error
 		return nil
 	}
 
-	addKey := func(choice *localstate.TeamChoice) { choice.SSHArgs = localstate.WithIdentity(choice.SSHArgs, file) }
+	addKey := func(choice *localstate.TeamSettings) {
+		choice.SSHArgs = localstate.WithIdentityFile(choice.SSHArgs, file)
+	}
 	if err := f.UpdateTeamChoice(r.plane, r.plane.Team(), addKey); err != nil {
 		return err
 	}
 
-	return r.plane.Links().AddIdentity(ctx, file)
+	return r.plane.Links().AddIdentityFile(ctx, file)
 }
 
 func (r *keyReplacement) writeInvitation(ctx context.Context, path, replaces string) error {
@@ -274,7 +276,7 @@ func (r *keyReplacement) retireOldKey(ctx context.Context) error {
 		return err
 	}
 
-	if err := r.plane.Login().EndReplacement(); err != nil {
+	if err := r.plane.Login().EndKeyReplacement(); err != nil {
 		return err
 	}
 

@@ -32,7 +32,7 @@ func TestBackupWithoutMachinesIsRiskIfOthersCanRemove(t *testing.T) { // R54
 				var said strings.Builder
 				call := &command.Call{Stderr: command.NewText(&said), Getenv: func(string) string { return "" }}
 				r := &restoredServer{call: factory.CallOf(call), plane: plane, login: &people.Login{NeedsMachines: isSetup},
-					restoreInfo: team.Restored{Self: "dana"}, witnesses: team.Witnesses{Known: c.machines}}
+					restoreInfo: team.RestoreInfo{CurrentMember: "dana"}, witnesses: team.Witnesses{MachineCount: c.machines}}
 
 				err := r.checkAnyWitness()
 				if (err != nil) != (c.isRisk && isSetup) || (said.Len() > 0) != (c.isRisk && !isSetup) {

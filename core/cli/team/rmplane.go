@@ -113,7 +113,7 @@ func (r *removeOptions) lockOut(ctx context.Context, c *command.Call, p *localst
 // still has.
 func (r *removeOptions) removeKeys(ctx context.Context, c *command.Call, p *localstate.Plane, client *planeclient.Client, person wire.Person) error {
 	former := r.FormerKeys(p.Team())
-	keys := slices.DeleteFunc(slices.Clone(person.Keys), func(key wire.PersonKey) bool { return !team.GoesWith(p.Team(), key, former...) })
+	keys := slices.DeleteFunc(slices.Clone(person.Keys), func(key wire.PersonKey) bool { return !team.IsRevokedWith(p.Team(), key, former...) })
 	for _, key := range keys {
 		if _, err := client.RemoveKey(ctx, person.Name, key.Fingerprint); err != nil {
 			return err
@@ -169,7 +169,7 @@ func (r *removeOptions) withdrawAdmissions(ctx context.Context, c *command.Call,
 			return err
 		}
 		withdrawn.add(phrase.MachineName(m.Name, m.ID))
-		if err := p.Machines().Forget(ctx, m.ID); err != nil {
+		if err := p.MachineKeys().Forget(ctx, m.ID); err != nil {
 			return err
 		}
 	}
@@ -190,22 +190,22 @@ func (r *removeOptions) restoreLabels(ctx context.Context, c *factory.Call, p *l
 	defer restored.flush()
 
 	for _, was := range before {
-		entry, err := p.Entries().Get(was.ID)
-		if err != nil || entry.ID == "" || maps.Equal(entry.GivenLabels(), was.GivenLabels()) {
+		entry, err := p.TeamEntries().Get(was.ID)
+		if err != nil || entry.ID == "" || maps.Equal(entry.LabelsForPlane(), was.LabelsForPlane()) {
 			continue
 		}
 
-		dropped := team.NewLabelDispute(entry, was.GivenLabels())
+		dropped := team.NewLabelDispute(entry, was.LabelsForPlane())
 		err = connectErr
 		if err == nil {
-			_, err = client.Label(ctx, entry.ID, dropped.ToEntry())
+			_, err = client.Label(ctx, entry.ID, dropped.ResetPlaneRequest())
 		}
 		if err == nil {
 			restored.add(dropped.Name)
 			continue
 		}
 
-		r.todoCall(c.Call).Notef("fleet: warning: the plane may still have the dropped labels of %s; run: %s", dropped.Name, dropped.AcceptEntry())
+		r.todoCall(c.Call).Notef("fleet: warning: the plane may still have the dropped labels of %s; run: %s", dropped.Name, dropped.AcceptEntryCommand())
 		if fault.Of(err).Exit == fault.Unreachable {
 			connectErr = err // further attempts would only wait
 		}

@@ -24,7 +24,7 @@ import (
 
 // authoredWork holds the release versions and the waiting or running orders that the removed keys wrote.
 type authoredWork struct {
-	versions         []history.Authored
+	versions         []history.KeyDependency
 	waiting, running []wire.OrderRecord
 }
 
@@ -62,7 +62,7 @@ func (w *authoredWork) findOrders(ctx context.Context, client *batchcmd.Client, 
 			return err
 		}
 
-		records.Recall(ctx, orders)
+		records.AnnotateOrders(ctx, orders)
 		for _, o := range orders {
 			author := records.AuthorOf(o)
 			isTheirs := slices.Contains(keys, author) || (author == "" && slices.Contains(persons, o.Submitter))
@@ -75,7 +75,7 @@ func (w *authoredWork) findOrders(ctx context.Context, client *batchcmd.Client, 
 		}
 	}
 
-	if records.Failed() {
+	if records.ReadFailed() {
 		client.Call.Notef(
 			"without the batch records, fleet cannot cancel a colleague's retry of this member's orders; only older agents would still run it")
 	}
@@ -88,9 +88,9 @@ func (w *authoredWork) findVersions(ctx context.Context, client *batchcmd.Client
 	if snapshot == nil {
 		return err
 	}
-	w.versions = snapshot.WorkOf(keys...)
+	w.versions = snapshot.VersionsDependingOn(keys...)
 	for _, v := range w.versions {
-		w.waiting = append(w.waiting, v.Waiting...)
+		w.waiting = append(w.waiting, v.WaitingOrders...)
 	}
 	return nil
 }
@@ -135,12 +135,12 @@ func (w authoredWork) printSummary(c *command.Call, name string) {
 	}
 
 	for _, v := range w.versions {
-		c.Notef("%s=%s is held, because %s's key has %s", v.Version.Name, v.Version.Version, name, v.Did)
-		if len(v.Checks) > 0 {
-			c.Notef("  its health check stops on: %s", foldNames(v.Checks))
+		c.Notef("%s=%s is held, because %s's key has %s", v.Version.Name, v.Version.Version, name, v.Contribution)
+		if len(v.MachinesRunningCheck) > 0 {
+			c.Notef("  its health check stops on: %s", foldNames(v.MachinesRunningCheck))
 		}
-		if len(v.Unbound) > 0 {
-			c.Notef("  its health check keeps running until the next version on these machines with older agents: %s", foldNames(v.Unbound))
+		if len(v.MachinesKeepingCheck) > 0 {
+			c.Notef("  its health check keeps running until the next version on these machines with older agents: %s", foldNames(v.MachinesKeepingCheck))
 		}
 	}
 }
@@ -181,7 +181,7 @@ func (r *removeOptions) reSignGoodVersions(ctx context.Context, c *factory.Call,
 
 	var releases []string
 	for _, v := range work.versions {
-		if slices.ContainsFunc(held, func(h history.Authored) bool { return h.Version == v.Version }) {
+		if slices.ContainsFunc(held, func(h history.KeyDependency) bool { return h.Version == v.Version }) {
 			releases = append(releases, v.Version.Name)
 		} else {
 			c.Notef("kept %s=%s, with you as the author", v.Version.Name, v.Version.Version)
@@ -210,7 +210,7 @@ func noteKeepReleaseHint(c *command.Call, release, author string) {
 }
 
 // reSignVersions re-signs the good versions that "keys" wrote, and returns the versions that still depend on those keys.
-func (r *removeOptions) reSignVersions(ctx context.Context, c *factory.Call, keys []string) ([]history.Authored, error) {
+func (r *removeOptions) reSignVersions(ctx context.Context, c *factory.Call, keys []string) ([]history.KeyDependency, error) {
 	client, err := batchcmd.Open(c, reach.OverLinks(), r.Sync.OrOrder.SignKey)
 	if err != nil {
 		return nil, err
@@ -222,7 +222,7 @@ func (r *removeOptions) reSignVersions(ctx context.Context, c *factory.Call, key
 		return nil, err
 	}
 
-	steps, err := snapshot.KeepGood(ctx, keys...)
+	steps, err := snapshot.AdoptGoodVersions(ctx, keys...)
 	releasecmd.NoteSteps(c.Call, steps, releasecmd.NoteOptions{})
 	if err != nil {
 		return nil, err

@@ -53,7 +53,7 @@ func (opts *saveOptions) run(ctx context.Context, c *factory.Call) error {
 
 	if opts.discard {
 		changes, readErr := p.Changes().All()
-		err = cmp.Or(readErr, p.Changes().Drop(changes...))
+		err = cmp.Or(readErr, p.Changes().Remove(changes...))
 	} else {
 		err = opts.save(ctx, c, p)
 	}
@@ -66,10 +66,10 @@ func (opts *saveOptions) run(ctx context.Context, c *factory.Call) error {
 
 func (opts *saveOptions) save(ctx context.Context, c *factory.Call, p *localstate.Plane) error {
 	if opts.all {
-		if err := team.Restore(ctx, factory.TeamSession(c, p, opts.signKey)); err != nil {
+		if err := team.RestoreFiles(ctx, factory.TeamSession(c, p, opts.signKey)); err != nil {
 			return err
 		}
-		if err := team.NoteEverything(p); err != nil {
+		if err := team.QueueAllLocalState(p); err != nil {
 			return err
 		}
 	}
@@ -87,11 +87,11 @@ func (opts *saveOptions) save(ctx context.Context, c *factory.Call, p *localstat
 	if err := team.AddComputer(ctx, factory.TeamSession(c, p, opts.signKey)); err != nil {
 		return err
 	}
-	if err := team.ShareKey(ctx, factory.TeamSession(c, p, ""), opts.all); err != nil || !opts.all {
+	if err := team.ShareTeamKeys(ctx, factory.TeamSession(c, p, ""), opts.all); err != nil || !opts.all {
 		return err
 	}
 
-	return team.ExchangeAll(ctx, factory.TeamSession(c, p, opts.signKey))
+	return team.ResyncDirectory(ctx, factory.TeamSession(c, p, opts.signKey))
 }
 
 func (opts *saveOptions) confirmRemovals(ctx context.Context, c *command.Call) (bool, error) {
@@ -107,7 +107,7 @@ func (opts *saveOptions) confirmRemovals(ctx context.Context, c *command.Call) (
 
 // fetchAdmittedKeys fetches the encryption keys of the machines that were admitted in advance and have since joined.
 func fetchAdmittedKeys(ctx context.Context, c *factory.Call, p *localstate.Plane) {
-	ids := p.Admissions().Admitted()
+	ids := p.Admissions().AwaitingKeyIDs()
 	if len(ids) == 0 {
 		return
 	}
@@ -120,7 +120,7 @@ func fetchAdmittedKeys(ctx context.Context, c *factory.Call, p *localstate.Plane
 
 	opener := batch.NewFinder(p, client, batchcmd.Printer(c.Call))
 	for _, id := range ids {
-		if err := opener.OpenAdmitted(ctx, id); err != nil {
+		if err := opener.LearnAdmittedKey(ctx, id); err != nil {
 			c.Notef("fleet: %s: %s", id, fault.Of(err).Msg)
 		}
 	}

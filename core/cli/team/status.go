@@ -47,7 +47,7 @@ type teamDoc struct {
 	// Pin is the value for --team-pin, and Fork lists the other branches if the member list has forked. A team without
 	// a chain has neither.
 	Pin      teamlist.Digest  `json:"pin,omitempty"`
-	Fork     []teamdir.Side   `json:"fork,omitempty"`
+	Fork     []teamdir.Branch `json:"fork,omitempty"`
 	People   []teamdir.Person `json:"people"`
 	Machines int              `json:"machines"`
 	Ignored  []string         `json:"ignored,omitempty"`
@@ -70,7 +70,7 @@ func describeTeam(c *factory.Call, p *localstate.Plane) (teamDoc, error) {
 		doc.Pin = v.Chain.Pin
 		doc.Fork = v.Chain.Sides
 		doc.InDepot = v.Mode().InDepot()
-		doc.Unstored = team.Unstored(c.Factory.Dirs, v)
+		doc.Unstored = team.CountPendingUploads(c.Factory.Dirs, v)
 	}
 
 	machines, err := c.Factory.Dirs.TeamMachines(v)
@@ -80,7 +80,7 @@ func describeTeam(c *factory.Call, p *localstate.Plane) (teamDoc, error) {
 
 	for _, m := range machines {
 		if m.Labels[naming.UnconfirmedLabel] == naming.SelfChosenName {
-			doc.OwnNames = append(doc.OwnNames, m.Label())
+			doc.OwnNames = append(doc.OwnNames, m.DisplayName())
 		}
 	}
 
@@ -93,7 +93,7 @@ func describeTeam(c *factory.Call, p *localstate.Plane) (teamDoc, error) {
 	doc.Unsaved = len(unsaved)
 	waiting, err := team.UnconfirmedLinks(c.Factory.Dirs, p)
 	for _, m := range waiting {
-		doc.Unconfirmed = append(doc.Unconfirmed, m.Label())
+		doc.Unconfirmed = append(doc.Unconfirmed, m.DisplayName())
 	}
 
 	return doc, err
@@ -163,7 +163,7 @@ func (doc teamDoc) print(c *factory.Call, p *localstate.Plane) error {
 	if doc.InDepot {
 		c.Stdout.Printf("%s\nThe directory is stored in the depot. The team's pin is %s\n\n", doc.summary(), doc.Pin)
 	} else {
-		c.Stdout.Printf("%s\nTo join from a new workstation, run in a checkout: fleet team use . %s\n\n", doc.summary(), v.Confirmation())
+		c.Stdout.Printf("%s\nTo join from a new workstation, run in a checkout: fleet team use . %s\n\n", doc.summary(), v.ConfirmationFlag())
 	}
 
 	if err := doc.printAccess(c.Call); err != nil {
@@ -198,10 +198,10 @@ func (doc teamDoc) print(c *factory.Call, p *localstate.Plane) error {
 
 	doc.noteUnconfirmed(c.Call)
 	if len(doc.OwnNames) > 0 {
-		c.Stdout.Printf("%s\n", team.OwnNamesAdvice(doc.OwnNames))
+		c.Stdout.Printf("%s\n", team.ConfirmNamesAdvice(doc.OwnNames))
 	}
 
-	if advice := team.SoleAdminAdvice(v, p.Login().Key()); advice != "" {
+	if advice := team.SoleAdminAdvice(v, p.Login().KeyFingerprint()); advice != "" {
 		c.Stdout.Printf("%s\n", advice)
 	}
 

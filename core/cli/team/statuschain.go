@@ -21,13 +21,13 @@ func printChainStatus(c *factory.Call, v *teamdir.View, isLimited bool) {
 
 	switch {
 	case v.Behind:
-		for line := range strings.SplitSeq(fault.Of(localstate.TeamUndecided(v)).Hint, "\n") {
+		for line := range strings.SplitSeq(fault.Of(localstate.TeamUndecidedError(v)).Hint, "\n") {
 			c.Stdout.Printf("%s\n", line)
 		}
 	case len(v.MutualRemovals()) > 0:
 		c.Stdout.Printf("Two administrators removed each other; %s.\n", team.MutualRemovalAdvice)
 		c.Stdout.Printf("An administrator of both sides can then merge them with: fleet team merge\n")
-	case len(v.Chain.Sides) > 0 && !v.Chain.Withheld && !slices.ContainsFunc(v.Chain.Sides, func(s teamdir.Side) bool { return !v.List.IsFormer(s.Signer) }):
+	case len(v.Chain.Sides) > 0 && !v.Chain.Withheld && !slices.ContainsFunc(v.Chain.Sides, func(s teamdir.Branch) bool { return !v.List.IsFormer(s.Signer) }):
 		c.Stdout.Printf("Lists signed by a removed key do not count, so delete its files from members/. If a machine or a colleague follows that side, run: fleet team merge\n")
 	case len(v.Chain.Sides) > 0:
 		c.Stdout.Printf("An administrator of both sides can merge them with: fleet team merge\n")
@@ -64,8 +64,8 @@ func printDisputes(c *command.Call, found team.StaleAccess) {
 		c.Stdout.Printf("The plane and the team's entries differ; %s.\n", phrase.PullHint)
 	}
 	for _, d := range found.LabelDisputes {
-		c.Stdout.Printf("  %s: if the plane is right: %s\n", d.Name, d.AcceptPlane())
-		c.Stdout.Printf("  %s: if the entry is right: %s\n", d.Name, d.AcceptEntry())
+		c.Stdout.Printf("  %s: if the plane is right: %s\n", d.Name, d.AcceptPlaneCommand())
+		c.Stdout.Printf("  %s: if the entry is right: %s\n", d.Name, d.AcceptEntryCommand())
 	}
 	for _, id := range found.NotAtPlane {
 		c.Stdout.Printf("  a machine is missing at the plane; after a restore: fleet admit %s --again; if it was deleted: fleet delete %[1]s\n", id)

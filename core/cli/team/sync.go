@@ -87,7 +87,7 @@ func runSync(ctx context.Context, e *installenv.Env, c *factory.Call, opts *sync
 	}
 
 	if len(keep) > 0 && !machines.DryRun {
-		if err := team.Keep(ctx, factory.TeamSession(c, p, opts.OrOrder.SignKey), keep); err != nil {
+		if err := team.KeepOutsideKeys(ctx, factory.TeamSession(c, p, opts.OrOrder.SignKey), keep); err != nil {
 			return err
 		}
 	}

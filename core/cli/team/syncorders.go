@@ -116,19 +116,19 @@ func (s *syncRun) planFrom(known teamlist.Digest, job *batch.Job, plan *orderPla
 		return
 	}
 
-	job.Lists = new(s.InForce.UpdateSince(s.InForce.Head.Digest))
+	job.MemberLists = new(s.InForce.UpdateSince(s.InForce.Head.Digest))
 	lacking := s.InForce.UpdateSince(known)
 	count := min(len(job.Machines), (maxStepBytes-plan.stepBytes)/lacking.Size())
 	plan.stepBytes += count * lacking.Size()
 	for _, m := range job.Machines[count:] {
-		plan.postponed = append(plan.postponed, m.Label())
+		plan.postponed = append(plan.postponed, m.DisplayName())
 	}
 
 	if count == 0 {
 		return
 	}
 
-	for i, step := range s.InForce.Steps(known, team.OrderStep) {
+	for i, step := range s.InForce.Steps(known, team.OrderStepBytes) {
 		if i == len(plan.rounds) {
 			plan.rounds = append(plan.rounds, nil)
 		}
@@ -145,13 +145,13 @@ func stepJob(index int, step teamlist.Update, machines []lookup.Machine) batch.J
 	work.Repair = true
 	work.Lifetime = wire.MaxOrderLifetime
 	work.Replaces = fmt.Sprintf("team-lists-%d", index+1)
-	return batch.Job{Work: work, Lists: &step, Machines: machines}
+	return batch.Job{Work: work, MemberLists: &step, Machines: machines}
 }
 
 // submitJobs submits one batch, and does not wait for the machines.
 func submitJobs(ctx context.Context, client *batchcmd.Client, id string, jobs []batch.Job) error {
 	for i := range jobs {
-		jobs[i].FirstOrder = id
+		jobs[i].FirstOrderID = id
 	}
 	members, err := client.Submit(ctx, batch.Request{Batch: id, About: &wire.BatchAbout{Kind: wire.KindSigners}, Jobs: jobs})
 	for _, m := range members {

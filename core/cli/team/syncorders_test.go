@@ -63,7 +63,7 @@ func longChain(t *testing.T) (states []*teamlist.InForce) {
 // planFor plans a sync for machines that all report the same member list and features.
 func planFor(latest *teamlist.InForce, count int, reported teamlist.Digest, features ...string) orderPlan {
 	s := &syncRun{opts: new(syncOptions), agents: map[string]wire.MachineAgent{}, reports: map[string]wire.MachineSigners{}}
-	s.Delivery = team.Delivery{InForce: latest, List: latest.FlatList(latest.InitialUpdate())}
+	s.ListDelivery = team.ListDelivery{InForce: latest, List: latest.FlatList(latest.InitialUpdate())}
 	var job batch.Job
 	for range count {
 		id := wire.NewMachineID()
@@ -89,16 +89,16 @@ func TestSyncSendsLongChainInSteps(t *testing.T) { // R49
 		replaced := map[string]bool{}
 		for i, round := range plan.rounds {
 			step := round[0]
-			if !step.Work.Repair || replaced[step.Work.Replaces] || step.Lists.Size() > wire.MaxSealedOrder {
-				t.Errorf("step %d: got repair %t, replaces %q, %d bytes", i, step.Work.Repair, step.Work.Replaces, step.Lists.Size())
+			if !step.Work.Repair || replaced[step.Work.Replaces] || step.MemberLists.Size() > wire.MaxSealedOrder {
+				t.Errorf("step %d: got repair %t, replaces %q, %d bytes", i, step.Work.Repair, step.Work.Replaces, step.MemberLists.Size())
 			}
 			replaced[step.Work.Replaces] = true
-			if staged, err = oldest.Stage(*step.Lists, staged); err != nil {
+			if staged, err = oldest.Stage(*step.MemberLists, staged); err != nil {
 				t.Fatalf("step %d: %v", i, err)
 			}
 		}
 
-		reached, err := oldest.Apply(*plan.jobs[0].Lists, staged)
+		reached, err := oldest.Apply(*plan.jobs[0].MemberLists, staged)
 		if err != nil || reached.Head.Digest != latest.Head.Digest {
 			t.Errorf("the machine did not reach the latest list: %v", err)
 		}

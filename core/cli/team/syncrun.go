@@ -105,7 +105,7 @@ func (opts *syncOptions) Run(ctx context.Context, e *installenv.Env, p *localsta
 
 	s.noteUnstored()
 	if s.depotErr != nil && ctx.Err() == nil {
-		return localstate.DepotFault(fmt.Errorf("the depot does not have the member list: %w", s.depotErr))
+		return localstate.WrapDepotError(fmt.Errorf("the depot does not have the member list: %w", s.depotErr))
 	}
 
 	return err
@@ -114,7 +114,7 @@ func (opts *syncOptions) Run(ctx context.Context, e *installenv.Env, p *localsta
 // withholdsAddition reports whether this run holds back a new member list or key because it has not been uploaded to
 // the depot yet.
 func (s *syncRun) withholdsAddition() bool {
-	all, _ := s.plane.Lists().InForce() // newRun has reported the error
+	all, _ := s.plane.MemberLists().InForce() // newRun has reported the error
 	return all != nil && (all.Head.Digest != s.InForce.Head.Digest || len(all.Keys) != len(s.InForce.Keys))
 }
 
@@ -126,16 +126,16 @@ func (s *syncRun) noteUnstored() {
 	if s.withholdsAddition() {
 		s.call.Notef("fleet: machines get new permissions only after the depot has stored them; when it is back, run: fleet team sync")
 	}
-	if team.IsUnstoredList(s.call.Factory.Dirs, s.InForce.Head) {
+	if team.IsListPendingUpload(s.call.Factory.Dirs, s.InForce.Head) {
 		s.call.Notef("fleet: the machines are getting this member list before the depot. Your colleagues can still submit orders, but cannot publish or change the team until the depot is back and you run: fleet team status")
 	}
 }
 
 // newRun returns a run that has no machines yet.
 func (opts *syncOptions) newRun(c *factory.Call, p *localstate.Plane) (*syncRun, error) {
-	lists := p.Lists().Deliverable
+	lists := p.MemberLists().Deliverable
 	if opts.TakeOver { // the depot may refuse this side of a fork until it is taken over too
-		lists = p.Lists().InForce
+		lists = p.MemberLists().InForce
 	}
 
 	inForce, err := lists()
@@ -143,10 +143,10 @@ func (opts *syncOptions) newRun(c *factory.Call, p *localstate.Plane) (*syncRun,
 		return nil, err
 	}
 
-	list := p.Lists().Flatten(inForce)
+	list := p.MemberLists().Flatten(inForce)
 	list.TakeOver = opts.TakeOver
-	s := &syncRun{Delivery: team.Delivery{List: list, InForce: inForce}, opts: opts, call: c, plane: p,
-		hadAuthorizedKeys: list.SyncAuthorizedKeys, namesByFingerprint: p.Team().Names(), changeNumber: agentmaint.ChangeNumberFlag()}
+	s := &syncRun{ListDelivery: team.ListDelivery{List: list, InForce: inForce}, opts: opts, call: c, plane: p,
+		hadAuthorizedKeys: list.SyncAuthorizedKeys, namesByFingerprint: p.Team().NamesByFingerprint(), changeNumber: agentmaint.ChangeNumberFlag()}
 	if opts.AuthorizedKeysSet {
 		s.List.SyncAuthorizedKeys = opts.AuthorizedKeys
 	}
@@ -183,7 +183,7 @@ func (s *syncRun) syncWithoutPlane(ctx context.Context) {
 // sendToDepot sends the member list to the team's built-in depot, which uses it to decide whose SSH keys to accept. It
 // does nothing for an S3 bucket.
 func (s *syncRun) sendToDepot(ctx context.Context) error {
-	client := team.BuiltInDepot(s.call.Factory.DepotClient, s.plane.Team())
+	client := team.OpenBuiltInDepot(s.call.Factory.DepotClient, s.plane.Team())
 	if client == nil {
 		return nil
 	}
@@ -200,7 +200,7 @@ func (s *syncRun) sendToDepot(ctx context.Context) error {
 	}
 
 	var state depot.TeamState
-	if s.IsLong() {
+	if s.ExceedsOneMessage() {
 		var err error
 		if state, err = client.TeamState(ctx, s.List.Team); err != nil {
 			return err
@@ -210,7 +210,7 @@ func (s *syncRun) sendToDepot(ctx context.Context) error {
 		}
 	}
 
-	for _, text := range s.Texts(teamlist.Digest(state.List)) {
+	for _, text := range s.UpdateMessages(teamlist.Digest(state.List)) {
 		if err := client.SendMemberList(ctx, text, sign); err != nil {
 			return err
 		}
@@ -227,7 +227,7 @@ func (s *syncRun) needsBareList(ctx context.Context, client *depot.BuiltIn) (boo
 	switch {
 	case state.List == string(s.InForce.Head.Digest):
 		return false, nil
-	case team.IsUnstoredList(s.call.Factory.Dirs, s.InForce.Head): // the command ends by saying what still waits
+	case team.IsListPendingUpload(s.call.Factory.Dirs, s.InForce.Head): // the command ends by saying what still waits
 		return err == nil && fault.CodeOf(s.call.Factory.RetryUploadTeam(ctx, s.plane)) == factory.CodeUnstored, nil
 	case s.withholdsAddition(): // the depot has already stored the list that the machines get
 		return false, nil
@@ -248,7 +248,7 @@ type syncRun struct {
 	plane     *localstate.Plane
 	selection *fanout.Selection
 	installer *install.Env
-	team.Delivery
+	team.ListDelivery
 	agents             map[string]wire.MachineAgent // by ID
 	hadAuthorizedKeys  bool                         // the team's setting, before --authorized-keys
 	namesByFingerprint map[string]string            // of users, by fingerprint
@@ -274,7 +274,7 @@ func (s *syncRun) BeforeMachines(ctx context.Context) error {
 	s.isConfirmed = true
 	s.depotErr = s.sendToDepot(ctx)
 	if s.selection.SelectsAll() && s.List.SyncAuthorizedKeys != s.hadAuthorizedKeys {
-		return s.plane.Changes().Note(localstate.TeamChange{Kind: localstate.ChangeLogins, On: s.List.SyncAuthorizedKeys})
+		return s.plane.Changes().Queue(localstate.TeamChange{Kind: localstate.ChangeLogins, On: s.List.SyncAuthorizedKeys})
 	}
 	return nil
 }
@@ -289,7 +289,7 @@ func (s *syncRun) Confirm(ctx context.Context, machines []lookup.Machine) error 
 	byDifference := map[string][]string{}
 	for _, m := range machines {
 		difference := s.describeDifference(m.ID)
-		byDifference[difference] = append(byDifference[difference], m.Label())
+		byDifference[difference] = append(byDifference[difference], m.DisplayName())
 	}
 
 	c.Notef("member list %d, compared with the machines' last reports:", s.List.Number)
@@ -348,7 +348,7 @@ func (s *syncRun) syncOverLink(ctx context.Context, link localstate.Link) (fanou
 	}
 
 	var out []byte
-	for _, text := range s.Texts(known) {
+	for _, text := range s.UpdateMessages(known) {
 		if out, err = s.installer.RunAgentd(ctx, link, text, s.agentdArgs()...); err != nil {
 			break
 		}
@@ -364,12 +364,12 @@ func (s *syncRun) syncOverLink(ctx context.Context, link localstate.Link) (fanou
 // listOnMachine asks a machine which member list it has, if the chain is too long to send whole. An older agent cannot
 // answer, so it falls back to the machine's last report, provided that the missing lists fit in one message.
 func (s *syncRun) listOnMachine(ctx context.Context, link localstate.Link) (teamlist.Digest, error) {
-	if !s.IsLong() {
+	if !s.ExceedsOneMessage() {
 		return "", nil
 	}
 	out, err := s.installer.RunAgentd(ctx, link, nil, "signers", "pin")
 	if reported := s.reportedList(link.Machine); fault.CodeOf(err) == tooold.CodeAgent && s.InForce.HasList(reported) {
-		if texts := s.Texts(reported); len(texts) == 1 && len(texts[0]) <= signerfile.MaxSize {
+		if texts := s.UpdateMessages(reported); len(texts) == 1 && len(texts[0]) <= signerfile.MaxSize {
 			return reported, nil
 		}
 	}
@@ -453,10 +453,10 @@ func (s *syncRun) orderWith(text []byte) agentmaint.Order {
 
 func (s *syncRun) describeDifference(id string) string {
 	list, report := s.List, s.reports[id]
-	audienceKey, _ := s.plane.Machines().AudienceKey(id) // without it, the preview names all keys
+	audienceKey, _ := s.plane.MachineKeys().AudienceKey(id) // without it, the preview names all keys
 	list.Keys = slices.DeleteFunc(slices.Clone(list.Keys), func(key wire.Signer) bool {
 		isReported := slices.ContainsFunc(report.Signers, func(r wire.ReportedSigner) bool { return r.Fingerprint == key.Fingerprint })
 		return audienceKey.Value != "" && !key.IsValidOn(audienceKey.Value) && !isReported
 	})
-	return team.Difference(list, s.opts.Exact, report, s.namesByFingerprint)
+	return team.DescribeSignerChanges(list, s.opts.Exact, report, s.namesByFingerprint)
 }

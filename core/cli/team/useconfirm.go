@@ -54,7 +54,7 @@ func confirmTeam(ctx context.Context, c *factory.Call, dir string, invited teaml
 	return &accepted.View, nil
 }
 
-func askAboutAdmin(ctx context.Context, c *command.Call, origin teamdir.Origin) error {
+func askAboutAdmin(ctx context.Context, c *command.Call, origin teamdir.ClaimedTeam) error {
 	question := "Have you confirmed this pin through another source (yes/no)? "
 	if origin.Pin != "" {
 		c.Notef("According to the directory, %s signed the latest member list, whose pin is %s.", origin.Admin, origin.Pin)

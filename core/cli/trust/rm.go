@@ -84,7 +84,7 @@ func removePin(ctx context.Context, e *installenv.Env, hostKeyID hostkey.Server)
 	}
 
 	if planeErr == nil && p.Team() != nil {
-		if err := p.Changes().Note(pinChange(hostKeyID)); err != nil {
+		if err := p.Changes().Queue(pinChange(hostKeyID)); err != nil {
 			return err
 		}
 		if err := team.Save(ctx, factory.TeamSession(e.Call, p, "")); err != nil {

@@ -147,11 +147,11 @@ func runCreate(ctx context.Context, c *factory.Call, via reach.Reach, opts creat
 	}
 
 	if c.WantsJSON() {
-		return c.PrintJSON(agent.MachineCall.About(workspace))
+		return c.PrintJSON(agent.MachineCall.AnnotateJSON(workspace))
 	}
 
 	for _, note := range workspace.Notes {
-		c.Notef("%s: %s", agent.MachineCall.Label(), command.Paragraph{Text: note, Indent: "  "})
+		c.Notef("%s: %s", agent.MachineCall.DisplayName(), command.Paragraph{Text: note, Indent: "  "})
 	}
 
 	_, err = c.Stdout.Println(workspace.Path)
@@ -171,7 +171,7 @@ func checkAgentSupports(ctx context.Context, agent *reach.Agent, req *wire.Works
 	case !isOld:
 		return err
 	case req.Base != "":
-		return tooold.Agent(agent.MachineCall.Label(), "for --base")
+		return tooold.Agent(agent.MachineCall.DisplayName(), "for --base")
 	}
 
 	warnOfOldAgent(agent, "to check out tags, commits and submodules, and to read the #! line of a script")

@@ -65,7 +65,7 @@ func listWorkspaces(ctx context.Context, one *fanout.MachineCall, via reach.Reac
 		return fanout.Outcome{}, err
 	}
 	if len(list.Workspaces) > 0 && list.Workspaces[0].Usage == nil && !one.WantsJSON() {
-		one.Notef("the agent is too old to report size and last use; run: fleet update %s", command.Quote(one.Label()))
+		one.Notef("the agent is too old to report size and last use; run: fleet update %s", command.Quote(one.DisplayName()))
 	}
 
 	for i := range list.Workspaces {
@@ -75,7 +75,7 @@ func listWorkspaces(ctx context.Context, one *fanout.MachineCall, via reach.Reac
 	if one.JSONLines {
 		for _, w := range list.Workspaces {
 			w.Schema = wire.SchemaWorkspace
-			if err := one.PrintJSON(one.About(w)); err != nil {
+			if err := one.PrintJSON(one.AnnotateJSON(w)); err != nil {
 				return fanout.Outcome{}, err
 			}
 		}
@@ -101,7 +101,7 @@ func printWorkspaces(c *command.Call, done []fanout.Success, many bool) error {
 		for _, w := range d.Document.(*wire.Workspaces).Workspaces {
 			row := workspaceCells(w)
 			if many {
-				row = append(termtable.PlainCells(d.Label()), row...)
+				row = append(termtable.PlainCells(d.DisplayName()), row...)
 			}
 			g.Add(row...)
 		}
@@ -120,8 +120,8 @@ func printWorkspaces(c *command.Call, done []fanout.Success, many bool) error {
 func noteKeptWorkspaces(c *command.Call, done []fanout.Success) {
 	for _, d := range done {
 		for _, kept := range d.Document.(*wire.Workspaces).Kept {
-			c.Notef("\nThe removed workspace %s on %s has unsaved work, and uses %s.", kept.Name, d.Label(), sizeCell(kept.Usage))
-			noteKeptWorkspace(c, d.Label(), kept, c.Getenv("SSH_AUTH_SOCK") != "")
+			c.Notef("\nThe removed workspace %s on %s has unsaved work, and uses %s.", kept.Name, d.DisplayName(), sizeCell(kept.Usage))
+			noteKeptWorkspace(c, d.DisplayName(), kept, c.Getenv("SSH_AUTH_SOCK") != "")
 		}
 	}
 }

@@ -78,7 +78,7 @@ func runRm(ctx context.Context, c *factory.Call, via reach.Reach, opts rmOptions
 		return explainBusy(ctx, agent, opts.name, err)
 	}
 	if c.WantsJSON() {
-		return c.PrintJSON(agent.MachineCall.About(removed))
+		return c.PrintJSON(agent.MachineCall.AnnotateJSON(removed))
 	}
 
 	if removed.CleanupError != "" {
@@ -89,7 +89,7 @@ func runRm(ctx context.Context, c *factory.Call, via reach.Reach, opts rmOptions
 	if kept := removed.Kept; kept != nil {
 		c.Notef("Workspace %s was removed, but had work that exists nowhere else:", opts.name)
 		noteUnsaved(c.Call, removed.Unsaved)
-		noteKeptWorkspace(c.Call, agent.MachineCall.Label(), *kept, agent.SSHSession().AgentSocket != "")
+		noteKeptWorkspace(c.Call, agent.MachineCall.DisplayName(), *kept, agent.SSHSession().AgentSocket != "")
 	}
 
 	return nil
@@ -115,14 +115,14 @@ func explainBusy(ctx context.Context, agent *reach.Agent, workspace string, err 
 		if s.OwnedByCaller && wire.CheckSessionName(s.Name) == nil {
 			word = s.Name
 		}
-		kills = append(kills, command.Quote("fleet", "kill", agent.MachineCall.Label(), word))
+		kills = append(kills, command.Quote("fleet", "kill", agent.MachineCall.DisplayName(), word))
 	}
 
 	if len(kills) == 0 {
 		return err
 	}
 
-	return fault.Of(err).WithHint("%s shows the sessions; to stop them:\n%s", command.Quote("fleet", "sessions", agent.MachineCall.Label()), strings.Join(kills, "\n"))
+	return fault.Of(err).WithHint("%s shows the sessions; to stop them:\n%s", command.Quote("fleet", "sessions", agent.MachineCall.DisplayName()), strings.Join(kills, "\n"))
 }
 
 // mayDiscard reports whether the user accepts the loss of unsaved work. It returns an error if the workspace is to stay.
@@ -157,7 +157,7 @@ func confirmLoss(ctx context.Context, c *command.Call, agent *reach.Agent, opts 
 	default:
 		c.Notef("Workspace %s has work that exists nowhere else:", opts.name)
 		noteUnsaved(c, checkouts)
-		c.Notef("To inspect it: %s", command.Quote("fleet", "shell", agent.MachineCall.Label(), "--dir", workspace.Path))
+		c.Notef("To inspect it: %s", command.Quote("fleet", "shell", agent.MachineCall.DisplayName(), "--dir", workspace.Path))
 	}
 
 	agreed, err := c.Confirm(ctx, "Delete the workspace with all its files (yes/no)? ")

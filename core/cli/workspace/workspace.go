@@ -52,7 +52,7 @@ func isOldAgent(ctx context.Context, agent *reach.Agent) (bool, error) {
 
 // warnOfOldAgent says what an agent is too old for, and how to update it. `what` begins with "to".
 func warnOfOldAgent(agent *reach.Agent, what string) {
-	f := tooold.Agent(agent.MachineCall.Label(), what)
+	f := tooold.Agent(agent.MachineCall.DisplayName(), what)
 	agent.MachineCall.Notef("fleet: warning: %s\nhint: %s", f.Msg, f.Hint)
 }
 

@@ -18,7 +18,7 @@ type Call struct {
 func Run(run func(context.Context, *Call) error) func(context.Context, *command.Call) error {
 	return func(ctx context.Context, c *command.Call) error {
 		if c.Strict {
-			ctx = lookup.Exactly(ctx)
+			ctx = lookup.WithExactMatch(ctx)
 		}
 		return run(ctx, CallOf(c))
 	}

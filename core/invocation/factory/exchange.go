@@ -44,7 +44,7 @@ func (f *Factory) JoinAsJob(ctx context.Context) {
 		return
 	}
 
-	if v, _ := f.Dirs.TeamAt(dir); !f.isUnconfirmed(v) { // namedTeamDir has read the view
+	if v, _ := f.Dirs.CachedTeamView(dir); !f.isUnconfirmed(v) { // namedTeamDir has read the view
 		return
 	}
 
@@ -54,7 +54,7 @@ func (f *Factory) JoinAsJob(ctx context.Context) {
 
 	public, err := s.Key.PublicKey()
 	if err == nil {
-		err = keyring.AnnotateRefusal(team.FetchInvited(ctx, s, *job, dir), public, job.SSHKeys)
+		err = keyring.AnnotateRefusal(team.FetchInvitedTeam(ctx, s, *job, dir), public, job.SSHKeys)
 	}
 	f.joinErr = err
 }
@@ -86,9 +86,9 @@ func (f *Factory) exchangeTeam(ctx context.Context, p *localstate.Plane) error {
 	}
 
 	began := time.Now()
-	f.exchanges.lastErr = team.Exchange(ctx, f.depotKeySession(p))
-	if f.exchanges.lastErr == nil && p.Membership().FollowsDepot() {
-		f.Dirs.NameCheck(p.Team()).Pass(began)
+	f.exchanges.lastErr = team.SyncDirectory(ctx, f.depotKeySession(p))
+	if f.exchanges.lastErr == nil && p.Membership().SyncsThroughDepot() {
+		f.Dirs.NameCheck(p.Team()).RecordSuccess(began)
 		p.Links().ForgetFormerNames() // the next exchange tries again
 	}
 
@@ -118,10 +118,10 @@ func (f *Factory) RefetchTeam(p *localstate.Plane) {
 	}
 }
 
-// beforeEdit implements team.Session.BeforeEdit. If the plane is unreachable, it skips the check.
+// beforeEdit implements team.Deps.BeforeEdit. If the plane is unreachable, it skips the check.
 func (f *Factory) beforeEdit(ctx context.Context, p *localstate.Plane) error {
 	f.markTeamEdited(p)
-	if !p.Membership().FollowsDepot() || p.Team().Chain.Withheld { // the editor reports that
+	if !p.Membership().SyncsThroughDepot() || p.Team().Chain.Withheld { // the editor reports that
 		return nil
 	}
 
@@ -133,7 +133,7 @@ func (f *Factory) beforeEdit(ctx context.Context, p *localstate.Plane) error {
 	asking, cancel := context.WithTimeout(ctx, depot.ReserveTimeout)
 	defer cancel()
 
-	if err := p.Lists().CheckLatestOfTeam(asking, client, nil); err != asking.Err() {
+	if err := p.MemberLists().CheckLatestOfTeam(asking, client, nil); err != asking.Err() {
 		return err
 	}
 
@@ -160,14 +160,14 @@ const CodeUnstored = "team_unstored"
 // UploadTeam uploads this workstation's pending team files to the depot. A caller may ignore CodeUnstored and continue;
 // teamautosave.WrapCommand tries again at the end, and reports that error if they are still pending.
 func (f *Factory) UploadTeam(ctx context.Context, p *localstate.Plane) error {
-	if team.Unstored(f.Dirs, p.Team()) == 0 {
+	if team.CountPendingUploads(f.Dirs, p.Team()) == 0 {
 		return nil
 	}
 
 	f.markTeamEdited(p)
 	err := f.exchangeTeam(ctx, p)
 	switch {
-	case team.Unstored(f.Dirs, p.Team()) == 0:
+	case team.CountPendingUploads(f.Dirs, p.Team()) == 0:
 		return nil
 	case ctx.Err() != nil:
 		return ctx.Err()
@@ -191,7 +191,7 @@ func (f *Factory) RetryUploadTeam(ctx context.Context, p *localstate.Plane) erro
 
 // AnnounceDepotMove uploads the team's new depot setting to its previous depot, because colleagues still fetch from there.
 func (f *Factory) AnnounceDepotMove(ctx context.Context, p *localstate.Plane, from depot.Location) {
-	if err := team.ExchangeAt(ctx, f.depotKeySession(p), from); err != nil {
+	if err := team.SyncDirectoryAt(ctx, f.depotKeySession(p), from); err != nil {
 		f.call.Notef("fleet: cannot notify your colleagues through the previous depot, so each of them must also run this command, with --no-copy: %s", fault.Of(err).Msg)
 	}
 	f.call.Notef("fleet: each job needs a new invitation; to create one: fleet team add NAME --invite FILE")

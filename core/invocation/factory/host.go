@@ -37,7 +37,7 @@ func FindHost(ctx context.Context, c *Call, word string, flags sshconfig.Flags) 
 		return typed, nil // without a plane, there are no links
 	}
 
-	stored, ambiguous := lookup.Stored(p, word)
+	stored, ambiguous := lookup.FromLocalState(p, word)
 	if stored.Link != nil && c.Factory.MustCheckNames(p) {
 		_, stored, ambiguous = c.Factory.FindStoredMachine(word)
 	}

@@ -80,11 +80,11 @@ func (who Identity) depotKey(p *localstate.Plane) *keyring.Source {
 
 // isLoggedInWithEnvKey reports whether the stored login belongs to the key in KeyVariable.
 func (who Identity) isLoggedInWithEnvKey(p *localstate.Plane) bool {
-	return who.envKey != nil && p.Login().Key() != "" && who.envKey.Fingerprint() == p.Login().Key()
+	return who.envKey != nil && p.Login().KeyFingerprint() != "" && who.envKey.Fingerprint() == p.Login().KeyFingerprint()
 }
 
 func hasFullLogin(p *localstate.Plane) bool {
-	return p.Login().Key() != "" && !p.Login().HasLimitedKey()
+	return p.Login().KeyFingerprint() != "" && !p.Login().HasLimitedKey()
 }
 
 // DescribeOrigins says where the identity and its key come from. A token has no key.

@@ -29,7 +29,7 @@ const renewalWindow = 6 * time.Hour
 // token returns what the command presents to the plane.
 func (f *Factory) token(p *localstate.Plane, client *planeclient.Client) (secret.Text, error) {
 	if f.Identity.HasToken() {
-		return localstate.TokenFile(f.call.ResolvePath(f.Identity.TokenFile))
+		return localstate.ReadTokenFile(f.call.ResolvePath(f.Identity.TokenFile))
 	}
 
 	if p.Team() != nil {
@@ -39,8 +39,8 @@ func (f *Factory) token(p *localstate.Plane, client *planeclient.Client) (secret
 		}
 	}
 
-	token, err := p.Login().Session()
-	if err == nil || !p.Login().SessionSeemsOver() {
+	token, err := p.Login().SessionToken()
+	if err == nil || !p.Login().SessionSeemsExpired() {
 		return token, err
 	}
 
@@ -63,7 +63,7 @@ func (who Identity) autoLoginKey(p *localstate.Plane) *keyring.Source {
 		return cmp.Or(who.envKey, keyring.NewSource(KeyVariable, ""))
 	case who.envKey == nil:
 		return nil
-	case login.Key() == "", p.Team().List.IsFormer(login.Key()): // there is no member's login to overwrite
+	case login.KeyFingerprint() == "", p.Team().List.IsFormer(login.KeyFingerprint()): // there is no member's login to overwrite
 		return who.envKey
 	case who.envKey.File() != login.KeyFile(): // a member can have set the variable for artifacts
 		return nil
@@ -83,7 +83,7 @@ func (f *Factory) autoLogIn(p *localstate.Plane, client *planeclient.Client) err
 	}
 
 	isUnnamed := f.Identity.envKey == nil && source != f.Identity.flagKey
-	if isUnnamed || source.Fingerprint() == p.Login().Key() {
+	if isUnnamed || source.Fingerprint() == p.Login().KeyFingerprint() {
 		if lasts, err := hasFreshSession(f.call.Call, p, client); lasts || err != nil {
 			return err
 		}
@@ -119,13 +119,13 @@ func (f *Factory) renewAutoLogin() (secret.Text, error) {
 	if err := f.autoLogIn(p, client); err != nil {
 		return secret.Text{}, err
 	}
-	return p.Login().Session()
+	return p.Login().SessionToken()
 }
 
 // checkJobKey rejects a full member's key when a job's invitation is set, so that the job cannot act as that member by
 // accident.
 func (who Identity) checkJobKey(v *teamdir.View, fingerprint string) error {
-	holder, key := v.Holder(fingerprint)
+	holder, key := v.KeyHolder(fingerprint)
 	switch {
 	case who.JobInvitation == nil, key == nil, key.Limited:
 		return nil
@@ -144,7 +144,7 @@ func (f *Factory) warnOfIgnoredKey(p *localstate.Plane) {
 	if f.Identity.envKey == nil {
 		return
 	}
-	if holder, key := p.Team().Holder(f.Identity.envKey.Fingerprint()); key != nil && key.Limited {
+	if holder, key := p.Team().KeyHolder(f.Identity.envKey.Fingerprint()); key != nil && key.Limited {
 		f.call.Notef("fleet: warning: acting as %s, although %s contains the key of %s; a job also needs %s",
 			p.Login().Person(), KeyVariable, holder.Name, InviteVariable)
 	}
@@ -153,7 +153,7 @@ func (f *Factory) warnOfIgnoredKey(p *localstate.Plane) {
 // hasFreshSession reports whether the login session is valid for longer than renewalWindow. It asks the plane, because a
 // role change or a restore can end a session early.
 func hasFreshSession(c *command.Call, p *localstate.Plane, client *planeclient.Client) (bool, error) {
-	token, err := p.Login().Session()
+	token, err := p.Login().SessionToken()
 	if err != nil {
 		return false, nil
 	}
@@ -185,18 +185,18 @@ func logIn(c *command.Call, p *localstate.Plane, client *planeclient.Client, key
 		return explainRefusal(fault.Of(keyring.AnnotateRefusal(err, key.PublicKey(), nil)), p, public.Fingerprint)
 	}
 
-	if err := p.Login().Keep(ctx, p.URL(), p.RootsPEM(), public.Fingerprint, answer); err != nil {
+	if err := p.Login().Save(ctx, p.URL(), p.RootsPEM(), public.Fingerprint, answer); err != nil {
 		return err
 	}
 
-	return p.Login().KeepKey(ctx, public.Key)
+	return p.Login().SavePublicKey(ctx, public.Key)
 }
 
 // CanRenewLogin reports whether fleet can offer to log in again: a user has logged in on this workstation before, and
 // the command is not using a token or an automatic login.
 func (f *Factory) CanRenewLogin() bool {
 	p, err := f.Plane()
-	return err == nil && f.ActsAsUser() && p.Login().Key() != ""
+	return err == nil && f.ActsAsUser() && p.Login().KeyFingerprint() != ""
 }
 
 // ActsAsUser reports whether the command relies on a user's login, and not on a token, a job's key or a limited key.
@@ -218,7 +218,7 @@ func (f *Factory) offerLogin() error {
 		return nil
 	}
 
-	if p, err := f.Plane(); err != nil || !p.Login().SessionSeemsOver() {
+	if p, err := f.Plane(); err != nil || !p.Login().SessionSeemsExpired() {
 		return err
 	}
 
@@ -256,7 +256,7 @@ func (f *Factory) RenewLogin() error {
 	}
 	defer done()
 
-	if ssh.FingerprintSHA256(key.PublicKey()) != p.Login().Key() {
+	if ssh.FingerprintSHA256(key.PublicKey()) != p.Login().KeyFingerprint() {
 		return fault.New(fault.NeedPerson, wire.CodeLoginRequired, "cannot find the key you last logged in with").WithSteps(remedy.Fix("", "login", p.URL()))
 	}
 
@@ -266,8 +266,8 @@ func (f *Factory) RenewLogin() error {
 // ExplainLimitedKey gives a refused fleet login the hint that other commands give, if the key is a limited key of the team.
 // It returns the errors of other keys unchanged.
 func (f *Factory) ExplainLimitedKey(url, fingerprint string, refusal error) error {
-	p, err := f.openPlane(localstate.Selection{URL: url})
-	if err != nil || p.Login().Key() != fingerprint || !p.Login().HasLimitedKey() {
+	p, err := f.openPlane(localstate.PlaneSelection{URL: url})
+	if err != nil || p.Login().KeyFingerprint() != fingerprint || !p.Login().HasLimitedKey() {
 		return refusal
 	}
 	return explainRefusal(fault.Of(refusal), p, fingerprint)

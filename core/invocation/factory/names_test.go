@@ -74,7 +74,7 @@ func TestOnlyStoredNameTriggersCheck(t *testing.T) { // R56
 		p := statetest.InDepotTeam(t, env["HOME"], depot.URL)
 		find := func(ctx context.Context, c *Call) error {
 			f, v := c.Factory, p.Team()
-			err := errors.Join(p.Links().Save(ctx, link), f.UpdateTeamChoice(p, v, func(choice *localstate.TeamChoice) { choice.Dir = v.Dir }))
+			err := errors.Join(p.Links().Save(ctx, link), f.UpdateTeamChoice(p, v, func(choice *localstate.TeamSettings) { choice.Dir = v.Dir }))
 			if err != nil {
 				return err
 			}

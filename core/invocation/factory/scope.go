@@ -61,7 +61,7 @@ func planeFlags(c *command.Call, plane string) (flags []command.TypedFlag) {
 		}
 	}
 
-	url, err := localstate.NormalURL(account.ResolvePlane(plane))
+	url, err := localstate.NormalizeURL(account.ResolvePlaneURL(plane))
 	if !account.KnowsOtherPlane(url) {
 		return nil
 	}

@@ -13,7 +13,7 @@ import (
 // additional flags to include. Settings does not contact the plane.
 func Settings(c *Call, further ...command.Flag) ([]wire.Setting, error) {
 	d := c.Factory.Dirs
-	_, files, err := localstate.ReadSettings(d)
+	_, files, err := localstate.LoadSettingsWithSources(d)
 	if err != nil {
 		return nil, err
 	}

@@ -20,7 +20,7 @@ import (
 type teamViews struct {
 	mu       sync.Mutex
 	byDir    map[string]*teamdir.View
-	lastRead atomic.Pointer[teamdir.Accepted] // see team.Session.LastRead
+	lastRead atomic.Pointer[teamdir.Accepted] // see team.Deps.LastRead
 }
 
 // teamView returns what this workstation accepts of a directory. It looks at the directory once for each command.
@@ -32,7 +32,7 @@ func (f *Factory) teamView(dir string) (*teamdir.View, error) {
 		return v, nil
 	}
 
-	v, err := f.Dirs.TeamAt(dir)
+	v, err := f.Dirs.CachedTeamView(dir)
 	if err != nil {
 		return nil, err
 	}
@@ -45,7 +45,7 @@ func (f *Factory) teamView(dir string) (*teamdir.View, error) {
 		f.exchanges.namesWereStale.Store(true)
 	}
 
-	if f.isUnconfirmed(v) || v.Stamp != teamdir.Stamp(dir) {
+	if f.isUnconfirmed(v) || v.Stamp != teamdir.DirStamp(dir) {
 		err := team.Read(f.call.Context(), f.Dirs, dir, cmp.Or(f.globals.TeamPin, f.globals.TeamAdmin))
 		if !f.isUnconfirmed(v) {
 			err = f.ignoreUnwritableState(v, err)
@@ -55,7 +55,7 @@ func (f *Factory) teamView(dir string) (*teamdir.View, error) {
 		}
 
 		before := v
-		if v, err = f.Dirs.TeamAt(dir); err != nil {
+		if v, err = f.Dirs.CachedTeamView(dir); err != nil {
 			return nil, err
 		}
 
@@ -99,13 +99,13 @@ func (f *Factory) UseTeamView(p *localstate.Plane, v *teamdir.View) error {
 	f.teamViews.mu.Lock()
 	f.teamViews.byDir[v.Dir] = v
 	f.teamViews.mu.Unlock()
-	f.shared.Add(p)
+	f.shared.Attach(p)
 	return p.Membership().Apply(f.call.Context(), f.Dirs, v)
 }
 
 // UpdateTeamChoice is like UseTeamView, and first changes the user's decisions about the team.
-func (f *Factory) UpdateTeamChoice(p *localstate.Plane, v *teamdir.View, change func(*localstate.TeamChoice)) error {
-	if err := p.Membership().ChangeChoice(f.call.Context(), change); err != nil {
+func (f *Factory) UpdateTeamChoice(p *localstate.Plane, v *teamdir.View, change func(*localstate.TeamSettings)) error {
+	if err := p.Membership().UpdateSettings(f.call.Context(), change); err != nil {
 		return err
 	}
 	return f.UseTeamView(p, v)
@@ -121,25 +121,25 @@ func (f *Factory) QueueTeamChange(change localstate.TeamChange) error {
 	if err != nil {
 		return err
 	}
-	return p.Changes().Note(change)
+	return p.Changes().Queue(change)
 }
 
 // TeamSession returns what package team needs of a command. It prints through c. "signKey" is the value of --sign-key.
-func TeamSession(c *Call, p *localstate.Plane, signKey string) team.Session {
+func TeamSession(c *Call, p *localstate.Plane, signKey string) team.Deps {
 	f := c.Factory
 	return f.teamSession(c.Call, p, f.Identity.signingKey(p, signKey))
 }
 
-func (f *Factory) teamSession(c *command.Call, p *localstate.Plane, key *keyring.Source) team.Session {
-	return team.Session{
+func (f *Factory) teamSession(c *command.Call, p *localstate.Plane, key *keyring.Source) team.Deps {
+	return team.Deps{
 		Printer:     c,
 		Quiet:       c.WantsJSON(),
 		Dirs:        f.Dirs,
 		Plane:       p,
 		Key:         &touchPromptKey{keyring.Key{Call: c, Plane: p, Source: key}},
 		DepotClient: f.DepotClient,
-		Follow:      func(v *teamdir.View) error { return f.UseTeamView(p, v) },
-		Choose: func(v *teamdir.View, change func(*localstate.TeamChoice)) error {
+		ApplyView:   func(v *teamdir.View) error { return f.UseTeamView(p, v) },
+		UpdateChoice: func(v *teamdir.View, change func(*localstate.TeamSettings)) error {
 			return f.UpdateTeamChoice(p, v, change)
 		},
 		LastRead:   &f.teamViews.lastRead,
@@ -148,7 +148,7 @@ func (f *Factory) teamSession(c *command.Call, p *localstate.Plane, key *keyring
 }
 
 // depotKeySession returns a session with the key that the command shows to the depot.
-func (f *Factory) depotKeySession(p *localstate.Plane) team.Session {
+func (f *Factory) depotKeySession(p *localstate.Plane) team.Deps {
 	return f.teamSession(f.call.Call, p, f.Identity.depotKey(p))
 }
 

@@ -30,7 +30,7 @@ func FindUndisputed(ctx context.Context, c *factory.Call, client *planeclient.Cl
 		return m, err
 	}
 
-	if stored, _ := lookup.Stored(p, word); stored.Link != nil && stored.ID != m.ID {
+	if stored, _ := lookup.FromLocalState(p, word); stored.Link != nil && stored.ID != m.ID {
 		if p, _, err = c.Factory.FindStoredMachine(word); err != nil { // a colleague may have moved the name
 			return m, err
 		}
@@ -46,7 +46,7 @@ func checkRecordedDispute(ctx context.Context, c *factory.Call, l localstate.Lin
 		return err
 	}
 
-	dispute := lookup.CheckRecorded(p, l)
+	dispute := lookup.CheckRecordedDispute(p, l)
 	if dispute == nil {
 		return nil
 	}

@@ -73,7 +73,7 @@ func (s *Selection) dryRun(_ context.Context, o *MachineCall) (Outcome, error) {
 	}
 	description := "would " + s.Spec.Verb
 	return Outcome{Description: description, PrintText: func(c *command.Call) error {
-		_, err := c.Stdout.Printf("%s  %s\n", o.Label(), description)
+		_, err := c.Stdout.Printf("%s  %s\n", o.DisplayName(), description)
 		return err
 	}}, nil
 }
@@ -121,7 +121,7 @@ func (s *Selection) runSingle(ctx context.Context, c *factory.Call, m lookup.Mac
 	case what.PrintText != nil:
 		printed = what.PrintText(c.Call)
 	default:
-		c.Notef("%s: %s", m.Label(), what.Description)
+		c.Notef("%s: %s", m.DisplayName(), what.Description)
 	}
 
 	switch {

@@ -159,7 +159,7 @@ func ExitOutcome(err error) (Outcome, error) {
 // TextOutcome returns an outcome that is printed in the same form for one machine as for many.
 func TextOutcome(o *MachineCall, description string) Outcome {
 	return Outcome{Description: description, PrintText: func(c *command.Call) error {
-		_, err := c.Stdout.Printf("%s  %s\n", o.Label(), description)
+		_, err := c.Stdout.Printf("%s  %s\n", o.DisplayName(), description)
 		return err
 	}}
 }

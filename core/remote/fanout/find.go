@@ -30,7 +30,7 @@ func FindLinked(ctx context.Context, c *factory.Call, word string) (lookup.Machi
 // NoteFullName names the machine that a prefix stands for, before the command acts on it.
 func NoteFullName(c *command.Call, word string, m lookup.Machine) {
 	if word != m.Name && word != m.ID {
-		c.Notef("fleet: %s matches %s", word, m.Label())
+		c.Notef("fleet: %s matches %s", word, m.DisplayName())
 	}
 }
 
@@ -61,12 +61,12 @@ func resolveLinked(ctx context.Context, c *factory.Call, word string) (lookup.Ma
 		return machineFromRecord(p, word, m)
 	case ctx.Err() != nil:
 		return lookup.Machine{}, ctx.Err()
-	case errors.Is(err, lookup.ErrRetired):
+	case errors.Is(err, lookup.ErrNameRetired):
 		return lookup.Machine{}, err
 	case several != nil && f.Exit == fault.NotFound:
 		return lookup.Machine{}, several
 	case found && f.Exit == fault.NotFound:
-		return lookup.OfLink(l), nil
+		return lookup.FromLink(l), nil
 	case begins:
 		return lookup.Machine{}, unverifiedPrefixError(word, l, several, err)
 	case f.Exit == fault.NotFound || f.Exit == fault.Usage:
@@ -86,7 +86,7 @@ func unlinkedError(word string, p *localstate.Plane, err error) error {
 	f := fault.Of(err)
 	f = fault.New(fault.NotFound, "no_destination", "no SSH destination is known for %s: %w", printable.Line(word), f).
 		WithHint("%s", lookup.DidYouMean(word, names, f.Hint))
-	return lookup.NamePredecessors(p, word, f)
+	return lookup.WithPredecessorHint(p, word, f)
 }
 
 // unverifiedPrefixError returns the error for an abbreviated machine name that could not be checked with the plane.
@@ -96,7 +96,7 @@ func unverifiedPrefixError(word string, l localstate.Link, several, err error) e
 	}
 	f := fault.Of(err)
 	return fault.New(f.Exit, f.Code, "%[1]q may be short for %[2]s, but fleet cannot ask the plane whether another machine is named %[1]q: %[3]s",
-		word, lookup.OfLink(l).Label(), f.Msg).WithHint("use the full name: %s", lookup.OfLink(l).Label())
+		word, lookup.FromLink(l).DisplayName(), f.Msg).WithHint("use the full name: %s", lookup.FromLink(l).DisplayName())
 }
 
 // FindLinkedExactly is like FindLinked, but for commands that cannot be undone. It requires a full name or ID. Names are

@@ -35,29 +35,29 @@ var withoutSSHHints = map[string]string{
 
 // NoDestinationError returns the error that command c reports when a machine has no link.
 func NoDestinationError(c *factory.Call, m lookup.Machine) error {
-	name := command.Quote(m.Label())
+	name := command.Quote(m.DisplayName())
 	hint := "fleet host link " + name + " HOST"
 	if c.Name() == "proxy show" { // a machine behind a proxy often has no SSH at all
-		hint = "to show the proxy without SSH: " + command.Quote("fleet", "run", m.Label(), "--", "sh", "-c", `"$FLEET_AGENTD" proxy show`)
+		hint = "to show the proxy without SSH: " + command.Quote("fleet", "run", m.DisplayName(), "--", "sh", "-c", `"$FLEET_AGENTD" proxy show`)
 	}
 
 	p, err := c.Factory.Plane()
-	if err == nil && p.Membership().AwaitsConfirmation(m.ID) {
+	if err == nil && p.Membership().LinkAwaitsApproval(m.ID) {
 		hint = "the team's link runs a program on this workstation; to review and confirm it, run: fleet team allow " + name
-	} else if err == nil && p.Team() != nil && !p.Membership().FollowsDepot() {
+	} else if err == nil && p.Team() != nil && !p.Membership().SyncsThroughDepot() {
 		hint = phrase.PullHint + "\n" + hint
 	}
 
-	if instead := withoutSSHHint(c.Call, m.Label()); instead != "" {
+	if instead := withoutSSHHint(c.Call, m.DisplayName()); instead != "" {
 		hint += "\nwithout SSH: " + instead
-		if instead == orOrder && slices.Equal(c.Args, []string{m.Label()}) { // the summary has the line for several machines
+		if instead == orOrder && slices.Equal(c.Args, []string{m.DisplayName()}) { // the summary has the line for several machines
 			hint += ": " + c.RerunCommand(command.With(orOrderFlag))
 		}
 	}
 
-	f := fault.New(fault.NotFound, codeNoDestination, "no SSH destination is known for %s", m.Label()).WithHint("%s", hint)
+	f := fault.New(fault.NotFound, codeNoDestination, "no SSH destination is known for %s", m.DisplayName()).WithHint("%s", hint)
 	if err == nil && m.Unjoined {
-		return lookup.NamePredecessors(p, m.Name, f)
+		return lookup.WithPredecessorHint(p, m.Name, f)
 	}
 
 	return f

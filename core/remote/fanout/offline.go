@@ -23,8 +23,8 @@ func (s *Selection) listLocally(c *factory.Call, outage *fault.Error) ([]lookup.
 	}
 
 	links, linksErr := p.Links().All()
-	entries, entriesErr := p.Entries().All()
-	labels, labelsErr := p.Entries().SignedLabels()
+	entries, entriesErr := p.TeamEntries().All()
+	labels, labelsErr := p.TeamEntries().SignedLabels()
 
 	matches, selectorErr := lookup.MatchLabels(s.filter.Selector)
 	if err := cmp.Or(linksErr, entriesErr, labelsErr, selectorErr); err != nil {
@@ -53,7 +53,7 @@ func (s *Selection) listLocally(c *factory.Call, outage *fault.Error) ([]lookup.
 		if hasName && hasLabels {
 			machines = append(machines, m)
 		} else if hasName && labels[id] == nil {
-			unlabeled = append(unlabeled, m.Label())
+			unlabeled = append(unlabeled, m.DisplayName())
 		}
 	}
 

@@ -79,8 +79,8 @@ func (r *run) run(ctx context.Context, order []int) {
 // runMachine does the command on machine i. workCtx also ends when the command stops by itself.
 func (r *run) runMachine(ctx, workCtx context.Context, i int) verdict {
 	one, flush := r.report.MachineCall(i)
-	if one.LeftOut != nil {
-		r.report.Add(i, r.sel.resultOf(Outcome{}, one.LeftOut))
+	if one.SkipErr != nil {
+		r.report.Add(i, r.sel.resultOf(Outcome{}, one.SkipErr))
 		return failed
 	}
 

@@ -191,7 +191,7 @@ func (s *Selection) Machines(ctx context.Context, c *factory.Call, find FindFunc
 	var missing []string
 	for i, word := range slices.Concat(s.machineArgs.Prefixes, s.machineArgs.Exact) {
 		if i == len(s.machineArgs.Prefixes) {
-			ctx = lookup.Exactly(ctx)
+			ctx = lookup.WithExactMatch(ctx)
 		}
 		if i >= len(s.machineArgs.Prefixes) && slices.Contains(s.except, word) {
 			continue // a range can have gaps
@@ -304,7 +304,7 @@ func (s *Selection) listFromPlane(ctx context.Context, c *factory.Call, filter *
 
 	machines, err := lookup.WithLinks(p, list)
 	for i := range machines {
-		machines[i].LeftOut = leftOut[machines[i].ID]
+		machines[i].SkipErr = leftOut[machines[i].ID]
 	}
 
 	return machines, err
@@ -329,7 +329,7 @@ func (s *Selection) withoutExceptions(ctx context.Context, c *factory.Call, mach
 		switch {
 		case known[word]:
 		case !nameset.IsPattern(word):
-			m, err := find(lookup.Exactly(ctx), c, word)
+			m, err := find(lookup.WithExactMatch(ctx), c, word)
 			if err != nil {
 				return nil, fmt.Errorf("--except: %w", err)
 			}
@@ -359,7 +359,7 @@ func (s *Selection) withoutUnlinked(c *command.Call, machines []lookup.Machine) 
 	var left []string
 	machines = slices.DeleteFunc(machines, func(m lookup.Machine) bool {
 		if m.Link == nil {
-			left = append(left, m.Label())
+			left = append(left, m.DisplayName())
 		}
 		return m.Link == nil
 	})

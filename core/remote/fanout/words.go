@@ -49,7 +49,7 @@ func ParseMachineArgs(args []string) (MachineArgs, error) {
 		case IsMachineSet(arg):
 			err = w.add(arg)
 		default:
-			err = lookup.CheckWord(arg)
+			err = lookup.CheckNameOrID(arg)
 			w.Prefixes = append(w.Prefixes, arg)
 		}
 		if err != nil {
@@ -67,7 +67,7 @@ func (w *MachineArgs) add(set string) error {
 	}
 
 	for _, name := range names {
-		if err := lookup.CheckWord(strings.NewReplacer("*", "x", "?", "x").Replace(name)); err != nil {
+		if err := lookup.CheckNameOrID(strings.NewReplacer("*", "x", "?", "x").Replace(name)); err != nil {
 			return fault.Usagef("%q is not a machine ID, a name or a pattern: %s", printable.Line(name), wire.ErrName)
 		}
 		if nameset.IsPattern(name) {

@@ -23,7 +23,7 @@ type Agent struct {
 
 // OpenAgent opens the agent of the machine that a MACHINE argument names.
 func (via Reach) OpenAgent(ctx context.Context, c *factory.Call, word string) (*Agent, error) {
-	if err := lookup.CheckWord(word); err != nil {
+	if err := lookup.CheckNameOrID(word); err != nil {
 		return nil, err
 	}
 	machine, err := via.Find(ctx, c, word)
@@ -41,13 +41,13 @@ func (via Reach) OpenAgentFor(ctx context.Context, one *fanout.MachineCall) (*Ag
 	}
 
 	client := agentclient.New(target)
-	client.Machine = command.Quote(one.Label())
+	client.Machine = command.Quote(one.DisplayName())
 	client.OnWarning = func(text string) {
 		end := "\n"
 		if command.IsTerminal(one.Stderr) { // it may be in raw mode already
 			end = "\r\n"
 		}
-		one.Stderr.Printf("fleet: warning: %s: %s"+end, one.Label(), text)
+		one.Stderr.Printf("fleet: warning: %s: %s"+end, one.DisplayName(), text)
 	}
 
 	return &Agent{Client: client, Target: target, MachineCall: one}, nil
@@ -105,8 +105,8 @@ func (a *Agent) CurrentName() string {
 		return cmp.Or(name, id)
 	}
 
-	holder, _ := lookup.Stored(p, name)
-	own, _ := lookup.Stored(p, id)
+	holder, _ := lookup.FromLocalState(p, name)
+	own, _ := lookup.FromLocalState(p, id)
 	isTaken := holder.ID != "" && holder.ID != id
 	isRenamed := own.Name != "" && own.Name != name
 	if name == "" || isTaken || isRenamed {

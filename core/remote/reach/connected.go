@@ -37,7 +37,7 @@ func IfConnected(ctx context.Context, c *factory.Call, machine string, ask func(
 	}
 
 	s := &muxHandle{newResolver: unattendedResolver, mux: host}
-	t, err := s.openLink(sudo.Quietly(ctx), c, lookup.Machine{ID: link.Machine, Name: link.Name, Link: &link})
+	t, err := s.openLink(sudo.WithoutPrompts(ctx), c, lookup.Machine{ID: link.Machine, Name: link.Name, Link: &link})
 	if err != nil {
 		return
 	}

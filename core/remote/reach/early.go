@@ -40,7 +40,7 @@ func (s *muxHandle) checkName(ctx context.Context, c *factory.Call, word string)
 		return nil
 	}
 
-	before, _ := lookup.Stored(p, word)
+	before, _ := lookup.FromLocalState(p, word)
 	if before.ID == "" || before.ID == word {
 		return nil
 	}

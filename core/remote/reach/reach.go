@@ -128,7 +128,7 @@ func (s *muxHandle) openLink(ctx context.Context, c *factory.Call, m lookup.Mach
 		return nil, err
 	}
 
-	if m.Link.UsesSudo() && s.muxClient == nil && !sudo.IsQuiet(ctx) {
+	if m.Link.UsesSudo() && s.muxClient == nil && !sudo.PromptsDisabled(ctx) {
 		t.logInThroughSudo(ctx)
 	}
 
@@ -161,7 +161,7 @@ func (s *muxHandle) newLinkedTarget(ctx context.Context, c *factory.Call, m look
 	}
 
 	questions := ""
-	if route.FirstHop().ProxyCommand != "" && s.muxClient == nil && !sudo.IsQuiet(ctx) {
+	if route.FirstHop().ProxyCommand != "" && s.muxClient == nil && !sudo.PromptsDisabled(ctx) {
 		if questions, err = c.Factory.QuestionSocket(); err != nil {
 			return nil, err
 		}
@@ -208,7 +208,7 @@ func (s *muxHandle) openRelay(ctx context.Context, c *factory.Call, m lookup.Mac
 	if err != nil {
 		return nil, err
 	}
-	hello := mux.Hello{Key: pass.Place.Name, Host: m.Label() + " (meeting)", Plane: p.URL(), Machine: m.ID, Relay: pass}
+	hello := mux.Hello{Key: pass.Place.Name, Host: m.DisplayName() + " (meeting)", Plane: p.URL(), Machine: m.ID, Relay: pass}
 	return &linkedTarget{handle: s, connector: host, machine: m, stderr: c.Stderr, hello: hello}, nil
 }
 

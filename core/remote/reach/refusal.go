@@ -12,12 +12,12 @@ import (
 // recordOutcome records what a request has shown about a link.
 func recordOutcome(c *factory.Call, p *localstate.Plane, l localstate.Link, err error) {
 	if err == nil {
-		p.Links().ForgetRefusal(l)
+		p.Links().ClearLoginRefusal(l)
 		return
 	}
 	c.Factory.MarkLinkFailed()
 	if wire.IsLoginRefusal(fault.CodeOf(err)) {
-		p.Links().NoteRefusal(l)
+		p.Links().RecordLoginRefusal(l)
 	}
 }
 

@@ -85,11 +85,11 @@ func (t *linkedTarget) sendWithSudo(ctx context.Context, h mux.Hello) (conn net.
 		return nil, nil, err
 	}
 	if !t.mayPrompt {
-		ctx = sudo.Quietly(ctx)
+		ctx = sudo.WithoutPrompts(ctx)
 	}
 
 	all := func() []sudo.Host { return SelectedSudoHosts(ctx, t.call) }
-	err = t.call.Factory.Sudo.Answer(ctx, sudo.Request{Host: host, All: all, Try: try})
+	err = t.call.Factory.Sudo.Authenticate(ctx, sudo.Request{Host: host, AllHosts: all, TryPassword: try})
 	return conn, a, err
 }
 

@@ -61,6 +61,6 @@ func WithPrepareOutput(ctx context.Context, c *command.Call, one *fanout.Machine
 	}
 	return agentclient.FollowPrepare(ctx, one.Stderr.ProgramOutputWriter(), func() {
 		one.Notef("fleet: waiting for workspace %s; the agent seems too old to show the prepare script's output\nhint: fleet update %s",
-			workspace, command.Quote(one.Label()))
+			workspace, command.Quote(one.DisplayName()))
 	})
 }

@@ -31,46 +31,46 @@ type Facts struct {
 	Overview wire.Overview
 	// Machines holds the machines that the overview reports problems with, keyed by ID, and also by name if that is
 	// unique.
-	Machines map[string]wire.Machine
-	Hosts    map[string]string // the SSH destinations of those machines, by ID
+	Machines    map[string]wire.Machine
+	SSHHostByID map[string]string // the SSH destinations of those machines, by ID
 	// OpenOrders holds the unfinished orders of a few stuck or absent machines, by machine ID, the latest first.
-	OpenOrders    map[string][]wire.OrderRecord
-	Rotations     map[string]wire.MaterialRotation // by the keys of Overview.Stragglers
-	Tokens        []wire.Token
-	CanRelay      bool // a built-in depot reaches the machines without a link
-	HasDepot      bool
-	Usage         *depot.Usage
-	Team          *Team // nil without a team
-	LacksTeam     bool  // the machines follow a team that this workstation does not have
-	Releases      []planner.Summary
-	ReleasesErr   error
-	Outdated      staleimages.Names
-	ImageBuild    *localstate.ImageBuild // of the first outdated image, or nil
-	WaitingCopies int
-	Approvals     map[string]localstate.Approval // see localstate.Plane.BegunApprovals
+	OpenOrders     map[string][]wire.OrderRecord
+	Rotations      map[string]wire.MaterialRotation // by the keys of Overview.Stragglers
+	Tokens         []wire.Token
+	CanRelay       bool // a built-in depot reaches the machines without a link
+	HasDepot       bool
+	DepotUsage     *depot.Usage
+	Team           *Team // nil without a team
+	LacksTeam      bool  // the machines follow a team that this workstation does not have
+	Releases       []planner.Summary
+	ReleasesErr    error
+	OutdatedImages staleimages.Names
+	ImageBuild     *localstate.ImageBuild // of the first outdated image, or nil
+	WaitingCopies  int
+	Approvals      map[string]localstate.Approval // see localstate.Plane.PendingApprovals
 }
 
 // Items returns what needs attention, causes before their effects. The result is never nil.
 func (f *Facts) Items() []Item {
 	items := []Item{}
-	for _, find := range []func() []Item{f.server, f.revived, f.team, f.machines, f.releases, f.orders, f.joining, f.rotations} {
+	for _, find := range []func() []Item{f.serverItems, f.revivedMachineItems, f.teamItems, f.machineItems, f.allReleaseItems, f.orderItems, f.joinItems, f.rotationItems} {
 		items = append(items, find()...)
 	}
 	return items
 }
 
-func item(kind, problem string, steps ...remedy.Step) Item {
+func newItem(kind, problem string, steps ...remedy.Step) Item {
 	return Item{Kind: kind, Problem: problem, Steps: steps}
 }
 
-// about returns the item for machines in a state, such as "2 silent: db, web".
-func about(kind, state string, names []string, steps ...remedy.Step) Item {
-	problem := fmt.Sprintf("%d %s: %s", len(names), state, someNames(names, len(names)))
+// machinesItem returns the item for machines in a state, such as "2 silent: db, web".
+func machinesItem(kind, state string, names []string, steps ...remedy.Step) Item {
+	problem := fmt.Sprintf("%d %s: %s", len(names), state, summarizeNames(names, len(names)))
 	return Item{kind, problem, names, steps}
 }
 
-// someNames lists the first few of "count" names.
-func someNames(names []string, count int) string {
+// summarizeNames lists the first few of "count" names.
+func summarizeNames(names []string, count int) string {
 	names = firstFew(names)
 	if count > len(names) {
 		names = slices.Concat(names, []string{"…"})
@@ -87,9 +87,9 @@ func namesOf(machines []wire.MachineSortKey) (names []string) {
 	return names
 }
 
-// word returns a name or ID from the plane for use as an argument in a suggested command. The plane is not trusted, so
+// safeArg returns a name or ID from the plane for use as an argument in a suggested command. The plane is not trusted, so
 // a malformed value, such as --all, is replaced with a word that every command rejects.
-func word(name string) string {
+func safeArg(name string) string {
 	if wire.CheckName(name) != nil && !wire.IsMachineID(name) && !wire.IsOrderID(name) {
 		return "(malformed)"
 	}
@@ -99,7 +99,7 @@ func word(name string) string {
 // withNames appends names to the arguments of a command.
 func withNames(names []string, args ...string) []string {
 	for _, name := range names {
-		args = append(args, word(name))
+		args = append(args, safeArg(name))
 	}
 	return args
 }

@@ -18,8 +18,8 @@ type Caller struct {
 	IsMember bool   // the caller has a key of the team without limits
 	IsAdmin  bool
 	// Members and Admins have the names of the users whom the caller can ask.
-	Members, Admins []string
-	Limited, Former []string // the users and jobs that have only limited keys, and those that have left
+	Members, Admins           []string
+	LimitedUsers, FormerUsers []string // the users and jobs that have only limited keys, and those that have left
 }
 
 // NewCaller combines the caller's identity at the plane with the team's member list. v is nil if there is no team.
@@ -29,20 +29,20 @@ func NewCaller(me wire.Whoami, v *teamdir.View) Caller {
 		return c
 	}
 
-	if person, key := v.Holder(me.Key); key != nil && !key.Limited {
+	if person, key := v.KeyHolder(me.Key); key != nil && !key.Limited {
 		c.IsMember = true
 		c.IsAdmin = person.Admin && key.AddedWith == ""
 	}
 
 	for _, key := range v.List.Former {
 		if v.List.Member(key.Name) == nil {
-			c.Former = append(c.Former, key.Name)
+			c.FormerUsers = append(c.FormerUsers, key.Name)
 		}
 	}
 
 	for _, person := range v.People {
 		if !slices.ContainsFunc(person.Keys, func(key teamdir.Key) bool { return !key.Limited }) {
-			c.Limited = append(c.Limited, person.Name)
+			c.LimitedUsers = append(c.LimitedUsers, person.Name)
 			continue
 		}
 		c.Members = append(c.Members, person.Name)
@@ -56,51 +56,51 @@ func NewCaller(me wire.Whoami, v *teamdir.View) Caller {
 
 // Values of Step.Who for steps that cannot be done from a workstation.
 const (
-	atMachine = "someone with access to the machine"
-	atDepot   = "root on the depot's host"
+	whoAtMachine = "someone with access to the machine"
+	whoAtDepot   = "root on the depot's host"
 )
 
-func (c Caller) admin() string {
+func (c Caller) whoForAdmin() string {
 	if c.IsAdmin {
 		return ""
 	}
-	return "an administrator (" + someNames(c.Admins, len(c.Admins)) + ")"
+	return "an administrator (" + summarizeNames(c.Admins, len(c.Admins)) + ")"
 }
 
-// member returns the Step.Who for a command that needs full access.
-func (c Caller) member() string {
+// whoForMember returns the Step.Who for a command that needs full access.
+func (c Caller) whoForMember() string {
 	switch {
 	case c.InTeam && !c.IsMember:
-		return "a team member (" + someNames(c.Members, len(c.Members)) + ")"
+		return "a team member (" + summarizeNames(c.Members, len(c.Members)) + ")"
 	case c.Role == "" || c.Role == wire.RoleLimited:
 		return "an operator of the plane"
 	}
 	return ""
 }
 
-// manager returns the Step.Who for a command that changes a machine. "owner" is the machine's owner, or "" if that is
+// whoForMachine returns the Step.Who for a command that changes a machine. "owner" is the machine's owner, or "" if that is
 // unknown.
-func (c Caller) manager(owner string) string {
+func (c Caller) whoForMachine(owner string) string {
 	if c.Role == wire.RoleMember && c.Name != owner {
 		return cmp.Or(owner, "the machine's owner") + " or an operator of the plane"
 	}
-	return c.member()
+	return c.whoForMember()
 }
 
-func (c Caller) owner() string {
+func (c Caller) whoForOwner() string {
 	if c.Role == wire.RoleOwner {
 		return ""
 	}
 	return "an owner of the plane"
 }
 
-// assign adapts an error's hints to the caller, by setting who must run each one. "who" is the default for steps that
+// assignWho adapts an error's hints to the caller, by setting who must run each one. "who" is the default for steps that
 // do not say.
-func (c Caller) assign(steps []remedy.Step, who string) (assigned []remedy.Step) {
+func (c Caller) assignWho(steps []remedy.Step, who string) (assigned []remedy.Step) {
 	for _, s := range steps {
 		if s.NeedsAdmin {
 			s.NeedsAdmin = false
-			s.Who = c.admin()
+			s.Who = c.whoForAdmin()
 		} else {
 			s.Who = cmp.Or(s.Who, who)
 		}

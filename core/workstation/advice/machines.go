@@ -30,51 +30,51 @@ func Concerns(doc wire.Overview) []wire.Concern {
 	}, func(c wire.Concern) bool { return c.Count == 0 })
 }
 
-// subject is the one machine that a problem's steps are written for. Once it is fixed, the next overview picks another.
-type subject struct {
+// subjectMachine is the one machine that a problem's steps are written for. Once it is fixed, the next overview picks another.
+type subjectMachine struct {
 	wire.Machine
-	arg  string // its name, or its ID if the name is not unique
-	id   string // its ID, for destructive commands
-	who  string // the Step.Who for changing it
-	host string // its SSH destination, or ""
+	commandArg   string // its name, or its ID if the name is not unique
+	id           string // its ID, for destructive commands
+	whoMayChange string // the Step.Who for changing it
+	sshHost      string // its SSH destination, or ""
 }
 
-func (f *Facts) subjectAt(machine wire.MachineSortKey) subject {
-	m := subject{Machine: f.Machines[machine.ID], arg: word(machine.ID), id: word(machine.ID), host: f.Hosts[machine.ID]}
+func (f *Facts) subjectFor(machine wire.MachineSortKey) subjectMachine {
+	m := subjectMachine{Machine: f.Machines[machine.ID], commandArg: safeArg(machine.ID), id: safeArg(machine.ID), sshHost: f.SSHHostByID[machine.ID]}
 	if f.Machines[machine.Name].ID == machine.ID {
-		m.arg = word(machine.Name)
+		m.commandArg = safeArg(machine.Name)
 	}
-	m.who = f.Caller.manager(m.Owner)
+	m.whoMayChange = f.Caller.whoForMachine(m.Owner)
 	return m
 }
 
 // concernSteps maps each kind of problem to the function that returns the steps for one machine. Other kinds get only
 // the command that lists their machines.
-var concernSteps = map[string]func(*Facts, subject) []remedy.Step{
-	wire.ConcernBehind:  (*Facts).behind,
-	wire.ConcernMTLS:    (*Facts).mtlsUnreachable,
-	wire.ConcernRevived: (*Facts).revivedCredential,
-	wire.ConcernSilent:  (*Facts).absent,
-	wire.ConcernDown:    (*Facts).absent,
+var concernSteps = map[string]func(*Facts, subjectMachine) []remedy.Step{
+	wire.ConcernBehind:  (*Facts).behindSteps,
+	wire.ConcernMTLS:    (*Facts).mtlsUnreachableSteps,
+	wire.ConcernRevived: (*Facts).revivedCredentialSteps,
+	wire.ConcernSilent:  (*Facts).absentSteps,
+	wire.ConcernDown:    (*Facts).absentSteps,
 	wire.ConcernNever:   (*Facts).neverCheckedInSteps,
-	wire.ConcernBlocked: (*Facts).blocked,
-	wire.ConcernClone:   (*Facts).cloned,
-	wire.ConcernVersion: (*Facts).failedUpdate,
-	wire.ConcernHealth:  (*Facts).unhealthy,
-	wire.ConcernDepot:   (*Facts).keptFromDepot,
-	wire.ConcernStuck:   (*Facts).stuck,
+	wire.ConcernBlocked: (*Facts).blockedSteps,
+	wire.ConcernClone:   (*Facts).clonedSteps,
+	wire.ConcernVersion: (*Facts).failedUpdateSteps,
+	wire.ConcernHealth:  (*Facts).unhealthySteps,
+	wire.ConcernDepot:   (*Facts).depotUnreachableSteps,
+	wire.ConcernStuck:   (*Facts).stuckOrderSteps,
 }
 
-func (f *Facts) machines() (items []Item) {
+func (f *Facts) machineItems() (items []Item) {
 	for _, c := range Concerns(f.Overview) {
 		kind := cmp.Or(alertkind.ByName(c.Kind).Machines, &alertkind.Machines{StatePhrase: c.Kind}) // a newer plane can know more kinds
 		state := kind.StatePhrase
 		if c.Kind == wire.ConcernHealth {
-			state = cmp.Or(f.stoppedChecks(c), state)
+			state = cmp.Or(f.describeStoppedChecks(c), state)
 		}
 
 		names := namesOf(c.FirstMachines)
-		it := Item{Kind: c.Kind, Machines: names, Problem: fmt.Sprintf("%d %s: %s", c.Count, state, someNames(names, c.Count))}
+		it := Item{Kind: c.Kind, Machines: names, Problem: fmt.Sprintf("%d %s: %s", c.Count, state, summarizeNames(names, c.Count))}
 		hasSteps := concernSteps[c.Kind] != nil && len(names) > 0
 		if flags := kind.ListFlags(); flags != nil || !hasSteps {
 			it.Steps = []remedy.Step{remedy.Inspect("", append([]string{"ls"}, flags...)...)}
@@ -89,9 +89,9 @@ func (f *Facts) machines() (items []Item) {
 	return items
 }
 
-// stoppedChecks returns a description for the unhealthy machines if a health check has stopped on one of them, as
+// describeStoppedChecks returns a description for the unhealthy machines if a health check has stopped on one of them, as
 // opposed to failing. Otherwise it returns "".
-func (f *Facts) stoppedChecks(c wire.Concern) string {
+func (f *Facts) describeStoppedChecks(c wire.Concern) string {
 	var warnings, stopped int
 	for _, machine := range c.FirstMachines {
 		for _, b := range f.Machines[machine.ID].Readiness.Blockers {
@@ -120,110 +120,110 @@ func (f *Facts) stoppedChecks(c wire.Concern) string {
 // can reach the others.
 func (f *Facts) stepsFor(c wire.Concern) []remedy.Step {
 	i := slices.IndexFunc(c.FirstMachines, func(p wire.MachineSortKey) bool { return f.Machines[p.ID].Presence == wire.Present })
-	m := f.subjectAt(c.FirstMachines[max(i, 0)])
+	m := f.subjectFor(c.FirstMachines[max(i, 0)])
 	if reason := m.Lifecycle.Reason; reason != nil && *reason == wire.ReasonUninstall { // an older plane keeps its last blockers
-		remove := deletion(m.arg, m.id, m.who)
-		remove.Text = "the agent of " + m.arg + " is uninstalled"
+		remove := deleteStep(m.commandArg, m.id, m.whoMayChange)
+		remove.Text = "the agent of " + m.commandArg + " is uninstalled"
 		return []remedy.Step{remove}
 	}
 
-	if f.Team != nil && slices.Contains(f.Team.Forgotten, m.ID) { // the plane has only its admission
-		return []remedy.Step{team.ReadmitStep(m.id).PerformedBy(f.Caller.manager(""))}
+	if f.Team != nil && slices.Contains(f.Team.Readmittable, m.ID) { // the plane has only its admission
+		return []remedy.Step{team.ReadmitStep(m.id).PerformedBy(f.Caller.whoForMachine(""))}
 	}
 
 	explainsAbsence := slices.Contains([]string{wire.ConcernSilent, wire.ConcernDown, wire.ConcernBehind, wire.ConcernMTLS, wire.ConcernRevived}, c.Kind)
 	if m.Presence == wire.Absent && !explainsAbsence {
 		return []remedy.Step{
-			remedy.Fix(m.arg + " is absent, so this is its last known state; bring it back online first").PerformedBy(atMachine),
-			deletion(m.arg, m.id, m.who),
+			remedy.Fix(m.commandArg + " is absent, so this is its last known state; bring it back online first").PerformedBy(whoAtMachine),
+			deleteStep(m.commandArg, m.id, m.whoMayChange),
 		}
 	}
 
 	return concernSteps[c.Kind](f, m)
 }
 
-// deletion returns the step that deletes a machine. The command uses the ID, because by the time it runs, another
+// deleteStep returns the step that deletes a machine. The command uses the ID, because by the time it runs, another
 // machine may have the name.
-func deletion(name, id, who string) remedy.Step {
+func deleteStep(name, id, who string) remedy.Step {
 	return remedy.Remove("if "+name+" is gone for good", "delete", id).PerformedBy(who).
 		Destroying("its labels, events, waiting orders and access; it would have to join again")
 }
 
-// furtherSilence is how many more days of absence the suggested label allows, before fleet reports the machine again.
-const furtherSilence = 30
+// extraSilenceDays is how many more days of absence the suggested label allows, before fleet reports the machine again.
+const extraSilenceDays = 30
 
-func (f *Facts) absent(m subject) (steps []remedy.Step) {
+func (f *Facts) absentSteps(m subjectMachine) (steps []remedy.Step) {
 	if _, replaced := m.Labels[naming.ReplacedLabel]; replaced {
-		remove := deletion(m.arg, m.id, m.who)
+		remove := deleteStep(m.commandArg, m.id, m.whoMayChange)
 		remove.Text = "another machine has replaced it"
 		return []remedy.Step{remove}
 	}
 
 	changes := func(o wire.OrderRecord) bool { return o.State == wire.OrderRunning && !o.Relay }
 	if i := slices.IndexFunc(f.OpenOrders[m.ID], changes); i >= 0 {
-		order := m.arg + "/" + word(f.OpenOrders[m.ID][i].ID)
+		order := m.commandArg + "/" + safeArg(f.OpenOrders[m.ID][i].ID)
 		steps = append(steps, remedy.Inspect("it went offline during an order; the order's --undo, if any, may bring it back", "order", "show", order))
 	}
 
-	if m.host != "" {
-		steps = append(steps, remedy.Fix("if it is reachable over SSH", "start", m.arg).PerformedBy(m.who))
+	if m.sshHost != "" {
+		steps = append(steps, remedy.Fix("if it is reachable over SSH", "start", m.commandArg).PerformedBy(m.whoMayChange))
 	}
 
 	if phrase.UsedOldGeneration(m.Machine) { // a spent admission contains the first generation
-		steps = append(steps, readmission(m))
+		steps = append(steps, readmitStep(m))
 	}
 
-	days := furtherSilence
+	days := extraSilenceDays
 	if age := m.LastCheckAgeS; age != nil {
 		days += int(*age / (24 * 60 * 60))
 	}
 
-	away := fmt.Sprintf("if %s is expected to be off (last check-in %s ago)", m.arg, phrase.Age(m.LastCheckAgeS))
+	away := fmt.Sprintf("if %s is expected to be off (last check-in %s ago)", m.commandArg, phrase.Age(m.LastCheckAgeS))
 	return append(steps,
-		remedy.Fix("if it should be on, check its power and network connection").PerformedBy(atMachine),
-		remedy.Accept(away, "label", m.arg, fmt.Sprintf("%s=%dd", naming.SilenceLabel, days)).PerformedBy(m.who).
-			Destroying(fmt.Sprintf("fleet will report %s only after %d days offline", m.arg, days)),
-		deletion(m.arg, m.id, m.who))
+		remedy.Fix("if it should be on, check its power and network connection").PerformedBy(whoAtMachine),
+		remedy.Accept(away, "label", m.commandArg, fmt.Sprintf("%s=%dd", naming.SilenceLabel, days)).PerformedBy(m.whoMayChange).
+			Destroying(fmt.Sprintf("fleet will report %s only after %d days offline", m.commandArg, days)),
+		deleteStep(m.commandArg, m.id, m.whoMayChange))
 }
 
-func readmission(m subject) remedy.Step {
-	return remedy.Remove("if you rebuilt this host", "admit", word(cmp.Or(m.Name, "NAME")), "--replace").PerformedBy(m.who).
+func readmitStep(m subjectMachine) remedy.Step {
+	return remedy.Remove("if you rebuilt this host", "admit", safeArg(cmp.Or(m.Name, "NAME")), "--replace").PerformedBy(m.whoMayChange).
 		Destroying("the old machine's name and labels, which pass to the new admission")
 }
 
-func (f *Facts) behind(m subject) []remedy.Step {
-	remove := deletion(m.arg, m.id, m.who)
+func (f *Facts) behindSteps(m subjectMachine) []remedy.Step {
+	remove := deleteStep(m.commandArg, m.id, m.whoMayChange)
 	remove.Text = "otherwise, delete it before you reinstall it"
 	return []remedy.Step{
-		remedy.Fix("if the rejected host is a copy, shut it down and start the original").PerformedBy(atMachine),
-		remedy.Fix("if " + m.arg + "'s disk was rolled back, restore the newest copy of the agent's data directory").PerformedBy(atMachine),
-		readmission(m),
+		remedy.Fix("if the rejected host is a copy, shut it down and start the original").PerformedBy(whoAtMachine),
+		remedy.Fix("if " + m.commandArg + "'s disk was rolled back, restore the newest copy of the agent's data directory").PerformedBy(whoAtMachine),
+		readmitStep(m),
 		remove}
 }
 
-func (f *Facts) mtlsUnreachable(m subject) []remedy.Step {
+func (f *Facts) mtlsUnreachableSteps(m subjectMachine) []remedy.Step {
 	return []remedy.Step{
-		remedy.Fix("it reached the plane's main port, so allow the port of planed serve --mtls-listen in its firewall or proxy").PerformedBy(atMachine),
-		remedy.Fix("or switch it to a bearer token", "rotate", m.arg, "--kind", wire.KindBearer).PerformedBy(m.who),
-		deletion(m.arg, m.id, m.who)}
+		remedy.Fix("it reached the plane's main port, so allow the port of planed serve --mtls-listen in its firewall or proxy").PerformedBy(whoAtMachine),
+		remedy.Fix("or switch it to a bearer token", "rotate", m.commandArg, "--kind", wire.KindBearer).PerformedBy(m.whoMayChange),
+		deleteStep(m.commandArg, m.id, m.whoMayChange)}
 }
 
-func (f *Facts) revivedCredential(m subject) []remedy.Step {
-	remove := deletion(m.arg, m.id, m.who)
+func (f *Facts) revivedCredentialSteps(m subjectMachine) []remedy.Step {
+	remove := deleteStep(m.commandArg, m.id, m.whoMayChange)
 	remove.Text = "if it is on but remains absent, the backup contains none of its credentials; delete it before you reinstall it"
 	switch isPresent := m.Presence == wire.Present; {
 	case m.CloneSuspected && isPresent:
-		return f.cloned(m)
+		return f.clonedSteps(m)
 	case m.CloneSuspected:
-		return append(f.cloned(m), remove)
+		return append(f.clonedSteps(m), remove)
 	case isPresent:
-		return []remedy.Step{remedy.Fix("this takes a day if the backup is several rotations old", "rotate", m.arg, "--wait").PerformedBy(m.who)}
+		return []remedy.Step{remedy.Fix("this takes a day if the backup is several rotations old", "rotate", m.commandArg, "--wait").PerformedBy(m.whoMayChange)}
 	}
-	return []remedy.Step{remedy.Fix("start " + m.arg + "; its credential is rotated when it checks in").PerformedBy(atMachine), remove}
+	return []remedy.Step{remedy.Fix("start " + m.commandArg + "; its credential is rotated when it checks in").PerformedBy(whoAtMachine), remove}
 }
 
-func (f *Facts) neverCheckedInSteps(m subject) []remedy.Step {
-	remove := remedy.Remove("if "+m.arg+" will not join", "delete", m.id).PerformedBy(m.who).Destroying("its labels, waiting orders and permission to join")
+func (f *Facts) neverCheckedInSteps(m subjectMachine) []remedy.Step {
+	remove := remedy.Remove("if "+m.commandArg+" will not join", "delete", m.id).PerformedBy(m.whoMayChange).Destroying("its labels, waiting orders and permission to join")
 	_, isReplaced := m.Labels[naming.ReplacedLabel]
 	switch {
 	case isReplaced:
@@ -231,69 +231,69 @@ func (f *Facts) neverCheckedInSteps(m subject) []remedy.Step {
 		return []remedy.Step{remove}
 	case m.Admission != nil && m.Admission.Expired:
 		return []remedy.Step{
-			remedy.Fix("its admission has expired; to keep its labels, discard the old file and run", "admit", word(m.Name), "--replace").PerformedBy(m.who),
+			remedy.Fix("its admission has expired; to keep its labels, discard the old file and run", "admit", safeArg(m.Name), "--replace").PerformedBy(m.whoMayChange),
 			remove,
 		}
 	case m.Admission != nil:
-		return []remedy.Step{remedy.Fix("use its admission file to join it before " + printable.Time(m.Admission.ExpiresAt.Time)).PerformedBy(atMachine), remove}
-	case m.host != "":
-		return []remedy.Step{remedy.Fix("to finish the installation", "install", m.host).PerformedBy(m.who), remove}
+		return []remedy.Step{remedy.Fix("use its admission file to join it before " + printable.Time(m.Admission.ExpiresAt.Time)).PerformedBy(whoAtMachine), remove}
+	case m.sshHost != "":
+		return []remedy.Step{remedy.Fix("to finish the installation", "install", m.sshHost).PerformedBy(m.whoMayChange), remove}
 	}
 
-	return []remedy.Step{remedy.Fix("unless it has only just joined, check its power and network connection").PerformedBy(atMachine), remove}
+	return []remedy.Step{remedy.Fix("unless it has only just joined, check its power and network connection").PerformedBy(whoAtMachine), remove}
 }
 
 // canConnect reports whether a command gets to the machine's agent, over SSH or through the built-in depot.
-func (f *Facts) canConnect(m subject) bool { return m.host != "" || f.CanRelay }
+func (f *Facts) canConnect(m subjectMachine) bool { return m.sshHost != "" || f.CanRelay }
 
-// connecting returns the arguments for a command that connects to the machine. Without a link, it adds --via-depot,
+// connectArgs returns the arguments for a command that connects to the machine. Without a link, it adds --via-depot,
 // because fleet relays automatically only in a terminal.
-func (m subject) connecting(verb string) []string {
-	if m.host == "" {
-		return []string{verb, m.arg, "--via-depot"}
+func (m subjectMachine) connectArgs(verb string) []string {
+	if m.sshHost == "" {
+		return []string{verb, m.commandArg, "--via-depot"}
 	}
-	return []string{verb, m.arg}
+	return []string{verb, m.commandArg}
 }
 
-func (f *Facts) blocked(m subject) (steps []remedy.Step) {
+func (f *Facts) blockedSteps(m subjectMachine) (steps []remedy.Step) {
 	blockers := slices.DeleteFunc(slices.Clone(m.Readiness.Blockers), func(b wire.Blocker) bool { return !b.Blocks() })
 	for _, b := range firstFew(blockers) {
 		switch {
 		case b.Code != wire.CodeDraining:
-			steps = append(steps, remedy.Inspect(fmt.Sprintf("%s is blocked by %s: %s", m.arg, b.Code, b.Detail)))
-			text := phrase.BlockerRemedyWithHost(b, m.arg, m.host)
-			steps = append(steps, remedy.Fix(cmp.Or(text, "fix the cause")).PerformedBy(m.who))
+			steps = append(steps, remedy.Inspect(fmt.Sprintf("%s is blocked by %s: %s", m.commandArg, b.Code, b.Detail)))
+			text := phrase.BlockerRemedyWithHost(b, m.commandArg, m.sshHost)
+			steps = append(steps, remedy.Fix(cmp.Or(text, "fix the cause")).PerformedBy(m.whoMayChange))
 		case f.canConnect(m):
-			return []remedy.Step{remedy.Fix("a user drained it; to undrain it", m.connecting("undrain")...).PerformedBy(m.who)}
+			return []remedy.Step{remedy.Fix("a user drained it; to undrain it", m.connectArgs("undrain")...).PerformedBy(m.whoMayChange)}
 		default:
-			return []remedy.Step{remedy.Fix("a user drained it; to undrain it", "undrain", m.arg).PerformedBy("someone with SSH access to it")}
+			return []remedy.Step{remedy.Fix("a user drained it; to undrain it", "undrain", m.commandArg).PerformedBy("someone with SSH access to it")}
 		}
 	}
 
 	if len(steps) == 0 {
-		steps = append(steps, remedy.Inspect("to see the cause and how to fix it", "show", m.arg))
+		steps = append(steps, remedy.Inspect("to see the cause and how to fix it", "show", m.commandArg))
 	}
 
-	return append(steps, remedy.Fix("after that", "probe", m.arg).PerformedBy(m.who))
+	return append(steps, remedy.Fix("after that", "probe", m.commandArg).PerformedBy(m.whoMayChange))
 }
 
-func (f *Facts) cloned(m subject) []remedy.Step {
-	return []remedy.Step{remedy.Inspect("", "show", m.arg),
-		remedy.Fix("shut down the host with the copy of " + m.arg + "'s disk").PerformedBy(atMachine),
-		remedy.Remove("after that", "rotate", m.id).PerformedBy(m.who).Destroying("the access of whichever host checks in second; that host must join again")}
+func (f *Facts) clonedSteps(m subjectMachine) []remedy.Step {
+	return []remedy.Step{remedy.Inspect("", "show", m.commandArg),
+		remedy.Fix("shut down the host with the copy of " + m.commandArg + "'s disk").PerformedBy(whoAtMachine),
+		remedy.Remove("after that", "rotate", m.id).PerformedBy(m.whoMayChange).Destroying("the access of whichever host checks in second; that host must join again")}
 }
 
-func (f *Facts) failedUpdate(m subject) []remedy.Step {
-	return []remedy.Step{remedy.Inspect("to see why", "logs", m.arg, "--request", "--wait").PerformedBy(m.who),
-		remedy.Fix("after fixing the cause, or with a newer fleet", "update", m.arg, "--or-order").PerformedBy(m.who)}
+func (f *Facts) failedUpdateSteps(m subjectMachine) []remedy.Step {
+	return []remedy.Step{remedy.Inspect("to see why", "logs", m.commandArg, "--request", "--wait").PerformedBy(m.whoMayChange),
+		remedy.Fix("after fixing the cause, or with a newer fleet", "update", m.commandArg, "--or-order").PerformedBy(m.whoMayChange)}
 }
 
-func (f *Facts) unhealthy(m subject) (steps []remedy.Step) {
+func (f *Facts) unhealthySteps(m subjectMachine) (steps []remedy.Step) {
 	if f.canConnect(m) {
-		steps = append(steps, remedy.Inspect("to see why", m.connecting("checks")...).PerformedBy(m.who),
-			remedy.Inspect("to work on it", "shell", m.arg).PerformedBy(m.who))
+		steps = append(steps, remedy.Inspect("to see why", m.connectArgs("checks")...).PerformedBy(m.whoMayChange),
+			remedy.Inspect("to work on it", "shell", m.commandArg).PerformedBy(m.whoMayChange))
 	} else {
-		steps = append(steps, remedy.Inspect("to see which health check", "show", m.arg))
+		steps = append(steps, remedy.Inspect("to see which health check", "show", m.commandArg))
 	}
 
 	for _, r := range f.Releases {
@@ -302,7 +302,7 @@ func (f *Facts) unhealthy(m subject) (steps []remedy.Step) {
 			continue
 		}
 
-		more, complete := f.unhealthyIn(r, r.Machines[i], m)
+		more, complete := f.unhealthyReleaseSteps(r, r.Machines[i], m)
 		if complete && r.Machines[i].CheckStopped { // a stopped check has no output to look at
 			return more
 		}
@@ -313,28 +313,28 @@ func (f *Facts) unhealthy(m subject) (steps []remedy.Step) {
 		}
 	}
 
-	return append(steps, remedy.Fix("fix the problem that the health check reports; the warning clears when the check passes").PerformedBy(m.who))
+	return append(steps, remedy.Fix("fix the problem that the health check reports; the warning clears when the check passes").PerformedBy(m.whoMayChange))
 }
 
 func isUnhealthy(m planner.MachineSummary) bool {
 	return m.State == releasestate.Unhealthy || m.FailsCheck
 }
 
-// unhealthyIn returns the steps for a machine that fails the check of one release. "complete" means that no other step
+// unhealthyReleaseSteps returns the steps for a machine that fails the check of one release. "complete" means that no other step
 // helps until these steps are done.
-func (f *Facts) unhealthyIn(r planner.Summary, in planner.MachineSummary, m subject) (steps []remedy.Step, complete bool) {
-	member := f.Caller.member()
+func (f *Facts) unhealthyReleaseSteps(r planner.Summary, in planner.MachineSummary, m subjectMachine) (steps []remedy.Step, complete bool) {
+	member := f.Caller.whoForMember()
 	lost := "the depot has lost this machine's version of " + r.Name
 	switch {
 	case r.Problem != nil, in.Lost && slices.ContainsFunc(r.Machines, lacksEntry):
 		return append(steps, remedy.Fix("first follow the steps for the release "+r.Name).PerformedBy(member)), true
-	case in.Windowed != nil && in.Target != "" && !in.Lost:
-		steps = append(steps, f.stepBeforeWindow(r.Name, in))
+	case in.OrderAwaitingWindow != nil && in.Target != "" && !in.Lost:
+		steps = append(steps, f.installNowStep(r.Name, in))
 	case in.OnItsWay && in.State != releasestate.Unhealthy:
-		steps = append(steps, remedy.Inspect("an order for "+r.Name+" is pending", "order", "ls", "--machine", m.arg))
+		steps = append(steps, remedy.Inspect("an order for "+r.Name+" is pending", "order", "ls", "--machine", m.commandArg))
 	case in.OnItsWay:
 		return append(steps, remedy.Fix("wait for the pending order for "+r.Name+" to finish"),
-			remedy.Inspect("to see what it is waiting for", "order", "ls", "--machine", m.arg)), true
+			remedy.Inspect("to see what it is waiting for", "order", "ls", "--machine", m.commandArg)), true
 	case in.Lost && in.Target == "":
 		return append(steps, remedy.Fix(lost+"; publish a version that selects the machine").PerformedBy(member),
 			remedy.Remove("if it should leave "+r.Name+", publish a version with --only for all machines that should stay").PerformedBy(member).
@@ -342,13 +342,13 @@ func (f *Facts) unhealthyIn(r planner.Summary, in planner.MachineSummary, m subj
 	case in.Lost:
 		steps = append(steps, remedy.Fix(lost+"; publish it again, or a new version").PerformedBy(member))
 	case in.CheckStopped:
-		return append(steps, remedy.Fix("the health check for "+r.Name+" has stopped; to start it", "release", "sync", r.Name).PerformedBy(m.who)), true
+		return append(steps, remedy.Fix("the health check for "+r.Name+" has stopped; to start it", "release", "sync", r.Name).PerformedBy(m.whoMayChange)), true
 	case in.Remedy == planner.RemedyAgain:
-		steps = append(steps, remedy.Fix("to install "+r.Name+" once more", "release", "sync", r.Name, "--again", word(in.Name)).PerformedBy(m.who))
+		steps = append(steps, remedy.Fix("to install "+r.Name+" once more", "release", "sync", r.Name, "--again", safeArg(in.Name)).PerformedBy(m.whoMayChange))
 	}
 
-	if in.Back != nil {
-		steps = append(steps, in.Back.Step("if the version is the cause,").PerformedBy(member))
+	if in.Rollback != nil {
+		steps = append(steps, in.Rollback.Step("if the version is the cause,").PerformedBy(member))
 	}
 
 	return steps, false
@@ -357,14 +357,14 @@ func (f *Facts) unhealthyIn(r planner.Summary, in planner.MachineSummary, m subj
 // lacksEntry reports whether a machine cannot get a new version until a member sends its per-machine file again.
 func lacksEntry(m planner.MachineSummary) bool { return m.Remedy == planner.RemedyEach }
 
-func (f *Facts) keptFromDepot(m subject) []remedy.Step {
-	return []remedy.Step{remedy.Inspect("for the cause, such as a rejected proxy password", "show", m.arg),
-		remedy.Fix("if a firewall or proxy blocks the depot, allow its host and port").PerformedBy("the administrator of " + m.arg + "'s network"),
-		remedy.Fix("after that, to clear the warning immediately", "run", m.arg, "--", "echo", "ok").PerformedBy(m.who)}
+func (f *Facts) depotUnreachableSteps(m subjectMachine) []remedy.Step {
+	return []remedy.Step{remedy.Inspect("for the cause, such as a rejected proxy password", "show", m.commandArg),
+		remedy.Fix("if a firewall or proxy blocks the depot, allow its host and port").PerformedBy("the administrator of " + m.commandArg + "'s network"),
+		remedy.Fix("after that, to clear the warning immediately", "run", m.commandArg, "--", "echo", "ok").PerformedBy(m.whoMayChange)}
 }
 
-func (f *Facts) stuck(m subject) []remedy.Step {
-	steps := []remedy.Step{remedy.Inspect("", "order", "ls", "--machine", m.arg)}
+func (f *Facts) stuckOrderSteps(m subjectMachine) []remedy.Step {
+	steps := []remedy.Step{remedy.Inspect("", "order", "ls", "--machine", m.commandArg)}
 	var oldest, missed *wire.OrderRecord
 	for _, o := range slices.Backward(f.OpenOrders[m.ID]) {
 		switch {
@@ -372,10 +372,10 @@ func (f *Facts) stuck(m subject) []remedy.Step {
 		case o.Code == wire.OrderSurvivors:
 			return append(steps, remedy.Remove("the agent cannot kill the processes of "+o.ID+"; to reboot",
 				"run", m.id, "--repair", "--", "sh", "-c", "reboot || sudo -n reboot").
-				PerformedBy(m.who).Destroying("any unfinished work running on "+m.arg))
+				PerformedBy(m.whoMayChange).Destroying("any unfinished work running on "+m.commandArg))
 		case o.State != wire.OrderWaiting:
 			return append(steps, remedy.Fix("wait for "+o.ID+", which is still running"),
-				remedy.Remove("if it hangs", "order", "cancel", m.arg+"/"+word(o.ID), "--running").PerformedBy(m.who).Destroying("that order's unfinished work"))
+				remedy.Remove("if it hangs", "order", "cancel", m.commandArg+"/"+safeArg(o.ID), "--running").PerformedBy(m.whoMayChange).Destroying("that order's unfinished work"))
 		case slices.Contains(o.WaitsFor, wire.OrderWindowMissed):
 			missed = cmp.Or(missed, &o)
 		case oldest == nil && !slices.Contains(o.WaitsFor, wire.OrderNotBefore):
@@ -385,12 +385,12 @@ func (f *Facts) stuck(m subject) []remedy.Step {
 
 	oldest = cmp.Or(missed, oldest) // an older order may just be waiting for its own window
 	if oldest == nil {
-		return append(steps, remedy.Fix("cancel the order that is blocking the others").PerformedBy(m.who))
+		return append(steps, remedy.Fix("cancel the order that is blocking the others").PerformedBy(m.whoMayChange))
 	}
 
 	for _, reason := range firstFew(oldest.WaitsFor) {
-		steps = append(steps, phrase.WaitReasonStep(*oldest, word(reason), m.arg).PerformedBy(m.who))
+		steps = append(steps, phrase.WaitReasonStep(*oldest, safeArg(reason), m.commandArg).PerformedBy(m.whoMayChange))
 	}
 
-	return append(steps, remedy.Remove("if it is no longer needed", "order", "cancel", m.arg+"/"+word(oldest.ID)).PerformedBy(m.who).Destroying("that order"))
+	return append(steps, remedy.Remove("if it is no longer needed", "order", "cancel", m.commandArg+"/"+safeArg(oldest.ID)).PerformedBy(m.whoMayChange).Destroying("that order"))
 }

@@ -19,9 +19,9 @@ func TestRevivedCredentialHasRemedyInEveryState(t *testing.T) { // R20
 		{wire.Absent, false, []string{"delete"}},
 		{wire.Absent, true, []string{"show", "rotate", "delete"}},
 	} {
-		m := subject{Machine: wire.Machine{Presence: c.presence, CloneSuspected: c.suspected}, arg: "db", id: "m_db"}
+		m := subjectMachine{Machine: wire.Machine{Presence: c.presence, CloneSuspected: c.suspected}, commandArg: "db", id: "m_db"}
 		var got []string
-		for _, step := range new(Facts).revivedCredential(m) {
+		for _, step := range new(Facts).revivedCredentialSteps(m) {
 			if words := strings.Fields(step.Command); len(words) > 1 {
 				got = append(got, words[1])
 			}
@@ -46,7 +46,7 @@ func TestStuckMachineNamesOrderThatMissedItsWindow(t *testing.T) {
 		"none missed":  {backup, waiting("patch", wire.OrderOutsideWindow)},
 	} {
 		f := Facts{OpenOrders: map[string][]wire.OrderRecord{"": latestFirst}}
-		steps := f.stuck(subject{arg: "web"})
+		steps := f.stuckOrderSteps(subjectMachine{commandArg: "web"})
 		if got := steps[len(steps)-1].Command; got != "fleet order cancel web/patch" {
 			t.Errorf("%s: got %q", name, got)
 		}

@@ -14,31 +14,31 @@ import (
 	"fleet.example/fleet/core/workstation/release/planner"
 )
 
-func batchArg(submitter, id string) string { return word(submitter) + ":" + word(id) }
+func batchArg(submitter, id string) string { return safeArg(submitter) + ":" + safeArg(id) }
 
-func (f *Facts) orders() (items []Item) {
+func (f *Facts) orderItems() (items []Item) {
 	if paused := f.Overview.PausedBatches; len(paused) > 0 {
 		name := batchArg(paused[0].Submitter, paused[0].ID)
 		lost := "its waiting orders"
 		if about := paused[0].About; about != nil && about.Release != nil && !about.CatchesUp {
 			lost += ", and " + about.Release.String() + " will not be marked good"
 		}
-		items = append(items, item("paused", phrase.Count(len(paused), "batch is", "batches are")+" paused: "+paused[0].ID,
+		items = append(items, newItem("paused", phrase.Count(len(paused), "batch is", "batches are")+" paused: "+paused[0].ID,
 			remedy.Inspect("", "order", "show", name),
-			remedy.Fix("bring its silent machines back online; the batch then continues").PerformedBy(atMachine),
-			remedy.Remove("to abandon it", "order", "cancel", name).PerformedBy(f.Caller.member()).Destroying(lost)))
+			remedy.Fix("bring its silent machines back online; the batch then continues").PerformedBy(whoAtMachine),
+			remedy.Remove("to abandon it", "order", "cancel", name).PerformedBy(f.Caller.whoForMember()).Destroying(lost)))
 	}
 
 	if f.Overview.FailedOrders > 0 {
-		items = append(items, f.failures())
+		items = append(items, f.failedOrdersItem())
 	}
 
 	return items
 }
 
-func (f *Facts) failures() Item {
+func (f *Facts) failedOrdersItem() Item {
 	count, batches := f.Overview.FailedOrders, firstFew(f.Overview.FailedBatches)
-	it := item("failed_orders", phrase.Count(count, "order", "orders")+" failed", remedy.Inspect("", "order", "ls", "--unresolved"))
+	it := newItem("failed_orders", phrase.Count(count, "order", "orders")+" failed", remedy.Inspect("", "order", "ls", "--unresolved"))
 	if len(batches) == 0 {
 		it.Problem += " in the last 24 hours"
 		it.Steps = []remedy.Step{remedy.Inspect("", "order", "ls", "--failed"), remedy.Accept("wait a day; this plane is too old to dismiss orders")}
@@ -50,26 +50,26 @@ func (f *Facts) failures() Item {
 		count -= b.Count
 		dismiss = append(dismiss, batchArg(b.Submitter, b.ID))
 		it.Machines = append(it.Machines, namesOf(b.FirstMachines)...)
-		it.Steps = append(it.Steps, f.failedBatch(b)...)
+		it.Steps = append(it.Steps, f.failedBatchSteps(b)...)
 	}
 
-	it.Machines = sortedOnce(it.Machines)
-	it.Steps = append(it.Steps, remedy.Accept("to accept the failure", dismiss...).PerformedBy(f.Caller.member()))
+	it.Machines = sortedUnique(it.Machines)
+	it.Steps = append(it.Steps, remedy.Accept("to accept the failure", dismiss...).PerformedBy(f.Caller.whoForMember()))
 	if count > 0 {
-		it.Steps = append(it.Steps, remedy.Accept("to accept all failures", "order", "dismiss", "--all").PerformedBy(f.Caller.member()).
+		it.Steps = append(it.Steps, remedy.Accept("to accept all failures", "order", "dismiss", "--all").PerformedBy(f.Caller.whoForMember()).
 			Destroying("this also clears the alarm for "+phrase.Count(count, "more order", "more orders")+", for all users"))
 	}
 
 	return it
 }
 
-// retryFor is how long a batch can be retried, because its command is kept only that long. Its failure can be reported
+// retryWindow is how long a batch can be retried, because its command is kept only that long. Its failure can be reported
 // for longer.
-const retryFor = 30 * 24 * time.Hour
+const retryWindow = 30 * 24 * time.Hour
 
-func (f *Facts) failedBatch(b wire.FailedBatch) []remedy.Step {
+func (f *Facts) failedBatchSteps(b wire.FailedBatch) []remedy.Step {
 	name := batchArg(b.Submitter, b.ID)
-	what := "on " + someNames(namesOf(b.FirstMachines), b.Count)
+	what := "on " + summarizeNames(namesOf(b.FirstMachines), b.Count)
 	if b.Release != nil {
 		what = b.Release.String() + " " + what
 	}
@@ -79,7 +79,7 @@ func (f *Facts) failedBatch(b wire.FailedBatch) []remedy.Step {
 		show.Text += fmt.Sprintf("; %d of them failed only because --fetch files are missing, which a retry does not fetch", b.LackFiles)
 	}
 
-	retry := remedy.Fix("after fixing the cause", "order", "retry", name).PerformedBy(f.Caller.member())
+	retry := remedy.Fix("after fixing the cause", "order", "retry", name).PerformedBy(f.Caller.whoForMember())
 	if b.Voided > 0 {
 		show.Text += ", cancelled because the plane was restored or rolled back"
 		retry.Text = "if it should still run"
@@ -101,22 +101,22 @@ func (f *Facts) failedBatch(b wire.FailedBatch) []remedy.Step {
 	case b.Release != nil && slices.ContainsFunc(f.Releases, isLatest):
 		retry.Text = "unless the version is the cause"
 	case b.Release != nil && b.Release.IsRemoval():
-		retry = remedy.Fix("to repeat the removal", "release", "sync", "--failed").PerformedBy(f.Caller.member())
-	case b.SingleOrders, b.Release != nil, slices.Contains(f.Caller.Former, b.Submitter): // a machine that lacks its version has its own item
+		retry = remedy.Fix("to repeat the removal", "release", "sync", "--failed").PerformedBy(f.Caller.whoForMember())
+	case b.SingleOrders, b.Release != nil, slices.Contains(f.Caller.FormerUsers, b.Submitter): // a machine that lacks its version has its own item
 		return []remedy.Step{show}
 	case wire.IsTeamSync(b.Kind, b.ID) && f.Team != nil: // a retry would send an outdated member list
-		return []remedy.Step{show, remedy.Fix("after fixing the cause", "team", "sync").PerformedBy(f.Caller.member())}
-	case f.Now.Sub(b.EndedAt.Time) > retryFor:
+		return []remedy.Step{show, remedy.Fix("after fixing the cause", "team", "sync").PerformedBy(f.Caller.whoForMember())}
+	case f.Now.Sub(b.EndedAt.Time) > retryWindow:
 		show.Text += ", too old to retry"
 		return []remedy.Step{show}
 	case b.Submitter == f.Caller.Name && f.Caller.Role != "":
 		retry.Who = ""
-	case f.Team == nil, !f.HasDepot, slices.Contains(f.Caller.Limited, b.Submitter): // no member can repeat a limited key's --fetch
+	case f.Team == nil, !f.HasDepot, slices.Contains(f.Caller.LimitedUsers, b.Submitter): // no member can repeat a limited key's --fetch
 		retry.Who = b.Submitter + ", on the workstation that submitted it"
 	}
 
 	if b.Kind == wire.KindSigners && f.Team != nil { // an older fleet does not mark a sync
-		sync := remedy.Fix("if that shows signers sync", "order", "dismiss", name).ThenRun("team", "sync").PerformedBy(f.Caller.member())
+		sync := remedy.Fix("if that shows signers sync", "order", "dismiss", name).ThenRun("team", "sync").PerformedBy(f.Caller.whoForMember())
 		retry.Text = "otherwise"
 		return []remedy.Step{show, sync, retry}
 	}

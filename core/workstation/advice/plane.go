@@ -13,35 +13,35 @@ import (
 	"fleet.example/fleet/core/text/phrase"
 )
 
-// FullDepot is the percentage of the depot, or of one key's share of it, at which fleet warns that it is filling up.
-const FullDepot = 75
+// DepotWarnPercent is the percentage of the depot, or of one key's share of it, at which fleet warns that it is filling up.
+const DepotWarnPercent = 75
 
-// declared returns the problems that alertkind.Kinds fully describes, with their text and steps.
-func (f *Facts) declared() (items []Item) {
+// alertKindItems returns the problems that alertkind.Kinds fully describes, with their text and steps.
+func (f *Facts) alertKindItems() (items []Item) {
 	for _, kind := range alertkind.Kinds {
 		teamKnowsMore := kind.Name == alertkind.KeyExpiring && f.Team != nil
 		if kind.Machines != nil || kind.DescribedByClient || teamKnowsMore {
 			continue
 		}
 		for _, p := range kind.FindProblems(&f.Overview, f.Now) {
-			items = append(items, item(kind.Name, p.Summary, p.Steps...))
+			items = append(items, newItem(kind.Name, p.Summary, p.Steps...))
 		}
 	}
 	return items
 }
 
-// server returns what is wrong with the plane and the depot themselves.
-func (f *Facts) server() (items []Item) {
+// serverItems returns what is wrong with the plane and the depot themselves.
+func (f *Facts) serverItems() (items []Item) {
 	if f.ClockErr != nil {
-		items = append(items, item(planeclient.CodeClockWrong, f.ClockErr.Error(), remedy.Fix("if this workstation's clock is wrong, correct it"),
+		items = append(items, newItem(planeclient.CodeClockWrong, f.ClockErr.Error(), remedy.Fix("if this workstation's clock is wrong, correct it"),
 			alertkind.PlaneHostStep(remedy.Fixes, "otherwise", "timedatectl set-ntp true")))
 	}
 
-	items = append(items, f.declared()...)
-	items = append(items, f.depotSpace()...)
+	items = append(items, f.alertKindItems()...)
+	items = append(items, f.depotSpaceItems()...)
 	var tokens []Item // they come last, because every machine depends on a certificate
 	for _, e := range f.Overview.Expiring {
-		it := item("expiring", e.Summary(), f.renewal(e)...)
+		it := newItem("expiring", e.Summary(), f.renewalSteps(e)...)
 		if e.Kind == wire.ExpiryToken {
 			tokens = append(tokens, it)
 		} else {
@@ -52,10 +52,10 @@ func (f *Facts) server() (items []Item) {
 	return append(items, tokens...)
 }
 
-func (f *Facts) renewal(e wire.Expiry) []remedy.Step {
+func (f *Facts) renewalSteps(e wire.Expiry) []remedy.Step {
 	switch e.Kind {
 	case wire.ExpiryToken:
-		return f.tokenRenewal(e.Name)
+		return f.tokenRenewalSteps(e.Name)
 	case wire.ExpiryIntermediate:
 		return []remedy.Step{
 			alertkind.PlaneHostStep(remedy.Fixes, "in a directory that contains root.key, which the fleet account must be able to read",
@@ -72,12 +72,12 @@ func (f *Facts) renewal(e wire.Expiry) []remedy.Step {
 	return []remedy.Step{alertkind.PlaneHostStep(remedy.Fixes, "after renewing the certificate file", "systemctl reload planed")}
 }
 
-func (f *Facts) tokenRenewal(name string) (steps []remedy.Step) {
+func (f *Facts) tokenRenewalSteps(name string) (steps []remedy.Step) {
 	index := func(name string) int {
 		return slices.IndexFunc(f.Tokens, func(t wire.Token) bool { return t.Name == name })
 	}
 	i := index(name)
-	if i < 0 || word(name) != name {
+	if i < 0 || safeArg(name) != name {
 		return []remedy.Step{remedy.Fix("create a new token for the job").PerformedBy("the user who created the token")}
 	}
 
@@ -89,63 +89,63 @@ func (f *Facts) tokenRenewal(name string) (steps []remedy.Step) {
 	return append(steps, remedy.Remove("once the job has "+next+".token", "token", "rm", name).Destroying("the old token and its waiting orders"))
 }
 
-// joining returns what keeps new machines from joining.
-func (f *Facts) joining() (items []Item) {
-	who := f.Caller.member()
+// joinItems returns what keeps new machines from joining.
+func (f *Facts) joinItems() (items []Item) {
+	who := f.Caller.whoForMember()
 	if n := f.WaitingCopies; n > 0 {
-		items = append(items, item("waiting_copies", phrase.Count(n, "machine waits", "machines wait")+" for approval",
+		items = append(items, newItem("waiting_copies", phrase.Count(n, "machine waits", "machines wait")+" for approval",
 			remedy.Fix("", "approve", "--waiting").PerformedBy(who)))
 	}
 
-	if names := f.Outdated.Images; len(names) > 0 {
-		name := word(names[0])
+	if names := f.OutdatedImages.Images; len(names) > 0 {
+		name := safeArg(names[0])
 		build := remedy.Fix("add --arch unless its machines are amd64", "image", "build", name)
 		if was := f.ImageBuild; was != nil {
 			build = remedy.Fix("", "image", "build", name, "--os", was.OS, "--arch", was.Arch, "--out", was.Out)
 		}
-		items = append(items, item("outdated_image", phrase.Count(len(names), "outdated image", "outdated images")+": "+someNames(names, len(names)),
+		items = append(items, newItem("outdated_image", phrase.Count(len(names), "outdated image", "outdated images")+": "+summarizeNames(names, len(names)),
 			build.PerformedBy(who),
 			remedy.Remove("if the image is no longer in use", "image", "retire", name).PerformedBy(who).
 				Destroying("the ability to join for copies of the image that have not joined yet")))
 	}
 
-	if names := f.Outdated.Admissions; len(names) > 0 {
+	if names := f.OutdatedImages.Admissions; len(names) > 0 {
 		m := f.Machines[names[0]]
-		step := remedy.Fix("to keep its labels, discard the old file and run", "admit", word(names[0]), "--replace")
+		step := remedy.Fix("to keep its labels, discard the old file and run", "admit", safeArg(names[0]), "--replace")
 		if _, isReplaced := m.Labels[naming.ReplacedLabel]; isReplaced {
-			step = remedy.Remove("another machine has replaced it", "delete", word(m.ID)).Destroying("its waiting orders and admission")
+			step = remedy.Remove("another machine has replaced it", "delete", safeArg(m.ID)).Destroying("its waiting orders and admission")
 		}
-		items = append(items, about("outdated_admission", "with an outdated admission", names, step.PerformedBy(who)))
+		items = append(items, machinesItem("outdated_admission", "with an outdated admission", names, step.PerformedBy(who)))
 	}
 
 	return items
 }
 
-func (f *Facts) rotations() (items []Item) {
+func (f *Facts) rotationItems() (items []Item) {
 	for _, kind := range []string{wire.MaterialGate, wire.MaterialURL, wire.MaterialTrust} {
 		if n := f.Overview.Stragglers[kind]; n > 0 {
-			items = append(items, f.rotation(kind, n))
+			items = append(items, f.rotationItem(kind, n))
 		}
 	}
 
 	if g := f.Overview.GateRefused; g != nil {
-		items = append(items, item("gate_refused", phrase.Count(int(g.Requests), "request", "requests")+" had a wrong gate token",
+		items = append(items, newItem("gate_refused", phrase.Count(int(g.Requests), "request", "requests")+" had a wrong gate token",
 			remedy.Inspect("", "ls", "--presence", "absent"),
 			remedy.Fix("wait a few minutes; your own machines fetch the current token automatically"),
-			remedy.Fix("if this continues, find the device that runs a retired or outdated image, and switch it off or reflash it").PerformedBy(atMachine)))
+			remedy.Fix("if this continues, find the device that runs a retired or outdated image, and switch it off or reflash it").PerformedBy(whoAtMachine)))
 	}
 
 	return items
 }
 
-func (f *Facts) rotation(kind string, behind int) Item {
+func (f *Facts) rotationItem(kind string, behind int) Item {
 	verb := phrase.RotateSubcommand(kind)
 	status := remedy.Inspect("", "rotate", verb, "--status")
 	if f.Caller.Role == wire.RoleLimited {
-		status.Who = f.Caller.owner()
+		status.Who = f.Caller.whoForOwner()
 	}
 
-	it := item("rotation", "a rotation waits for "+phrase.Count(behind, "machine", "machines"), status,
+	it := newItem("rotation", "a rotation waits for "+phrase.Count(behind, "machine", "machines"), status,
 		remedy.Fix("wait; each machine switches at its next check-in"))
 	var ids []string
 	for _, s := range f.Rotations[kind].Stragglers {
@@ -159,7 +159,7 @@ func (f *Facts) rotation(kind string, behind int) Item {
 		return it
 	}
 
-	leave := remedy.Accept("to finish without "+someNames(it.Machines, len(ids)), withNames(ids, "rotate", verb, "--leave")...).PerformedBy(f.Caller.owner())
+	leave := remedy.Accept("to finish without "+summarizeNames(it.Machines, len(ids)), withNames(ids, "rotate", verb, "--leave")...).PerformedBy(f.Caller.whoForOwner())
 	if kind != wire.MaterialGate {
 		leave.Effect = remedy.Removes
 		leave.Destroys = "their ability to reconnect once the plane drops its old URL or root certificate"
@@ -169,41 +169,41 @@ func (f *Facts) rotation(kind string, behind int) Item {
 	return it
 }
 
-// depotSpace returns an item for the depot, and for each share of it, that is nearly full.
-func (f *Facts) depotSpace() (items []Item) {
-	if f.Usage == nil {
+// depotSpaceItems returns an item for the depot, and for each share of it, that is nearly full.
+func (f *Facts) depotSpaceItems() (items []Item) {
+	if f.DepotUsage == nil {
 		return nil
 	}
 
 	const raise = "raise MAX_GIB in /etc/fleet-depot/settings and restart depotd"
 	add := func(summary, lastResort string) {
-		it := item("depot_full", summary, remedy.Fix("to delete files that no order needs", "depot", "show").PerformedBy(f.Caller.member()))
+		it := newItem("depot_full", summary, remedy.Fix("to delete files that no order needs", "depot", "show").PerformedBy(f.Caller.whoForMember()))
 		if len(f.Releases) > 0 {
-			it.Steps = append(it.Steps, remedy.Fix("to delete unneeded versions", "release", "sync").PerformedBy(f.Caller.member()))
+			it.Steps = append(it.Steps, remedy.Fix("to delete unneeded versions", "release", "sync").PerformedBy(f.Caller.whoForMember()))
 		}
 		it.Steps = append(it.Steps, remedy.Inspect("fleet order free deletes fetched files that you have saved; see", "help", "order", "free"))
-		it.Steps = append(it.Steps, remedy.Fix(lastResort).PerformedBy(atDepot))
+		it.Steps = append(it.Steps, remedy.Fix(lastResort).PerformedBy(whoAtDepot))
 		items = append(items, it)
 	}
 
-	if f.Usage.UsedPercent() >= FullDepot {
-		add(fmt.Sprintf("the depot is %d%% full", f.Usage.UsedPercent()), "free space on its disk, or "+raise)
+	if f.DepotUsage.UsedPercent() >= DepotWarnPercent {
+		add(fmt.Sprintf("the depot is %d%% full", f.DepotUsage.UsedPercent()), "free space on its disk, or "+raise)
 	}
 
-	if f.Usage.LowOnInodes {
-		items = append(items, item("depot_full", "the depot's disk is running out of inodes",
-			remedy.Fix("delete other programs' files there, or enlarge the disk").PerformedBy(atDepot)))
+	if f.DepotUsage.LowOnInodes {
+		items = append(items, newItem("depot_full", "the depot's disk is running out of inodes",
+			remedy.Fix("delete other programs' files there, or enlarge the disk").PerformedBy(whoAtDepot)))
 	}
 
-	for _, share := range f.Usage.Shares {
+	for _, share := range f.DepotUsage.Shares {
 		percent := share.FilesSpace().UsedPercent()
 		summary := fmt.Sprintf("%s has filled %d%% of its share of the depot, and can send no files from 90%% on", share.Name, percent)
 		refusesFiles := share.UsedBytes+depot.MaxObject > share.FilesLimitBytes
 		switch {
-		case percent < FullDepot:
+		case percent < DepotWarnPercent:
 		case share.DiskLimitBytes == 0:
 			add(summary, raise)
-		case refusesFiles, share.UsedPercent() >= FullDepot: // until then, a publisher's spare versions may fill a small share
+		case refusesFiles, share.UsedPercent() >= DepotWarnPercent: // until then, a publisher's spare versions may fill a small share
 			add(summary, "free space on its disk")
 		}
 	}

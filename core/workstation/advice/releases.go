@@ -16,71 +16,71 @@ import (
 	"fleet.example/fleet/core/workstation/release/planner"
 )
 
-func (f *Facts) releases() (items []Item) {
-	if f.ReleasesErr != nil && f.ClockErr == nil && (f.Team == nil || f.Team.ExchangeErr == nil) { // otherwise another item already reports the cause
-		items = append(items, f.failure("release_unreadable", "cannot read the releases", f.ReleasesErr, "release", "ls"))
+func (f *Facts) allReleaseItems() (items []Item) {
+	if f.ReleasesErr != nil && f.ClockErr == nil && (f.Team == nil || f.Team.SyncErr == nil) { // otherwise another item already reports the cause
+		items = append(items, f.depotErrorItem("release_unreadable", "cannot read the releases", f.ReleasesErr, "release", "ls"))
 	}
 	for _, r := range f.Releases {
-		items = append(items, f.release(r)...)
+		items = append(items, f.releaseItems(r)...)
 	}
 	return items
 }
 
-func (f *Facts) release(r planner.Summary) []Item {
+func (f *Facts) releaseItems(r planner.Summary) []Item {
 	if r.Problem != nil {
-		return []Item{f.stoppedRelease(r)}
+		return []Item{f.stoppedReleaseItem(r)}
 	}
-	return slices.Concat(f.ambiguous(r), f.foreignEntries(r), f.offVersion(r), f.unfinished(r), f.halted(r), f.untried(r), f.emptyUntilWindow(r))
+	return slices.Concat(f.ambiguousNameItems(r), f.foreignEntryItems(r), f.wrongVersionItems(r), f.unfinishedSyncItems(r), f.haltedVersionItems(r), f.untriedVersionItems(r), f.awaitingWindowItems(r))
 }
 
 // ForRelease returns the items of one release, with the same steps as the overview gives this caller.
 func ForRelease(caller Caller, r planner.Summary) []Item {
 	f := &Facts{Caller: caller}
-	items := f.release(r)
+	items := f.releaseItems(r)
 	if i := slices.IndexFunc(r.Machines, isUnhealthy); i >= 0 && r.Problem == nil {
 		m := r.Machines[i]
-		steps, _ := f.unhealthyIn(r, m, subject{arg: word(m.Name), who: caller.member()})
-		items = append(items, item(wire.ConcernHealth, m.Name+" is unhealthy", steps...))
+		steps, _ := f.unhealthyReleaseSteps(r, m, subjectMachine{commandArg: safeArg(m.Name), whoMayChange: caller.whoForMember()})
+		items = append(items, newItem(wire.ConcernHealth, m.Name+" is unhealthy", steps...))
 	}
 	return items
 }
 
-// ambiguous returns an item for each name in a version that could mean either of two machines.
-func (f *Facts) ambiguous(r planner.Summary) (items []Item) {
+// ambiguousNameItems returns an item for each name in a version that could mean either of two machines.
+func (f *Facts) ambiguousNameItems(r planner.Summary) (items []Item) {
 	for _, a := range r.Ambiguities {
-		it := about("release_ambiguous", "with an ambiguous name in "+r.Name, a.Machines, remedy.Inspect(a.Problem))
-		it.Steps = append(it.Steps, f.Caller.assign(a.Steps, f.Caller.member())...)
+		it := machinesItem("release_ambiguous", "with an ambiguous name in "+r.Name, a.Machines, remedy.Inspect(a.Problem))
+		it.Steps = append(it.Steps, f.Caller.assignWho(a.Steps, f.Caller.whoForMember())...)
 		items = append(items, it)
 	}
 	return items
 }
 
-// untried returns an item for each unproven version that some machines are missing, and that no machine has an order
+// untriedVersionItems returns an item for each unproven version that some machines are missing, and that no machine has an order
 // for. Such a version can never become good by itself.
-func (f *Facts) untried(r planner.Summary) (items []Item) {
+func (f *Facts) untriedVersionItems(r planner.Summary) (items []Item) {
 	for _, ring := range r.Rings {
 		if ring.State != history.Unproven || ring.Counts.Behind == 0 || ring.HasOpenOrders {
 			continue
 		}
-		it := item("release_behind", "no machine has an order for "+r.Name+"="+ring.Version)
+		it := newItem("release_behind", "no machine has an order for "+r.Name+"="+ring.Version)
 		if submitter, id, hasBatch := strings.Cut(ring.Batch, ":"); hasBatch {
-			it.Steps = append(it.Steps, remedy.Fix("to try it on these machines", "order", "retry", batchArg(submitter, id), "--new").PerformedBy(f.Caller.member()))
+			it.Steps = append(it.Steps, remedy.Fix("to try it on these machines", "order", "retry", batchArg(submitter, id), "--new").PerformedBy(f.Caller.whoForMember()))
 		}
-		it.Steps = append(it.Steps, remedy.Fix("to prove "+r.Name+"="+ring.Version+", publish it again with the same fleet run").PerformedBy(f.Caller.member()))
+		it.Steps = append(it.Steps, remedy.Fix("to prove "+r.Name+"="+ring.Version+", publish it again with the same fleet run").PerformedBy(f.Caller.whoForMember()))
 		items = append(items, it)
 	}
 
 	return items
 }
 
-// foreignEntries returns the items for machines that still have the per-machine file for a name or label that they no
+// foreignEntryItems returns the items for machines that still have the per-machine file for a name or label that they no
 // longer have.
-func (f *Facts) foreignEntries(r planner.Summary) (items []Item) {
+func (f *Facts) foreignEntryItems(r planner.Summary) (items []Item) {
 	var withEntry, without []string
 	for _, m := range r.Machines {
 		switch {
 		case m.ForeignEntry == "":
-		case m.Remedy == planner.RemedySync && m.Obstacle == nil:
+		case m.Remedy == planner.RemedySync && m.SyncObstacle == nil:
 			withEntry = append(withEntry, m.Name)
 		default:
 			without = append(without, m.Name)
@@ -90,54 +90,54 @@ func (f *Facts) foreignEntries(r planner.Summary) (items []Item) {
 	what := "with a former name's or label's entry of " + r.Name
 	show := remedy.Inspect("", "release", "ls", r.Name)
 	if without != nil {
-		items = append(items, about("release_foreign_entry", what, without, show,
+		items = append(items, machinesItem("release_foreign_entry", what, without, show,
 			remedy.Fix("they need files for their current names or labels; run fleet release sync "+
-				r.Name+" with --each and the directory that contains them").PerformedBy(f.Caller.member())))
+				r.Name+" with --each and the directory that contains them").PerformedBy(f.Caller.whoForMember())))
 	}
 
 	if withEntry != nil {
-		items = append(items, about("release_foreign_entry", what, withEntry, show,
-			remedy.Fix("to replace it", "release", "sync", r.Name).PerformedBy(f.Caller.member())))
+		items = append(items, machinesItem("release_foreign_entry", what, withEntry, show,
+			remedy.Fix("to replace it", "release", "sync", r.Name).PerformedBy(f.Caller.whoForMember())))
 	}
 
 	return items
 }
 
-// unfinished returns the items for orders that no longer match the release. Either a sync must cancel an order or
-// remove the release from a machine (Summary.Outdated), for example after fleet label --no-releases. Or a command
-// stored a version, but was interrupted before it submitted the orders (Summary.Unsent).
-func (f *Facts) unfinished(r planner.Summary) (items []Item) {
-	who := f.Caller.member()
-	if r.Outdated != nil {
-		items = append(items, about("release_outdated", "with an order or a version of "+r.Name+" that no longer applies", r.Outdated,
+// unfinishedSyncItems returns the items for orders that no longer match the release. Either a sync must cancel an order or
+// remove the release from a machine (Summary.OutdatedMachines), for example after fleet label --no-releases. Or a command
+// stored a version, but was interrupted before it submitted the orders (Summary.UnsentRevisions).
+func (f *Facts) unfinishedSyncItems(r planner.Summary) (items []Item) {
+	who := f.Caller.whoForMember()
+	if r.OutdatedMachines != nil {
+		items = append(items, machinesItem("release_outdated", "with an order or a version of "+r.Name+" that no longer applies", r.OutdatedMachines,
 			remedy.Fix("", "release", "sync", r.Name).PerformedBy(who)))
 	}
 
-	for _, v := range r.Unsent {
+	for _, v := range r.UnsentRevisions {
 		mark := r.Name + "=" + v.Version
 		step := remedy.Fix("to prove " + mark + ", publish it again with the same fleet run")
-		if v.Args != nil {
-			step = remedy.Fix("to repeat the command", v.Args...)
+		if v.RepeatArgs != nil {
+			step = remedy.Fix("to repeat the command", v.RepeatArgs...)
 		}
-		items = append(items, item("release_behind", "no machine has an order for "+mark, step.PerformedBy(who)))
+		items = append(items, newItem("release_behind", "no machine has an order for "+mark, step.PerformedBy(who)))
 	}
 
 	return items
 }
 
-// halted returns an item for each version whose orders the plane is holding, because its health check fails on every
+// haltedVersionItems returns an item for each version whose orders the plane is holding, because its health check fails on every
 // machine that has it.
-func (f *Facts) halted(r planner.Summary) (items []Item) {
-	who := f.Caller.member()
-	for _, halt := range r.Halts {
-		it := about("release_unhealthy", "held back from "+r.Name+"="+halt.Version, halt.Waiting,
+func (f *Facts) haltedVersionItems(r planner.Summary) (items []Item) {
+	who := f.Caller.whoForMember()
+	for _, halt := range r.HaltedVersions {
+		it := machinesItem("release_unhealthy", "held back from "+r.Name+"="+halt.Version, halt.WaitingMachines,
 			remedy.Inspect("it failed its health check; the orders start once a machine passes it", "release", "ls", r.Name))
-		if halt.Back != nil {
-			it.Steps = append(it.Steps, halt.Back.Step("if the version is the cause,").PerformedBy(who))
+		if halt.Rollback != nil {
+			it.Steps = append(it.Steps, halt.Rollback.Step("if the version is the cause,").PerformedBy(who))
 		}
 
 		again := []string{"release", "sync", r.Name}
-		for _, names := range nameset.Fold(halt.Waiting) {
+		for _, names := range nameset.Fold(halt.WaitingMachines) {
 			again = append(again, "--again", names)
 		}
 
@@ -153,24 +153,24 @@ func (f *Facts) halted(r planner.Summary) (items []Item) {
 	return items
 }
 
-// failure returns the item for an error from the depot, including its cause. "again" holds the arguments of a command
+// depotErrorItem returns the item for an error from the depot, including its cause. "again" holds the arguments of a command
 // that tries again.
-func (f *Facts) failure(kind, what string, err error, again ...string) Item {
+func (f *Facts) depotErrorItem(kind, what string, err error, again ...string) Item {
 	cause := fault.Of(err)
-	it := item(kind, what+": "+cause.Msg)
+	it := newItem(kind, what+": "+cause.Msg)
 	if cause.Exit == fault.Unreachable || cause.Hint == "" {
-		it.Steps = append(it.Steps, remedy.Step{Effect: remedy.Fixes, Text: "if a built-in depot is down", Command: "systemctl restart depotd", Who: atDepot})
+		it.Steps = append(it.Steps, remedy.Step{Effect: remedy.Fixes, Text: "if a built-in depot is down", Command: "systemctl restart depotd", Who: whoAtDepot})
 	}
-	it.Steps = append(it.Steps, f.Caller.assign(cause.Steps(), "")...)
+	it.Steps = append(it.Steps, f.Caller.assignWho(cause.Steps(), "")...)
 	it.Steps = append(it.Steps, remedy.Inspect("to try again", again...))
 	return it
 }
 
-func (f *Facts) stoppedRelease(r planner.Summary) Item {
-	it := item("release_stopped", "no machine catches up with "+r.Name, remedy.Inspect("", "release", "ls", r.Name), remedy.Inspect(r.Problem.Message))
-	who := f.Caller.member()
+func (f *Facts) stoppedReleaseItem(r planner.Summary) Item {
+	it := newItem("release_stopped", "no machine catches up with "+r.Name, remedy.Inspect("", "release", "ls", r.Name), remedy.Inspect(r.Problem.Message))
+	who := f.Caller.whoForMember()
 	if r.Problem.Code == history.CodeHeld {
-		it.Steps = append(it.Steps, remedy.Fix("if you trust that version", "release", "keep", r.Name).PerformedBy(f.Caller.admin()))
+		it.Steps = append(it.Steps, remedy.Fix("if you trust that version", "release", "keep", r.Name).PerformedBy(f.Caller.whoForAdmin()))
 		if r.BackTo != "" {
 			it.Steps = append(it.Steps, remedy.Fix("or roll its machines back to "+r.BackTo, "release", "back", r.Name).PerformedBy(who))
 		}
@@ -178,11 +178,11 @@ func (f *Facts) stoppedRelease(r planner.Summary) Item {
 		return it
 	}
 
-	if r.Held != "" {
-		it.Steps = append(it.Steps, remedy.Inspect(r.Held))
+	if r.HeldReason != "" {
+		it.Steps = append(it.Steps, remedy.Inspect(r.HeldReason))
 	}
 
-	it.Steps = append(it.Steps, f.Caller.assign(r.ProblemSteps, who)...)
+	it.Steps = append(it.Steps, f.Caller.assignWho(r.ProblemSteps, who)...)
 	if len(r.ProblemSteps) == 0 {
 		it.Steps = append(it.Steps, remedy.Fix("publish a new version of "+r.Name).PerformedBy(who))
 	}
@@ -190,23 +190,23 @@ func (f *Facts) stoppedRelease(r planner.Summary) Item {
 	return it
 }
 
-// offVersion returns the items for machines that are not at their good version, and have no pending order. Unlike
+// wrongVersionItems returns the items for machines that are not at their good version, and have no pending order. Unlike
 // failed orders, these cannot be dismissed.
-func (f *Facts) offVersion(r planner.Summary) (items []Item) {
+func (f *Facts) wrongVersionItems(r planner.Summary) (items []Item) {
 	byRemedy := map[string][]string{}
 	var hindered []planner.MachineSummary
 	for _, m := range r.Machines {
 		switch {
 		case m.State == releasestate.Unhealthy && m.Remedy != planner.RemedyEach: // the plane reports a failing check
-		case m.ForeignEntry != "" && m.Remedy == planner.RemedySync && m.Obstacle == nil: // foreignEntries has the same step
-		case m.Obstacle == nil:
+		case m.ForeignEntry != "" && m.Remedy == planner.RemedySync && m.SyncObstacle == nil: // foreignEntryItems has the same step
+		case m.SyncObstacle == nil:
 			byRemedy[m.Remedy] = append(byRemedy[m.Remedy], m.Name)
-		case m.Obstacle.Code != planner.CodeUnjoined: // the plane reports a machine that has never checked in
+		case m.SyncObstacle.Code != planner.CodeUnjoined: // the plane reports a machine that has never checked in
 			hindered = append(hindered, m)
 		}
 	}
 
-	who := f.Caller.member()
+	who := f.Caller.whoForMember()
 	show := remedy.Inspect("", "release", "ls", r.Name)
 	publish := remedy.Fix("or publish a new version of " + r.Name).PerformedBy(who)
 
@@ -214,84 +214,84 @@ func (f *Facts) offVersion(r planner.Summary) (items []Item) {
 	// and any sync fails while a machine has an obstacle.
 	if names := byRemedy[planner.RemedyEach]; names != nil {
 		again := "fleet release sync " + r.Name + " --again " + strings.Join(names, " --again ")
-		items = append(items, about("release_each_lost", "cannot get the next version of "+r.Name, names,
+		items = append(items, machinesItem("release_each_lost", "cannot get the next version of "+r.Name, names,
 			remedy.Fix("the depot may have lost their per-machine files; run "+again+" with --each and the directory that contains them").PerformedBy(who)))
 	}
 
-	if r.LostEach != nil {
-		items = append(items, about("release_each_lost", "cannot get the next version of "+r.Name, r.LostEach,
+	if r.MachinesWithLostEntry != nil {
+		items = append(items, machinesItem("release_each_lost", "cannot get the next version of "+r.Name, r.MachinesWithLostEntry,
 			remedy.Fix("the depot has lost all per-machine files; publish a version of "+r.Name+" with --each and the directory that contains them").PerformedBy(who)))
 	}
 	if len(hindered) > 0 {
-		items = append(items, f.hindered(r.Name, hindered))
+		items = append(items, f.syncObstacleItem(r.Name, hindered))
 	}
 	if names := byRemedy[planner.RemedySync]; names != nil {
-		items = append(items, about("release_behind", "behind, with no order", names, remedy.Fix("", "release", "sync", r.Name).PerformedBy(who)))
+		items = append(items, machinesItem("release_behind", "behind, with no order", names, remedy.Fix("", "release", "sync", r.Name).PerformedBy(who)))
 	}
 
 	if names := byRemedy[planner.RemedyFailed]; names != nil {
-		items = append(items, about("release_failed", "failed to install "+r.Name, names, show,
+		items = append(items, machinesItem("release_failed", "failed to install "+r.Name, names, show,
 			remedy.Fix("to try again", "release", "sync", r.Name, "--failed").PerformedBy(who), publish))
 	}
 
-	if lost := r.LostBack; lost != nil {
+	if lost := r.LostRollback; lost != nil {
 		steps := []remedy.Step{show, remedy.Inspect("the depot has lost the rollback, so other and new machines still get " + lost.From)}
-		for _, back := range lost.Repeats {
+		for _, back := range lost.RepeatHints {
 			steps = append(steps, back.Step("to").PerformedBy(who))
 		}
 		steps = append(steps, remedy.Fix("a new version of "+r.Name+" also clears this warning").PerformedBy(who))
-		items = append(items, about("release_back_lost", "taken back from "+r.Name+"="+lost.From, lost.Machines, steps...))
+		items = append(items, machinesItem("release_back_lost", "taken back from "+r.Name+"="+lost.From, lost.Machines, steps...))
 	}
 
 	if names := byRemedy[planner.RemedyBack]; names != nil {
-		back := remedy.Fix("to return to the good version", slices.Concat([]string{"release", "back"}, r.BackArgs)...)
-		if r.BackArgs == nil {
+		back := remedy.Fix("to return to the good version", slices.Concat([]string{"release", "back"}, r.RollbackArgs)...)
+		if r.RollbackArgs == nil {
 			back = remedy.Fix("publish a new version of " + r.Name + ", because no earlier version can be restored")
 		}
 		steps := []remedy.Step{show}
 		if i := slices.IndexFunc(r.Machines, func(m planner.MachineSummary) bool { return m.MayLackPromotion }); i >= 0 {
 			steps = append(steps, remedy.Fix("if the depot has lost the promotion", "release", "promote", r.Name+"="+r.Machines[i].Version).PerformedBy(who))
 		}
-		items = append(items, about("release_ahead", "not at the good version of "+r.Name, names, append(steps, back.PerformedBy(who))...))
+		items = append(items, machinesItem("release_ahead", "not at the good version of "+r.Name, names, append(steps, back.PerformedBy(who))...))
 	}
 
 	return items
 }
 
-// hindered returns the item for machines that a sync cannot help (see planner.MachineSummary.Obstacle), with the steps
+// syncObstacleItem returns the item for machines that a sync cannot help (see planner.MachineSummary.SyncObstacle), with the steps
 // for the first one.
-func (f *Facts) hindered(name string, machines []planner.MachineSummary) Item {
+func (f *Facts) syncObstacleItem(name string, machines []planner.MachineSummary) Item {
 	var names []string
 	for _, m := range machines {
 		names = append(names, m.Name)
 	}
 
-	it := about("release_behind", "cannot get "+name, names)
-	m, who := machines[0], f.Caller.member()
-	switch m.Obstacle.Code {
+	it := machinesItem("release_behind", "cannot get "+name, names)
+	m, who := machines[0], f.Caller.whoForMember()
+	switch m.SyncObstacle.Code {
 	case orderspec.CodeWithheld:
-		it.Steps = []remedy.Step{remedy.Fix("if "+m.Name+" is yours and may receive its secrets", "label", word(m.Name), naming.UnconfirmedLabel+"-").PerformedBy(who),
-			remedy.Remove("if it is not yours", "delete", word(m.ID)).PerformedBy(who).Destroying("its labels and its access")}
+		it.Steps = []remedy.Step{remedy.Fix("if "+m.Name+" is yours and may receive its secrets", "label", safeArg(m.Name), naming.UnconfirmedLabel+"-").PerformedBy(who),
+			remedy.Remove("if it is not yours", "delete", safeArg(m.ID)).PerformedBy(who).Destroying("its labels and its access")}
 	case orderspec.CodeNoEntry:
-		it.Steps = []remedy.Step{remedy.Fix(m.Obstacle.Msg + "; run fleet release sync " + name + " with --each and the directory that contains them").PerformedBy(who)}
+		it.Steps = []remedy.Step{remedy.Fix(m.SyncObstacle.Msg + "; run fleet release sync " + name + " with --each and the directory that contains them").PerformedBy(who)}
 	default:
-		steps := m.Obstacle.Steps()
+		steps := m.SyncObstacle.Steps()
 		if len(steps) == 0 {
 			steps = append(steps, remedy.Fix("publish a new version of "+name))
 		}
-		it.Steps = append([]remedy.Step{remedy.Inspect(m.Obstacle.Msg)}, f.Caller.assign(steps, who)...)
+		it.Steps = append([]remedy.Step{remedy.Inspect(m.SyncObstacle.Msg)}, f.Caller.assignWho(steps, who)...)
 	}
 
 	return it
 }
 
-// emptyUntilWindow returns an item for the machines that have no version until a window opens, such as a disk that was
+// awaitingWindowItems returns an item for the machines that have no version until a window opens, such as a disk that was
 // flashed in the morning.
-func (f *Facts) emptyUntilWindow(r planner.Summary) []Item {
+func (f *Facts) awaitingWindowItems(r planner.Summary) []Item {
 	var empty []planner.MachineSummary
 	var names []string
 	for _, m := range r.Machines {
-		if m.Windowed != nil && m.Version == "" && m.Target != "" && m.Presence == wire.Present {
+		if m.OrderAwaitingWindow != nil && m.Version == "" && m.Target != "" && m.Presence == wire.Present {
 			empty = append(empty, m)
 			names = append(names, m.Name)
 		}
@@ -301,21 +301,21 @@ func (f *Facts) emptyUntilWindow(r planner.Summary) []Item {
 		return nil
 	}
 
-	return []Item{about("release_waits", "without "+r.Name+" until its window opens", names,
-		remedy.Accept("if the window opens soon enough, do nothing"), f.stepBeforeWindow(r.Name, empty...))}
+	return []Item{machinesItem("release_waits", "without "+r.Name+" until its window opens", names,
+		remedy.Accept("if the window opens soon enough, do nothing"), f.installNowStep(r.Name, empty...))}
 }
 
-// stepBeforeWindow returns the step that installs a release on these machines now, instead of in their window. Its text
+// installNowStep returns the step that installs a release on these machines now, instead of in their window. Its text
 // describes the first machine.
-func (f *Facts) stepBeforeWindow(name string, machines ...planner.MachineSummary) remedy.Step {
+func (f *Facts) installNowStep(name string, machines ...planner.MachineSummary) remedy.Step {
 	first := machines[0]
-	text := fmt.Sprintf("to install %s now, outside its window %s", first.Windowed.Release.Version, first.Windowed.Window)
+	text := fmt.Sprintf("to install %s now, outside its window %s", first.OrderAwaitingWindow.Release.Version, first.OrderAwaitingWindow.Window)
 	if first.Version == first.Target {
 		text = "to install " + first.Version + " once more, immediately"
 	}
 	args := []string{"release", "sync", name, "--window", "any"}
 	for _, m := range machines {
-		args = append(args, "--again", word(m.Name))
+		args = append(args, "--again", safeArg(m.Name))
 	}
-	return remedy.Fix(text, args...).PerformedBy(f.Caller.member())
+	return remedy.Fix(text, args...).PerformedBy(f.Caller.whoForMember())
 }

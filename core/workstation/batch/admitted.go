@@ -17,31 +17,31 @@ import (
 
 const codeNotJoined = "not_joined"
 
-// OpenAdmitted learns and stores the encryption key of a machine that was admitted in advance. It does nothing if the
+// LearnAdmittedKey learns and stores the encryption key of a machine that was admitted in advance. It does nothing if the
 // machine has not joined yet.
-func (f *Finder) OpenAdmitted(ctx context.Context, machine string) error {
+func (f *Finder) LearnAdmittedKey(ctx context.Context, machine string) error {
 	m := lookup.Machine{ID: machine}
-	known, err := f.Plane.Machines().AudienceKey(m.ID)
+	known, err := f.Plane.MachineKeys().AudienceKey(m.ID)
 	if err == nil && known.Value == "" {
-		_, err = f.openAdmitted(ctx, m, known)
+		_, err = f.learnAdmittedKey(ctx, m, known)
 	}
 	if err != nil && fault.Of(err).Code == codeNotJoined {
 		return nil
 	}
 	if err == nil && known.Value != "" { // the key is already known, perhaps from a colleague, so the secrets are no longer needed
-		return f.Plane.Admissions().Forget(m.ID)
+		return f.Plane.Admissions().Remove(m.ID)
 	}
 
 	return err
 }
 
-// openAdmitted returns the encryption key of a machine that this workstation or a colleague admitted in advance.
+// learnAdmittedKey returns the encryption key of a machine that this workstation or a colleague admitted in advance.
 //
 // When such a machine joins, it leaves its key at the plane, protected by secrets from the admission file so that the
-// plane can neither read nor replace it. openAdmitted fetches, verifies and stores that key. If a team's machine has
+// plane can neither read nor replace it. learnAdmittedKey fetches, verifies and stores that key. If a team's machine has
 // not joined yet, it returns the admission's one-time key instead, without storing it. If there is no admission, or the
 // plane has no key, it returns "known" unchanged.
-func (f *Finder) openAdmitted(ctx context.Context, m lookup.Machine, known localstate.AudienceKey) (localstate.AudienceKey, error) {
+func (f *Finder) learnAdmittedKey(ctx context.Context, m lookup.Machine, known localstate.AudienceKey) (localstate.AudienceKey, error) {
 	kept, err := f.Plane.Admissions().Get(m.ID)
 	if err != nil {
 		return known, err
@@ -57,16 +57,16 @@ func (f *Finder) openAdmitted(ctx context.Context, m lookup.Machine, known local
 		return known, err
 	}
 
-	name := m.Label()
+	name := m.DisplayName()
 	switch {
 	case row.Admission != nil && row.Admission.Expired:
-		return known, fault.New(fault.Refused, codeNotJoined, "the admission of %s expired before the machine joined", m.Label()).
-			WithSteps(remedy.Fix("to keep its labels, discard the old file and run", "admit", m.Label(), "--replace"))
+		return known, fault.New(fault.Refused, codeNotJoined, "the admission of %s expired before the machine joined", m.DisplayName()).
+			WithSteps(remedy.Fix("to keep its labels, discard the old file and run", "admit", m.DisplayName(), "--replace"))
 	case row.Admission != nil && oneTime.SigningKey != "":
 		known.Value = oneTime.AudienceKey.String()
 		return known, nil
 	case row.Admission != nil:
-		return known, fault.New(fault.Refused, codeNotJoined, "%s has not joined yet, so it has no encryption key for orders", m.Label()).
+		return known, fault.New(fault.Refused, codeNotJoined, "%s has not joined yet, so it has no encryption key for orders", m.DisplayName()).
 			WithSteps(remedy.Inspect("", "wait", name, "--for", "present"))
 	case len(row.SealedAudienceKey) == 0:
 		return known, nil
@@ -78,30 +78,30 @@ func (f *Finder) openAdmitted(ctx context.Context, m lookup.Machine, known local
 	}
 	if err != nil && kept.Secret.Empty() && !slices.Contains(row.Agent.Answers, wire.FeatureProofs) {
 		return known, fault.New(fault.Refused, tooold.CodeAgent,
-			"%s joined with an agent that is too old to share its encryption key with the team", m.Label()).
+			"%s joined with an agent that is too old to share its encryption key with the team", m.DisplayName()).
 			WithSteps(
 				remedy.Fix("on the workstation that admitted it", "team", "save"),
 				remedy.Fix("and then", "update", name, "--or-order"),
 			)
 	}
 	if err != nil {
-		return known, fault.New(fault.Refused, "address_forged", "cannot use the encryption key that the plane has for %s: %s", m.Label(), err).
+		return known, fault.New(fault.Refused, "address_forged", "cannot use the encryption key that the plane has for %s: %s", m.DisplayName(), err).
 			WithSteps(remedy.Fix("the plane may be compromised; run agentd id --audience on the machine, then run this with the output as ADDRESS",
 				"host", "audience", name, "ADDRESS").WithPlaceholder())
 	}
 
 	if own.SigningKey != "" {
-		if err := f.Plane.Machines().KeepKey(m.ID, own.SigningKey); err != nil {
+		if err := f.Plane.MachineKeys().SaveSigningKey(m.ID, own.SigningKey); err != nil {
 			return known, err
 		}
 	}
 
 	known.Value = own.AudienceKey.String()
-	if err := f.Plane.Machines().KeepAudienceKey(m.ID, known); err != nil {
+	if err := f.Plane.MachineKeys().SaveAudienceKey(m.ID, known); err != nil {
 		return known, err
 	}
 
-	return known, f.Plane.Admissions().Forget(m.ID)
+	return known, f.Plane.Admissions().Remove(m.ID)
 }
 
 // markUnjoined corrects the plan for machines that were admitted but have never checked in. The plane knows nothing
@@ -112,38 +112,38 @@ func (f *Finder) openAdmitted(ctx context.Context, m lookup.Machine, known local
 func (p *Plan) markUnjoined(ctx context.Context) {
 	var unused []string
 	remaining := slices.DeleteFunc(slices.Clone(p.Pending), func(po *PendingOrder) bool {
-		if !po.older || po.Link != nil {
+		if !po.predatesBatches || po.Link != nil {
 			return false
 		}
 
-		audienceKey, err := p.by.findAudienceKey(ctx, po.Machine) // findAudienceKeys reports the errors
+		audienceKey, err := p.client.findAudienceKey(ctx, po.Machine) // findAudienceKeys reports the errors
 		notJoined := fault.CodeOf(err) == codeNotJoined
-		if notJoined || (err == nil && p.by.isNewcomer(ctx, po.ID, audienceKey)) {
-			po.older = false
-			po.lacks = nil
-			po.withoutPuts = nil
+		if notJoined || (err == nil && p.client.awaitsFirstCheckIn(ctx, po.ID, audienceKey)) {
+			po.predatesBatches = false
+			po.missingFeatures = nil
+			po.putUnsupportedErr = nil
 		}
 
 		leftOut := notJoined && (po.job.Filter != nil || po.job.Work.Release != nil)
 		if leftOut {
-			unused = append(unused, po.Label())
+			unused = append(unused, po.DisplayName())
 		}
 
 		return leftOut
 	})
 	if len(unused) > 0 && len(remaining) > 0 {
 		p.Pending = remaining
-		p.by.Progress.Notef("fleet: skipping machines that have not used their admission yet: %s", phrase.JoinNames(unused))
+		p.client.Progress.Notef("fleet: skipping machines that have not used their admission yet: %s", phrase.JoinNames(unused))
 	}
 }
 
-// isNewcomer reports whether a machine that the plane reports as too old is really just new and has not checked in yet.
+// awaitsFirstCheckIn reports whether a machine that the plane reports as too old is really just new and has not checked in yet.
 // The evidence is that we have a one-time key or a signing key for it, which old agents do not support.
-func (c *Client) isNewcomer(ctx context.Context, machine string, audienceKey order.AudienceKey) bool {
+func (c *Client) awaitsFirstCheckIn(ctx context.Context, machine string, audienceKey order.AudienceKey) bool {
 	if oneTime, err := c.Plane.Admissions().OneTimeKeys(machine); err == nil && audienceKey == oneTime.AudienceKey {
 		return true
 	}
-	if key, err := c.Plane.Machines().Key(machine); err != nil || key == "" {
+	if key, err := c.Plane.MachineKeys().SigningKey(machine); err != nil || key == "" {
 		return false
 	}
 	row, err := c.Client.Machine(ctx, machine) // it may have checked in since the plane's last response

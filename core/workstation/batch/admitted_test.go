@@ -40,8 +40,8 @@ func TestPlaneCannotReplaceKeysOfAdmittedMachine(t *testing.T) { // R7
 		row.Agent.Answers = []string{wire.FeatureProofs}
 		row.SealedAudienceKey, err = by.SealKeys(r.machine, join.Keys{AudienceKey: public.AudienceKey, SigningKey: r.key.Public()})
 		r.must(err)
-		err = (&Finder{Plane: p, Client: clientOfPlane(t, row)}).OpenAdmitted(t.Context(), r.machine)
-		if key, _ := p.Machines().Key(r.machine); fault.CodeOf(err) != want || (key == r.key.Public()) != (want == "") {
+		err = (&Finder{Plane: p, Client: clientOfPlane(t, row)}).LearnAdmittedKey(t.Context(), r.machine)
+		if key, _ := p.MachineKeys().SigningKey(r.machine); fault.CodeOf(err) != want || (key == r.key.Public()) != (want == "") {
 			t.Errorf("got key %q, error %v; want code %q", key, err, want)
 		}
 	}

@@ -28,7 +28,7 @@ func TestWhatRetryRepeatsForAnotherKey(t *testing.T) { // R52
 
 	full := new(wire.Signer)
 	later := noon.Add(time.Hour)
-	withFiles := func(j *Job) { j.Work.Files = ChooseFiles("/site").Names() }
+	withFiles := func(j *Job) { j.Work.Files = NewLocalFiles("/site").Names() }
 
 	otherScript := func(j *Job) { j.Work.Script = []byte("halt") }
 	for name, c := range map[string]struct {
@@ -53,7 +53,7 @@ func TestWhatRetryRepeatsForAnotherKey(t *testing.T) { // R52
 			c.change(job)
 		}
 
-		err := signerRights{key: c.key, inTeam: map[string]bool{"box": true}}.confine(job, noon)
+		err := signerRights{key: c.key, inTeamByID: map[string]bool{"box": true}}.confine(job, noon)
 		got := ""
 		if err == nil {
 			got = string(job.Work.Argv[0])
@@ -76,14 +76,14 @@ func TestRetryExpiresWhileDepotHasFiles(t *testing.T) {
 		lifetime        time.Duration
 		exit            int
 	}{
-		"long enough":       {upload: keptFor(30 * day), builtIn: true, lifetime: orderspec.UsualExpiry},
+		"long enough":       {upload: keptFor(30 * day), builtIn: true, lifetime: orderspec.DefaultExpiry},
 		"default is cut":    {upload: keptFor(7 * day), builtIn: true, lifetime: 6 * day},
 		"choice is refused": {upload: keptFor(7 * day), builtIn: true, chosen: true, exit: fault.Usage},
 		"expired":           {upload: keptFor(time.Minute), builtIn: true, exit: fault.NotFound},
-		"bucket":            {upload: keptFor(-day), lifetime: orderspec.UsualExpiry},
+		"bucket":            {upload: keptFor(-day), lifetime: orderspec.DefaultExpiry},
 		"no upload":         {exit: fault.NotFound},
 	} {
-		job := &Job{Work: orderspec.Work{Lifetime: orderspec.UsualExpiry}, ExpiryChosen: c.chosen}
+		job := &Job{Work: orderspec.Work{Lifetime: orderspec.DefaultExpiry}, ExpiryChosen: c.chosen}
 		f := fault.Of(job.useSharedFiles(&teamRecord{Upload: c.upload}, c.builtIn, noon))
 		if f == nil && job.Work.Lifetime != c.lifetime || f != nil && f.Exit != c.exit {
 			t.Errorf("%s: the order lasts %v: %v", name, job.Work.Lifetime, f)
@@ -109,11 +109,11 @@ func TestRetryUsesCurrentRightsOfRecordsSigner(t *testing.T) { // R52
 		"other command":   {key.Fingerprint, id, "own", "date", wire.OrderNotAllowed},
 	} {
 		p := statetest.InTeam(t, wire.Machine{ID: id})
-		if err := p.Machines().KeepAudienceKey(c.machine, localstate.AudienceKey{Value: c.audience}); err != nil {
+		if err := p.MachineKeys().SaveAudienceKey(c.machine, localstate.AudienceKey{Value: c.audience}); err != nil {
 			t.Fatal(err)
 		}
 		job := &Job{Work: orderspec.Work{Argv: []wire.Exact{wire.Exact(c.command)}}, Machines: []lookup.Machine{{ID: c.machine}}}
-		err := (&TeamRecords{team: team, progress: discardedNotes{}}).adoptJob(p, job, "mo", &teamRecord{key: c.signer}, noon)
+		err := (&TeamRecords{team: team, progress: discardedNotes{}}).adoptJob(p, job, "mo", &teamRecord{signerKey: c.signer}, noon)
 		if fault.CodeOf(err) != c.want || (err == nil && job.Author != c.signer) {
 			t.Errorf("%s: got author %q, error %v", name, job.Author, err)
 		}

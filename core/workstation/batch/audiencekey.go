@@ -38,17 +38,17 @@ func (c *Client) findAudienceKeys(ctx context.Context, pending []*PendingOrder) 
 // findAudienceKey returns the encryption key and audience that are needed to send a machine orders. If they are not stored
 // yet, it fetches them over SSH, or for a machine without a link, gets them from its admission.
 func (c *Client) findAudienceKey(ctx context.Context, m lookup.Machine) (order.AudienceKey, error) {
-	if m.LeftOut != nil {
-		return order.AudienceKey{}, m.LeftOut
+	if m.SkipErr != nil {
+		return order.AudienceKey{}, m.SkipErr
 	}
 
-	known, err := c.Plane.Machines().AudienceKey(m.ID)
+	known, err := c.Plane.MachineKeys().AudienceKey(m.ID)
 	if err != nil {
 		return order.AudienceKey{}, err
 	}
 
 	if known.Value == "" && m.Link == nil {
-		known, err = c.openAdmitted(ctx, m, known)
+		known, err = c.learnAdmittedKey(ctx, m, known)
 		if err != nil {
 			return order.AudienceKey{}, err
 		}
@@ -58,20 +58,20 @@ func (c *Client) findAudienceKey(ctx context.Context, m lookup.Machine) (order.A
 		known, err = c.fetchAudienceKey(ctx, m, known)
 	}
 
-	name := m.Label()
+	name := m.DisplayName()
 	switch {
 	case known.Value != "":
 		return order.ParseAudienceKey(known.Value)
 	case ctx.Err() != nil:
 		return order.AudienceKey{}, ctx.Err()
 	case known.Version != "":
-		return order.AudienceKey{}, tooold.Agent(m.Label(), "for orders: it has version "+known.Version)
+		return order.AudienceKey{}, tooold.Agent(m.DisplayName(), "for orders: it has version "+known.Version)
 	}
 
 	// An old agent cannot print its encryption key, so suggest an update instead.
 	if row, err := c.Client.Machine(ctx, m.ID); err == nil && row.Agent.Version != "" && len(row.Agent.Answers) == 0 {
 		return order.AudienceKey{}, fault.New(fault.Refused, tooold.CodeAgent,
-			"the agent on %s (version %s) or the plane is too old to support orders", m.Label(), printable.Line(row.Agent.Version)).
+			"the agent on %s (version %s) or the plane is too old to support orders", m.DisplayName(), printable.Line(row.Agent.Version)).
 			WithSteps(remedy.Fix("", "update", name))
 	}
 
@@ -81,12 +81,12 @@ func (c *Client) findAudienceKey(ctx context.Context, m lookup.Machine) (order.A
 	}
 
 	missing := fault.New(fault.Refused, "no_address",
-		"an order for %s requires the machine's encryption key, which fleet cannot fetch over SSH: %s", m.Label(), why)
+		"an order for %s requires the machine's encryption key, which fleet cannot fetch over SSH: %s", m.DisplayName(), why)
 
 	reports, _ := c.Client.Signers(ctx, []string{m.ID}) // without a report, the steps are less specific
-	entry, _ := c.Plane.Entries().Get(m.ID)
+	entry, _ := c.Plane.TeamEntries().Get(m.ID)
 	steps := missingKeySteps(name, c.Plane.Team().Mode(), entry.ID != "", reports[m.ID])
-	return order.AudienceKey{}, c.Plane.Membership().OrPull(missing.WithSteps(steps...))
+	return order.AudienceKey{}, c.Plane.Membership().WithPullHint(missing.WithSteps(steps...))
 }
 
 // missingKeySteps says how to get a machine's encryption key. hasEntry means that the team's directory lists the machine.
@@ -130,15 +130,15 @@ func (c *Client) fetchAudienceKey(ctx context.Context, m lookup.Machine, known l
 	if err != nil {
 		return known, err
 	}
-	return c.Plane.Machines().LearnAudienceKey(m.ID, *id)
+	return c.Plane.MachineKeys().LearnAudienceKey(m.ID, *id)
 }
 
-// unlessUnknown adds a hint to run git pull to an "agent too old" error, if the machine is missing from a team
+// withPullHint adds a hint to run git pull to an "agent too old" error, if the machine is missing from a team
 // directory that is shared through git. A colleague may have just added the machine, and the plane reports every
 // machine as too old until its first check-in.
-func (c *Client) unlessUnknown(m lookup.Machine, tooOld *fault.Error) *fault.Error {
-	if entry, _ := c.Plane.Entries().Get(m.ID); entry.ID != "" {
+func (c *Client) withPullHint(m lookup.Machine, tooOld *fault.Error) *fault.Error {
+	if entry, _ := c.Plane.TeamEntries().Get(m.ID); entry.ID != "" {
 		return tooOld
 	}
-	return c.Plane.Membership().OrPull(tooOld)
+	return c.Plane.Membership().WithPullHint(tooOld)
 }

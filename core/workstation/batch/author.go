@@ -12,24 +12,24 @@ import (
 	"fleet.example/fleet/core/workstation/teamdir"
 )
 
-// nameAuthors sets wire.AuthorEnvVar in each order whose command was written by a key other than the signing key, as
+// setAuthorVariable sets wire.AuthorEnvVar in each order whose command was written by a key other than the signing key, as
 // in a retry of a colleague's batch.
 //
 // It does nothing if the signing key is limited to specific commands. Such a key may not set variables, and can only
 // sign commands that it could have written itself.
-func (p *Plan) nameAuthors(pending []*PendingOrder) error {
-	team := p.by.Plane.Team()
+func (p *Plan) setAuthorVariable(pending []*PendingOrder) error {
+	team := p.client.Plane.Team()
 	if !team.Mode().HasChain() {
 		return nil
 	}
 
-	public, err := p.by.Key.PublicKey()
+	public, err := p.client.Key.PublicKey()
 	if err != nil {
 		return err
 	}
 
 	own := ssh.FingerprintSHA256(public)
-	if _, key := team.Holder(own); key != nil && !isUnconfined(team, own) {
+	if _, key := team.KeyHolder(own); key != nil && !isUnconfined(team, own) {
 		return nil
 	}
 
@@ -45,29 +45,29 @@ func (p *Plan) nameAuthors(pending []*PendingOrder) error {
 	return nil
 }
 
-// author returns the fingerprint of the key that wrote the record's command. That is the record's signer, unless the
+// authorKey returns the fingerprint of the key that wrote the record's command. That is the record's signer, unless the
 // record is for a retry of someone else's command.
-func (m *teamRecord) author() string { return cmp.Or(m.Author, m.key) }
+func (m *teamRecord) authorKey() string { return cmp.Or(m.Author, m.signerKey) }
 
 // AuthorOf returns the fingerprint of the key that wrote an order's command, or "" if the team has no record of it.
-// Call Recall with the order first.
+// Call AnnotateOrders with the order first.
 func (m *TeamRecords) AuthorOf(o wire.OrderRecord) string {
 	if found := m.ofOrder(o); found != nil {
-		return found.author()
+		return found.authorKey()
 	}
 	return ""
 }
 
 // IsWithinLimits reports whether the team's record of an order shows that a key may run its command. It does not judge
-// the machine. Call Recall with the order first.
+// the machine. Call AnnotateOrders with the order first.
 func (m *TeamRecords) IsWithinLimits(o wire.OrderRecord, key wire.Signer) bool {
 	found := m.ofOrder(o)
-	return found != nil && order.CheckLimits(key, found.sample()) == nil
+	return found != nil && order.CheckLimits(key, found.sampleOrder()) == nil
 }
 
 // isUnconfined reports whether a key is in the team, and may run anything.
 func isUnconfined(team *teamdir.View, fingerprint string) bool {
-	_, key := team.Holder(fingerprint)
+	_, key := team.KeyHolder(fingerprint)
 	if key == nil {
 		return false
 	}

@@ -17,16 +17,16 @@ import (
 // Cancellation tracks the progress of fleet order cancel. The plane can cancel orders that are still waiting. An order
 // that a machine has already claimed keeps running unless the machine receives a signed stop request.
 type Cancellation struct {
-	Found     *Found
-	Cancelled int                // the orders that this command has cancelled
-	Claimed   []wire.OrderRecord // the orders that machines had already claimed, in their latest state
-	Unsent    map[string]error   // by machine ID, why no stop request was sent
+	Found            *FoundOrders
+	CancelledCount   int                // the orders that this command has cancelled
+	Claimed          []wire.OrderRecord // the orders that machines had already claimed, in their latest state
+	StopErrByMachine map[string]error   // by machine ID, why no stop request was sent
 }
 
 // NewCancellation compares the orders before and after CancelWaiting, to find which were cancelled and which are still
 // running.
-func NewCancellation(before, after *Found) *Cancellation {
-	s := &Cancellation{Found: after, Unsent: map[string]error{}}
+func NewCancellation(before, after *FoundOrders) *Cancellation {
+	s := &Cancellation{Found: after, StopErrByMachine: map[string]error{}}
 	hadEnded := map[string]bool{}
 	for _, o := range before.Orders {
 		hadEnded[o.Machine] = wire.OrderEnded(o.State)
@@ -37,7 +37,7 @@ func NewCancellation(before, after *Found) *Cancellation {
 		case !wire.OrderEnded(o.State):
 			s.Claimed = append(s.Claimed, o)
 		case o.State == wire.OrderCancelled && !hadEnded[o.Machine]:
-			s.Cancelled++
+			s.CancelledCount++
 		}
 	}
 
@@ -61,7 +61,7 @@ func (c *Client) SendStops(ctx context.Context, of *Cancellation) (stopping []lo
 		po.Order.Argv = of.Claimed[i].Argv
 		of.Claimed[i] = po.Order
 		if po.Err != nil {
-			of.Unsent[po.ID] = po.Err
+			of.StopErrByMachine[po.ID] = po.Err
 		} else if !po.Order.Silent {
 			stopping = append(stopping, po.Machine)
 		}
@@ -70,16 +70,16 @@ func (c *Client) SendStops(ctx context.Context, of *Cancellation) (stopping []lo
 	return stopping, nil
 }
 
-// Refused reports whether an order will keep running, because its stop request could not be sent or the machine
+// StopFailed reports whether an order will keep running, because its stop request could not be sent or the machine
 // rejected it.
-func (s *Cancellation) Refused(o wire.OrderRecord) bool {
+func (s *Cancellation) StopFailed(o wire.OrderRecord) bool {
 	obeyed := o.StopStatus == "" || o.StopStatus == wire.StopSent || o.StopStatus == wire.StopAccepted
-	return !wire.OrderEnded(o.State) && (s.Unsent[o.Machine] != nil || !obeyed)
+	return !wire.OrderEnded(o.State) && (s.StopErrByMachine[o.Machine] != nil || !obeyed)
 }
 
-// Verdict returns an error unless all the orders have ended. "stopped" is true if the user passed --running, so that
+// CheckAllEnded returns an error unless all the orders have ended. "stopped" is true if the user passed --running, so that
 // stop requests were sent.
-func (s *Cancellation) Verdict(stopped bool) error {
+func (s *Cancellation) CheckAllEnded(stopped bool) error {
 	var open, refused, undoing int
 	var askSigner remedy.Step
 	for _, o := range s.Claimed {
@@ -90,7 +90,7 @@ func (s *Cancellation) Verdict(stopped bool) error {
 			}
 		}
 
-		if s.Refused(o) {
+		if s.StopFailed(o) {
 			refused++
 		}
 
@@ -123,18 +123,18 @@ func (s *Cancellation) Verdict(stopped bool) error {
 		WithSteps(remedy.Inspect("", "order", "wait", name))
 }
 
-// IsConflict reports whether the plane has refused to cancel an order because its machine has claimed it.
-func IsConflict(err error) bool { return err != nil && fault.Of(err).Code == wire.CodeConflict }
+// IsAlreadyClaimed reports whether the plane has refused to cancel an order because its machine has claimed it.
+func IsAlreadyClaimed(err error) bool { return err != nil && fault.Of(err).Code == wire.CodeConflict }
 
 // CancelWaiting cancels the orders that no machine has claimed yet. It is not an error if a machine claims its order in
 // the meantime.
 //
 // It returns a copy of "found" with the cancellations that the plane has confirmed, even after an error. The copy is nil
 // if the plane has confirmed no request.
-func (f *Finder) CancelWaiting(ctx context.Context, found *Found) (*Found, error) {
+func (f *Finder) CancelWaiting(ctx context.Context, found *FoundOrders) (*FoundOrders, error) {
 	confirmed := *found
 	confirmed.Orders = slices.Clone(found.Orders)
-	if found.Batch != nil && !found.Single() {
+	if found.Batch != nil && !found.IsSingleOrder() {
 		answer, err := f.Client.CancelBatch(ctx, found.Batch.Submitter, found.Batch.ID)
 		if err != nil {
 			return nil, err
@@ -157,7 +157,7 @@ func (f *Finder) CancelWaiting(ctx context.Context, found *Found) (*Found, error
 				confirmed.Orders[i] = cancelled
 				changed.Store(true)
 			}
-			if IsConflict(err) {
+			if IsAlreadyClaimed(err) {
 				return nil
 			}
 			return err

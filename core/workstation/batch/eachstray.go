@@ -17,9 +17,9 @@ func (d EachDir) Names() (names []string) {
 	return names
 }
 
-// lacks reports whether dir has no file with exactly this name. Opening the file is not enough, because on a
+// lacksFile reports whether dir has no file with exactly this name. Opening the file is not enough, because on a
 // case-insensitive file system, machine K1 would get the file k1.
-func lacks(dir fs.FS, name string) bool {
+func lacksFile(dir fs.FS, name string) bool {
 	if _, err := fs.Lstat(dir, name); err != nil {
 		return errors.Is(err, fs.ErrNotExist) // the caller reports any other error when it reads the entry
 	}

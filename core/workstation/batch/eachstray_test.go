@@ -44,7 +44,7 @@ func TestEntryNeedsExactNameOnAnyDisk(t *testing.T) {
 	files := fstest.MapFS{"k1": {}, "42": {}}
 	for _, disk := range []fs.FS{files, caseBlind{files}} {
 		for name, want := range map[string]bool{"k1": false, "K1": true, "k2": true, "42": false} {
-			if got := lacks(disk, name); got != want {
+			if got := lacksFile(disk, name); got != want {
 				t.Errorf("%T lacks %s: %t", disk, name, got)
 			}
 		}

@@ -23,16 +23,16 @@ import (
 type jobUpload struct {
 	*Upload
 	job   *Job
-	fresh bool // no earlier submission has used it
+	isNew bool // no earlier submission has used it
 }
 
 // filesFor returns the depot location of a job's --file files, and stores their digest in the job. It skips the upload
 // if the plane already has all the orders, or if an earlier submission of this batch uploaded the same files.
 func (p *Plan) filesFor(ctx context.Context, reservation depot.Reservation, job *Job, pending []*PendingOrder) (*wire.OrderFiles, error) {
-	if job.KeptFiles != nil {
-		return job.KeptFiles(ctx, reservation)
+	if job.ReuseFiles != nil {
+		return job.ReuseFiles(ctx, reservation)
 	}
-	if job.Files.Empty() {
+	if job.Files.IsEmpty() {
 		return nil, errFilesGone(p.request.Batch)
 	}
 
@@ -48,7 +48,7 @@ func (p *Plan) filesFor(ctx context.Context, reservation depot.Reservation, job 
 		if err != nil {
 			return nil, err
 		}
-		if err := keepDigest(&job.Work, digest); err != nil {
+		if err := setFilesDigest(&job.Work, digest); err != nil {
 			return nil, err
 		}
 	}
@@ -58,19 +58,19 @@ func (p *Plan) filesFor(ctx context.Context, reservation depot.Reservation, job 
 	}
 
 	for _, u := range earlier {
-		if u.Files.SHA256 == job.Work.FilesSHA256 && p.by.Depot.Has(ctx, u.Files.Index) {
+		if u.Files.SHA256 == job.Work.FilesSHA256 && p.client.Depot.HasObject(ctx, u.Files.Index) {
 			p.uploads = append(p.uploads, jobUpload{Upload: u, job: job})
 			return u.Files, nil
 		}
 	}
 
-	return p.sendFiles(ctx, reservation, job)
+	return p.uploadFiles(ctx, reservation, job)
 }
 
 // allSubmitted reports whether the plane already has every pending order.
 func (p *Plan) allSubmitted(ctx context.Context, pending []*PendingOrder) (bool, error) {
 	has := map[string]bool{}
-	err := p.by.Results.EachOrder(ctx, wire.OrderFilter{ID: pending[0].order.ID}, func(o wire.OrderRecord, _ int) error {
+	err := p.client.Results.EachOrder(ctx, wire.OrderFilter{ID: pending[0].order.ID}, func(o wire.OrderRecord, _ int) error {
 		has[o.Machine] = true
 		return nil
 	})
@@ -80,19 +80,19 @@ func (p *Plan) allSubmitted(ctx context.Context, pending []*PendingOrder) (bool,
 // reusableUploads returns this batch's earlier uploads that are complete, and that will stay in the depot long enough
 // for an order that expires at the given time.
 func (p *Plan) reusableUploads(ctx context.Context, expires time.Time) []*Upload {
-	list := slices.DeleteFunc(p.by.Store.Uploads(p.by.Depot), func(u *Upload) bool {
+	list := slices.DeleteFunc(p.client.Store.Uploads(p.client.Depot), func(u *Upload) bool {
 		return u.Batch != p.request.Batch || u.Files == nil || expires.After(latestExpiry(u.Until, time.Now()))
 	})
 	if len(list) == 0 {
 		return nil
 	}
-	who, err := p.by.Client.Whoami(ctx) // a token may act for another user, who may have a batch with the same ID
+	who, err := p.client.Client.Whoami(ctx) // a token may act for another user, who may have a batch with the same ID
 	return slices.DeleteFunc(list, func(u *Upload) bool { return err != nil || u.Submitter != cmp.Or(who.Person, who.Name) })
 }
 
-// keepDigest stores the digest of the files in "work". In a retry, "work" already has a digest, and keepDigest fails if
+// setFilesDigest stores the digest of the files in "work". In a retry, "work" already has a digest, and setFilesDigest fails if
 // the files have changed since.
-func keepDigest(work *orderspec.Work, digest string) error {
+func setFilesDigest(work *orderspec.Work, digest string) error {
 	if work.FilesSHA256 != "" && work.FilesSHA256 != digest {
 		return fault.Usagef("the batch's files have changed").WithSteps(remedy.Fix("to send different files, submit a new batch"))
 	}
@@ -112,39 +112,39 @@ func (r recordingReservation) Grant(slot depot.Slot, streams ...string) (wire.De
 	if deletion, given := depot.DeleteTokenFor(r.Reservation, slot); given {
 		r.upload.Slot = deletion.Slot
 		r.upload.Token = deletion.Token.Reveal()
-		r.store.keepUpload(r.upload) // finalizeUploads reports a failure
+		r.store.saveUpload(r.upload) // finalizeUploads reports a failure
 	}
 	return r.Reservation.Grant(slot, streams...)
 }
 
-func (p *Plan) sendFiles(ctx context.Context, reservation depot.Reservation, job *Job) (*wire.OrderFiles, error) {
-	c := p.by
+func (p *Plan) uploadFiles(ctx context.Context, reservation depot.Reservation, job *Job) (*wire.OrderFiles, error) {
+	c := p.client
 	u := &Upload{Batch: p.request.Batch, Submitter: c.Plane.Login().Person(), Depot: c.Depot.Name(), Until: reservation.Until()}
-	p.uploads = append(p.uploads, jobUpload{Upload: u, job: job, fresh: true})
+	p.uploads = append(p.uploads, jobUpload{Upload: u, job: job, isNew: true})
 
 	archive, done := Archive(job.Files)
 	defer done()
 
 	// Agents gained compression in the same version as releases, so that feature tells whether they can decompress.
-	tooOld := func(po *PendingOrder) bool { return po.Lacks(wire.FeatureReleases) }
-	compress := p.keepsAbout && !slices.ContainsFunc(p.Pending, tooOld)
+	tooOld := func(po *PendingOrder) bool { return po.LacksFeature(wire.FeatureReleases) }
+	compress := p.planeAcceptsAbout && !slices.ContainsFunc(p.Pending, tooOld)
 	files, err := depot.SendFiles(ctx, recordingReservation{reservation, c.Store, u}, c.Depot.Route, archive, compress)
 	if err != nil {
 		return nil, fmt.Errorf("cannot upload the files: %w", err)
 	}
 
 	u.Files = files
-	if err := c.Store.keepUpload(u); err != nil && c.Store.dropUpload(u) != nil {
+	if err := c.Store.saveUpload(u); err != nil && c.Store.deleteUpload(u) != nil {
 		return nil, err // the stored record still shows an incomplete upload, which a later command would delete
 	}
 
-	return files, keepDigest(&job.Work, files.SHA256)
+	return files, setFilesDigest(&job.Work, files.SHA256)
 }
 
 // finalizeUploads runs after a submission, whether or not it succeeded. It keeps the uploads that the plane's orders may
 // refer to, and deletes the new uploads that no order uses.
 func (p *Plan) finalizeUploads(ctx context.Context) {
-	c := p.by
+	c := p.client
 	for _, sent := range p.uploads {
 		accepted := 0
 		unsure := false // a response was lost, so the plane may have accepted orders
@@ -156,14 +156,14 @@ func (p *Plan) finalizeUploads(ctx context.Context) {
 				accepted++
 				sent.Submitter = po.Order.Submitter
 			}
-			unsure = unsure || po.lost
+			unsure = unsure || po.responseLost
 		}
 
 		var err error
 		if builtIn, isBuiltIn := c.Depot.BuiltIn(); accepted > 0 || unsure {
 			sent.Machines = max(sent.Machines, accepted)
-			err = c.Store.keepUpload(sent.Upload)
-		} else if isBuiltIn && sent.fresh && sent.Slot != "" {
+			err = c.Store.saveUpload(sent.Upload)
+		} else if isBuiltIn && sent.isNew && sent.Slot != "" {
 			err = freeUpload(context.WithoutCancel(ctx), c.Store, builtIn, sent.Upload)
 		}
 		if err != nil {

@@ -18,7 +18,7 @@ import (
 // Neither the plane nor the depot knows which uploaded files belong to which batch. So the workstation that uploaded them
 // deletes ("frees") them, once no order can need them. These rules make that safe:
 //
-//   - A submission holds the Store.useUploads lock from before it picks an upload until the plane responds, so that no
+//   - A submission holds the Store.lockUploadsShared lock from before it picks an upload until the plane responds, so that no
 //     other command frees the upload in between.
 //   - Orders refer only to complete uploads, so an incomplete one can always be freed.
 //   - A complete upload is freed only if the plane returns the whole batch, and all its orders have ended.
@@ -33,7 +33,7 @@ const freeTimeout = 10 * time.Second
 // FreeFiles deletes from the depot the files that this workstation uploaded for batches that will not need a retry. If
 // "only" is not empty, it considers only that batch.
 func (f *Finder) FreeFiles(ctx context.Context, d *localstate.Depot, only string) error {
-	finished := func(ctx context.Context, b wire.Batch) bool { return f.needsNoRetry(b) || f.isReplaced(ctx, b, nil) }
+	finished := func(ctx context.Context, b wire.Batch) bool { return f.needsNoRetry(b) || f.isSuperseded(ctx, b, nil) }
 	_, err := f.freeUploads(ctx, d, func(u *Upload) bool { return only == "" || u.Batch == only }, finished)
 	return err
 }
@@ -58,8 +58,8 @@ func (f *Finder) FreeTeamFiles(ctx context.Context, d *localstate.Depot) error {
 	for _, id := range shared.withStoredFiles(ctx, ids) {
 		batches, failure := f.Client.Batches(ctx, id)
 		for _, b := range batches {
-			if failure == nil && (f.needsNoRetry(b) || f.isReplaced(ctx, b, shared)) {
-				_, failure = f.freeRecorded(ctx, shared, b)
+			if failure == nil && (f.needsNoRetry(b) || f.isSuperseded(ctx, b, shared)) {
+				_, failure = f.freeRecordedUploads(ctx, shared, b)
 			}
 		}
 		err = cmp.Or(failure, err)
@@ -73,8 +73,8 @@ type quietPrinter struct{ Printer }
 
 func (p quietPrinter) Notef(format string, args ...any) { p.Verbosef(format, args...) }
 
-func (m *TeamRecords) hasFilesOf(ctx context.Context, record *teamRecord) bool {
-	return record.Upload != nil && record.Upload.Slot != "" && m.depot.Has(ctx, record.Upload.Files.Index)
+func (m *TeamRecords) depotHasFiles(ctx context.Context, record *teamRecord) bool {
+	return record.Upload != nil && record.Upload.Slot != "" && m.depot.HasObject(ctx, record.Upload.Files.Index)
 }
 
 // withStoredFiles returns those of the batches whose files are still in the depot. Records usually outlive their files
@@ -86,7 +86,7 @@ func (m *TeamRecords) withStoredFiles(ctx context.Context, batches []string) []s
 
 	for i, id := range batches {
 		group.Go(func() error {
-			if slices.ContainsFunc(m.records[recordDir(m.team, id)], func(record *teamRecord) bool { return m.hasFilesOf(ctx, record) }) {
+			if slices.ContainsFunc(m.recordsByDir[recordDir(m.team, id)], func(record *teamRecord) bool { return m.depotHasFiles(ctx, record) }) {
 				stored[i] = id
 			}
 			return nil
@@ -97,9 +97,9 @@ func (m *TeamRecords) withStoredFiles(ctx context.Context, batches []string) []s
 	return slices.DeleteFunc(stored, func(id string) bool { return !wire.IsOrderID(id) })
 }
 
-// isReplaced reports whether a batch has ended and nobody would retry it, because each unsuccessful order was
+// isSuperseded reports whether a batch has ended and nobody would retry it, because each unsuccessful order was
 // superseded by a later one (--replaces) or its machine was deleted. "shared" can be nil.
-func (f *Finder) isReplaced(ctx context.Context, b wire.Batch, shared *TeamRecords) bool {
+func (f *Finder) isSuperseded(ctx context.Context, b wire.Batch, shared *TeamRecords) bool {
 	if b.EndedAt == nil {
 		return false
 	}
@@ -119,10 +119,10 @@ func (m *TeamRecords) hasSuccessor(o wire.OrderRecord) bool {
 		return false
 	}
 
-	for _, records := range m.records {
+	for _, records := range m.recordsByDir {
 		for _, other := range records {
-			sameSeries := other.key == own.key && other.Work.Replaces == own.Work.Replaces
-			if sameSeries && other.Batch != own.Batch && other.At.After(own.At) && other.digests[o.Machine] != "" {
+			sameSeries := other.signerKey == own.signerKey && other.Work.Replaces == own.Work.Replaces
+			if sameSeries && other.Batch != own.Batch && other.At.After(own.At) && other.digestByMachine[o.Machine] != "" {
 				return true
 			}
 		}
@@ -131,9 +131,9 @@ func (m *TeamRecords) hasSuccessor(o wire.OrderRecord) bool {
 	return false
 }
 
-// freeRecorded deletes the uploads that the team's records list for a batch, if all its orders have ended. It returns
+// freeRecordedUploads deletes the uploads that the team's records list for a batch, if all its orders have ended. It returns
 // how many uploads it deleted.
-func (f *Finder) freeRecorded(ctx context.Context, shared *TeamRecords, b wire.Batch) (freed int, err error) {
+func (f *Finder) freeRecordedUploads(ctx context.Context, shared *TeamRecords, b wire.Batch) (freed int, err error) {
 	builtIn, isBuiltIn := shared.depot.BuiltIn()
 	if !isBuiltIn || b.EndedAt == nil || b.Counts.All < b.Size {
 		return 0, nil
@@ -143,8 +143,8 @@ func (f *Finder) freeRecorded(ctx context.Context, shared *TeamRecords, b wire.B
 		return 0, err
 	}
 
-	stored := func(m *teamRecord) bool { return shared.hasFilesOf(ctx, m) }
-	if !slices.ContainsFunc(shared.records[recordDir(shared.team, b.ID)], stored) {
+	stored := func(m *teamRecord) bool { return shared.depotHasFiles(ctx, m) }
+	if !slices.ContainsFunc(shared.recordsByDir[recordDir(shared.team, b.ID)], stored) {
 		return 0, nil
 	}
 
@@ -153,7 +153,7 @@ func (f *Finder) freeRecorded(ctx context.Context, shared *TeamRecords, b wire.B
 		return 0, err
 	}
 
-	for _, m := range shared.ofAll(orders) {
+	for _, m := range shared.ofOrders(orders) {
 		if !stored(m) || len(orders) < len(m.Machines) { // the caller may see only a part of the batch
 			continue
 		}
@@ -166,8 +166,8 @@ func (f *Finder) freeRecorded(ctx context.Context, shared *TeamRecords, b wire.B
 	return freed, nil
 }
 
-// freeOfColleague deletes the files that another workstation uploaded for a batch, if the batch has ended.
-func (c *Client) freeOfColleague(ctx context.Context, of *wire.Batch) (freed int, err error) {
+// freeColleagueUploads deletes the files that another workstation uploaded for a batch, if the batch has ended.
+func (c *Client) freeColleagueUploads(ctx context.Context, of *wire.Batch) (freed int, err error) {
 	shared := c.TeamRecords(c.Depot)
 	if shared == nil {
 		return 0, nil
@@ -178,7 +178,7 @@ func (c *Client) freeOfColleague(ctx context.Context, of *wire.Batch) (freed int
 
 	b, err := c.Client.Batch(ctx, of.Submitter, of.ID)
 	if err == nil {
-		freed, err = c.freeRecorded(ctx, shared, b)
+		freed, err = c.freeRecordedUploads(ctx, shared, b)
 	}
 	if errors.Is(err, depot.ErrShelfUnsupported) {
 		return 0, nil
@@ -197,8 +197,8 @@ func (f *Finder) needsNoRetry(b wire.Batch) bool {
 	return b.State == wire.BatchCancelled || (b.State == wire.BatchDone && b.Counts.Succeeded+b.Counts.States[wire.OrderCancelled] == b.Counts.All)
 }
 
-// TryToFree calls FreeFiles as a side task of another command, and reports errors only in verbose mode.
-func (c *Client) TryToFree(ctx context.Context, only string) {
+// TryFreeFiles calls FreeFiles as a side task of another command, and reports errors only in verbose mode.
+func (c *Client) TryFreeFiles(ctx context.Context, only string) {
 	if err := c.FreeFiles(ctx, c.Depot, only); err != nil {
 		c.Progress.Verbosef("cannot delete files from the depot: %v", err)
 	}
@@ -210,16 +210,16 @@ func (c *Client) TryToFree(ctx context.Context, only string) {
 // In a team with a chain, a colleague may still want to retry the batch. So cancelling a running batch keeps the files, and
 // cancelling it again after it has ended deletes them.
 //
-// If "found" is not a whole batch, FreeCancelled only calls TryToFree, which keeps files that a retry may need. It then returns
+// If "found" is not a whole batch, FreeCancelled only calls TryFreeFiles, which keeps files that a retry may need. It then returns
 // 0, even if files were deleted.
-func (c *Client) FreeCancelled(ctx context.Context, found *Found) (freed int, err error) {
+func (c *Client) FreeCancelled(ctx context.Context, found *FoundOrders) (freed int, err error) {
 	if found.Batch != nil && found.Batch.EndedAt == nil && c.Plane.Team().Mode().HasChain() {
 		return 0, nil
 	}
 
 	if found.Batch == nil {
 		if len(found.Orders) > 0 && found.Orders[0].Batch != "" {
-			c.TryToFree(ctx, found.Orders[0].Batch)
+			c.TryFreeFiles(ctx, found.Orders[0].Batch)
 		}
 		return 0, nil
 	}
@@ -229,7 +229,7 @@ func (c *Client) FreeCancelled(ctx context.Context, found *Found) (freed int, er
 	}
 	freed, err = c.freeUploads(ctx, c.Depot, named, func(context.Context, wire.Batch) bool { return true })
 	if freed == 0 && err == nil {
-		return c.freeOfColleague(ctx, found.Batch)
+		return c.freeColleagueUploads(ctx, found.Batch)
 	}
 
 	return freed, err
@@ -245,7 +245,7 @@ func (f *Finder) freeUploads(
 		return 0, nil
 	}
 
-	unlock, err := f.Store.ownUploads()
+	unlock, err := f.Store.lockUploadsExclusive()
 	if err != nil {
 		return 0, err
 	}
@@ -279,12 +279,12 @@ func (f *Finder) freeUploads(
 func freeUpload(ctx context.Context, store *Store, d depot.BuiltIn, u *Upload) error {
 	if u.Files != nil { // mark it unusable first, in case the depot deletes it but the response is lost
 		u.Files = nil
-		if err := store.keepUpload(u); err != nil {
+		if err := store.saveUpload(u); err != nil {
 			return err
 		}
 	}
 	if err := d.DeleteSlot(ctx, depot.DeleteToken{Slot: u.Slot, Token: secret.FromString(u.Token)}); err != nil {
 		return err
 	}
-	return store.dropUpload(u)
+	return store.deleteUpload(u)
 }

@@ -45,11 +45,11 @@ func TestCancelFreesUploadOnlyAfterAllOrdersEnd(t *testing.T) { // R39
 
 			upload := &Upload{Batch: "b", Submitter: "dana", Machines: 2, Depot: b.Depot.Name(),
 				Until: time.Now().Add(time.Hour), Slot: "slot", Files: new(wire.OrderFiles)}
-			if err := b.Store.keepUpload(upload); err != nil {
+			if err := b.Store.saveUpload(upload); err != nil {
 				t.Fatal(err)
 			}
 
-			got, err := b.FreeCancelled(t.Context(), &Found{Batch: &batch})
+			got, err := b.FreeCancelled(t.Context(), &FoundOrders{Batch: &batch})
 			if err != nil || got != c.want || int(deletions.Load()) != c.want {
 				t.Errorf("freed %d uploads with %d requests (%v), want %d", got, deletions.Load(), err, c.want)
 			}
@@ -77,7 +77,7 @@ func TestFinishedAttempts(t *testing.T) { // R39
 				{Machine: machine, State: wire.OrderExpired, ID: "b", Batch: "b", Retried: true},
 				{Machine: machine, State: wire.OrderExpired, ID: "other", Batch: "other", Retried: true},
 			}})
-			found := &Found{Batch: &wire.Batch{ID: "b", Round: c.round}, Orders: []wire.OrderRecord{{State: wire.OrderDone}, {State: c.state}}}
+			found := &FoundOrders{Batch: &wire.Batch{ID: "b", Round: c.round}, Orders: []wire.OrderRecord{{State: wire.OrderDone}, {State: c.state}}}
 
 			got, err := b.FinishedAttempts(t.Context(), found)
 			if len(got) != c.want || fault.CodeOf(err) != c.wantCode {

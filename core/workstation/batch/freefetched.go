@@ -20,7 +20,7 @@ const removerLifetime = 3 * time.Hour
 
 // FinishedAttempts returns the orders that may have uploaded fetched files. For a batch, those include the attempts that
 // a retry replaced. It returns an error unless all orders have finished.
-func (f *Finder) FinishedAttempts(ctx context.Context, found *Found) ([]wire.OrderRecord, error) {
+func (f *Finder) FinishedAttempts(ctx context.Context, found *FoundOrders) ([]wire.OrderRecord, error) {
 	isUnfinished := func(o wire.OrderRecord) bool { return !wire.OrderEnded(o.State) }
 	if slices.ContainsFunc(found.Orders, isUnfinished) {
 		return nil, fault.New(fault.NotYet, "not_yet", "%s has not finished; nothing was freed", found.Name).
@@ -55,10 +55,10 @@ func (c *Client) FetchedRemover(ctx context.Context) (depot.FetchedRemover, erro
 			WithSteps(remedy.Inspect("in an S3 bucket, your lifecycle rule deletes them; see", "help", "depot"))
 	}
 
-	need, err := signedBy(c.Progress, c.Key, depot.ReserveOptions{Until: time.Now().Add(removerLifetime)})
+	need, err := withKeySigner(c.Progress, c.Key, depot.ReserveOptions{Until: time.Now().Add(removerLifetime)})
 	if err != nil {
 		return depot.FetchedRemover{}, err
 	}
 	remover, err := builtIn.NewFetchedRemover(ctx, need)
-	return remover, localstate.DepotFault(err)
+	return remover, localstate.WrapDepotError(err)
 }

@@ -11,13 +11,13 @@ import (
 	"fleet.example/fleet/core/text/printable"
 )
 
-// maxAskedForKeyEnd limits how many machines' reports keyEnd reads to find out when a key expires.
-const maxAskedForKeyEnd = 100
+// maxKeyExpiryReports limits how many machines' reports keyExpiry reads to find out when a key expires.
+const maxKeyExpiryReports = 100
 
-// warnOfKeyEnd warns if the signing key expires within two weeks or has already expired. An unattended job that does
+// warnOfKeyExpiry warns if the signing key expires within two weeks or has already expired. An unattended job that does
 // not wait for results would otherwise never notice that the machines refuse its orders.
-func (c *Client) warnOfKeyEnd(ctx context.Context, pending []*PendingOrder, now time.Time) {
-	if !c.WarnsOfKey {
+func (c *Client) warnOfKeyExpiry(ctx context.Context, pending []*PendingOrder, now time.Time) {
+	if !c.WarnOnKeyExpiry {
 		return
 	}
 
@@ -27,21 +27,21 @@ func (c *Client) warnOfKeyEnd(ctx context.Context, pending []*PendingOrder, now 
 	}
 
 	fingerprint := ssh.FingerprintSHA256(key)
-	until, renew := c.keyEnd(ctx, fingerprint, pending)
+	until, renew := c.keyExpiry(ctx, fingerprint, pending)
 	if until.IsZero() || until.Sub(now) > wire.JobExpiryNotice {
 		return
 	}
 
-	c.WarnsOfKey = false
+	c.WarnOnKeyExpiry = false
 	c.Progress.Notef("fleet: warning: machines accept the key %s only until %s\nto extend it, run its %s command again with a later --until",
 		fingerprint, printable.Time(until), renew)
 }
 
-// keyEnd returns when a key expires, and which command set that time. It uses the member list, or for a key outside the
+// keyExpiry returns when a key expires, and which command set that time. It uses the member list, or for a key outside the
 // team, the earliest expiry that the machines report. The time is zero if the key never expires, or if fleet cannot
 // tell.
-func (c *Client) keyEnd(ctx context.Context, fingerprint string, pending []*PendingOrder) (until time.Time, setBy string) {
-	if inForce, _ := c.Plane.Lists().InForce(); inForce != nil {
+func (c *Client) keyExpiry(ctx context.Context, fingerprint string, pending []*PendingOrder) (until time.Time, setBy string) {
+	if inForce, _ := c.Plane.MemberLists().InForce(); inForce != nil {
 		if key, found := teamlist.FindKey(inForce.Keys, fingerprint); found {
 			if key.Limits != nil {
 				until = key.Limits.Until.Time
@@ -51,7 +51,7 @@ func (c *Client) keyEnd(ctx context.Context, fingerprint string, pending []*Pend
 	}
 
 	var ids []string
-	for _, po := range pending[:min(len(pending), maxAskedForKeyEnd)] {
+	for _, po := range pending[:min(len(pending), maxKeyExpiryReports)] {
 		ids = append(ids, po.ID)
 	}
 

@@ -16,22 +16,22 @@ import (
 // order, so the plane cannot strip them.
 
 const (
-	// fewLists is the size, in bytes, up to which an order simply carries all member lists. Above it, fleet asks the
+	// smallListsBytes is the size, in bytes, up to which an order simply carries all member lists. Above it, fleet asks the
 	// plane which list each machine already has.
-	fewLists = 16 << 10
+	smallListsBytes = 16 << 10
 	// envelopeOverhead is the overhead, in bytes, of an encrypted order beyond its text, signature and member lists.
 	envelopeOverhead = 2 << 10
-	// maxListsOfUpdate is the most member list data, in bytes, that an order to update the agent carries. Above it, the
+	// maxUpdateListsBytes is the most member list data, in bytes, that an order to update the agent carries. Above it, the
 	// order carries none. An old agent cannot accept part of a long chain, so it would refuse the very order that
 	// updates it.
-	maxListsOfUpdate = wire.MaxSealedOrder - 64<<10
+	maxUpdateListsBytes = wire.MaxSealedOrder - 64<<10
 )
 
-// addLists chooses the member lists to attach to each order. It omits those that the plane says the machine already
+// attachMemberLists chooses the member lists to attach to each order. It omits those that the plane says the machine already
 // has. The plane gains nothing by lying: the order still names the current list, so a machine that is missing part of
 // the chain refuses it.
-func (p *Plan) addLists(ctx context.Context, pending []*PendingOrder) error {
-	inForce, err := p.by.Plane.Lists().Deliverable()
+func (p *Plan) attachMemberLists(ctx context.Context, pending []*PendingOrder) error {
+	inForce, err := p.client.Plane.MemberLists().Deliverable()
 	if inForce == nil {
 		return err
 	}
@@ -42,16 +42,16 @@ func (p *Plan) addLists(ctx context.Context, pending []*PendingOrder) error {
 	}
 
 	if slices.ContainsFunc(pending, p.needsLatestList) {
-		if err := p.by.Plane.Lists().CheckNotWithheld(ctx, p.by.Client); err != nil {
+		if err := p.client.Plane.MemberLists().CheckNotWithheld(ctx, p.client.Client); err != nil {
 			return err
 		}
 	}
 
 	updates := map[teamlist.Digest]*teamlist.Update{"": new(inForce.UpdateSince(""))}
 	var reports map[string]wire.MachineSigners
-	if updates[""].Size() > fewLists {
+	if updates[""].Size() > smallListsBytes {
 		// Ask which member list each machine has, so as to send only newer ones. If that fails, send them all.
-		reports, _ = p.by.Client.Signers(ctx, ids)
+		reports, _ = p.client.Client.Signers(ctx, ids)
 	}
 
 	if updates[""].Size() > wire.MaxSealedOrder {
@@ -69,9 +69,9 @@ func (p *Plan) addLists(ctx context.Context, pending []*PendingOrder) error {
 		if updates[known] == nil {
 			updates[known] = new(inForce.UpdateSince(known))
 		}
-		po.lists = cmp.Or(po.job.Lists, updates[known])
-		if updatesAgent && po.lists.Size() > maxListsOfUpdate {
-			po.lists = nil
+		po.memberLists = cmp.Or(po.job.MemberLists, updates[known])
+		if updatesAgent && po.memberLists.Size() > maxUpdateListsBytes {
+			po.memberLists = nil
 		}
 	}
 
@@ -82,13 +82,13 @@ func (p *Plan) addLists(ctx context.Context, pending []*PendingOrder) error {
 // a colleague's batch. Before signing it, fleet must be sure that it has the latest member list, which may have removed
 // the author.
 func (p *Plan) needsLatestList(po *PendingOrder) bool {
-	isOfColleague := po.job.Author != "" && po.job.Author != p.by.Plane.Login().Key()
+	isOfColleague := po.job.Author != "" && po.job.Author != p.client.Plane.Login().KeyFingerprint()
 	return po.order.Release != nil || isOfColleague
 }
 
-// withLists prepends the member lists to an order's signature. If they would make the order too large, it drops the
+// prependMemberLists prepends the member lists to an order's signature. If they would make the order too large, it drops the
 // oldest lists first, then the summary of earlier lists, and finally the keys that members added.
-func withLists(update *teamlist.Update, signature []byte, textSize int) []byte {
+func prependMemberLists(update *teamlist.Update, signature []byte, textSize int) []byte {
 	if update == nil {
 		return signature
 	}
@@ -109,7 +109,7 @@ func withLists(update *teamlist.Update, signature []byte, textSize int) []byte {
 	case kept > 0:
 		u = *update
 		u.History = teamlist.History{}
-		return withLists(&u, signature, textSize)
+		return prependMemberLists(&u, signature, textSize)
 	default:
 		u.Additions = nil
 	}

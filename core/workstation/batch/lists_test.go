@@ -17,7 +17,7 @@ func TestFullOrderKeepsLatestListsAndNamesHead(t *testing.T) { // R49
 	}
 
 	for _, textSize := range []int{0, wire.MaxOrderText} {
-		text := withLists(update, []byte("signature"), textSize)
+		text := prependMemberLists(update, []byte("signature"), textSize)
 		got, err := teamlist.ParseUpdate(text)
 		if err != nil || got.Head != digest || len(got.Lists) == 0 || got.Lists[len(got.Lists)-1][0] != 199 ||
 			len(text)+textSize > wire.MaxSealedOrder-envelopeOverhead {

@@ -13,38 +13,38 @@ import (
 type pendingRecord struct {
 	*LocalRecord
 	pending []*PendingOrder
-	// taken holds the machines for which an earlier record already has an order with the same ID. The plane may keep
+	// hasEarlierOrder holds the machines for which an earlier record already has an order with the same ID. The plane may keep
 	// that earlier order, so this record claims such a machine only after the plane accepts the new one.
-	taken map[string]bool
+	hasEarlierOrder map[string]bool
 }
 
-// keepRecords writes each job's local record before the orders are sent, assuming that the plane will accept them all.
-// correctRecords fixes it afterward.
-func (p *Plan) keepRecords(now time.Time) []*pendingRecord {
-	plane := p.by.Plane
-	earlier := p.by.Store.Records()
+// writeLocalRecords writes each job's local record before the orders are sent, assuming that the plane will accept them all.
+// correctLocalRecords fixes it afterward.
+func (p *Plan) writeLocalRecords(now time.Time) []*pendingRecord {
+	plane := p.client.Plane
+	earlier := p.client.Store.Records()
 	var records []*pendingRecord
 	for i := range p.request.Jobs {
 		job := &p.request.Jobs[i]
-		r := &pendingRecord{taken: map[string]bool{}, LocalRecord: &LocalRecord{Files: job.Files, Submission: Submission{
+		r := &pendingRecord{hasEarlierOrder: map[string]bool{}, LocalRecord: &LocalRecord{Files: job.Files, Submission: Submission{
 			Batch:      p.request.Batch,
 			Submitter:  cmp.Or(p.request.Submitter, plane.Login().Person()),
 			At:         now,
-			FirstOrder: job.FirstOrder,
-			Order:      orderspec.OrderID(job.FirstOrder, p.request.Round),
+			FirstOrder: job.FirstOrderID,
+			Order:      orderspec.OrderID(job.FirstOrderID, p.request.Round),
 			Filter:     job.Filter,
 			Work:       job.Work,
 		}}}
 
 		job.Values.addDigests(&r.Submission)
 		r.pending = slices.DeleteFunc(slices.Clone(p.Pending), func(po *PendingOrder) bool { return po.job != job })
-		for _, s := range earlier.Of(r.Batch) {
+		for _, s := range earlier.OfBatch(r.Batch) {
 			for _, machine := range s.Machines {
-				r.taken[machine] = r.taken[machine] || s.Order == r.Order
+				r.hasEarlierOrder[machine] = r.hasEarlierOrder[machine] || s.Order == r.Order
 			}
 		}
 
-		r.splitMachines(func(po *PendingOrder) bool { return po.Err == nil && !r.taken[po.ID] })
+		r.partitionMachines(func(po *PendingOrder) bool { return po.Err == nil && !r.hasEarlierOrder[po.ID] })
 		p.writeRecord(r)
 		records = append(records, r)
 	}
@@ -52,11 +52,13 @@ func (p *Plan) keepRecords(now time.Time) []*pendingRecord {
 	return records
 }
 
-// correctRecords rewrites the local records to match the orders that the plane accepted, or may have accepted.
-func (p *Plan) correctRecords(records []*pendingRecord) {
+// correctLocalRecords rewrites the local records to match the orders that the plane accepted, or may have accepted.
+func (p *Plan) correctLocalRecords(records []*pendingRecord) {
 	for _, r := range records {
 		before := r.Submission
-		r.splitMachines(func(po *PendingOrder) bool { return po.Order.ID != "" || (po.lost && !r.taken[po.ID]) })
+		r.partitionMachines(func(po *PendingOrder) bool {
+			return po.Order.ID != "" || (po.responseLost && !r.hasEarlierOrder[po.ID])
+		})
 		for _, po := range r.pending {
 			if po.Order.ID != "" {
 				r.Submitter = po.Order.Submitter // a token may act for another user than the one who logged in
@@ -68,8 +70,8 @@ func (p *Plan) correctRecords(records []*pendingRecord) {
 	}
 }
 
-// splitMachines sorts the record's machines into r.Machines, which have the order, and r.Missed, which do not.
-func (r *pendingRecord) splitMachines(hasOrder func(*PendingOrder) bool) {
+// partitionMachines sorts the record's machines into r.Machines, which have the order, and r.Missed, which do not.
+func (r *pendingRecord) partitionMachines(hasOrder func(*PendingOrder) bool) {
 	r.Machines = nil
 	r.Missed = nil
 	for _, po := range r.pending {
@@ -83,11 +85,11 @@ func (r *pendingRecord) splitMachines(hasOrder func(*PendingOrder) bool) {
 
 // writeRecord writes a record, or removes it if it has no machine. A failure does not stop the submission.
 func (p *Plan) writeRecord(r *pendingRecord) {
-	write := p.by.Store.keepRecord
+	write := p.client.Store.saveRecord
 	if len(r.Machines) == 0 {
-		write = p.by.Store.dropRecord
+		write = p.client.Store.deleteRecord
 	}
 	if err := write(r.LocalRecord); err != nil {
-		p.by.Progress.Notef("fleet: cannot save this batch's command, so you cannot view or retry it later: %s", err)
+		p.client.Progress.Notef("fleet: cannot save this batch's command, so you cannot view or retry it later: %s", err)
 	}
 }

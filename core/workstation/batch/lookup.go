@@ -17,33 +17,33 @@ import (
 	"fleet.example/fleet/core/workstation/lookup"
 )
 
-// IDForm describes a valid ID of an order or a batch.
-const IDForm = "it must have 1 to 64 characters of A-Z a-z 0-9 . _ - and begin with a letter or digit"
+// IDFormatHelp describes a valid ID of an order or a batch.
+const IDFormatHelp = "it must have 1 to 64 characters of A-Z a-z 0-9 . _ - and begin with a letter or digit"
 
-// Reference is a parsed ORDER argument, which has the form [MACHINE/][USER:]ID.
-type Reference struct{ Machine, Person, Id string }
+// OrderRef is a parsed ORDER argument, which has the form [MACHINE/][USER:]ID.
+type OrderRef struct{ Machine, Person, ID string }
 
-// ParseReference parses an ORDER argument.
-func ParseReference(word string) (Reference, error) {
-	ref := Reference{Id: word}
-	if machine, rest, named := strings.Cut(ref.Id, "/"); named {
-		if err := lookup.CheckWord(machine); err != nil {
+// ParseOrderRef parses an ORDER argument.
+func ParseOrderRef(word string) (OrderRef, error) {
+	ref := OrderRef{ID: word}
+	if machine, rest, named := strings.Cut(ref.ID, "/"); named {
+		if err := lookup.CheckNameOrID(machine); err != nil {
 			return ref, err
 		}
 		ref.Machine = machine
-		ref.Id = rest
+		ref.ID = rest
 	}
 
-	if person, rest, named := strings.Cut(ref.Id, ":"); named {
+	if person, rest, named := strings.Cut(ref.ID, ":"); named {
 		if err := wire.CheckName(person); err != nil {
 			return ref, fault.Usagef("invalid user name %q: %s", person, err)
 		}
 		ref.Person = person
-		ref.Id = rest
+		ref.ID = rest
 	}
 
-	if !wire.IsOrderID(ref.Id) {
-		return ref, fault.Usagef("invalid order ID %q: %s", ref.Id, IDForm)
+	if !wire.IsOrderID(ref.ID) {
+		return ref, fault.Usagef("invalid order ID %q: %s", ref.ID, IDFormatHelp)
 	}
 
 	return ref, nil
@@ -56,8 +56,8 @@ type Finder struct {
 	Store    *Store
 	Results  Results
 	Progress Printer
-	// KnownPerson caches the result of Person. A caller that already knows the name can set it to save a request.
-	KnownPerson string
+	// CachedPerson caches the result of Person. A caller that already knows the name can set it to save a request.
+	CachedPerson string
 }
 
 // NewFinder returns a Finder for a plane.
@@ -69,16 +69,16 @@ func NewFinder(p *localstate.Plane, client *planeclient.Client, progress Printer
 // Person returns the user name under which the plane stores the caller's orders. For a token, that is the token's
 // owner. An older plane does not reveal the owner, so Person then returns the token's name.
 func (f *Finder) Person(ctx context.Context) (string, error) {
-	if f.KnownPerson != "" {
-		return f.KnownPerson, nil
+	if f.CachedPerson != "" {
+		return f.CachedPerson, nil
 	}
 	who, err := f.Client.Whoami(ctx)
-	f.KnownPerson = cmp.Or(who.Person, who.Name)
-	return f.KnownPerson, err
+	f.CachedPerson = cmp.Or(who.Person, who.Name)
+	return f.CachedPerson, err
 }
 
-// Found holds the orders that an ORDER argument refers to.
-type Found struct {
+// FoundOrders holds the orders that an ORDER argument refers to.
+type FoundOrders struct {
 	// Name is the ORDER argument to use for these orders in hints.
 	Name string
 	// Batch is nil if the argument names one machine's order, or orders that were not submitted as a batch.
@@ -86,28 +86,28 @@ type Found struct {
 	// Orders has one order per machine, sorted by machine name. Argv is filled in if this workstation has a record of
 	// the command.
 	Orders []wire.OrderRecord
-	// AsBatch makes Single return false even if there is only one order, so that it is treated as a batch.
+	// AsBatch makes IsSingleOrder return false even if there is only one order, so that it is treated as a batch.
 	AsBatch bool
 }
 
-// Single reports whether the argument stands for exactly one order.
-func (f *Found) Single() bool { return len(f.Orders) == 1 && !f.AsBatch }
+// IsSingleOrder reports whether the argument stands for exactly one order.
+func (f *FoundOrders) IsSingleOrder() bool { return len(f.Orders) == 1 && !f.AsBatch }
 
 // Find looks up an ORDER argument.
-func (f *Finder) Find(ctx context.Context, word string) (*Found, error) {
-	ref, err := ParseReference(word)
+func (f *Finder) Find(ctx context.Context, word string) (*FoundOrders, error) {
+	ref, err := ParseOrderRef(word)
 	if err != nil {
 		return nil, err
 	}
 
-	found := &Found{Name: word}
+	found := &FoundOrders{Name: word}
 	if ref.Machine != "" {
-		o, err := f.OnMachine(ctx, ref)
+		o, err := f.FindOnMachine(ctx, ref)
 		if err != nil {
 			return nil, err
 		}
 		found.Orders = []wire.OrderRecord{o}
-	} else if found.Batch, found.Orders, err = f.onAllMachines(ctx, ref); err != nil {
+	} else if found.Batch, found.Orders, err = f.findOnAllMachines(ctx, ref); err != nil {
 		return nil, err
 	}
 
@@ -132,9 +132,9 @@ func (f *Finder) Machines(orders []wire.OrderRecord) ([]lookup.Machine, error) {
 	return lookup.WithLinks(f.Plane, machines)
 }
 
-// onAllMachines returns the batch that a reference names with its current orders, or else the orders with that ID.
-func (f *Finder) onAllMachines(ctx context.Context, ref Reference) (*wire.Batch, []wire.OrderRecord, error) {
-	batch, err := f.Batch(ctx, ref)
+// findOnAllMachines returns the batch that a reference names with its current orders, or else the orders with that ID.
+func (f *Finder) findOnAllMachines(ctx context.Context, ref OrderRef) (*wire.Batch, []wire.OrderRecord, error) {
+	batch, err := f.FindBatch(ctx, ref)
 	if err != nil {
 		return nil, nil, err
 	}
@@ -144,21 +144,21 @@ func (f *Finder) onAllMachines(ctx context.Context, ref Reference) (*wire.Batch,
 		return batch, orders, err
 	}
 
-	orders, err := f.Results.Orders(ctx, wire.OrderFilter{ID: ref.Id, Submitter: ref.Person})
+	orders, err := f.Results.Orders(ctx, wire.OrderFilter{ID: ref.ID, Submitter: ref.Person})
 	if err != nil {
 		return nil, nil, err
 	}
 	if len(orders) == 0 {
-		return nil, nil, fault.New(fault.NotFound, wire.CodeNotFound, "no order %q", ref.Id).WithSteps(remedy.Inspect("to list the orders", "order", "ls"))
+		return nil, nil, fault.New(fault.NotFound, wire.CodeNotFound, "no order %q", ref.ID).WithSteps(remedy.Inspect("to list the orders", "order", "ls"))
 	}
 
-	orders, err = f.ofOnePerson(ctx, ref, orders)
+	orders, err = f.filterBySubmitter(ctx, ref, orders)
 	return nil, orders, err
 }
 
-// Batch returns the batch that a reference names, or nil if there is none.
-func (f *Finder) Batch(ctx context.Context, ref Reference) (*wire.Batch, error) {
-	batches, err := f.Client.Batches(ctx, ref.Id)
+// FindBatch returns the batch that a reference names, or nil if there is none.
+func (f *Finder) FindBatch(ctx context.Context, ref OrderRef) (*wire.Batch, error) {
+	batches, err := f.Client.Batches(ctx, ref.ID)
 	if err != nil && fault.Of(err).Code != planeclient.CodeNoBatches {
 		return nil, err
 	}
@@ -184,17 +184,17 @@ func (f *Finder) Batch(ctx context.Context, ref Reference) (*wire.Batch, error) 
 
 // Submitter returns the user who owns the batch that a reference names. That differs from ref.Person if ref.Person is
 // empty or is the name of a job. If there is no such batch, it returns ref.Person.
-func (f *Finder) Submitter(ctx context.Context, ref Reference) (string, error) {
-	batch, err := f.Batch(ctx, ref)
+func (f *Finder) Submitter(ctx context.Context, ref OrderRef) (string, error) {
+	batch, err := f.FindBatch(ctx, ref)
 	if batch == nil {
 		return ref.Person, err
 	}
 	return batch.Submitter, nil
 }
 
-// ofOnePerson keeps only the orders from the user whom the reference means. Different users can submit orders with the
+// filterBySubmitter keeps only the orders from the user whom the reference means. Different users can submit orders with the
 // same ID.
-func (f *Finder) ofOnePerson(ctx context.Context, ref Reference, orders []wire.OrderRecord) ([]wire.OrderRecord, error) {
+func (f *Finder) filterBySubmitter(ctx context.Context, ref OrderRef, orders []wire.OrderRecord) ([]wire.OrderRecord, error) {
 	var submitters []string
 	for _, o := range orders {
 		submitters = append(submitters, o.Submitter)
@@ -205,7 +205,7 @@ func (f *Finder) ofOnePerson(ctx context.Context, ref Reference, orders []wire.O
 
 // chooseSubmitter decides whose order or batch a reference means: the user that it names, or else the only submitter,
 // or else the caller. Otherwise the reference is ambiguous.
-func (f *Finder) chooseSubmitter(ctx context.Context, ref Reference, submitters []string) (string, error) {
+func (f *Finder) chooseSubmitter(ctx context.Context, ref OrderRef, submitters []string) (string, error) {
 	submitters = slices.Compact(slices.Sorted(slices.Values(submitters)))
 	switch {
 	case ref.Person != "" || len(submitters) == 0:
@@ -219,19 +219,19 @@ func (f *Finder) chooseSubmitter(ctx context.Context, ref Reference, submitters 
 		return caller, err
 	}
 
-	example := submitters[0] + ":" + ref.Id
+	example := submitters[0] + ":" + ref.ID
 	if ref.Machine != "" {
 		example = ref.Machine + "/" + example
 	}
 
-	return "", fault.New(fault.Usage, "ambiguous", "%d users have submitted %q: %s", len(submitters), ref.Id, phrase.JoinNames(submitters)).
+	return "", fault.New(fault.Usage, "ambiguous", "%d users have submitted %q: %s", len(submitters), ref.ID, phrase.JoinNames(submitters)).
 		WithSteps(remedy.Fix("specify the user too, for example " + printable.Shell(example)))
 }
 
-// OnMachine returns the order that MACHINE/ID names: the machine's current order in a batch with this ID, or else its
+// FindOnMachine returns the order that MACHINE/ID names: the machine's current order in a batch with this ID, or else its
 // order with this ID.
-func (f *Finder) OnMachine(ctx context.Context, ref Reference) (wire.OrderRecord, error) {
-	machine, err := f.OrderMachine(ctx, ref.Machine)
+func (f *Finder) FindOnMachine(ctx context.Context, ref OrderRef) (wire.OrderRecord, error) {
+	machine, err := f.ResolveMachineID(ctx, ref.Machine)
 	if err != nil {
 		return wire.OrderRecord{}, err
 	}
@@ -242,23 +242,23 @@ func (f *Finder) OnMachine(ctx context.Context, ref Reference) (wire.OrderRecord
 		}
 	}
 
-	exact, exactErr := f.Results.Order(ctx, machine, ref.Id)
+	exact, exactErr := f.Results.Order(ctx, machine, ref.ID)
 	if exactErr != nil && fault.Of(exactErr).Exit != fault.NotFound {
 		return exact, exactErr
 	}
 	if exactErr == nil && ref.Person != "" && exact.Submitter != ref.Person {
-		exactErr = fault.New(fault.NotFound, wire.CodeNotFound, "%s has no order %q from %s", ref.Machine, ref.Id, ref.Person)
+		exactErr = fault.New(fault.NotFound, wire.CodeNotFound, "%s has no order %q from %s", ref.Machine, ref.ID, ref.Person)
 	}
-	if exactErr == nil && exact.Batch != ref.Id {
+	if exactErr == nil && exact.Batch != ref.ID {
 		return exact, nil
 	}
 
-	current, err := f.Results.Orders(ctx, wire.OrderFilter{Machine: machine, Batch: ref.Id, Submitter: ref.Person})
+	current, err := f.Results.Orders(ctx, wire.OrderFilter{Machine: machine, Batch: ref.ID, Submitter: ref.Person})
 	if err != nil && fault.Of(err).Exit != fault.Usage { // a plane without batches refuses the filter
 		return exact, err
 	}
 
-	current, err = f.ofOnePerson(ctx, ref, current)
+	current, err = f.filterBySubmitter(ctx, ref, current)
 	if err != nil || len(current) == 0 {
 		return exact, cmp.Or(err, exactErr)
 	}
@@ -266,9 +266,9 @@ func (f *Finder) OnMachine(ctx context.Context, ref Reference) (wire.OrderRecord
 	return current[0], nil
 }
 
-// Describe returns the found orders as a wire.Batch for printing. It recomputes the counts from the orders rather than
+// BatchSummary returns the found orders as a wire.Batch for printing. It recomputes the counts from the orders rather than
 // using the plane's, so that the two always agree.
-func (f *Finder) Describe(found *Found) wire.Batch {
+func (f *Finder) BatchSummary(found *FoundOrders) wire.Batch {
 	var b wire.Batch
 	if found.Batch != nil {
 		b = *found.Batch

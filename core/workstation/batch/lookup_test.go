@@ -12,19 +12,19 @@ func FuzzReference(f *testing.F) {
 	}
 
 	f.Fuzz(func(t *testing.T, word string) {
-		ref, err := ParseReference(word)
+		ref, err := ParseOrderRef(word)
 		if err != nil {
 			return
 		}
 
-		again := ref.Id
+		again := ref.ID
 		if ref.Person != "" {
 			again = ref.Person + ":" + again
 		}
 		if ref.Machine != "" {
 			again = ref.Machine + "/" + again
 		}
-		if again != word || !wire.IsOrderID(ref.Id) {
+		if again != word || !wire.IsOrderID(ref.ID) {
 			t.Errorf("%q is read as %+v", word, ref)
 		}
 	})

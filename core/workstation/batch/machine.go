@@ -11,15 +11,15 @@ import (
 	"fleet.example/fleet/core/workstation/lookup"
 )
 
-// OrderMachine resolves a MACHINE argument to an ID. If the argument is already an ID, it skips the lookup,
+// ResolveMachineID resolves a MACHINE argument to an ID. If the argument is already an ID, it skips the lookup,
 // which would fail for a deleted machine. For a prefix, it prints the full name.
-func (f *Finder) OrderMachine(ctx context.Context, word string) (string, error) {
+func (f *Finder) ResolveMachineID(ctx context.Context, word string) (string, error) {
 	if wire.IsMachineID(word) {
 		return word, nil
 	}
 	m, err := machineForOrders(ctx, f.Plane, f.Client, word)
 	if err == nil && word != m.Name {
-		f.Progress.Notef("fleet: %s resolves to %s", word, m.Label())
+		f.Progress.Notef("fleet: %s resolves to %s", word, m.DisplayName())
 	}
 	return m.ID, err
 }
@@ -27,7 +27,7 @@ func (f *Finder) OrderMachine(ctx context.Context, word string) (string, error) 
 // machineForOrders resolves a MACHINE argument at the plane. A token that has only the scope "order" cannot look up
 // machines. With such a token, the argument must be an exact name or ID that this workstation knows.
 func machineForOrders(ctx context.Context, p *localstate.Plane, client *planeclient.Client, word string) (lookup.Machine, error) {
-	l, addressed, local := p.Machines().FindWithAudienceKey(word)
+	l, addressed, local := p.MachineKeys().FindWithAudienceKey(word)
 	// If this workstation knows the name, require an exact match, so that the plane cannot treat the name as a prefix of
 	// another machine's name (R37).
 	m, err := lookup.AtPlane(ctx, client, word, addressed || local != nil)
@@ -53,7 +53,7 @@ func machineForOrders(ctx context.Context, p *localstate.Plane, client *planecli
 // reassign a name to another machine. FindMachine therefore returns an error if this workstation knows the machine by
 // another name.
 func (f *Finder) FindMachine(ctx context.Context, word string) (lookup.Machine, error) {
-	stored, err := lookup.Stored(f.Plane, word)
+	stored, err := lookup.FromLocalState(f.Plane, word)
 	if err != nil {
 		return lookup.Machine{}, err
 	}
@@ -70,7 +70,7 @@ func (f *Finder) FindMachine(ctx context.Context, word string) (lookup.Machine, 
 		return m, err
 	}
 
-	a, err := f.Plane.Machines().AudienceKey(m.ID)
+	a, err := f.Plane.MachineKeys().AudienceKey(m.ID)
 	if err != nil {
 		return m, err
 	}

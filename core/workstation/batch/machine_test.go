@@ -18,7 +18,7 @@ import (
 func TestNameOnPlaneMustMatchWorkstation(t *testing.T) { // R37, R48
 	for known, want := range map[string]bool{"web": true, "db": false} {
 		r := newResults(t)
-		r.must(r.plane.Machines().KeepAudienceKey(r.machine, localstate.AudienceKey{Name: known}))
+		r.must(r.plane.MachineKeys().SaveAudienceKey(r.machine, localstate.AudienceKey{Name: known}))
 		listed := wire.Machines{Schema: wire.SchemaMachines, Machines: []wire.Machine{{ID: r.machine, Name: "web"}}}
 		c := &Client{Finder: &Finder{Plane: r.plane, Client: clientOfPlane(t, listed)}}
 		m, findErr := c.FindMachine(t.Context(), "web")
@@ -31,7 +31,7 @@ func TestNameOnPlaneMustMatchWorkstation(t *testing.T) { // R37, R48
 
 func TestPerMachineFileRequiresConfirmedMachine(t *testing.T) { // R7, R48
 	r := newResults(t)
-	r.must(r.plane.Machines().KeepAudienceKey(r.machine, localstate.AudienceKey{Name: "web"}))
+	r.must(r.plane.MachineKeys().SaveAudienceKey(r.machine, localstate.AudienceKey{Name: "web"}))
 	for label, want := range map[string]bool{"site": true, naming.UnconfirmedLabel: false} {
 		c := &Client{Finder: &Finder{Plane: r.plane}, AssumedLabels: map[string]map[string]string{r.machine: {label: "x"}}}
 		if _, err := c.ReceiverOf(lookup.Machine{ID: r.machine, Name: "web"}, order.AudienceKey{}, true); (err == nil) != want {
@@ -44,10 +44,10 @@ func TestSkippedMachineGetsNoOrder(t *testing.T) { // R48
 	r := newResults(t)
 	key, err := order.NewKey()
 	r.must(err)
-	r.must(r.plane.Machines().KeepAudienceKey(r.machine, localstate.AudienceKey{Value: strings.Repeat("a1", 32) + "." + key.Recipient()}))
+	r.must(r.plane.MachineKeys().SaveAudienceKey(r.machine, localstate.AudienceKey{Value: strings.Repeat("a1", 32) + "." + key.Recipient()}))
 	c := &Client{Finder: &Finder{Plane: r.plane}}
 	for _, want := range []error{nil, errors.New("disputed label")} {
-		if _, err := c.findAudienceKey(t.Context(), lookup.Machine{ID: r.machine, LeftOut: want}); !errors.Is(err, want) {
+		if _, err := c.findAudienceKey(t.Context(), lookup.Machine{ID: r.machine, SkipErr: want}); !errors.Is(err, want) {
 			t.Errorf("got %v, want %v", err, want)
 		}
 	}
@@ -57,7 +57,7 @@ func TestRetryRequiresSignersAccessToMachines(t *testing.T) { // R52
 	for _, outside := range [][]string{nil, {"web"}} {
 		job := &Job{}
 		job.Work.Argv = []wire.Exact{"true"}
-		rights := signerRights{key: &wire.Signer{}, outside: outside}
+		rights := signerRights{key: &wire.Signer{}, inaccessibleMachines: outside}
 		if err := rights.confine(job, time.Now()); (err == nil) != (outside == nil) {
 			t.Errorf("no access to %v: got %v", outside, err)
 		}
@@ -68,7 +68,7 @@ func TestPerMachineFileRequiresUniqueName(t *testing.T) { // R48
 	for otherName, want := range map[string]string{"db": "", "web": localstate.CodeNameTaken} {
 		id := wire.NewMachineID()
 		p := statetest.InTeam(t, wire.Machine{ID: id, Name: "web"}, wire.Machine{ID: wire.NewMachineID(), Name: otherName})
-		if err := p.Machines().KeepAudienceKey(id, localstate.AudienceKey{Name: "web"}); err != nil {
+		if err := p.MachineKeys().SaveAudienceKey(id, localstate.AudienceKey{Name: "web"}); err != nil {
 			t.Fatal(err)
 		}
 

@@ -60,7 +60,7 @@ func laterOf(x, y time.Time) time.Time {
 }
 
 // The offsets of all time zones lie between these two.
-const westmost, eastmost = -12 * time.Hour, 14 * time.Hour
+const minUTCOffset, maxUTCOffset = -12 * time.Hour, 14 * time.Hour
 
 // mayOpenBetween reports whether the window could be open at some point between two times. If the machine's UTC offset
 // is unknown, it reports whether that is so in any time zone.
@@ -68,32 +68,32 @@ func (w MachineWindow) mayOpenBetween(start, end time.Time) bool {
 	if opens, known := w.NextOpening(start); known {
 		return opens.Before(end)
 	}
-	return w.Window.OpensIn(start.UTC().Add(westmost)) < end.Sub(start)+eastmost-westmost
+	return w.Window.OpensIn(start.UTC().Add(minUTCOffset)) < end.Sub(start)+maxUTCOffset-minUTCOffset
 }
 
-// labelsOf returns the labels that the team has signed for a machine.
-func (c *Client) labelsOf(machine string) (map[string]string, error) {
+// signedLabels returns the labels that the team has signed for a machine.
+func (c *Client) signedLabels(machine string) (map[string]string, error) {
 	if labels, assumed := c.AssumedLabels[machine]; assumed {
 		return labels, nil
 	}
-	entry, err := c.Plane.Entries().Get(machine)
+	entry, err := c.Plane.TeamEntries().Get(machine)
 	return entry.Labels, err
 }
 
-// hasLabelWindow reports whether a machine's fleet.window label is relevant to this job. Outside releases, it is
+// usesLabelWindow reports whether a machine's fleet.window label is relevant to this job. Outside releases, it is
 // relevant only to a reboot that is not a repair. For a release, the planner has already decided per machine.
-func (j *Job) hasLabelWindow(machine string) bool {
+func (j *Job) usesLabelWindow(machine string) bool {
 	w := &j.Work
 	if w.Release != nil {
-		return j.LabelWindows[machine]
+		return j.UsesLabelWindow[machine]
 	}
 	return w.Phases != nil && w.Phases.Reboot && !w.Repair
 }
 
-// hasOwnWindow reports whether the job's window overrides the machines' fleet.window labels. It does if the window
-// comes from --window, or from the batch that the job retries. It is always false for a release, where Job.LabelWindows
+// overridesLabelWindow reports whether the job's window overrides the machines' fleet.window labels. It does if the window
+// comes from --window, or from the batch that the job retries. It is always false for a release, where Job.UsesLabelWindow
 // decides.
-func (j *Job) hasOwnWindow() bool {
+func (j *Job) overridesLabelWindow() bool {
 	return j.Work.Release == nil && (j.WindowChosen || !j.Work.Window.IsZero())
 }
 
@@ -101,23 +101,23 @@ func (j *Job) hasOwnWindow() bool {
 // invalid.
 func (p *Plan) readWindowLabels() error {
 	for _, po := range p.Pending {
-		if po.LeftOut != nil || !po.job.hasLabelWindow(po.ID) {
+		if po.SkipErr != nil || !po.job.usesLabelWindow(po.ID) {
 			continue
 		}
 
-		labels, err := p.by.labelsOf(po.ID)
+		labels, err := p.client.signedLabels(po.ID)
 		if err != nil {
 			return err
 		}
 
-		if po.job.hasOwnWindow() {
-			po.overridesLabel = releasestate.OverridesWindow(labels, po.job.Work.Window)
+		if po.job.overridesLabelWindow() {
+			po.overridesLabelWindow = releasestate.OverridesWindow(labels, po.job.Work.Window)
 			continue
 		}
 
 		if po.labelWindow, err = releasestate.Window(labels); err != nil {
-			po.LeftOut = fault.New(fault.Refused, CodeWindowUnusable, "no order was created because the machine has an invalid %s", err).
-				WithSteps(remedy.Fix("", "label", po.Label(), releasestate.WindowLabel+"=WINDOW").WithPlaceholder())
+			po.SkipErr = fault.New(fault.Refused, CodeWindowUnusable, "no order was created because the machine has an invalid %s", err).
+				WithSteps(remedy.Fix("", "label", po.DisplayName(), releasestate.WindowLabel+"=WINDOW").WithPlaceholder())
 		}
 	}
 
@@ -148,13 +148,13 @@ func (p *Plan) checkWindows(now time.Time) {
 		if po.Err != nil || !po.job.Work.CarriesFiles() {
 			continue
 		}
-		if _, builtIn := p.by.Depot.BuiltIn(); !builtIn {
-			po.Err = po.checkOpensBefore(latestExpiry(now.Add(bucketURLLifetime), now), now, nearerToWindow)
+		if _, builtIn := p.client.Depot.BuiltIn(); !builtIn {
+			po.Err = po.checkOpensBefore(latestExpiry(now.Add(bucketURLLifetime), now), now, submitLaterAdvice)
 		}
 	}
 }
 
-const nearerToWindow = "an order with files expires when its bucket URLs do, so run the command again closer to the window"
+const submitLaterAdvice = "an order with files expires when its bucket URLs do, so run the command again closer to the window"
 
 func (po *PendingOrder) checkOpensBefore(expires, now time.Time, advice string) error {
 	w, notBefore := po.Window(), po.job.Work.NotBefore
@@ -170,24 +170,24 @@ func (po *PendingOrder) checkOpensBefore(expires, now time.Time, advice string) 
 // has its own window.
 func (p *Plan) OverriddenWindows() (names []string) {
 	for _, po := range withoutError(p.Pending) {
-		if po.overridesLabel {
-			names = append(names, po.Label())
+		if po.overridesLabelWindow {
+			names = append(names, po.DisplayName())
 		}
 	}
 	return names
 }
 
-// noteLabelWindows tells the user which machines will wait for their fleet.window label before rebooting. It skips
+// printLabelWindows tells the user which machines will wait for their fleet.window label before rebooting. It skips
 // releases, whose plan already shows that.
-func (p *Plan) noteLabelWindows() {
+func (p *Plan) printLabelWindows() {
 	names := map[string][]string{}
 	for _, po := range withoutError(p.Pending) {
 		if !po.labelWindow.IsZero() && po.job.Work.Release == nil {
 			words := po.Window().Describe(po.job.Work.NotBefore)
-			names[words] = append(names[words], po.Label())
+			names[words] = append(names[words], po.DisplayName())
 		}
 	}
 	for _, words := range slices.Sorted(maps.Keys(names)) {
-		p.by.Progress.Notef("fleet: %s: %s is %s; --window any overrides it", phrase.JoinNames(names[words]), releasestate.WindowLabel, words)
+		p.client.Progress.Notef("fleet: %s: %s is %s; --window any overrides it", phrase.JoinNames(names[words]), releasestate.WindowLabel, words)
 	}
 }

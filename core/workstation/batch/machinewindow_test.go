@@ -29,7 +29,7 @@ func TestWindowMustOpenBeforeBucketURLsExpire(t *testing.T) {
 	// An order with files in a bucket lasts six days, so from this time on it ends on Sunday at 02:00, as the window opens.
 	monday := time.Date(2027, 1, 4, 2, 0, 0, 0, time.UTC)
 	const month = 30 * 24 * time.Hour
-	files := []orderspec.FileName{orderspec.LastName("build")}
+	files := []orderspec.FileName{orderspec.BaseName("build")}
 	bucket := new(localstate.Depot)
 
 	builtIn := &localstate.Depot{Storage: depot.BuiltIn{}}
@@ -39,8 +39,8 @@ func TestWindowMustOpenBeforeBucketURLsExpire(t *testing.T) {
 		now   time.Time
 		hint  string // empty if the machine gets its order
 	}{
-		"files in a bucket":   {bucket, orderspec.Work{Files: files, Lifetime: month}, monday, nearerToWindow},
-		"--fetch to a bucket": {bucket, orderspec.Work{Fetch: []wire.Exact{"log"}, Lifetime: month}, monday, nearerToWindow},
+		"files in a bucket":   {bucket, orderspec.Work{Files: files, Lifetime: month}, monday, submitLaterAdvice},
+		"--fetch to a bucket": {bucket, orderspec.Work{Fetch: []wire.Exact{"log"}, Lifetime: month}, monday, submitLaterAdvice},
 		"a minute later":      {bucket, orderspec.Work{Files: files, Lifetime: month}, monday.Add(time.Minute), ""},
 		"no files":            {bucket, orderspec.Work{Lifetime: month}, monday, ""},
 		"the built-in depot":  {builtIn, orderspec.Work{Files: files, Lifetime: month}, monday, ""},
@@ -48,7 +48,7 @@ func TestWindowMustOpenBeforeBucketURLsExpire(t *testing.T) {
 	} {
 		t.Run(name, func(t *testing.T) {
 			po := &PendingOrder{job: &Job{Work: test.work}, labelWindow: "sun 02:00-04:00", utcOffset: "+00:00"}
-			p := &Plan{Pending: []*PendingOrder{po}, by: &Client{Depot: test.depot}}
+			p := &Plan{Pending: []*PendingOrder{po}, client: &Client{Depot: test.depot}}
 			p.checkWindows(test.now)
 			switch f := fault.Of(po.Err); {
 			case test.hint == "" && f != nil:
@@ -63,13 +63,13 @@ func TestWindowMustOpenBeforeBucketURLsExpire(t *testing.T) {
 func TestOlderProgramGetsNoOrderWithoutItsWindow(t *testing.T) {
 	for feature, window := range map[string]wire.DailyWindow{wire.FeatureWindows: "02:00-04:00", wire.FeatureWeekdays: "sun"} {
 		lacks := planeclient.MissingFeatureSet{feature: true}
-		labelled := &PendingOrder{job: new(Job), lacks: lacks, labelWindow: window}
-		other := &PendingOrder{job: labelled.job, lacks: lacks}
+		labelled := &PendingOrder{job: new(Job), missingFeatures: lacks, labelWindow: window}
+		other := &PendingOrder{job: labelled.job, missingFeatures: lacks}
 		p := &Plan{Pending: []*PendingOrder{labelled, other}}
-		if err := checkAgents(p.Pending); err != nil || fault.CodeOf(labelled.LeftOut) != tooold.CodeAgent || other.LeftOut != nil {
-			t.Errorf("an agent without %s: %v, %v and %v", feature, err, labelled.LeftOut, other.LeftOut)
+		if err := checkAgentFeatures(p.Pending); err != nil || fault.CodeOf(labelled.SkipErr) != tooold.CodeAgent || other.SkipErr != nil {
+			t.Errorf("an agent without %s: %v, %v and %v", feature, err, labelled.SkipErr, other.SkipErr)
 		}
-		if p.markOlder(planeclient.MissingFeatures{Plane: lacks}, false) == nil {
+		if p.markMissingFeatures(planeclient.MissingFeatures{Plane: lacks}, false) == nil {
 			t.Errorf("a plane without %s gets the orders", feature)
 		}
 	}

@@ -14,36 +14,36 @@ type Target struct {
 	Order wire.OrderRecord
 	// Err is set if the machine has no order that can run. Order is then used only for JSON output.
 	Err error
-	// Named is true if Printer.NameFailures already printed Err.
-	Named bool
+	// ErrPrinted is true if Printer.PrintFailures already printed Err.
+	ErrPrinted bool
 	// NoUpload is true if the machine will not upload its output to the depot.
 	NoUpload bool
-	// Earlier is true if this command resubmitted an order that had already started.
-	Earlier bool
+	// AlreadyStarted is true if this command resubmitted an order that had already started.
+	AlreadyStarted bool
 
 	responseLost bool
 }
 
-// MayHaveRun returns the error for an order whose outcome is unknown because the plane was restored from a backup.
-func MayHaveRun(o wire.OrderRecord) error {
+// MayHaveRunError returns the error for an order whose outcome is unknown because the plane was restored from a backup.
+func MayHaveRunError(o wire.OrderRecord) error {
 	name := phrase.OrderName(o)
 	return fault.New(fault.Failure, o.Code,
 		"order %s may have run: the plane was restored from a backup, and the machine has not reported the outcome yet", name).
 		WithSteps(remedy.Inspect("the plane will ask the machine at its next check-in; to see the result", "order", "show", name))
 }
 
-// NotBegun returns an error if the plane cancelled the order because too many others in its batch failed, and nil
+// NotBegunError returns an error if the plane cancelled the order because too many others in its batch failed, and nil
 // otherwise.
-func NotBegun(o wire.OrderRecord) error {
+func NotBegunError(o wire.OrderRecord) error {
 	if o.State != wire.OrderCancelled || o.Code != wire.OrderBatchFailed {
 		return nil
 	}
 	return fault.New(fault.NotYet, wire.StatusNotBegun, "not begun: the plane cancelled the order because too many machines failed")
 }
 
-// Interrupted returns the error for when the user interrupts fleet while it waits for results. "what" is "batch" or
+// InterruptedWaitError returns the error for when the user interrupts fleet while it waits for results. "what" is "batch" or
 // "order", and "name" identifies it in the hints.
-func Interrupted(what, name string) error {
+func InterruptedWaitError(what, name string) error {
 	return fault.New(fault.Interrupted, fault.CodeCanceled, "interrupted; the %s was not cancelled", what).
 		WithSteps(
 			remedy.Inspect("to follow it", "order", "wait", name),

@@ -22,17 +22,17 @@ type featureNeed struct {
 	feature string
 	flags   string // for the error
 	usedBy  func(*orderspec.Work) bool
-	// leavesOut says what happens if an agent is too old. If true, only that machine is skipped. If false, nothing is
+	// skipsOldAgents says what happens if an agent is too old. If true, only that machine is skipped. If false, nothing is
 	// submitted.
-	leavesOut bool
+	skipsOldAgents bool
 }
 
 // featureNeeds lists the flags that need a newer agent or plane. The first unmet row determines the error message.
 var featureNeeds = []featureNeed{
 	// One old agent must not block a release for everyone. That machine can catch up after it is updated.
-	{feature: wire.FeatureReleases, flags: "releases", leavesOut: true, usedBy: func(w *orderspec.Work) bool { return w.Release != nil }},
-	{feature: wire.FeatureWindows, flags: "--window or fleet.window", leavesOut: true, usedBy: func(w *orderspec.Work) bool { return !w.Window.IsZero() }},
-	{feature: wire.FeatureWeekdays, flags: "a window with weekdays", leavesOut: true, usedBy: func(w *orderspec.Work) bool { return w.Window.HasWeekdays() }},
+	{feature: wire.FeatureReleases, flags: "releases", skipsOldAgents: true, usedBy: func(w *orderspec.Work) bool { return w.Release != nil }},
+	{feature: wire.FeatureWindows, flags: "--window or fleet.window", skipsOldAgents: true, usedBy: func(w *orderspec.Work) bool { return !w.Window.IsZero() }},
+	{feature: wire.FeatureWeekdays, flags: "a window with weekdays", skipsOldAgents: true, usedBy: func(w *orderspec.Work) bool { return w.Window.HasWeekdays() }},
 	{feature: wire.FeatureReleases, flags: "--each", usedBy: func(w *orderspec.Work) bool { return w.Each != "" || w.GuardFiles }},
 	{feature: wire.FeaturePhases, flags: "--verify, --within, --soak, --undo or --reboot", usedBy: func(w *orderspec.Work) bool { return w.Phases != nil }},
 }
@@ -52,66 +52,66 @@ func (po *PendingOrder) unmetNeed(lacks func(feature string) bool) *featureNeed 
 	return nil
 }
 
-// Lacks reports whether, according to the plane, the machine's agent is missing a feature from wire.OrderFeatures.
-func (po *PendingOrder) Lacks(feature string) bool { return po.lacks[feature] }
+// LacksFeature reports whether, according to the plane, the machine's agent is missing a feature from wire.OrderFeatures.
+func (po *PendingOrder) LacksFeature(feature string) bool { return po.missingFeatures[feature] }
 
-// readOlder asks the plane which features it and the agents are missing, and records that in the plan.
-func (p *Plan) readOlder(ctx context.Context) error {
+// fetchMissingFeatures asks the plane which features it and the agents are missing, and records that in the plan.
+func (p *Plan) fetchMissingFeatures(ctx context.Context) error {
 	ids := make([]string, len(p.Pending))
 	for i, po := range p.Pending {
 		ids[i] = po.ID
 	}
-	older, err := p.by.Client.MissingFeatures(ctx, ids)
+	older, err := p.client.Client.MissingFeatures(ctx, ids)
 	olderPlane := fault.CodeOf(err) == planeclient.CodeNoBatches
 	if err != nil && !olderPlane {
 		return err
 	}
-	return p.markOlder(older, olderPlane)
+	return p.markMissingFeatures(older, olderPlane)
 }
 
-// markOlder records which features the plane and each agent are missing. It returns an error if the plane is too old
+// markMissingFeatures records which features the plane and each agent are missing. It returns an error if the plane is too old
 // for one of the orders. "olderPlane" means that the plane does not support batches at all.
-func (p *Plan) markOlder(older planeclient.MissingFeatures, olderPlane bool) error {
-	p.olderPlane = olderPlane
+func (p *Plan) markMissingFeatures(older planeclient.MissingFeatures, olderPlane bool) error {
+	p.planePredatesBatches = olderPlane
 	planeLacks := func(feature string) bool { return olderPlane || older.Plane[feature] }
-	p.keepsAbout = !planeLacks(wire.FeatureReleases)
+	p.planeAcceptsAbout = !planeLacks(wire.FeatureReleases)
 
 	for _, po := range p.Pending {
 		if need := po.unmetNeed(planeLacks); need != nil {
 			return tooold.Plane("for " + need.flags + "; nothing was submitted")
 		}
-		po.lacks = older.Agents[po.ID]
+		po.missingFeatures = older.Agents[po.ID]
 		po.utcOffset = older.UTCOffsets[po.ID]
-		po.older = olderPlane || po.lacks[wire.FeatureBatches]
+		po.predatesBatches = olderPlane || po.missingFeatures[wire.FeatureBatches]
 		if older.Plane[wire.FeatureDepotPuts] {
-			po.withoutPuts = tooold.Plane(forPuts)
-		} else if po.lacks[wire.FeatureDepotPuts] {
-			po.withoutPuts = tooold.Agent(po.Label(), forPuts)
+			po.putUnsupportedErr = tooold.Plane(putsRequiredText)
+		} else if po.missingFeatures[wire.FeatureDepotPuts] {
+			po.putUnsupportedErr = tooold.Agent(po.DisplayName(), putsRequiredText)
 		}
 	}
 
 	return nil
 }
 
-func (c *Client) planeTooOld(needs string) error {
+func (c *Client) planeTooOldError(needs string) error {
 	return fault.New(fault.Refused, planeclient.CodeNoBatches, "the plane %s is too old for %s; nothing was submitted", c.Client.URL(), needs).
 		WithSteps(remedy.Fix("ask the plane's operator to update planed"))
 }
 
-// checkAgents returns an error that names the machines whose agents cannot understand their orders.
-func checkAgents(pending []*PendingOrder) error {
+// checkAgentFeatures returns an error that names the machines whose agents cannot understand their orders.
+func checkAgentFeatures(pending []*PendingOrder) error {
 	var names []string
 	var needs string
 	for _, po := range pending {
-		switch need := po.unmetNeed(func(feature string) bool { return po.lacks[feature] }); {
-		case need != nil && need.leavesOut:
-			po.LeftOut = tooold.Agent(po.Label(), "for "+need.flags)
+		switch need := po.unmetNeed(func(feature string) bool { return po.missingFeatures[feature] }); {
+		case need != nil && need.skipsOldAgents:
+			po.SkipErr = tooold.Agent(po.DisplayName(), "for "+need.flags)
 		case need != nil:
-			names = append(names, po.Label())
+			names = append(names, po.DisplayName())
 			needs = need.flags
-		case po.older && po.job.needsNewAgent() != "":
-			names = append(names, po.Label())
-			needs = po.job.needsNewAgent()
+		case po.predatesBatches && po.job.flagsNeedingNewAgent() != "":
+			names = append(names, po.DisplayName())
+			needs = po.job.flagsNeedingNewAgent()
 		}
 	}
 
@@ -126,8 +126,8 @@ func checkAgents(pending []*PendingOrder) error {
 		)
 }
 
-// needsNewAgent returns the job's flags that cannot be emulated on an agent that predates batches, or "".
-func (j *Job) needsNewAgent() string {
+// flagsNeedingNewAgent returns the job's flags that cannot be emulated on an agent that predates batches, or "".
+func (j *Job) flagsNeedingNewAgent() string {
 	switch {
 	case j.Work.CarriesFiles():
 		return "--file or --fetch"

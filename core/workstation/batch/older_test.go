@@ -37,7 +37,7 @@ func TestWhatOlderProgramsGet(t *testing.T) {
 		"script at older plane":    {job: Job{Work: script}, olderPlane: true, want: "wrapped"},
 		"command":                  {job: Job{Work: orderspec.Work{InTurn: true}}, older: noBatches, want: "command"},
 		"script with input":        {job: Job{Work: script, Values: Values{Input: []byte("x")}}, older: noBatches, want: tooold.CodeAgent},
-		"files":                    {job: Job{Work: orderspec.Work{Files: ChooseFiles("/a").Names()}}, older: noBatches, want: tooold.CodeAgent},
+		"files":                    {job: Job{Work: orderspec.Work{Files: NewLocalFiles("/a").Names()}}, older: noBatches, want: tooold.CodeAgent},
 		"repair":                   {job: Job{Work: orderspec.Work{Repair: true}}, older: noBatches, want: tooold.CodeAgent},
 		"window":                   {job: Job{Work: orderspec.Work{NotBefore: noon}}, older: noBatches, want: tooold.CodeAgent},
 		"phases":                   {job: Job{Work: phases}, older: agentLacks(wire.FeaturePhases), want: tooold.CodeAgent},
@@ -51,9 +51,9 @@ func TestWhatOlderProgramsGet(t *testing.T) {
 		c.job.Work.Argv = []wire.Exact{"up.sh"}
 		po := &PendingOrder{Machine: lookup.Machine{ID: "box"}, job: &c.job}
 		plan := Plan{Pending: []*PendingOrder{po}}
-		err := plan.markOlder(c.older, c.olderPlane)
+		err := plan.markMissingFeatures(c.older, c.olderPlane)
 		if err == nil {
-			err = checkAgents(plan.Pending)
+			err = checkAgentFeatures(plan.Pending)
 		}
 
 		o := orderFor(po, 0, noon)
@@ -61,9 +61,9 @@ func TestWhatOlderProgramsGet(t *testing.T) {
 		switch {
 		case err != nil:
 			got = fault.CodeOf(err)
-		case po.LeftOut != nil:
+		case po.SkipErr != nil:
 			got = "left out"
-		case po.older && o.NeedsBatchFeature():
+		case po.predatesBatches && o.NeedsBatchFeature():
 			got = "unreadable"
 		case len(o.Script) > 0:
 			got = "script"

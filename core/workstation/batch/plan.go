@@ -28,9 +28,9 @@ type Request struct {
 	About     *wire.BatchAbout // can be nil
 	// ExistingTargets holds the IDs of the machines that the caller knows to be in the batch already.
 	ExistingTargets map[string]bool
-	// Needs is set if the request requires a plane that supports batches, and names the command or flag for the error
+	// BatchesRequiredBy is set if the request requires a plane that supports batches, and names the command or flag for the error
 	// message. If it is empty, an older plane gets the orders one by one.
-	Needs string
+	BatchesRequiredBy string
 	// Jobs has more than one element only in a retry of a batch with different commands. No machine is in two jobs.
 	Jobs []Job
 }
@@ -38,45 +38,45 @@ type Request struct {
 // Job is one command and the machines that should run it. It is unrelated to a team's jobs, which are scripts with
 // their own key.
 type Job struct {
-	FirstOrder string // see Submission
-	Work       orderspec.Work
-	Values     Values
-	Machines   []lookup.Machine
+	FirstOrderID string // see Submission
+	Work         orderspec.Work
+	Values       Values
+	Machines     []lookup.Machine
 	// Author is the fingerprint of the key that wrote the command. It can be empty if that is the key that signs the
 	// orders.
 	Author string
 	// RollsBack is set if the order rolls the agent back. fleet must then not learn the machine's signing key from the
 	// result, because the older agent may not sign, and its results would look forged.
 	RollsBack bool
-	// Lists, if not nil, overrides which member lists the orders carry. Only orders that exist to deliver lists set it.
-	Lists *teamlist.Update
+	// MemberLists, if not nil, overrides which member lists the orders carry. Only orders that exist to deliver lists set it.
+	MemberLists *teamlist.Update
 	// ExpiryChosen is true if the user chose the expiry time, so that fleet must not shorten it silently.
 	ExpiryChosen bool
 	// WindowChosen is true if the user passed --window, including --window any.
 	WindowChosen bool
-	// LabelWindows holds, for a release, the IDs of the machines whose orders must wait for their fleet.window label.
-	LabelWindows map[string]bool
-	// Bases holds, by machine ID, the facts on which a release's order depends, such as the machine's fleet.window
+	// UsesLabelWindow holds, for a release, the IDs of the machines whose orders must wait for their fleet.window label.
+	UsesLabelWindow map[string]bool
+	// BasisByMachine holds, by machine ID, the facts on which a release's order depends, such as the machine's fleet.window
 	// label. The plane stores them with the order, and holds the order back if they change. It requires
 	// wire.FeatureBases.
-	Bases map[string]*wire.OrderBasis
-	// SecretEnv marks the variables as secret, so that unconfirmed machines get no order.
-	SecretEnv bool
-	Filter    *wire.MachineFilter // see Submission
+	BasisByMachine map[string]*wire.OrderBasis
+	// HasSecretEnv marks the variables as secret, so that unconfirmed machines get no order.
+	HasSecretEnv bool
+	Filter       *wire.MachineFilter // see Submission
 	// Each provides the per-machine files, and must be set if Work.Each is. WithEach (--with-each) sends them even to
 	// machines that have not joined yet.
 	Each     EachSource
 	WithEach bool
 	// If Work.Files is not empty, one of these must provide the content. Files holds local files to upload, and is set
-	// by Attach. KeptFiles reuses files that are already in the depot, and takes precedence.
-	Files     LocalFiles
-	KeptFiles func(context.Context, depot.Reservation) (*wire.OrderFiles, error)
+	// by AttachFiles. ReuseFiles reuses files that are already in the depot, and takes precedence.
+	Files      LocalFiles
+	ReuseFiles func(context.Context, depot.Reservation) (*wire.OrderFiles, error)
 
-	shared *sharedUpload // set if the job reuses files that a team record lists
+	sharedUpload *sharedUpload // set if the job reuses files that a team record lists
 }
 
-// Attach adds local files to the job, to be sent to every machine.
-func (j *Job) Attach(files LocalFiles) {
+// AttachFiles adds local files to the job, to be sent to every machine.
+func (j *Job) AttachFiles(files LocalFiles) {
 	j.Files = files
 	j.Work.Files = files.Names()
 }
@@ -86,24 +86,24 @@ type PendingOrder struct {
 	lookup.Machine
 	// Order is the plane's record. Its ID is empty unless the plane has the order.
 	Order wire.OrderRecord
-	// Known is true if the plane already had this order from an earlier submission.
-	Known bool
+	// AlreadySubmitted is true if the plane already had this order from an earlier submission.
+	AlreadySubmitted bool
 	// Err says why the order was not submitted, or why it will never run.
 	Err error
 
-	job            *Job
-	audienceKey    order.AudienceKey
-	older          bool                          // the agent or the plane predates batches
-	lacks          planeclient.MissingFeatureSet // the features that the agent is missing
-	each           *wire.OrderEach
-	labelWindow    wire.DailyWindow
-	overridesLabel bool // the job's window overrides the machine's fleet.window label
-	utcOffset      string
-	withoutPuts    error // why the machine cannot upload with presigned PUT, or nil
-	order          *wire.Order
-	signed         signed
-	lists          *teamlist.Update // nil unless the team has a chain
-	lost           bool             // the plane's response was lost, so it may have the order
+	job                  *Job
+	audienceKey          order.AudienceKey
+	predatesBatches      bool                          // the agent or the plane predates batches
+	missingFeatures      planeclient.MissingFeatureSet // the features that the agent is missing
+	perMachineFile       *wire.OrderEach
+	labelWindow          wire.DailyWindow
+	overridesLabelWindow bool // the job's window overrides the machine's fleet.window label
+	utcOffset            string
+	putUnsupportedErr    error // why the machine cannot upload with presigned PUT, or nil
+	order                *wire.Order
+	signed               signedText
+	memberLists          *teamlist.Update // nil unless the team has a chain
+	responseLost         bool             // the plane's response was lost, so it may have the order
 }
 
 // Plan is a request that is ready to be signed.
@@ -112,16 +112,16 @@ type Plan struct {
 	// machine, for example without an encryption key. Send sets Err if submitting fails.
 	Pending []*PendingOrder
 	// Withheld holds the machines that were removed from Pending because they must not receive secrets yet (see
-	// addEach).
+	// attachPerMachineFiles).
 	Withheld []*PendingOrder
 
-	by             *Client
-	request        Request
-	olderPlane     bool
-	keepsAbout     bool // the plane accepts wire.BatchSubmission.About
-	uploads        []jobUpload
-	drafts         []*recordDraft
-	reservationErr error // why output cannot go to the depot; reported only if an order is accepted
+	client               *Client
+	request              Request
+	planePredatesBatches bool
+	planeAcceptsAbout    bool // the plane accepts wire.BatchSubmission.About
+	uploads              []jobUpload
+	recordDrafts         []*recordDraft
+	reservationErr       error // why output cannot go to the depot; reported only if an order is accepted
 }
 
 // Prepare looks up each machine's encryption key, agent features, window and per-machine file. It returns an error if
@@ -135,9 +135,9 @@ func (c *Client) Prepare(ctx context.Context, r Request) (*Plan, error) {
 		return nil, err
 	}
 
-	p := &Plan{by: c, request: r}
+	p := &Plan{client: c, request: r}
 	for i := range r.Jobs {
-		if err := c.prepareSpace(ctx, &r.Jobs[i]); err != nil {
+		if err := c.makeRoomForFiles(ctx, &r.Jobs[i]); err != nil {
 			return nil, err
 		}
 		for _, m := range r.Jobs[i].Machines {
@@ -148,35 +148,35 @@ func (c *Client) Prepare(ctx context.Context, r Request) (*Plan, error) {
 	if err := p.readWindowLabels(); err != nil {
 		return nil, err
 	}
-	if err := p.readOlder(ctx); err != nil {
+	if err := p.fetchMissingFeatures(ctx); err != nil {
 		return nil, err
 	}
-	if p.olderPlane && r.Needs != "" {
-		return nil, c.planeTooOld(r.Needs)
+	if p.planePredatesBatches && r.BatchesRequiredBy != "" {
+		return nil, c.planeTooOldError(r.BatchesRequiredBy)
 	}
 
-	if !p.olderPlane {
+	if !p.planePredatesBatches {
 		p.markUnjoined(ctx)
 	}
-	if err := checkAgents(p.Pending); err != nil {
-		return nil, c.Plane.Membership().OrPull(fault.Of(err))
+	if err := checkAgentFeatures(p.Pending); err != nil {
+		return nil, c.Plane.Membership().WithPullHint(fault.Of(err))
 	}
 	if err := c.findAudienceKeys(ctx, p.Pending); err != nil {
 		return nil, err
 	}
 
 	p.checkWindows(time.Now())
-	p.addEach()
-	p.noteLabelWindows()
+	p.attachPerMachineFiles()
+	p.printLabelWindows()
 	return p, nil
 }
 
 func (c *Client) cleanUpFor(ctx context.Context, r Request) {
-	if err := c.Store.dirs.Sweep(time.Now()); err != nil {
+	if err := c.Store.dirs.Prune(time.Now()); err != nil {
 		c.Progress.Verbosef("cannot remove the saved commands of old orders: %v", err)
 	}
 	if slices.ContainsFunc(r.Jobs, func(j Job) bool { return j.Work.CarriesFiles() }) {
-		c.TryToFree(ctx, "")
+		c.TryFreeFiles(ctx, "")
 	}
 }
 
@@ -199,7 +199,7 @@ func (p *Plan) Send(ctx context.Context) error {
 	}
 
 	if slices.ContainsFunc(ready, func(po *PendingOrder) bool { return len(po.job.Work.Files) > 0 }) {
-		unlock, err := p.by.Store.useUploads(ctx)
+		unlock, err := p.client.Store.lockUploadsShared(ctx)
 		if err != nil {
 			return err
 		}
@@ -215,34 +215,34 @@ func (p *Plan) Send(ctx context.Context) error {
 	p.storeTeamRecords(ctx)
 	defer p.deleteUnusedTeamRecords(ctx)
 
-	records := p.keepRecords(now)
-	if p.olderPlane {
-		p.sendOneByOne(ctx, ready)
+	records := p.writeLocalRecords(now)
+	if p.planePredatesBatches {
+		p.sendIndividually(ctx, ready)
 	} else {
 		p.sendInParts(ctx, ready)
 	}
 
 	if p.reservationErr != nil && len(withoutError(ready)) > 0 {
-		p.by.Progress.Notef("fleet: %s; this batch's output will stay on the machines", p.reservationErr)
+		p.client.Progress.Notef("fleet: %s; this batch's output will stay on the machines", p.reservationErr)
 		if depot.IsFull(p.reservationErr) {
-			p.by.Progress.Notef("fleet: to make room, delete fetched files that you have saved, with fleet order free")
+			p.client.Progress.Notef("fleet: to make room, delete fetched files that you have saved, with fleet order free")
 		}
 	}
 
-	p.correctRecords(records)
-	p.keepTickets(ready, now)
-	p.followRetries(ctx, ready)
+	p.correctLocalRecords(records)
+	p.saveTickets(ready, now)
+	p.useLatestRetries(ctx, ready)
 	for _, po := range withoutError(ready) {
 		po.Order.Argv = po.job.Work.Argv
-		po.Err = p.neverRuns(po)
+		po.Err = p.checkWillRun(po)
 	}
 
 	return nil
 }
 
-// followRetries handles a user who resubmits a batch that has since been retried. The plane returns the original
-// orders, so followRetries swaps in each machine's latest order, whose result is the one that matters.
-func (p *Plan) followRetries(ctx context.Context, pending []*PendingOrder) {
+// useLatestRetries handles a user who resubmits a batch that has since been retried. The plane returns the original
+// orders, so useLatestRetries swaps in each machine's latest order, whose result is the one that matters.
+func (p *Plan) useLatestRetries(ctx context.Context, pending []*PendingOrder) {
 	retried := map[string]*PendingOrder{}
 	filter := wire.OrderFilter{Batch: p.request.Batch}
 	for _, po := range withoutError(pending) {
@@ -256,7 +256,7 @@ func (p *Plan) followRetries(ctx context.Context, pending []*PendingOrder) {
 		return
 	}
 
-	current, err := p.by.Results.Orders(ctx, filter)
+	current, err := p.client.Results.Orders(ctx, filter)
 	if err != nil {
 		for _, po := range retried {
 			po.Err = fmt.Errorf("cannot read the retry of the order %s: %w", phrase.OrderName(po.Order), err)
@@ -280,12 +280,12 @@ func withoutError(pending []*PendingOrder) (ready []*PendingOrder) {
 	return ready
 }
 
-// neverRuns returns an error if the plane accepted the submission but the command will not run, for example because an
+// checkWillRun returns an error if the plane accepted the submission but the command will not run, for example because an
 // order with the same ID was cancelled earlier.
-func (p *Plan) neverRuns(po *PendingOrder) error {
+func (p *Plan) checkWillRun(po *PendingOrder) error {
 	o := po.Order
 	if o.MayHaveRun() {
-		return MayHaveRun(o)
+		return MayHaveRunError(o)
 	}
 
 	dead := o.State == wire.OrderCancelled || o.State == wire.OrderExpired || o.State == wire.OrderRefused
@@ -299,12 +299,12 @@ func (p *Plan) neverRuns(po *PendingOrder) error {
 	}
 
 	steps := []remedy.Step{remedy.Fix("submit the command with a different --id")}
-	if !p.olderPlane && (o.Failed() || o.Code == wire.OrderBatchFailed || o.Code == wire.OrderNotRun) {
+	if !p.planePredatesBatches && (o.Failed() || o.Code == wire.OrderBatchFailed || o.Code == wire.OrderNotRun) {
 		steps = append(steps, remedy.Fix("or repeat it on the machines that failed", "order", "retry", p.request.Batch))
 	}
 
 	why := fmt.Sprintf("batch %s has finished", p.request.Batch)
-	if po.Known {
+	if po.AlreadySubmitted {
 		why = "it was already submitted"
 	}
 

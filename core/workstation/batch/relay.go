@@ -34,9 +34,9 @@ type RelayResult struct {
 // record of the batch, because these orders cannot be retried.
 func (c *Client) RequestRelays(ctx context.Context, builtIn depot.Location, machines []lookup.Machine) ([]RelayResult, error) {
 	id := wire.NewOrderID()
-	job := &Job{FirstOrder: id, Work: orderspec.Work{Argv: []wire.Exact{wire.RelayVerb}, Repair: true, Lifetime: relayOrderLifetime}}
-	plan := &Plan{by: c, request: Request{Batch: id, About: &wire.BatchAbout{Kind: wire.KindRelay}}}
-	pending, err := plan.ableToRelay(ctx, job, machines)
+	job := &Job{FirstOrderID: id, Work: orderspec.Work{Argv: []wire.Exact{wire.RelayVerb}, Repair: true, Lifetime: relayOrderLifetime}}
+	plan := &Plan{client: c, request: Request{Batch: id, About: &wire.BatchAbout{Kind: wire.KindRelay}}}
+	pending, err := plan.prepareRelayOrders(ctx, job, machines)
 	if err != nil {
 		return nil, err
 	}
@@ -50,11 +50,11 @@ func (c *Client) RequestRelays(ctx context.Context, builtIn depot.Location, mach
 	plan.sendInParts(ctx, ready)
 	results := make([]RelayResult, len(pending))
 	for i, po := range pending {
-		if po.Err == nil || po.lost {
+		if po.Err == nil || po.responseLost {
 			results[i].Relay = relays[po]
 		}
 		results[i].Err = po.Err
-		if po.lost { // replace the usual hint, because --id does not apply here
+		if po.responseLost { // replace the usual hint, because --id does not apply here
 			results[i].Err = fault.Of(po.Err).WithSteps(remedy.Fix("run the command again"))
 		}
 	}
@@ -62,10 +62,10 @@ func (c *Client) RequestRelays(ctx context.Context, builtIn depot.Location, mach
 	return results, nil
 }
 
-// ableToRelay returns a pending order for each machine, with either its encryption key or the reason why it cannot open a
+// prepareRelayOrders returns a pending order for each machine, with either its encryption key or the reason why it cannot open a
 // relayed connection.
-func (p *Plan) ableToRelay(ctx context.Context, job *Job, machines []lookup.Machine) ([]*PendingOrder, error) {
-	older, err := p.by.Client.MissingFeatures(ctx, lookup.IDs(machines))
+func (p *Plan) prepareRelayOrders(ctx context.Context, job *Job, machines []lookup.Machine) ([]*PendingOrder, error) {
+	older, err := p.client.Client.MissingFeatures(ctx, lookup.IDs(machines))
 	if older.Plane[wire.FeatureRelays] || (err != nil && fault.Of(err).Code == planeclient.CodeNoBatches) {
 		return nil, tooold.Plane("for relayed connections")
 	}
@@ -73,18 +73,18 @@ func (p *Plan) ableToRelay(ctx context.Context, job *Job, machines []lookup.Mach
 		return nil, err
 	}
 
-	p.keepsAbout = !older.Plane[wire.FeatureReleases]
+	p.planeAcceptsAbout = !older.Plane[wire.FeatureReleases]
 	pending := make([]*PendingOrder, len(machines))
 	for i, m := range machines {
 		pending[i] = &PendingOrder{Machine: m, job: job}
 		if older.Agents[m.ID][wire.FeatureRelays] {
-			tooOld := tooold.Agent(m.Label(), "for relayed connections, or has never checked in").
-				WithSteps(remedy.Fix("", "update", m.Label(), "--or-order"))
-			pending[i].Err = p.by.unlessUnknown(m, tooOld)
+			tooOld := tooold.Agent(m.DisplayName(), "for relayed connections, or has never checked in").
+				WithSteps(remedy.Fix("", "update", m.DisplayName(), "--or-order"))
+			pending[i].Err = p.client.withPullHint(m, tooOld)
 		}
 	}
 
-	return pending, p.by.findAudienceKeys(ctx, withoutError(pending))
+	return pending, p.client.findAudienceKeys(ctx, withoutError(pending))
 }
 
 // signRelays creates and signs each machine's order for a relayed connection. Each connection gets its own slot in
@@ -119,7 +119,7 @@ func (c *Client) signRelays(ctx context.Context, builtIn depot.Location, pending
 
 // ReserveRelays asks a built-in depot for permission to relay connections until the given time.
 func ReserveRelays(ctx context.Context, progress Printer, client *depot.Client, key Key, until time.Time) (depot.RelayReservation, error) {
-	need, err := signedBy(progress, key, depot.ReserveOptions{Until: until})
+	need, err := withKeySigner(progress, key, depot.ReserveOptions{Until: until})
 	if err != nil {
 		return depot.RelayReservation{}, err
 	}
@@ -128,7 +128,7 @@ func ReserveRelays(ctx context.Context, progress Printer, client *depot.Client, 
 		err = fault.New(fault.Refused, "depot_too_old", "%w", err).
 			WithSteps(remedy.Fix("ask the depot's operator to install the new depotd and run systemctl restart depotd"))
 	}
-	return reservation, localstate.DepotFault(err)
+	return reservation, localstate.WrapDepotError(err)
 }
 
 // addRelay generates the keys for one relayed connection. It puts the machine's half into the order, and
@@ -153,6 +153,6 @@ func (po *PendingOrder) addRelay(reservation depot.RelayReservation, person stri
 	po.order.Relay = &wire.OrderRelay{Place: machinePlace, Key: strings.TrimSpace(string(ssh.MarshalAuthorizedKey(key))),
 		Authority: certifier.Seed(), Person: person, Until: wire.HashedTime{Time: until}}
 	po.signed.text, err = po.order.SignedText()
-	pass := wire.RelayPass{Name: po.Label(), Place: personPlace, Seed: private.Seed(), Authority: authority}
+	pass := wire.RelayPass{Name: po.DisplayName(), Place: personPlace, Seed: private.Seed(), Authority: authority}
 	return &localstate.Relay{Machine: po.ID, Order: po.order.ID, Until: until, Pass: pass}, err
 }

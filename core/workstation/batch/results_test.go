@@ -32,7 +32,7 @@ func clientOfPlane[T wire.Orders | wire.OrderRecord | wire.ReleaseReport | wire.
 
 func TestEveryQueryVerifiesResults(t *testing.T) { // R48
 	r := newResults(t)
-	r.must(r.plane.Machines().KeepKey(r.machine, r.key.Public()))
+	r.must(r.plane.MachineKeys().SaveSigningKey(r.machine, r.key.Public()))
 	for key, want := range map[*machinekey.Key]bool{r.key: true, r.other: false} {
 		rows := []wire.OrderRecord{{Machine: r.machine, ID: "a", State: wire.OrderDone, Exit: new(0), Proof: r.proof(key, "a", order.Ticket{}, 0)}}
 		got := map[string]wire.OrderRecord{}

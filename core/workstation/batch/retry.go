@@ -18,10 +18,10 @@ import (
 
 // RetryOptions says how a retry differs from the round before it.
 type RetryOptions struct {
-	// New (--new) adds the machines that now match the batch's selector but are not in the batch yet.
-	New    bool
-	Values Values // must be those of the batch
-	Window orderspec.Window
+	// AddNewMachines (--new) adds the machines that now match the batch's selector but are not in the batch yet.
+	AddNewMachines bool
+	Values         Values // must be those of the batch
+	Window         orderspec.Window
 }
 
 // Retry is the next round of a batch.
@@ -29,34 +29,34 @@ type Retry struct {
 	// Request has one job for each recorded command that the retry repeats. It has no jobs if there is nothing to
 	// retry.
 	Request Request
-	// Unsure names, in sorted order, the machines that the retry skips because their orders may already have run (see
-	// MayHaveRun).
-	Unsure []string
+	// MayHaveRun names, in sorted order, the machines that the retry skips because their orders may already have run (see
+	// MayHaveRunError).
+	MayHaveRun []string
 	// Selectors holds the selectors that were used to find new machines.
 	Selectors []wire.MachineFilter
 }
 
 // PlanRetry reads the records of a batch, and returns its next round. It signs and sends nothing.
-func (c *Client) PlanRetry(ctx context.Context, named *Named, opts RetryOptions) (*Retry, error) {
+func (c *Client) PlanRetry(ctx context.Context, named *RetryScope, opts RetryOptions) (*Retry, error) {
 	b := named.Batch()
 	person, err := c.Person(ctx)
 	if err != nil {
 		return nil, err
 	}
 
-	retry := &Retry{Request: Request{Batch: b.ID, Round: b.Round + 1, Pacing: b.Pacing, Needs: "fleet order retry"}}
+	retry := &Retry{Request: Request{Batch: b.ID, Round: b.Round + 1, Pacing: b.Pacing, BatchesRequiredBy: "fleet order retry"}}
 	shared := c.TeamRecords(c.Depot)
-	var records sources
+	var records retrySources
 	if person == b.Submitter {
 		records.local = c.localSources(b)
 	} else {
 		retry.Request.Submitter = b.Submitter
-		if err := c.checkColleague(ctx, b, shared); err != nil {
+		if err := c.checkColleagueRetry(ctx, b, shared); err != nil {
 			return nil, err
 		}
 	}
 
-	if records.team, err = c.teamSources(ctx, named.whole, records, shared); err != nil {
+	if records.team, err = c.teamSources(ctx, named.wholeBatch, records, shared); err != nil {
 		return nil, err
 	}
 
@@ -65,8 +65,8 @@ func (c *Client) PlanRetry(ctx context.Context, named *Named, opts RetryOptions)
 		return nil, errNotRecorded(b, "the batch "+b.ID)
 	}
 
-	if opts.New {
-		if retry.Selectors, err = c.readMatching(ctx, all); err != nil {
+	if opts.AddNewMachines {
+		if retry.Selectors, err = c.fetchMatchingMachines(ctx, all); err != nil {
 			return nil, err
 		}
 	}
@@ -76,15 +76,15 @@ func (c *Client) PlanRetry(ctx context.Context, named *Named, opts RetryOptions)
 		return nil, err
 	}
 	retry.Request.ExistingTargets = choice.existingTargets
-	retry.Unsure = choice.unsure
+	retry.MayHaveRun = choice.mayHaveRun
 	now := time.Now()
 	for _, from := range all {
-		if len(choice.machines[from]) == 0 {
+		if len(choice.machinesBySource[from]) == 0 {
 			continue
 		}
-		job, err := c.repeatJob(from, choice.machines[from], opts, now)
-		if err == nil && from.team != nil {
-			err = shared.adoptJob(c.Plane, &job, b.Submitter, from.team, now)
+		job, err := c.buildRetryJob(from, choice.machinesBySource[from], opts, now)
+		if err == nil && from.teamRecord != nil {
+			err = shared.adoptJob(c.Plane, &job, b.Submitter, from.teamRecord, now)
 		}
 		if err != nil {
 			return nil, err
@@ -96,19 +96,19 @@ func (c *Client) PlanRetry(ctx context.Context, named *Named, opts RetryOptions)
 
 // localSources returns this workstation's records of a batch. It skips a record that needs files but has no local paths
 // for them, because only the team's record can locate those files in the depot.
-func (c *Client) localSources(b *wire.Batch) (local []*source) {
-	for _, r := range c.Store.Records().Of(b.ID) {
-		lacksFiles := len(r.Work.Files) > 0 && r.Files.Empty()
+func (c *Client) localSources(b *wire.Batch) (local []*retrySource) {
+	for _, r := range c.Store.Records().OfBatch(b.ID) {
+		lacksFiles := len(r.Work.Files) > 0 && r.Files.IsEmpty()
 		if r.Submitter == b.Submitter && !lacksFiles {
-			local = append(local, newSource(&r.Submission, r.Files, nil))
+			local = append(local, newRetrySource(&r.Submission, r.Files, nil))
 		}
 	}
 	return local
 }
 
-// checkColleague returns an error unless it is possible to retry another user's batch. That requires a team with
+// checkColleagueRetry returns an error unless it is possible to retry another user's batch. That requires a team with
 // records in a depot, and a plane that supports it.
-func (c *Client) checkColleague(ctx context.Context, b *wire.Batch, shared *TeamRecords) error {
+func (c *Client) checkColleagueRetry(ctx context.Context, b *wire.Batch, shared *TeamRecords) error {
 	if shared == nil {
 		return fault.New(fault.Refused, wire.CodeForbidden, "only %s can retry the batch %s", b.Submitter, b.ID).
 			WithSteps(
@@ -127,7 +127,7 @@ func (c *Client) checkColleague(ctx context.Context, b *wire.Batch, shared *Team
 
 // teamSources returns the team's records that match an order in any round of the batch. It does not contact the depot
 // if the local records cover every order, so that users can retry their own batches while the depot is down.
-func (c *Client) teamSources(ctx context.Context, whole *Found, known sources, shared *TeamRecords) (team []*source, err error) {
+func (c *Client) teamSources(ctx context.Context, whole *FoundOrders, known retrySources, shared *TeamRecords) (team []*retrySource, err error) {
 	b := whole.Batch
 	unknown := func(o wire.OrderRecord) bool { return known.ofOrder(o) == nil }
 	if shared == nil || !slices.ContainsFunc(whole.Orders, unknown) {
@@ -138,10 +138,10 @@ func (c *Client) teamSources(ctx context.Context, whole *Found, known sources, s
 		if len(known.local) == 0 {
 			return nil, err
 		}
-		noteFault(c.Progress, "cannot read the team's records", err)
+		printFault(c.Progress, "cannot read the team's records", err)
 	}
 
-	shelved := shared.records[recordDir(shared.team, b.ID)]
+	shelved := shared.recordsByDir[recordDir(shared.team, b.ID)]
 	var ids []string
 	for _, m := range shelved {
 		if wire.IsOrderID(m.Order) {
@@ -158,23 +158,23 @@ func (c *Client) teamSources(ctx context.Context, whole *Found, known sources, s
 		orders = append(orders, slices.DeleteFunc(some, func(o wire.OrderRecord) bool { return o.Submitter != b.Submitter })...)
 	}
 
-	speaking := shared.ofAll(orders)
+	speaking := shared.ofOrders(orders)
 	for _, m := range shelved {
 		if slices.Contains(speaking, m) {
-			team = append(team, newSource(&m.Submission, LocalFiles{}, m))
+			team = append(team, newRetrySource(&m.Submission, LocalFiles{}, m))
 		}
 	}
 
 	return team, nil
 }
 
-// readMatching asks the plane which machines match the selector of each record, and returns the selectors.
-func (c *Client) readMatching(ctx context.Context, records []*source) (selectors []wire.MachineFilter, err error) {
+// fetchMatchingMachines asks the plane which machines match the selector of each record, and returns the selectors.
+func (c *Client) fetchMatchingMachines(ctx context.Context, records []*retrySource) (selectors []wire.MachineFilter, err error) {
 	for _, from := range records {
 		if from.Filter == nil {
 			continue
 		}
-		if from.matching, err = c.Client.NamesAndIDs(ctx, *from.Filter); err != nil {
+		if from.matchingMachines, err = c.Client.NamesAndIDs(ctx, *from.Filter); err != nil {
 			return nil, err
 		}
 		selectors = append(selectors, *from.Filter)
@@ -187,12 +187,12 @@ func (c *Client) readMatching(ctx context.Context, records []*source) (selectors
 	return selectors, nil
 }
 
-// repeatJob builds the job that runs a record's command again on these machines. A machine that had no order in that
+// buildRetryJob builds the job that runs a record's command again on these machines. A machine that had no order in that
 // record must also match the selector by the team's signed labels, not just the plane's.
-func (c *Client) repeatJob(from *source, machines []wire.MachineSortKey, opts RetryOptions, now time.Time) (job Job, err error) {
-	job = Job{FirstOrder: from.FirstOrder, Work: from.Work, Files: from.files, Values: opts.Values, ExpiryChosen: opts.Window.ExpiresSet}
+func (c *Client) buildRetryJob(from *retrySource, machines []wire.MachineSortKey, opts RetryOptions, now time.Time) (job Job, err error) {
+	job = Job{FirstOrderID: from.FirstOrder, Work: from.Work, Files: from.files, Values: opts.Values, ExpiryChosen: opts.Window.ExpiresSet}
 	job.WindowChosen = opts.Window.DailySet
-	if err := opts.Values.Match(from.Submission); err != nil {
+	if err := opts.Values.CheckMatches(from.Submission); err != nil {
 		return job, err
 	}
 
@@ -207,18 +207,18 @@ func (c *Client) repeatJob(from *source, machines []wire.MachineSortKey, opts Re
 
 	var newcomers []*lookup.Machine
 	for i, m := range job.Machines {
-		if !from.ordered[m.ID] {
+		if !from.hasOrder[m.ID] {
 			newcomers = append(newcomers, &job.Machines[i])
 		}
 	}
 
-	err = lookup.LeaveOutUnmatched(c.Plane, from.Filter.Selector, newcomers)
+	err = lookup.SkipUnmatched(c.Plane, from.Filter.Selector, newcomers)
 	return job, err
 }
 
-// askedByMachine is the most machines for which LaterBatches sends one query each. Above it, one query for all orders
+// maxPerMachineQueries is the most machines for which LaterBatches sends one query each. Above it, one query for all orders
 // is cheaper.
-const askedByMachine = 10
+const maxPerMachineQueries = 10
 
 // LaterBatches finds the batches that ran after b on the machines that a retry covers. Retrying b could overwrite their
 // work, so the user should be warned.
@@ -235,7 +235,7 @@ func (f *Finder) LaterBatches(ctx context.Context, b *wire.Batch, retry Request)
 		}
 	}
 
-	if len(filters) > askedByMachine {
+	if len(filters) > maxPerMachineQueries {
 		filters = []wire.OrderFilter{{Since: b.SubmittedAt}}
 	}
 

@@ -53,8 +53,8 @@ func TestRetryRefusesRecordOfRemovedKey(t *testing.T) { // R52
 	}
 
 	expired := wire.OrderRecord{Batch: "b", ID: "o", Machine: id, Submitter: "dana", State: wire.OrderExpired, ExpiresAt: wire.Time{Time: recordExpiry}}
-	found := &Found{Batch: &wire.Batch{ID: "b", Submitter: "dana"}, Orders: []wire.OrderRecord{expired}}
-	plane := statetest.ClientFor(t, func(w http.ResponseWriter, _ *http.Request) {
+	found := &FoundOrders{Batch: &wire.Batch{ID: "b", Submitter: "dana"}, Orders: []wire.OrderRecord{expired}}
+	plane := statetest.ClientWithHandler(t, func(w http.ResponseWriter, _ *http.Request) {
 		json.NewEncoder(w).Encode(wire.Orders{Schema: wire.SchemaOrders, Orders: found.Orders})
 	})
 	member := teamWith(fingerprint, "")
@@ -64,9 +64,9 @@ func TestRetryRefusesRecordOfRemovedKey(t *testing.T) { // R52
 		p := statetest.InTeam(t, wire.Machine{ID: id})
 		*p.Team() = *team
 		c := &Client{Finder: NewFinder(p, plane, discardedNotes{})}
-		c.KnownPerson = "dana"
+		c.CachedPerson = "dana"
 		c.Depot = &localstate.Depot{Storage: shelfOnly{shelf: oneRecord{sealed: sealed}}, Key: teamKey}
-		retry, err := c.PlanRetry(t.Context(), &Named{found: found, whole: found}, RetryOptions{})
+		retry, err := c.PlanRetry(t.Context(), &RetryScope{selected: found, wholeBatch: found}, RetryOptions{})
 		if fault.CodeOf(err) != want || (err == nil && len(retry.Request.Jobs) != 1) {
 			t.Errorf("got %+v, %v; want code %q", retry, err, want)
 		}

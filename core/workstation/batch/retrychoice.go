@@ -13,24 +13,24 @@ import (
 	"fleet.example/fleet/core/text/phrase"
 )
 
-// This file decides which machines a retry covers, and which command each gets. Apart from FindNamed, it does no I/O.
+// This file decides which machines a retry covers, and which command each gets. Apart from FindRetryScope, it does no I/O.
 
-// Named is what the user asked to retry: a whole batch, or one machine's order in it.
-type Named struct {
+// RetryScope is what the user asked to retry: a whole batch, or one machine's order in it.
+type RetryScope struct {
 	// WithCancelled makes the retry include orders that a user cancelled.
 	WithCancelled bool
 
-	found, whole *Found
+	selected, wholeBatch *FoundOrders
 }
 
 // Batch returns the whole batch.
-func (n *Named) Batch() *wire.Batch { return n.whole.Batch }
+func (n *RetryScope) Batch() *wire.Batch { return n.wholeBatch.Batch }
 
 // Orders returns the orders that the argument names.
-func (n *Named) Orders() []wire.OrderRecord { return n.found.Orders }
+func (n *RetryScope) Orders() []wire.OrderRecord { return n.selected.Orders }
 
-// FindNamed looks up the ORDER argument of fleet order retry, together with the batch that it belongs to.
-func (f *Finder) FindNamed(ctx context.Context, word string) (*Named, error) {
+// FindRetryScope looks up the ORDER argument of fleet order retry, together with the batch that it belongs to.
+func (f *Finder) FindRetryScope(ctx context.Context, word string) (*RetryScope, error) {
 	found, err := f.Find(ctx, word)
 	if err != nil {
 		return nil, err
@@ -49,66 +49,66 @@ func (f *Finder) FindNamed(ctx context.Context, word string) (*Named, error) {
 			WithSteps(remedy.Fix("submit the command again with a different --id"))
 	}
 
-	return &Named{found: found, whole: whole}, nil
+	return &RetryScope{selected: found, wholeBatch: whole}, nil
 }
 
 func wasWithdrawn(o wire.OrderRecord) bool {
 	return !o.Retried && o.State == wire.OrderCancelled && o.Code == ""
 }
 
-// Repeats reports whether a retry repeats the order.
-func (n *Named) Repeats(o wire.OrderRecord) bool {
+// ShouldRetry reports whether a retry repeats the order.
+func (n *RetryScope) ShouldRetry(o wire.OrderRecord) bool {
 	return needsRetry(o) || (n.WithCancelled && wasWithdrawn(o))
 }
 
 func needsRetry(o wire.OrderRecord) bool {
 	return !o.Retried && o.Code != wire.OrderMachineDeleted &&
-		(o.Failed() || NotBegun(o) != nil || o.MayHaveRun() || o.Code == wire.OrderNotRun)
+		(o.Failed() || NotBegunError(o) != nil || o.MayHaveRun() || o.Code == wire.OrderNotRun)
 }
 
-// LeavesOutCancelled reports whether a retry leaves out orders that a user has cancelled.
-func (n *Named) LeavesOutCancelled() bool {
+// SkipsCancelled reports whether a retry leaves out orders that a user has cancelled.
+func (n *RetryScope) SkipsCancelled() bool {
 	return !n.WithCancelled && slices.ContainsFunc(n.Orders(), wasWithdrawn)
 }
 
-// source is a local or team record from which a retry can take its command.
-type source struct {
+// retrySource is a local or team record from which a retry can take its command.
+type retrySource struct {
 	*Submission
-	files   LocalFiles      // only a local record has them
-	team    *teamRecord     // nil for a local record
-	ordered map[string]bool // Submission.Machines
-	// matching has the machines that match Submission.Filter now. It is empty unless the retry adds new machines.
-	matching []wire.MachineSortKey
+	files      LocalFiles      // only a local record has them
+	teamRecord *teamRecord     // nil for a local record
+	hasOrder   map[string]bool // Submission.Machines
+	// matchingMachines has the machines that match Submission.Filter now. It is empty unless the retry adds new machines.
+	matchingMachines []wire.MachineSortKey
 }
 
-func newSource(s *Submission, files LocalFiles, team *teamRecord) *source {
-	from := &source{Submission: s, files: files, team: team, ordered: map[string]bool{}}
+func newRetrySource(s *Submission, files LocalFiles, team *teamRecord) *retrySource {
+	from := &retrySource{Submission: s, files: files, teamRecord: team, hasOrder: map[string]bool{}}
 	for _, id := range s.Machines {
-		from.ordered[id] = true
+		from.hasOrder[id] = true
 	}
 	return from
 }
 
-// sources are the records of one batch.
-type sources struct {
-	local []*source // this workstation's, the oldest first
-	team  []*source // the team's, in the sequence in which the depot got them
+// retrySources are the records of one batch.
+type retrySources struct {
+	local []*retrySource // this workstation's, the oldest first
+	team  []*retrySource // the team's, in the sequence in which the depot got them
 }
 
 // all returns the records in increasing priority: the team's from oldest to newest, then the local ones.
-func (s sources) all() []*source {
-	byAge := slices.SortedStableFunc(slices.Values(s.team), func(x, y *source) int { return x.At.Compare(y.At) })
+func (s retrySources) all() []*retrySource {
+	byAge := slices.SortedStableFunc(slices.Values(s.team), func(x, y *retrySource) int { return x.At.Compare(y.At) })
 	return append(byAge, s.local...)
 }
 
 // ofOrder returns the record from which to retry an order, or nil. It prefers the local record of that exact order,
 // then the latest local record for the machine, and only then the team's. So even after a colleague's retry, users
 // repeat their own command.
-func (s sources) ofOrder(o wire.OrderRecord) *source {
-	var latest *source
+func (s retrySources) ofOrder(o wire.OrderRecord) *retrySource {
+	var latest *retrySource
 	for _, from := range slices.Backward(s.local) {
 		switch {
-		case !from.ordered[o.Machine]:
+		case !from.hasOrder[o.Machine]:
 		case from.Order == o.ID:
 			return from
 		case latest == nil:
@@ -121,7 +121,7 @@ func (s sources) ofOrder(o wire.OrderRecord) *source {
 	}
 
 	for _, from := range s.team {
-		if from.team.describes(o) {
+		if from.teamRecord.matchesOrder(o) {
 			return from
 		}
 	}
@@ -131,28 +131,28 @@ func (s sources) ofOrder(o wire.OrderRecord) *source {
 
 // retryChoice is the result of chooseRetry.
 type retryChoice struct {
-	machines        map[*source][]wire.MachineSortKey // sorted; no machine is there twice
-	existingTargets map[string]bool                   // the machines that are in the batch
-	unsure          []string                          // the names of the machines on which the order may have run, sorted
+	machinesBySource map[*retrySource][]wire.MachineSortKey // sorted; no machine is there twice
+	existingTargets  map[string]bool                        // the machines that are in the batch
+	mayHaveRun       []string                               // the names of the machines on which the order may have run, sorted
 }
 
 // chooseRetry picks the machines for the next round: those whose orders need a retry, those that were selected but
 // never got an order, and with --new, those that now match a selector. If several records list a machine, the latest
 // one provides its command.
-func chooseRetry(n *Named, records sources) (retryChoice, error) {
-	choice := retryChoice{machines: map[*source][]wire.MachineSortKey{}, existingTargets: map[string]bool{}}
-	for _, o := range n.whole.Orders {
+func chooseRetry(n *RetryScope, records retrySources) (retryChoice, error) {
+	choice := retryChoice{machinesBySource: map[*retrySource][]wire.MachineSortKey{}, existingTargets: map[string]bool{}}
+	for _, o := range n.wholeBatch.Orders {
 		choice.existingTargets[o.Machine] = true
 	}
 
-	isWhole := n.found.Batch != nil
+	isWhole := n.selected.Batch != nil
 	for _, o := range n.Orders() {
 		if o.MayHaveRun() && isWhole { // the user must retry such an order explicitly, as MACHINE/ID
-			choice.unsure = append(choice.unsure, phrase.MachineName(o.MachineName, o.Machine))
+			choice.mayHaveRun = append(choice.mayHaveRun, phrase.MachineName(o.MachineName, o.Machine))
 			continue
 		}
 
-		if !n.Repeats(o) {
+		if !n.ShouldRetry(o) {
 			continue
 		}
 
@@ -160,27 +160,27 @@ func chooseRetry(n *Named, records sources) (retryChoice, error) {
 		if from == nil {
 			return choice, errNotRecorded(n.Batch(), "the order "+phrase.OrderName(o))
 		}
-		choice.machines[from] = append(choice.machines[from], wire.MachineSortKey{Name: o.MachineName, ID: o.Machine})
+		choice.machinesBySource[from] = append(choice.machinesBySource[from], wire.MachineSortKey{Name: o.MachineName, ID: o.Machine})
 	}
 
-	choice.addOutsiders(records.all(), isWhole)
-	for _, machines := range choice.machines {
+	choice.addNewMachines(records.all(), isWhole)
+	for _, machines := range choice.machinesBySource {
 		slices.SortFunc(machines, wire.MachineSortKey.Compare)
 	}
 
-	slices.SortFunc(choice.unsure, nameset.Compare)
+	slices.SortFunc(choice.mayHaveRun, nameset.Compare)
 	return choice, nil
 }
 
-// addOutsiders adds machines that have no order in the batch yet. If "withMissed" is set, it first adds those that an
+// addNewMachines adds machines that have no order in the batch yet. If "withMissed" is set, it first adds those that an
 // earlier round selected but could not send an order. It then adds those that newly match a record's selector.
-func (choice *retryChoice) addOutsiders(records []*source, withMissed bool) {
+func (choice *retryChoice) addNewMachines(records []*retrySource, withMissed bool) {
 	taken := maps.Clone(choice.existingTargets)
-	add := func(from *source, machines []wire.MachineSortKey) {
+	add := func(from *retrySource, machines []wire.MachineSortKey) {
 		for _, m := range machines {
 			if !taken[m.ID] {
 				taken[m.ID] = true
-				choice.machines[from] = append(choice.machines[from], m)
+				choice.machinesBySource[from] = append(choice.machinesBySource[from], m)
 			}
 		}
 	}
@@ -192,7 +192,7 @@ func (choice *retryChoice) addOutsiders(records []*source, withMissed bool) {
 	}
 
 	for _, from := range slices.Backward(records) {
-		add(from, from.matching)
+		add(from, from.matchingMachines)
 	}
 }
 

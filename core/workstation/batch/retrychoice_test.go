@@ -11,32 +11,32 @@ import (
 )
 
 // localSource returns a local record with this name, for the orders "o" of these machines.
-func localSource(name string, machines ...string) *source {
-	return newSource(&Submission{FirstOrder: name, Order: "o", Machines: machines}, LocalFiles{}, nil)
+func localSource(name string, machines ...string) *retrySource {
+	return newRetrySource(&Submission{FirstOrder: name, Order: "o", Machines: machines}, LocalFiles{}, nil)
 }
 
 // teamSource is like localSource, for a record that says that it was signed this long before noon.
-func teamSource(name string, age time.Duration, machine string) *source {
-	m := &teamRecord{digests: map[string]string{machine: "digest"}}
+func teamSource(name string, age time.Duration, machine string) *retrySource {
+	m := &teamRecord{digestByMachine: map[string]string{machine: "digest"}}
 	m.Submission = Submission{FirstOrder: name, Order: "o", At: noon.Add(-age), Machines: []string{machine}}
-	return newSource(&m.Submission, LocalFiles{}, m)
+	return newRetrySource(&m.Submission, LocalFiles{}, m)
 }
 
 // chosen returns the choice as MACHINE=RECORD, and "?" before an unsure machine, or else the code of the error.
-func chosen(n *Named, records sources) string {
+func chosen(n *RetryScope, records retrySources) string {
 	choice, err := chooseRetry(n, records)
 	if err != nil {
 		return fault.CodeOf(err)
 	}
 
 	var words []string
-	for from, machines := range choice.machines {
+	for from, machines := range choice.machinesBySource {
 		for _, m := range machines {
 			words = append(words, m.ID+"="+from.FirstOrder)
 		}
 	}
 
-	for _, name := range choice.unsure {
+	for _, name := range choice.mayHaveRun {
 		words = append(words, "?"+name)
 	}
 
@@ -45,15 +45,15 @@ func chosen(n *Named, records sources) string {
 }
 
 // namedBatch returns a batch with one order, on the machine "a". "single" stands for MACHINE/ID.
-func namedBatch(o wire.OrderRecord, single bool) *Named {
+func namedBatch(o wire.OrderRecord, single bool) *RetryScope {
 	o.ID = "o"
 	o.Machine = "a"
 	o.MachineName = "a"
-	whole := &Found{Batch: new(wire.Batch), Orders: []wire.OrderRecord{o}}
+	whole := &FoundOrders{Batch: new(wire.Batch), Orders: []wire.OrderRecord{o}}
 	if single {
-		return &Named{whole: whole, found: &Found{Orders: whole.Orders}}
+		return &RetryScope{wholeBatch: whole, selected: &FoundOrders{Orders: whole.Orders}}
 	}
-	return &Named{whole: whole, found: whole}
+	return &RetryScope{wholeBatch: whole, selected: whole}
 }
 
 var failedOrder = wire.OrderRecord{State: wire.OrderDone, Exit: new(1)}
@@ -80,7 +80,7 @@ func TestWhichOrdersRetryRepeats(t *testing.T) {
 	} {
 		n := namedBatch(c.order, c.single)
 		n.WithCancelled = c.cancelled
-		if got := chosen(n, sources{local: []*source{localSource("own", "a")}}); got != c.want {
+		if got := chosen(n, retrySources{local: []*retrySource{localSource("own", "a")}}); got != c.want {
 			t.Errorf("%s: got %q, want %q", name, got, c.want)
 		}
 	}
@@ -91,27 +91,27 @@ func TestWhichRecordRetryUses(t *testing.T) { // R52
 	otherRound.Order = "o.r1"
 	missing := localSource("missing", "a")
 	missing.Missed = []wire.MachineSortKey{{ID: "b"}}
-	selecting := func(name string) *source {
+	selecting := func(name string) *retrySource {
 		from := localSource(name)
-		from.matching = []wire.MachineSortKey{{ID: "a"}, {ID: "b"}, {ID: "c"}}
+		from.matchingMachines = []wire.MachineSortKey{{ID: "a"}, {ID: "b"}, {ID: "c"}}
 		return from
 	}
 
 	for name, c := range map[string]struct {
-		local, team []*source
+		local, team []*retrySource
 		single      bool
 		want        string
 	}{
-		"none":                    {local: []*source{localSource("own", "b")}, team: []*source{teamSource("team", 0, "b")}, want: "no_record"},
-		"latest local":            {local: []*source{localSource("old", "a"), localSource("new", "a")}, want: "a=new"},
-		"same order first":        {local: []*source{localSource("same", "a"), otherRound}, want: "a=same"},
-		"local before team":       {local: []*source{otherRound}, team: []*source{teamSource("team", 0, "a")}, want: "a=other"},
-		"first stored, not dated": {team: []*source{teamSource("first", 0, "a"), teamSource("backdated", time.Hour, "a")}, want: "a=first"},
-		"missed machine":          {local: []*source{missing}, want: "a=missing b=missing"},
-		"one machine is named":    {local: []*source{missing}, single: true, want: "a=missing"},
-		"new machines":            {local: []*source{missing, selecting("old"), selecting("new")}, want: "a=missing b=missing c=new"},
+		"none":                    {local: []*retrySource{localSource("own", "b")}, team: []*retrySource{teamSource("team", 0, "b")}, want: "no_record"},
+		"latest local":            {local: []*retrySource{localSource("old", "a"), localSource("new", "a")}, want: "a=new"},
+		"same order first":        {local: []*retrySource{localSource("same", "a"), otherRound}, want: "a=same"},
+		"local before team":       {local: []*retrySource{otherRound}, team: []*retrySource{teamSource("team", 0, "a")}, want: "a=other"},
+		"first stored, not dated": {team: []*retrySource{teamSource("first", 0, "a"), teamSource("backdated", time.Hour, "a")}, want: "a=first"},
+		"missed machine":          {local: []*retrySource{missing}, want: "a=missing b=missing"},
+		"one machine is named":    {local: []*retrySource{missing}, single: true, want: "a=missing"},
+		"new machines":            {local: []*retrySource{missing, selecting("old"), selecting("new")}, want: "a=missing b=missing c=new"},
 	} {
-		if got := chosen(namedBatch(failedOrder, c.single), sources{c.local, c.team}); got != c.want {
+		if got := chosen(namedBatch(failedOrder, c.single), retrySources{c.local, c.team}); got != c.want {
 			t.Errorf("%s: got %q, want %q", name, got, c.want)
 		}
 	}

@@ -20,15 +20,15 @@ const outputLifetime = 7 * 24 * time.Hour
 
 // Reserve reserves storage in a depot. It needs at most one signature from the user's key.
 func Reserve(ctx context.Context, progress Printer, d depot.Storage, key Key, need depot.ReserveOptions) (depot.Reservation, error) {
-	need, err := signedBy(progress, key, need)
+	need, err := withKeySigner(progress, key, need)
 	if err != nil {
 		return nil, err
 	}
 	return d.Reserve(ctx, need)
 }
 
-// signedBy fills in need.Sign and need.Touch, so that the reservation is signed with the user's key.
-func signedBy(progress Printer, key Key, need depot.ReserveOptions) (depot.ReserveOptions, error) {
+// withKeySigner fills in need.Sign and need.Touch, so that the reservation is signed with the user's key.
+func withKeySigner(progress Printer, key Key, need depot.ReserveOptions) (depot.ReserveOptions, error) {
 	touch, err := key.NeedsTouch()
 	if err != nil {
 		return need, err
@@ -53,10 +53,10 @@ func (c *Client) checkDepot(jobs []Job) error {
 	return fault.New(fault.Refused, "no_depot", "--file and --fetch require a depot; nothing was submitted").WithSteps(remedy.Inspect("", "help", "depot"))
 }
 
-// addDepot adds to each order the depot URLs for its output and files. If that fails and no order transfers files, it
+// addDepotURLs adds to each order the depot URLs for its output and files. If that fails and no order transfers files, it
 // only saves the error for a later message, because the orders can run without the depot.
-func (p *Plan) addDepot(ctx context.Context, pending []*PendingOrder) error {
-	c := p.by
+func (p *Plan) addDepotURLs(ctx context.Context, pending []*PendingOrder) error {
+	c := p.client
 	if c.Depot == nil || len(pending) == 0 {
 		return nil
 	}
@@ -67,7 +67,7 @@ func (p *Plan) addDepot(ctx context.Context, pending []*PendingOrder) error {
 	case ctx.Err() != nil:
 		return ctx.Err()
 	case err != nil && withFiles:
-		return fmt.Errorf("%w; nothing was submitted", localstate.DepotFault(err))
+		return fmt.Errorf("%w; nothing was submitted", localstate.WrapDepotError(err))
 	case err != nil:
 		p.reservationErr = err
 	}
@@ -76,14 +76,14 @@ func (p *Plan) addDepot(ctx context.Context, pending []*PendingOrder) error {
 }
 
 func (p *Plan) addGrants(ctx context.Context, pending []*PendingOrder, withFiles bool) error {
-	c := p.by
+	c := p.client
 	latest := slices.MaxFunc(pending, func(x, y *PendingOrder) int { return x.order.ExpiresAt.Compare(y.order.ExpiresAt.Time) })
 	wanted := latest.order.ExpiresAt.Time
-	if err := c.Depot.LearnUploads(ctx, c.Dirs, false); err != nil {
+	if err := c.Depot.DetectUploadMethod(ctx, c.Dirs, false); err != nil {
 		return err
 	}
 
-	pending, err := c.ableToUpload(pending)
+	pending, err := c.filterUploadCapable(pending)
 	if err != nil || len(pending) == 0 {
 		return err
 	}
@@ -112,7 +112,7 @@ func (p *Plan) addGrants(ctx context.Context, pending []*PendingOrder, withFiles
 				return err
 			}
 		}
-		grant, err := po.grantIn(reservation)
+		grant, err := po.uploadGrant(reservation)
 		if err != nil {
 			return err
 		}
@@ -147,32 +147,32 @@ func (c *Client) reserveStorage(ctx context.Context, expires time.Time, withFile
 
 // ReserveForFiles reserves depot storage for files, and for the output of orders that expire by the given time.
 func (c *Client) ReserveForFiles(ctx context.Context, expires time.Time) (depot.Reservation, error) {
-	if err := c.Depot.LearnUploads(ctx, c.Dirs, false); err != nil {
+	if err := c.Depot.DetectUploadMethod(ctx, c.Dirs, false); err != nil {
 		return nil, err
 	}
 	return c.reserveStorage(ctx, expires, true)
 }
 
-// forPuts ends the "too old" error for an agent or plane without wire.FeatureDepotPuts.
-const forPuts = "for a bucket without POST policies"
+// putsRequiredText ends the "too old" error for an agent or plane without wire.FeatureDepotPuts.
+const putsRequiredText = "for a bucket without POST policies"
 
-// ableToUpload returns the orders whose agents can upload to the depot. Some buckets accept only PUT, which older
+// filterUploadCapable returns the orders whose agents can upload to the depot. Some buckets accept only PUT, which older
 // agents do not support. It prints a message about those machines, or fails if their orders transfer files.
-func (c *Client) ableToUpload(pending []*PendingOrder) (able []*PendingOrder, err error) {
-	if c.Depot.Uploads() != s3.UploadByPut {
+func (c *Client) filterUploadCapable(pending []*PendingOrder) (able []*PendingOrder, err error) {
+	if c.Depot.UploadMethod() != s3.UploadByPut {
 		return pending, nil
 	}
 
 	var names []string
 	for _, po := range pending {
 		switch {
-		case po.withoutPuts == nil:
+		case po.putUnsupportedErr == nil:
 			able = append(able, po)
 		case po.job.Work.CarriesFiles():
-			return nil, po.withoutPuts
+			return nil, po.putUnsupportedErr
 		default:
-			names = append(names, po.Label())
-			err = po.withoutPuts
+			names = append(names, po.DisplayName())
+			err = po.putUnsupportedErr
 		}
 	}
 	if err != nil {
@@ -182,11 +182,11 @@ func (c *Client) ableToUpload(pending []*PendingOrder) (able []*PendingOrder, er
 	return able, nil
 }
 
-// grantIn returns the URLs that let the machine upload its order's output, and any fetched files.
-func (po *PendingOrder) grantIn(reservation depot.Reservation) (wire.DepotGrant, error) {
+// uploadGrant returns the URLs that let the machine upload its order's output, and any fetched files.
+func (po *PendingOrder) uploadGrant(reservation depot.Reservation) (wire.DepotGrant, error) {
 	o := po.order
 	slot := depot.SlotOf(o.Audience, o.Machine, o.ID, o.ExpiresAt.Time)
-	if po.withoutPuts != nil {
+	if po.putUnsupportedErr != nil {
 		if grant, accepted := s3.PostFormGrant(reservation, slot); accepted {
 			return grant, nil
 		}
@@ -197,12 +197,12 @@ func (po *PendingOrder) grantIn(reservation depot.Reservation) (wire.DepotGrant,
 	return reservation.Grant(slot, depot.StreamOutput)
 }
 
-// checkLatestList sets c.lacksList if this workstation is missing a member list, so that the output is not encrypted
+// checkLatestList sets c.lacksMemberList if this workstation is missing a member list, so that the output is not encrypted
 // for a team key that a removed member may know. The orders can still be sent, because each machine checks the signer
 // against its own member list.
 func (c *Client) checkLatestList(ctx context.Context, pending []*PendingOrder) {
-	// If it is unclear which member list is current (Chain.Withheld), addLists has already returned an error.
-	if v := c.Plane.Team(); c.lacksList || !v.Mode().HasChain() || v.Chain.Withheld {
+	// If it is unclear which member list is current (Chain.Withheld), attachMemberLists has already returned an error.
+	if v := c.Plane.Team(); c.lacksMemberList || !v.Mode().HasChain() || v.Chain.Withheld {
 		return
 	}
 
@@ -214,13 +214,13 @@ func (c *Client) checkLatestList(ctx context.Context, pending []*PendingOrder) {
 	var err error
 	// The depot could hide the member list that removes someone, so ask what the whole team's machines have seen, not
 	// only the recipients of this order.
-	if c.Plane.Membership().FollowsDepot() {
-		err = c.Plane.Lists().CheckLatestOfTeam(ctx, c.Client, c.Depot)
-	} else if err = c.Plane.Lists().CheckLatest(ctx, c.Client, c.Depot, ids); err != nil {
+	if c.Plane.Membership().SyncsThroughDepot() {
+		err = c.Plane.MemberLists().CheckLatestOfTeam(ctx, c.Client, c.Depot)
+	} else if err = c.Plane.MemberLists().CheckLatest(ctx, c.Client, c.Depot, ids); err != nil {
 		err = fmt.Errorf("%w; %s", err, phrase.PullHint)
 	}
 	if err != nil {
-		c.lacksList = true
+		c.lacksMemberList = true
 		c.Progress.Notef("fleet: only this workstation can read the output: %s", err)
 	}
 }
@@ -235,11 +235,11 @@ func (c *Client) outputReaders() []string {
 	var others []string
 	v := c.Plane.Team()
 	switch {
-	case v == nil || c.lacksList:
+	case v == nil || c.lacksMemberList:
 	case v.Mode().HasChain():
 		others = append([]string{v.Chain.Key}, v.Chain.Unsealed...)
 	default:
-		others = v.Readers()
+		others = v.WorkstationAgeKeys()
 	}
 
 	others = slices.DeleteFunc(others, func(r string) bool { return r == own })
@@ -275,9 +275,11 @@ func (po *PendingOrder) expireBefore(urlsEnd time.Time) error {
 			WithSteps(remedy.Fix("signed S3 URLs last at most seven days, and expire with the session token; choose an earlier --expires and --not-before"))
 	}
 	o.ExpiresAt.Time = latest
-	return po.checkOpensBefore(latest, time.Now(), nearerToWindow)
+	return po.checkOpensBefore(latest, time.Now(), submitLaterAdvice)
 }
 
-// Uploads reports whether the machine may upload its output to the depot. If the plane already had the order, fleet
+// MayUploadOutput reports whether the machine may upload its output to the depot. If the plane already had the order, fleet
 // cannot tell and returns true.
-func (po *PendingOrder) Uploads() bool { return po.Known || (po.order != nil && po.order.Depot != nil) }
+func (po *PendingOrder) MayUploadOutput() bool {
+	return po.AlreadySubmitted || (po.order != nil && po.order.Depot != nil)
+}

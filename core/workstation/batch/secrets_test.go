@@ -11,9 +11,9 @@ import (
 
 func TestSecretsAreWithheldFromUnconfirmedMachine(t *testing.T) { // R7, R48
 	r := newResults(t)
-	r.must(r.plane.Machines().KeepAudienceKey(r.machine, localstate.AudienceKey{Name: "web"}))
+	r.must(r.plane.MachineKeys().SaveAudienceKey(r.machine, localstate.AudienceKey{Name: "web"}))
 	each := func(EachReceiver) (*wire.OrderEach, error) { return new(wire.OrderEach), nil }
-	for flag, job := range map[string]*Job{"--env-file": {SecretEnv: true}, "--each": {Each: each}} {
+	for flag, job := range map[string]*Job{"--env-file": {HasSecretEnv: true}, "--each": {Each: each}} {
 		for label, want := range map[string]bool{"site": true, naming.UnconfirmedLabel: false} {
 			c := &Client{Finder: &Finder{Plane: r.plane}, AssumedLabels: map[string]map[string]string{r.machine: {label: "x"}}}
 			po := &PendingOrder{Machine: lookup.Machine{ID: r.machine, Name: "web"}, job: job}

@@ -20,21 +20,21 @@ type Key interface {
 	Sign(message []byte, namespace string) ([]byte, error)
 }
 
-// signed is a text and its signature. To save touches of a security key, many texts usually share one signature over a
-// hash tree, and this text is then leaf "index" of "tree". If tree is nil, the signature covers "text" alone.
-type signed struct {
+// signedText is a text and its signature. To save touches of a security key, many texts usually share one signature over a
+// hash tree, and this text is then leaf "leafIndex" of "tree". If tree is nil, the signature covers "text" alone.
+type signedText struct {
 	text      []byte
 	tree      *order.Batch
-	index     int
+	leafIndex int
 	signature []byte
 }
 
 // content returns the signed data to encrypt: the text, plus its proof of membership if it is part of a tree.
-func (s signed) content() []byte {
+func (s signedText) content() []byte {
 	if s.tree == nil {
 		return s.text
 	}
-	return s.tree.Leaf(s.index)
+	return s.tree.Leaf(s.leafIndex)
 }
 
 // signOrders builds and signs the orders. One signature covers all agents that support batches, and each older agent
@@ -46,29 +46,29 @@ func (p *Plan) signOrders(ctx context.Context, pending []*PendingOrder, now time
 		if err := po.order.Check(); err != nil {
 			return fault.Usagef("%w", err)
 		}
-		if po.older {
+		if po.predatesBatches {
 			alone = append(alone, po)
 		} else {
 			together = append(together, po)
 		}
 	}
 
-	if err := p.addLists(ctx, pending); err != nil {
+	if err := p.attachMemberLists(ctx, pending); err != nil {
 		return err
 	}
 
-	c := p.by
+	c := p.client
 	touch, err := c.Key.NeedsTouch()
 	if err != nil {
 		return err
 	}
 
-	if err := p.nameAuthors(pending); err != nil {
+	if err := p.setAuthorVariable(pending); err != nil {
 		return err
 	}
 
-	c.warnOfKeyEnd(ctx, pending, now)
-	if err := p.addDepot(ctx, together); err != nil {
+	c.warnOfKeyExpiry(ctx, pending, now)
+	if err := p.addDepotURLs(ctx, together); err != nil {
 		return err
 	}
 
@@ -85,7 +85,7 @@ func (p *Plan) signOrders(ctx context.Context, pending []*PendingOrder, now time
 		c.Progress.Notef(
 			"fleet: you will need to touch your security key %d times, because an older agent or plane requires a separate signature for each order", touches)
 	}
-	if err := c.signTogether(together, "the order for", touch, p.drafts...); err != nil {
+	if err := c.signTogether(together, "the order for", touch, p.recordDrafts...); err != nil {
 		return err
 	}
 
@@ -94,7 +94,7 @@ func (p *Plan) signOrders(ctx context.Context, pending []*PendingOrder, now time
 			return err
 		}
 		if touch {
-			c.Progress.Notef("touch your security key to sign the order for %s", po.Label())
+			c.Progress.Notef("touch your security key to sign the order for %s", po.DisplayName())
 		}
 		if po.signed.signature, err = c.Key.Sign(po.signed.text, wire.NamespaceOrder); err != nil {
 			return err
@@ -111,7 +111,7 @@ func (c *Client) signTogether(pending []*PendingOrder, what string, touch bool, 
 		return nil
 	}
 
-	var leaves []*signed
+	var leaves []*signedText
 	for _, po := range pending {
 		leaves = append(leaves, &po.signed)
 	}
@@ -139,7 +139,7 @@ func (c *Client) signTogether(pending []*PendingOrder, what string, touch bool, 
 	}
 
 	for i, leaf := range leaves {
-		*leaf = signed{tree: tree, index: i, signature: signature}
+		*leaf = signedText{tree: tree, leafIndex: i, signature: signature}
 	}
 
 	return nil

@@ -31,10 +31,10 @@ func (c *Client) DepotUsage(ctx context.Context) *depot.Usage {
 	return &usage
 }
 
-// prepareSpace checks before uploading that a job's files can fit in the depot at all. If they would nearly fill it,
-// prepareSpace deletes the files of finished batches. It finds those through the team's records, because a CI job in a
+// makeRoomForFiles checks before uploading that a job's files can fit in the depot at all. If they would nearly fill it,
+// makeRoomForFiles deletes the files of finished batches. It finds those through the team's records, because a CI job in a
 // fresh container has no local ones.
-func (c *Client) prepareSpace(ctx context.Context, job *Job) error {
+func (c *Client) makeRoomForFiles(ctx context.Context, job *Job) error {
 	measured, err := filearchive.Measure(job.Files.Paths())
 	size := measured.Bytes
 	if errors.Is(err, filearchive.ErrTooLarge) {
@@ -46,12 +46,12 @@ func (c *Client) prepareSpace(ctx context.Context, job *Job) error {
 	}
 
 	smallVersion := job.Work.Release != nil && size <= depot.FilesPieceBytes // checking the space would take as long as the upload
-	if err != nil || job.Files.Empty() || smallVersion {                     // the upload reports a file that it cannot read
+	if err != nil || job.Files.IsEmpty() || smallVersion {                   // the upload reports a file that it cannot read
 		return nil
 	}
 
 	crowded := false
-	for _, space := range c.ownSpaces(ctx) {
+	for _, space := range c.applicableQuotas(ctx) {
 		if size > space.FilesLimitBytes {
 			return fault.New(fault.Refused, "depot_refused", "the files total %s, but the depot accepts at most %s from this key; nothing was uploaded",
 				printable.Size(size), printable.Size(space.FilesLimitBytes)).
@@ -70,9 +70,9 @@ func (c *Client) prepareSpace(ctx context.Context, job *Job) error {
 	return nil
 }
 
-// ownSpaces returns the quotas that apply to this command's uploads: the whole depot's, and for a limited key, that
+// applicableQuotas returns the quotas that apply to this command's uploads: the whole depot's, and for a limited key, that
 // key's share.
-func (c *Client) ownSpaces(ctx context.Context) []depot.Space {
+func (c *Client) applicableQuotas(ctx context.Context) []depot.Space {
 	usage := c.DepotUsage(ctx)
 	if usage == nil {
 		return nil

@@ -22,18 +22,18 @@ func (c *Client) stopOrders(ctx context.Context, machines []lookup.Machine, orde
 		pending[i] = &PendingOrder{Machine: machines[i], Order: o}
 	}
 
-	p := &Plan{by: c, Pending: pending}
-	if err := p.readOlder(ctx); err != nil {
+	p := &Plan{client: c, Pending: pending}
+	if err := p.fetchMissingFeatures(ctx); err != nil {
 		return nil, err
 	}
-	if p.olderPlane {
-		return nil, c.planeTooOld("--running")
+	if p.planePredatesBatches {
+		return nil, c.planeTooOldError("--running")
 	}
 
 	for _, po := range pending {
-		if po.older {
-			po.Err = tooold.Agent(po.Label(), "for --running, so the order is still running").
-				WithSteps(remedy.Inspect("to find its session for fleet kill", "sessions", po.Label()))
+		if po.predatesBatches {
+			po.Err = tooold.Agent(po.DisplayName(), "for --running, so the order is still running").
+				WithSteps(remedy.Inspect("to find its session for fleet kill", "sessions", po.DisplayName()))
 		}
 	}
 
@@ -58,7 +58,7 @@ func (c *Client) stopOrders(ctx context.Context, machines []lookup.Machine, orde
 	return pending, nil
 }
 
-func (po *PendingOrder) stopText(now time.Time) *wire.OrderStop {
+func (po *PendingOrder) stopRequest(now time.Time) *wire.OrderStop {
 	return &wire.OrderStop{
 		Schema:   wire.SchemaStopText,
 		Order:    po.Order.ID,
@@ -74,7 +74,7 @@ func (c *Client) signStops(pending []*PendingOrder, now time.Time) error {
 	}
 
 	for _, po := range pending {
-		text, err := po.stopText(now).SignedText()
+		text, err := po.stopRequest(now).SignedText()
 		if err != nil {
 			return err
 		}
@@ -93,7 +93,7 @@ func (c *Client) sendStops(ctx context.Context, pending []*PendingOrder, now tim
 	stops := make([]wire.SealedStop, len(pending))
 	for i, po := range pending {
 		var err error
-		if stops[i], err = po.audienceKey.SealStop(po.stopText(now), po.signed.content(), po.signed.signature); err != nil {
+		if stops[i], err = po.audienceKey.SealStop(po.stopRequest(now), po.signed.content(), po.signed.signature); err != nil {
 			return err
 		}
 	}

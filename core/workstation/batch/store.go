@@ -44,11 +44,11 @@ type storedRecord struct {
 	} `json:"work"`
 }
 
-func (r *LocalRecord) stored() storedRecord {
+func (r *LocalRecord) toStored() storedRecord {
 	stored := storedRecord{Submission: r.Submission}
 	stored.Work.Work = r.Work
 	stored.Work.Files = r.Files.paths
-	if r.Files.Empty() {
+	if r.Files.IsEmpty() {
 		for _, name := range r.Work.Files {
 			stored.Work.Files = append(stored.Work.Files, wire.Exact(name.String()))
 		}
@@ -56,12 +56,12 @@ func (r *LocalRecord) stored() storedRecord {
 	return stored
 }
 
-// record converts a stored record back to a LocalRecord.
+// toLocalRecord converts a stored record back to a LocalRecord.
 //
 // It trusts the stored paths only if they are all absolute and the record has a digest of their content. Older versions
 // of fleet copied paths from a colleague's record into the local one. Without the digest, that colleague could make a
 // retry upload any file from this workstation.
-func (stored *storedRecord) record(file string) *LocalRecord {
+func (stored *storedRecord) toLocalRecord(file string) *LocalRecord {
 	r := &LocalRecord{Submission: stored.Submission, file: file}
 	files := LocalFiles{stored.Work.Files}
 	r.Work = stored.Work.Work
@@ -76,16 +76,16 @@ func (stored *storedRecord) record(file string) *LocalRecord {
 // recordPrefix begins the name of a record's file, which is batch.ID.RANDOM.
 const recordPrefix = "batch."
 
-// keepRecord writes the record. A second call for the same record replaces it.
-func (s *Store) keepRecord(r *LocalRecord) error {
+// saveRecord writes the record. A second call for the same record replaces it.
+func (s *Store) saveRecord(r *LocalRecord) error {
 	if r.file == "" {
 		r.file = recordPrefix + r.Batch + "." + rand.Text()
 	}
-	return s.dirs.Records.WriteJSON(r.file, r.stored())
+	return s.dirs.Records.WriteJSON(r.file, r.toStored())
 }
 
-// dropRecord removes a record that keepRecord has written.
-func (s *Store) dropRecord(r *LocalRecord) error {
+// deleteRecord removes a record that saveRecord has written.
+func (s *Store) deleteRecord(r *LocalRecord) error {
 	if r.file == "" {
 		return nil
 	}
@@ -95,55 +95,55 @@ func (s *Store) dropRecord(r *LocalRecord) error {
 // LocalRecords finds the local records of batches. It reads each file at most once, and skips files that it cannot
 // read. It is not safe for concurrent use.
 type LocalRecords struct {
-	store   *Store
-	files   map[string][]string // by the ID of the batch
-	batches map[string][]*LocalRecord
-	orders  map[submittedOrder]*LocalRecord
+	store        *Store
+	filesByBatch map[string][]string // by the ID of the batch
+	byBatch      map[string][]*LocalRecord
+	byOrder      map[submittedOrder]*LocalRecord
 }
 
 type submittedOrder struct{ submitter, machine, id string }
 
 // Records returns an index of the local records. It does not see records that are written later.
 func (s *Store) Records() *LocalRecords {
-	all := &LocalRecords{store: s, files: map[string][]string{}, batches: map[string][]*LocalRecord{}, orders: map[submittedOrder]*LocalRecord{}}
+	all := &LocalRecords{store: s, filesByBatch: map[string][]string{}, byBatch: map[string][]*LocalRecord{}, byOrder: map[submittedOrder]*LocalRecord{}}
 	for _, name := range s.dirs.Records.Files() {
 		rest, isRecord := strings.CutPrefix(name, recordPrefix)
 		if end := strings.LastIndexByte(rest, '.'); isRecord && end > 0 {
-			all.files[rest[:end]] = append(all.files[rest[:end]], name)
+			all.filesByBatch[rest[:end]] = append(all.filesByBatch[rest[:end]], name)
 		}
 	}
 	return all
 }
 
-// Of returns the records of all batches with this ID, oldest first.
-func (all *LocalRecords) Of(batch string) []*LocalRecord {
-	if list, read := all.batches[batch]; read {
+// OfBatch returns the records of all batches with this ID, oldest first.
+func (all *LocalRecords) OfBatch(batch string) []*LocalRecord {
+	if list, read := all.byBatch[batch]; read {
 		return list
 	}
 
 	var list []*LocalRecord
-	for _, name := range all.files[batch] {
+	for _, name := range all.filesByBatch[batch] {
 		var s storedRecord
 		if durable.ReadJSON(all.store.dirs.Records.Path(name), &s) == nil && s.Batch == batch && len(s.Work.Argv) > 0 {
-			list = append(list, s.record(name))
+			list = append(list, s.toLocalRecord(name))
 		}
 	}
 
 	slices.SortFunc(list, func(a, b *LocalRecord) int { return a.At.Compare(b.At) })
 	for _, s := range list {
 		for _, machine := range s.Machines {
-			all.orders[submittedOrder{s.Submitter, machine, s.Order}] = s
+			all.byOrder[submittedOrder{s.Submitter, machine, s.Order}] = s
 		}
 	}
 
-	all.batches[batch] = list
+	all.byBatch[batch] = list
 	return list
 }
 
 // OfOrder returns the record of the submission that made an order, or nil.
 func (all *LocalRecords) OfOrder(o wire.OrderRecord) *LocalRecord {
-	all.Of(cmp.Or(o.Batch, o.ID)) // a plane without batches leaves Batch empty, and the orders have the ID of the batch
-	return all.orders[submittedOrder{o.Submitter, o.Machine, o.ID}]
+	all.OfBatch(cmp.Or(o.Batch, o.ID)) // a plane without batches leaves Batch empty, and the orders have the ID of the batch
+	return all.byOrder[submittedOrder{o.Submitter, o.Machine, o.ID}]
 }
 
 // Command returns the command of an order, or nil if this workstation does not know it. For a script, it returns the
@@ -152,21 +152,21 @@ func (all *LocalRecords) Command(o wire.OrderRecord) []wire.Exact {
 	if s := all.OfOrder(o); s != nil {
 		return s.Work.Argv
 	}
-	return all.store.orderCommand(o.Machine, o.ID)
+	return all.store.readLegacyCommand(o.Machine, o.ID)
 }
 
-// orderCommand is the content of a file named MACHINE.ID, in which older versions of fleet stored one order's command.
-type orderCommand struct {
+// legacyOrderCommand is the content of a file named MACHINE.ID, in which older versions of fleet stored one order's command.
+type legacyOrderCommand struct {
 	ID   string       `json:"id"`
 	Argv []wire.Exact `json:"argv"`
 }
 
-// orderCommand returns the command that an older version of fleet stored for an order, or nil.
-func (s *Store) orderCommand(machine, id string) []wire.Exact {
+// readLegacyCommand returns the command that an older version of fleet stored for an order, or nil.
+func (s *Store) readLegacyCommand(machine, id string) []wire.Exact {
 	if !wire.IsMachineID(machine) || !wire.IsOrderID(id) {
 		return nil
 	}
-	var kept orderCommand
+	var kept legacyOrderCommand
 	// Check the stored ID too, because on some file systems two IDs that differ only in letter case map to the same
 	// file.
 	if durable.ReadJSON(s.dirs.Records.Path(machine+"."+id), &kept) != nil || kept.ID != id {

@@ -43,7 +43,7 @@ func TestEachMachineOfBatchHasItsOwnCommand(t *testing.T) {
 	store := newStore(t)
 	commands := map[string]wire.Exact{wire.NewMachineID(): "backup", wire.NewMachineID(): "report"}
 	for machine, program := range commands {
-		if err := store.keepRecord(submissionOf("night.1", machine, []wire.Exact{program})); err != nil {
+		if err := store.saveRecord(submissionOf("night.1", machine, []wire.Exact{program})); err != nil {
 			t.Fatal(err)
 		}
 	}
@@ -86,7 +86,7 @@ func TestOnlyOwnChoiceOfFilesIsReadAgain(t *testing.T) { // R52
 		if err := json.Unmarshal([]byte(`{"work":{`+c.work+`}}`), &stored); err != nil {
 			t.Fatal(err)
 		}
-		if r := stored.record(""); !slices.Equal(r.Files.Paths(), c.want) || r.Work.Files[0].String() != "b" {
+		if r := stored.toLocalRecord(""); !slices.Equal(r.Files.Paths(), c.want) || r.Work.Files[0].String() != "b" {
 			t.Errorf("%s: paths %q, names %q", name, r.Files.Paths(), r.Work.Files)
 		}
 	}
@@ -97,9 +97,9 @@ func TestRecordStoresOnlyPathsThatThisComputerChose(t *testing.T) { // R52
 	if err := json.Unmarshal([]byte(`{"files":["/home/dana/.ssh/key","/"],"files_sha256":"9f"}`), &foreign); err != nil {
 		t.Fatal(err)
 	}
-	for want, files := range map[string]LocalFiles{`"files":["key",""]`: {}, `"files":["/own/key"]`: ChooseFiles("/own/key")} {
+	for want, files := range map[string]LocalFiles{`"files":["key",""]`: {}, `"files":["/own/key"]`: NewLocalFiles("/own/key")} {
 		r := LocalRecord{Submission: Submission{Work: foreign}, Files: files}
-		if text, err := json.Marshal(r.stored()); err != nil || !strings.Contains(string(text), want) || strings.Count(string(text), `"files"`) != 1 {
+		if text, err := json.Marshal(r.toStored()); err != nil || !strings.Contains(string(text), want) || strings.Count(string(text), `"files"`) != 1 {
 			t.Errorf("want %s, got %s: %v", want, text, err)
 		}
 	}

@@ -51,7 +51,7 @@ type notes struct{ bytes.Buffer }
 
 func (n *notes) Notef(format string, args ...any)    { fmt.Fprintf(n, format+"\n", args...) }
 func (n *notes) Verbosef(format string, args ...any) { n.Notef(format, args...) }
-func (n *notes) NameFailures([]Target) bool          { return false }
+func (n *notes) PrintFailures([]Target) bool         { return false }
 
 // bench is a client with a fake plane. All machines have the same key for orders.
 type bench struct {
@@ -91,7 +91,7 @@ func newBench(t *testing.T, machines int) *bench {
 	for i := range machines {
 		m := lookup.Machine{ID: wire.NewMachineID(), Name: fmt.Sprint("box", i)}
 		b.machines = append(b.machines, m)
-		if err := plane.Machines().KeepAudienceKey(m.ID, localstate.AudienceKey{Value: audienceKey.String()}); err != nil {
+		if err := plane.MachineKeys().SaveAudienceKey(m.ID, localstate.AudienceKey{Value: audienceKey.String()}); err != nil {
 			t.Fatal(err)
 		}
 	}
@@ -133,7 +133,7 @@ func (b *bench) ServeHTTP(w http.ResponseWriter, r *http.Request) {
 
 func (b *bench) submit(t *testing.T, script string) (*Plan, error) {
 	work := orderspec.Work{Argv: []wire.Exact{"up.sh"}, Script: []byte(script), InTurn: true, Lifetime: time.Hour}
-	plan, err := b.Prepare(t.Context(), Request{Batch: "b", Jobs: []Job{{FirstOrder: "b", Work: work, Machines: b.machines}}})
+	plan, err := b.Prepare(t.Context(), Request{Batch: "b", Jobs: []Job{{FirstOrderID: "b", Work: work, Machines: b.machines}}})
 	if err != nil {
 		t.Fatal(err)
 	}
@@ -172,7 +172,7 @@ func TestNothingIsSubmittedUnlessEverythingIsSigned(t *testing.T) {
 	b := newBench(t, 2)
 	b.older = []string{b.machines[1].ID}
 	b.key.untouched = 2
-	if _, err := b.submit(t, "true\n"); err == nil || len(b.parts) > 0 || len(b.Store.Records().Of("b")) > 0 {
+	if _, err := b.submit(t, "true\n"); err == nil || len(b.parts) > 0 || len(b.Store.Records().OfBatch("b")) > 0 {
 		t.Errorf("%d requests after %v", len(b.parts), err)
 	}
 }
@@ -191,7 +191,7 @@ func TestLargeBatchIsSentInParts(t *testing.T) {
 				b.parts[0].Size != x.machines || b.largest > wire.MaxBatchRequestBytes {
 				t.Errorf("%d parts of at most %d bytes", len(b.parts), b.largest)
 			}
-			if records := b.Store.Records().Of("b"); len(records) != 1 || len(records[0].Machines) != x.machines {
+			if records := b.Store.Records().OfBatch("b"); len(records) != 1 || len(records[0].Machines) != x.machines {
 				t.Errorf("%d local records", len(records))
 			}
 		})
@@ -214,7 +214,7 @@ func TestSubmissionThatIsCutOffSaysHowToCompleteIt(t *testing.T) {
 	}
 
 	// The plane may have the second part, but not the third.
-	if record := b.Store.Records().Of("b")[0]; len(record.Machines) != 2*accepted || len(record.Missed) != 20-2*accepted {
+	if record := b.Store.Records().OfBatch("b")[0]; len(record.Machines) != 2*accepted || len(record.Missed) != 20-2*accepted {
 		t.Errorf("the record has %d machines and misses %d", len(record.Machines), len(record.Missed))
 	}
 }
@@ -276,7 +276,7 @@ func TestRetryNeedsSameValues(t *testing.T) {
 		"of the variables differ":  {map[string]wire.Exact{"WORD": "other"}, input},
 		": standard input differs": {env, []byte("hushed\x00")},
 	} {
-		if err := values.Match(record); (err == nil) != (want == "") || err != nil && !strings.Contains(err.Error(), want) {
+		if err := values.CheckMatches(record); (err == nil) != (want == "") || err != nil && !strings.Contains(err.Error(), want) {
 			t.Errorf("want %q, got %v", want, err)
 		}
 	}

@@ -68,10 +68,10 @@ func createTeam(t *testing.T, p *localstate.Plane) (*Client, string) {
 
 	env := map[string]string{"HOME": t.TempDir()}
 	dirs := localstate.DirsOf(func(name string) string { return env[name] })
-	state, err := dirs.TeamState(list.Team)
+	state, err := dirs.TeamStateDir(list.Team)
 	must(err)
 	given := teamlist.Update{First: first.Digest, Head: first.Digest, Lists: []teamlist.File{first.File}}
-	must(os.WriteFile(filepath.Join(state, localstate.TeamGivenFile), given.Format(), 0o600))
+	must(os.WriteFile(filepath.Join(state, localstate.TeamListsFile), given.Format(), 0o600))
 
 	view := &teamdir.View{Chain: &teamdir.ChainView{Identity: first.Digest, Pin: first.Digest, Key: list.Key}}
 	view.List.Team = list.Team
@@ -80,20 +80,20 @@ func createTeam(t *testing.T, p *localstate.Plane) (*Client, string) {
 }
 
 func TestOrderNamesMemberListAndAuthor(t *testing.T) { // R49, R51
-	p := &Plan{by: clientInTeam(t)}
+	p := &Plan{client: clientInTeam(t)}
 	po := &PendingOrder{job: &Job{Author: "SHA256:colleague"}}
 	po.ID = wire.NewMachineID()
 	po.audienceKey.Audience = "audience"
 	po.audienceKey.EncryptionKey = "key"
-	po.job.FirstOrder = "one"
+	po.job.FirstOrderID = "one"
 	po.job.Work = orderspec.Work{Argv: []wire.Exact{"true"}, Lifetime: time.Hour}
-	p.by.Depot = nil
+	p.client.Depot = nil
 	if err := p.signOrders(t.Context(), []*PendingOrder{po}, noon); err != nil {
 		t.Fatal(err)
 	}
 
-	if po.lists == nil || po.lists.Head != p.by.Plane.Team().Chain.Pin {
-		t.Errorf("got lists %v", po.lists)
+	if po.memberLists == nil || po.memberLists.Head != p.client.Plane.Team().Chain.Pin {
+		t.Errorf("got lists %v", po.memberLists)
 	}
 	if got := po.order.Env[wire.AuthorEnvVar]; got != "SHA256:colleague" {
 		t.Errorf("got author %q", got)
@@ -102,9 +102,9 @@ func TestOrderNamesMemberListAndAuthor(t *testing.T) { // R49, R51
 
 func TestOutputIsNotEncryptedForOutdatedTeam(t *testing.T) { // R46
 	c := clientInTeam(t)
-	for _, c.lacksList = range []bool{false, true} {
-		if got := slices.Contains(c.outputReaders(), c.Plane.Team().Chain.Key); got == c.lacksList {
-			t.Errorf("encrypted for the team = %t, want %t", got, !c.lacksList)
+	for _, c.lacksMemberList = range []bool{false, true} {
+		if got := slices.Contains(c.outputReaders(), c.Plane.Team().Chain.Key); got == c.lacksMemberList {
+			t.Errorf("encrypted for the team = %t, want %t", got, !c.lacksMemberList)
 		}
 	}
 }
@@ -117,7 +117,7 @@ func TestWithheldListStopsOnlyWorkOfOthers(t *testing.T) { // R46
 	team.Chain.Carrier = teamlist.CarrierDepot
 	team.Settings = &teamdir.Settings{Depot: new(teamdir.Depot)}
 
-	err := errors.Join(c.Plane.Machines().KeepKey(id, key.Public()), os.WriteFile(filepath.Join(state, localstate.TeamLedgerFile), nil, 0o600))
+	err := errors.Join(c.Plane.MachineKeys().SaveSigningKey(id, key.Public()), os.WriteFile(filepath.Join(state, localstate.TeamLedgerFile), nil, 0o600))
 	if err != nil {
 		t.Fatal(err)
 	}
@@ -125,7 +125,7 @@ func TestWithheldListStopsOnlyWorkOfOthers(t *testing.T) { // R46
 	for reported, refusal := range map[teamlist.Digest]string{team.Chain.Pin: "", teamlist.File("later").Digest(): "team_list_older"} {
 		report := wire.MachineSigners{Team: &wire.TeamReport{Identity: string(team.Chain.Identity), ListDigest: string(reported), Number: 2}}
 		report.Team.Signature, _ = key.Sign(machinekey.Signers, id, report.SignedText())
-		c.Client = statetest.ClientFor(t, func(w http.ResponseWriter, _ *http.Request) {
+		c.Client = statetest.ClientWithHandler(t, func(w http.ResponseWriter, _ *http.Request) {
 			found := wire.ResolvedWord{Word: id, Machine: wire.Machine{ID: id}, Signers: &report}
 			json.NewEncoder(w).Encode(wire.Resolved{Schema: wire.SchemaResolved, Found: []wire.ResolvedWord{found}})
 		})
@@ -136,12 +136,12 @@ func TestWithheldListStopsOnlyWorkOfOthers(t *testing.T) { // R46
 			want    string
 		}{
 			"new command":         {},
-			"own retry":           {author: c.Plane.Login().Key()},
+			"own retry":           {author: c.Plane.Login().KeyFingerprint()},
 			"colleague's command": {author: "SHA256:colleague", want: refusal},
 			"release":             {release: new(wire.ReleaseMark), want: refusal},
 		} {
 			to := &PendingOrder{job: &Job{Author: work.author}, order: &wire.Order{Release: work.release}}
-			if err := (&Plan{by: c}).addLists(t.Context(), []*PendingOrder{to}); fault.CodeOf(err) != work.want {
+			if err := (&Plan{client: c}).attachMemberLists(t.Context(), []*PendingOrder{to}); fault.CodeOf(err) != work.want {
 				t.Errorf("%s: got %v, want code %q", name, err, work.want)
 			}
 		}

@@ -46,10 +46,10 @@ type teamRecord struct {
 	Author string `json:"author,omitempty"`
 
 	// The remaining fields are not stored. They are set when the record is read.
-	key      string            // the fingerprint of the signer
-	digests  map[string]string // by machine
-	evidence string            // see order.Evidence
-	noted    bool              // see noteFalseRecords
+	signerKey        string            // the fingerprint of the signer
+	digestByMachine  map[string]string // by machine
+	evidence         string            // see order.Evidence
+	mismatchReported bool              // see warnOfFalseRecords
 }
 
 const schemaRecord = "fleet.batch-record/v1"
@@ -73,9 +73,9 @@ func (sharedUpload) Format(f fmt.State, _ rune) { fmt.Fprint(f, "[upload]") }
 
 const (
 	recordsDir = depot.ShelfRecords
-	// withUpload is the name suffix of a record that has an Upload. It lets fleet find files to delete without
+	// uploadSuffix is the name suffix of a record that has an Upload. It lets fleet find files to delete without
 	// downloading every record.
-	withUpload = ".files"
+	uploadSuffix = ".files"
 )
 
 // recordDir returns the shelf directory that holds the records of all batches with this ID. The name is a keyed hash of
@@ -87,7 +87,7 @@ func recordDir(v *teamdir.View, batch string) string {
 }
 
 // sealRecord encrypts a signed record for the given public keys, and returns the file to store.
-func sealRecord(readers []string, s signed) ([]byte, error) {
+func sealRecord(readers []string, s signedText) ([]byte, error) {
 	return depot.Seal(readers, bytes.Join([][]byte{s.content(), s.signature}, []byte{0}))
 }
 
@@ -106,11 +106,11 @@ func parseRecord(v *teamdir.View, opened []byte) (*teamRecord, error) {
 		return nil, err
 	}
 
-	if holder, _ := v.Holder(key); holder == nil && !v.List.IsFormer(key) {
+	if holder, _ := v.KeyHolder(key); holder == nil && !v.List.IsFormer(key) {
 		return nil, fmt.Errorf("its signer %s is not in the team", key)
 	}
 
-	m := &teamRecord{key: key, digests: map[string]string{}}
+	m := &teamRecord{signerKey: key, digestByMachine: map[string]string{}}
 	decoder := json.NewDecoder(bytes.NewReader(text))
 	decoder.DisallowUnknownFields() // a retry must not lose an option that this fleet does not know
 	if decoder.Decode(m) != nil || m.Schema != schemaRecord || m.Team != string(v.Chain.Identity) || len(m.Work.Argv) == 0 {
@@ -120,14 +120,14 @@ func parseRecord(v *teamdir.View, opened []byte) (*teamRecord, error) {
 		m.Author = ""
 	}
 
-	m.evidence = order.Evidence(message, key, m.sample())
+	m.evidence = order.Evidence(message, key, m.sampleOrder())
 	m.Machines, m.Missed = nil, nil
 	for _, selected := range m.Selected {
 		if selected.Digest == "" {
 			m.Missed = append(m.Missed, selected.MachineSortKey)
 		} else {
 			m.Machines = append(m.Machines, selected.ID)
-			m.digests[selected.ID] = selected.Digest
+			m.digestByMachine[selected.ID] = selected.Digest
 		}
 	}
 
@@ -137,7 +137,7 @@ func parseRecord(v *teamdir.View, opened []byte) (*teamRecord, error) {
 // RecordExpiry returns when a batch record in the depot expires. If the key cannot read the record, it returns an upper
 // bound.
 func RecordExpiry(v *teamdir.View, key *depot.Key, item depot.ShelfItem, file []byte) time.Time {
-	latest := item.At.Add(depot.MaxReservationLifetime + recordKeptFor)
+	latest := item.At.Add(depot.MaxReservationLifetime + recordRetention)
 	opened, err := key.Open(file)
 	if err != nil {
 		return latest
@@ -147,28 +147,28 @@ func RecordExpiry(v *teamdir.View, key *depot.Key, item depot.ShelfItem, file []
 	if err != nil || record.ExpiresAt.After(latest) {
 		return latest
 	}
-	return record.ExpiresAt.Add(recordKeptFor)
+	return record.ExpiresAt.Add(recordRetention)
 }
 
-// sample rebuilds an order from the record's command, so that it can be compared with the evidence that a machine
+// sampleOrder rebuilds an order from the record's command, so that it can be compared with the evidence that a machine
 // reports. Variable values and input are placeholders.
-func (m *teamRecord) sample() *wire.Order {
+func (m *teamRecord) sampleOrder() *wire.Order {
 	job := Job{Work: m.Work, Values: Values{Env: map[string]wire.Exact{}, Input: m.InputDigest}}
 	for _, name := range m.Variables {
 		job.Values.Env[name] = ""
 	}
-	return job.Sample(m.At)
+	return job.SampleOrder(m.At)
 }
 
-// describes reports whether this is a true record of the order: it lists the order, and matches any evidence that the
+// matchesOrder reports whether this is a true record of the order: it lists the order, and matches any evidence that the
 // machine reported.
-func (m *teamRecord) describes(o wire.OrderRecord) bool {
-	return m.names(o) && (o.Proof.Evidence == "" || o.Proof.Evidence == m.evidence)
+func (m *teamRecord) matchesOrder(o wire.OrderRecord) bool {
+	return m.listsOrder(o) && (o.Proof.Evidence == "" || o.Proof.Evidence == m.evidence)
 }
 
-// names reports whether the record lists this order. Unlike describes, it does not check the machine's evidence.
-func (m *teamRecord) names(o wire.OrderRecord) bool {
-	digest, named := m.digests[o.Machine]
+// listsOrder reports whether the record lists this order. Unlike matchesOrder, it does not check the machine's evidence.
+func (m *teamRecord) listsOrder(o wire.OrderRecord) bool {
+	digest, named := m.digestByMachine[o.Machine]
 	sameOrder := m.Batch == o.Batch && m.Order == o.ID && m.ExpiresAt.Equal(o.ExpiresAt.Time)
 	return named && sameOrder && (o.Proof.Digest == "" || o.Proof.Digest == digest)
 }

@@ -80,8 +80,8 @@ func TestTeamRecordSpeaksOnlyForItsOrders(t *testing.T) { // R52
 	} {
 		o := wire.OrderRecord{Batch: "b", ID: "o", Machine: "m1", ExpiresAt: wire.Time{Time: recordExpiry}, Proof: wire.ResultProof{Digest: "digest"}}
 		change(&o)
-		if m.describes(o) != (name == "same") {
-			t.Errorf("%s: got %t", name, m.describes(o))
+		if m.matchesOrder(o) != (name == "same") {
+			t.Errorf("%s: got %t", name, m.matchesOrder(o))
 		}
 	}
 }
@@ -139,7 +139,7 @@ func TestRecordIsBoundToOrderThatRan(t *testing.T) { // R52
 		m, err := parseRecord(teamWith(key, ""), c.record)
 		o := wire.OrderRecord{Batch: "b", ID: "o", Machine: "m1", ExpiresAt: wire.Time{Time: recordExpiry}}
 		o.Proof = wire.ResultProof{Digest: "digest", Evidence: order.Evidence(message, key, &c.ran)}
-		if err != nil || m.describes(o) != c.speaks {
+		if err != nil || m.matchesOrder(o) != c.speaks {
 			t.Errorf("%s: want speaks=%t: %v", name, c.speaks, err)
 		}
 	}
@@ -147,7 +147,7 @@ func TestRecordIsBoundToOrderThatRan(t *testing.T) { // R52
 
 func TestRemovedKeyCannotNameAnotherAuthor(t *testing.T) { // R52
 	file, key := signedRecord(t, 1, func(m *teamRecord) { m.Author = "administrator" })
-	if m, err := parseRecord(teamWith("administrator", key), file); err != nil || m.author() != key {
+	if m, err := parseRecord(teamWith("administrator", key), file); err != nil || m.authorKey() != key {
 		t.Errorf("want the signer as the author, got %+v, %v", m, err)
 	}
 }

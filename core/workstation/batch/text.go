@@ -15,13 +15,13 @@ import (
 func orderFor(po *PendingOrder, round int, now time.Time) *wire.Order {
 	work := po.work()
 	o := work.Order(po.job.Values.Env, po.job.Values.Input, now)
-	o.ID = orderspec.OrderID(po.job.FirstOrder, round)
+	o.ID = orderspec.OrderID(po.job.FirstOrderID, round)
 	o.Machine = po.ID
 	o.Audience = po.audienceKey.Audience
 	o.Recipient = po.audienceKey.EncryptionKey
-	o.InTurn = work.InTurn && !po.older // an older agent does not know the field, so only the plane enforces the sequence
-	o.Each = po.each
-	if po.older && len(o.Script) > 0 {
+	o.InTurn = work.InTurn && !po.predatesBatches // an older agent does not know the field, so only the plane enforces the sequence
+	o.Each = po.perMachineFile
+	if po.predatesBatches && len(o.Script) > 0 {
 		o.Argv = WrappedScript(work.Script, work.Argv)
 		o.Input = work.Script
 		o.Script = nil
@@ -30,10 +30,10 @@ func orderFor(po *PendingOrder, round int, now time.Time) *wire.Order {
 	return o
 }
 
-// Sample returns a stand-in order for the job, for checking against a key's limits (see orderspec.Work.Sample).
-func (j *Job) Sample(now time.Time) *wire.Order {
-	o := j.Work.Sample(j.Values.Env, j.Values.Input, now)
-	o.ID = j.FirstOrder
+// SampleOrder returns a stand-in order for the job, for checking against a key's limits (see orderspec.Work.SampleOrder).
+func (j *Job) SampleOrder(now time.Time) *wire.Order {
+	o := j.Work.SampleOrder(j.Values.Env, j.Values.Input, now)
+	o.ID = j.FirstOrderID
 	return o
 }
 

@@ -27,34 +27,34 @@ type Tickets struct {
 // ticketIndex caches tickets and local records, so that a command reads each file once. It is filled on demand, and the
 // tickets are reloaded after a write.
 type ticketIndex struct {
-	mu        sync.Mutex
-	files     map[string][]string   // by the ID of the order
-	read      map[string][]*Tickets // by the ID of the order, oldest first
-	submitted *LocalRecords
+	mu             sync.Mutex
+	filesByOrder   map[string][]string   // by the ID of the order
+	ticketsByOrder map[string][]*Tickets // by the ID of the order, oldest first
+	localRecords   *LocalRecords
 }
 
-// keepTickets writes a new file of tickets.
-func (s *Store) keepTickets(t *Tickets) error {
+// saveTickets writes a new file of tickets.
+func (s *Store) saveTickets(t *Tickets) error {
 	x := &s.tickets
 	x.mu.Lock()
 	defer x.mu.Unlock()
-	x.files = nil
+	x.filesByOrder = nil
 	return s.dirs.Tickets.WriteJSON(t.Order+"."+rand.Text(), t)
 }
 
-// Forget frees the memory of the tickets and records that were read to verify results.
-func (s *Store) Forget() {
+// ClearCache frees the memory of the tickets and records that were read to verify results.
+func (s *Store) ClearCache() {
 	x := &s.tickets
 	x.mu.Lock()
 	defer x.mu.Unlock()
-	x.files = nil
-	x.submitted = nil
+	x.filesByOrder = nil
+	x.localRecords = nil
 }
 
 // datedTicket is a ticket with the time of its submission.
 type datedTicket struct {
 	order.Ticket
-	at time.Time
+	submittedAt time.Time
 }
 
 // hasTicket reports whether this workstation has a ticket for an order.
@@ -82,35 +82,35 @@ func (s *Store) readTickets(id string) []*Tickets {
 	x.mu.Lock()
 	defer x.mu.Unlock()
 
-	if x.files == nil {
-		x.files = map[string][]string{}
-		x.read = map[string][]*Tickets{}
+	if x.filesByOrder == nil {
+		x.filesByOrder = map[string][]string{}
+		x.ticketsByOrder = map[string][]*Tickets{}
 		for _, name := range s.dirs.Tickets.Files() {
 			of := strings.TrimSuffix(name, filepath.Ext(name))
-			x.files[of] = append(x.files[of], name)
+			x.filesByOrder[of] = append(x.filesByOrder[of], name)
 		}
 	}
 
-	for _, name := range x.files[id] {
+	for _, name := range x.filesByOrder[id] {
 		t := new(Tickets)
 		if durable.ReadJSON(s.dirs.Tickets.Path(name), t) == nil && t.Order == id {
-			x.read[id] = append(x.read[id], t)
+			x.ticketsByOrder[id] = append(x.ticketsByOrder[id], t)
 		}
 	}
 
-	delete(x.files, id)
-	slices.SortFunc(x.read[id], func(a, b *Tickets) int { return a.At.Compare(b.At) })
-	return slices.Clone(x.read[id])
+	delete(x.filesByOrder, id)
+	slices.SortFunc(x.ticketsByOrder[id], func(a, b *Tickets) int { return a.At.Compare(b.At) })
+	return slices.Clone(x.ticketsByOrder[id])
 }
 
 // submittedAt returns when this workstation submitted an order, or the zero time if it did not. Older versions of fleet
 // wrote no tickets, so it falls back to the local records.
 func (s *Store) submittedAt(machine, batch, id string) (at time.Time) {
 	if tickets := s.ticketsOf(machine, id); len(tickets) > 0 {
-		return tickets[0].at
+		return tickets[0].submittedAt
 	}
 
-	if s.orderCommand(machine, id) != nil {
+	if s.readLegacyCommand(machine, id) != nil {
 		if info, err := os.Stat(s.dirs.Records.Path(machine + "." + id)); err == nil {
 			at = info.ModTime()
 		}
@@ -120,11 +120,11 @@ func (s *Store) submittedAt(machine, batch, id string) (at time.Time) {
 	x.mu.Lock()
 	defer x.mu.Unlock()
 
-	if x.submitted == nil {
-		x.submitted = s.Records()
+	if x.localRecords == nil {
+		x.localRecords = s.Records()
 	}
 
-	for _, r := range x.submitted.Of(cmp.Or(batch, id)) {
+	for _, r := range x.localRecords.OfBatch(cmp.Or(batch, id)) {
 		if r.Order == id && slices.Contains(r.Machines, machine) {
 			at = r.At
 		}
@@ -133,14 +133,14 @@ func (s *Store) submittedAt(machine, batch, id string) (at time.Time) {
 	return at
 }
 
-// keepTickets stores a ticket for each order that the plane accepted or may have accepted. It then verifies any results
+// saveTickets stores a ticket for each order that the plane accepted or may have accepted. It then verifies any results
 // that the plane already returned, as happens on a resubmission. Failing to store tickets does not fail the submission.
-func (p *Plan) keepTickets(pending []*PendingOrder, now time.Time) {
-	store := p.by.Store
+func (p *Plan) saveTickets(pending []*PendingOrder, now time.Time) {
+	store := p.client.Store
 	byOrder := map[string]*Tickets{}
 	for _, po := range pending {
 		id := po.order.ID
-		if po.Order.ID == "" && (!po.lost || store.hasTicket(po.ID, id)) {
+		if po.Order.ID == "" && (!po.responseLost || store.hasTicket(po.ID, id)) {
 			continue
 		}
 
@@ -160,8 +160,8 @@ func (p *Plan) keepTickets(pending []*PendingOrder, now time.Time) {
 	}
 
 	for _, tickets := range byOrder {
-		if err := store.keepTickets(tickets); err != nil {
-			p.by.Progress.Verbosef("cannot save the digests of this batch: %v", err) // writeRecord already warned about the disk
+		if err := store.saveTickets(tickets); err != nil {
+			p.client.Progress.Verbosef("cannot save the digests of this batch: %v", err) // writeRecord already warned about the disk
 		}
 	}
 

@@ -33,22 +33,22 @@ func (f *Finder) RunningDuplicate(ctx context.Context, r Request) *Duplicate {
 
 	records := f.Store.Records()
 	for _, b := range batches {
-		isSame := func(s *LocalRecord) bool { return s.Submitter == b.Submitter && job.repeats(&s.Submission) }
-		if b.EndedAt != nil || b.Pacing != r.Pacing || !slices.ContainsFunc(records.Of(b.ID), isSame) {
+		isSame := func(s *LocalRecord) bool { return s.Submitter == b.Submitter && job.duplicates(&s.Submission) }
+		if b.EndedAt != nil || b.Pacing != r.Pacing || !slices.ContainsFunc(records.OfBatch(b.ID), isSame) {
 			continue
 		}
 		name := b.Submitter + ":" + b.ID
 		found, err := f.Find(ctx, name)
-		if err == nil && job.overlaps(found.Orders) {
-			return &Duplicate{Name: name, SameFiles: slices.ContainsFunc(records.Of(b.ID), func(s *LocalRecord) bool { return job.hasFilesOf(&s.Submission) })}
+		if err == nil && job.overlapsAny(found.Orders) {
+			return &Duplicate{Name: name, SameFiles: slices.ContainsFunc(records.OfBatch(b.ID), func(s *LocalRecord) bool { return job.hasSameFiles(&s.Submission) })}
 		}
 	}
 
 	return nil
 }
 
-// repeats reports whether the job has the command and the machines of an earlier submission.
-func (j *Job) repeats(s *Submission) bool {
+// duplicates reports whether the job has the command and the machines of an earlier submission.
+func (j *Job) duplicates(s *Submission) bool {
 	selected := map[string]bool{}
 	for _, id := range s.Machines {
 		selected[id] = true
@@ -64,23 +64,23 @@ func (j *Job) repeats(s *Submission) bool {
 		}
 	}
 
-	return bytes.Equal(typedPart(j.Work), typedPart(s.Work)) && j.Values.Match(s) == nil
+	return bytes.Equal(encodeUserFields(j.Work), encodeUserFields(s.Work)) && j.Values.CheckMatches(s) == nil
 }
 
-// hasFilesOf reports whether the job's files are known to be unchanged. No record covers the content of per-machine files.
-func (j *Job) hasFilesOf(s *Submission) bool {
+// hasSameFiles reports whether the job's files are known to be unchanged. No record covers the content of per-machine files.
+func (j *Job) hasSameFiles(s *Submission) bool {
 	if j.Work.Each != "" {
 		return false
 	}
-	if j.Files.Empty() {
+	if j.Files.IsEmpty() {
 		return true
 	}
 	digest, err := FilesDigest(j.Files)
 	return err == nil && digest == s.Work.FilesSHA256
 }
 
-// typedPart encodes work without the fields that fleet sets or adjusts while submitting it.
-func typedPart(w orderspec.Work) []byte {
+// encodeUserFields encodes work without the fields that fleet sets or adjusts while submitting it.
+func encodeUserFields(w orderspec.Work) []byte {
 	w.FilesSHA256 = ""
 	w.Until = time.Time{}
 	w.Lifetime = 0
@@ -88,9 +88,9 @@ func typedPart(w orderspec.Work) []byte {
 	return text
 }
 
-// overlaps reports whether one of the job's machines still has an unfinished order among these. Orders for other machines
+// overlapsAny reports whether one of the job's machines still has an unfinished order among these. Orders for other machines
 // do not count, so that a user can rerun a batch on the machines where it failed.
-func (j *Job) overlaps(orders []wire.OrderRecord) bool {
+func (j *Job) overlapsAny(orders []wire.OrderRecord) bool {
 	selected := map[string]bool{}
 	for _, m := range j.Machines {
 		selected[m.ID] = true

@@ -15,7 +15,7 @@ func TestJobRepeatsOnlyTheSameCommand(t *testing.T) {
 		if err := os.WriteFile(path, []byte(content), 0o600); err != nil {
 			t.Fatal(err)
 		}
-		return ChooseFiles(path)
+		return NewLocalFiles(path)
 	}
 
 	for name, c := range map[string]struct {
@@ -27,15 +27,15 @@ func TestJobRepeatsOnlyTheSameCommand(t *testing.T) {
 		"another machine":  {func(j *Job) { j.Machines[0].ID = "web" }, false},
 		"a changed script": {func(j *Job) { j.Work.Script = []byte("false") }, false},
 		"another window":   {func(j *Job) { j.Work.Window = "02:00-04:00" }, false},
-		"a new build":      {func(j *Job) { j.Attach(build("v2")) }, false},
+		"a new build":      {func(j *Job) { j.AttachFiles(build("v2")) }, false},
 		"a variable":       {func(j *Job) { j.Values.Env = map[string]wire.Exact{"V": "2"} }, false},
 	} {
 		job := Job{Work: orderspec.Work{Script: []byte("true")}, Machines: []lookup.Machine{{ID: "db1"}, {ID: "db2"}, {ID: "db3"}}}
-		job.Attach(build("v1"))
+		job.AttachFiles(build("v1"))
 		earlier := Submission{Work: job.Work, Machines: []string{"db1", "db2"}, Missed: []wire.MachineSortKey{{ID: "db3"}}}
 		earlier.Work.FilesSHA256, _ = FilesDigest(job.Files)
 		c.change(&job)
-		if got := job.repeats(&earlier) && job.hasFilesOf(&earlier); got != c.want {
+		if got := job.duplicates(&earlier) && job.hasSameFiles(&earlier); got != c.want {
 			t.Errorf("%s: got %t, want %t", name, got, c.want)
 		}
 	}
@@ -84,7 +84,7 @@ func TestOnlyOrdersOfSelectedMachinesOverlap(t *testing.T) {
 	} {
 		t.Run(c.name, func(t *testing.T) {
 			job := Job{Machines: c.machines}
-			if got := job.overlaps(orders); got != c.want {
+			if got := job.overlapsAny(orders); got != c.want {
 				t.Errorf("got %t, want %t", got, c.want)
 			}
 		})

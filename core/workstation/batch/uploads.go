@@ -38,16 +38,16 @@ type Upload struct {
 // Format implements fmt.Formatter, because the record contains secrets.
 func (Upload) Format(f fmt.State, _ rune) { fmt.Fprint(f, "[upload]") }
 
-// keepUpload writes the record. A second call for the same record replaces it.
-func (s *Store) keepUpload(u *Upload) error {
+// saveUpload writes the record. A second call for the same record replaces it.
+func (s *Store) saveUpload(u *Upload) error {
 	if u.file == "" {
 		u.file = uploadPrefix + rand.Text()
 	}
 	return s.dirs.Uploads.WriteJSON(u.file, u)
 }
 
-// dropUpload removes a record.
-func (s *Store) dropUpload(u *Upload) error {
+// deleteUpload removes a record.
+func (s *Store) deleteUpload(u *Upload) error {
 	if u.file == "" {
 		return nil
 	}
@@ -62,7 +62,7 @@ func (s *Store) Uploads(d *localstate.Depot) (list []*Upload) {
 		switch {
 		case !strings.HasPrefix(u.file, uploadPrefix) || durable.ReadJSON(s.dirs.Uploads.Path(u.file), u) != nil:
 		case time.Now().After(u.Until):
-			s.dropUpload(u) // the next call tries again
+			s.deleteUpload(u) // the next call tries again
 		case u.Depot == d.Name():
 			list = append(list, u)
 		}
@@ -70,9 +70,9 @@ func (s *Store) Uploads(d *localstate.Depot) (list []*Upload) {
 	return list
 }
 
-// useUploads takes a shared lock that stops other commands from deleting uploaded files. Hold it until the plane has
+// lockUploadsShared takes a shared lock that stops other commands from deleting uploaded files. Hold it until the plane has
 // the orders that refer to them.
-func (s *Store) useUploads(ctx context.Context) (unlock func(), err error) {
+func (s *Store) lockUploadsShared(ctx context.Context) (unlock func(), err error) {
 	ctx, cancel := context.WithTimeout(ctx, time.Minute)
 	defer cancel()
 	delays := backoff.Delays{First: 20 * time.Millisecond, Limit: time.Second}
@@ -84,9 +84,11 @@ func (s *Store) useUploads(ctx context.Context) (unlock func(), err error) {
 	}
 }
 
-// ownUploads takes the exclusive lock that is needed to delete uploaded files. It fails immediately if another command
+// lockUploadsExclusive takes the exclusive lock that is needed to delete uploaded files. It fails immediately if another command
 // holds either lock.
-func (s *Store) ownUploads() (unlock func(), err error) { return s.lockUploads(syscall.LOCK_EX) }
+func (s *Store) lockUploadsExclusive() (unlock func(), err error) {
+	return s.lockUploads(syscall.LOCK_EX)
+}
 
 func (s *Store) lockUploads(how int) (unlock func(), err error) {
 	if err := s.dirs.Uploads.Create(); err != nil {

@@ -31,12 +31,12 @@ func (v Values) addDigests(s *Submission) {
 	}
 	s.Salt = []byte(rand.Text())
 	s.Variables = slices.Sorted(maps.Keys(v.Env))
-	s.VariablesDigest = orderspec.SlowDigest(s.Salt, v.variables())
+	s.VariablesDigest = orderspec.SlowDigest(s.Salt, v.encodeEnv())
 	s.InputDigest = orderspec.SlowDigest(s.Salt, v.Input)
 }
 
-// Match returns a usage error unless these are the values of the recorded submission.
-func (v Values) Match(s *Submission) error {
+// CheckMatches returns a usage error unless these are the values of the recorded submission.
+func (v Values) CheckMatches(s *Submission) error {
 	var missing, added []string
 	for _, name := range s.Variables {
 		if _, given := v.Env[name]; !given {
@@ -56,7 +56,7 @@ func (v Values) Match(s *Submission) error {
 		problems = append(problems, "--env or --env-file must set "+strings.Join(missing, ", "))
 	case len(added) > 0:
 		problems = append(problems, "the batch did not set "+strings.Join(added, ", "))
-	case !bytes.Equal(orderspec.SlowDigest(s.Salt, v.variables()), s.VariablesDigest):
+	case !bytes.Equal(orderspec.SlowDigest(s.Salt, v.encodeEnv()), s.VariablesDigest):
 		problems = append(problems, "the values of the variables differ")
 	}
 
@@ -78,8 +78,8 @@ func (v Values) Match(s *Submission) error {
 			remedy.Fix("fleet does not store variables or standard input, so you must supply the same ones when retrying; to change them, submit a new batch"))
 }
 
-// variables returns the variables as one text. Names and values contain no zero byte.
-func (v Values) variables() (text []byte) {
+// encodeEnv returns the variables as one text. Names and values contain no zero byte.
+func (v Values) encodeEnv() (text []byte) {
 	for _, name := range slices.Sorted(maps.Keys(v.Env)) {
 		text = fmt.Appendf(text, "%s=%s\x00", name, v.Env[name])
 	}

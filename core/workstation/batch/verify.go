@@ -18,22 +18,22 @@ func (s *Store) verifyResult(o *wire.OrderRecord) error {
 	}
 
 	tickets := s.ticketsOf(o.Machine, o.ID)
-	if err := s.learnKey(o, tickets); err != nil {
+	if err := s.learnSigningKey(o, tickets); err != nil {
 		return err
 	}
 
-	key, err := s.OrderSigner(o.Machine, o.Batch, o.ID)
+	key, err := s.ResultSigningKey(o.Machine, o.Batch, o.ID)
 	if err != nil || key == "" {
 		return err
 	}
 
 	signed := order.Result{Machine: o.Machine, Order: o.ID, Exit: *o.Exit}.SignedBy(key, o.Proof)
 	if signed {
-		s.plane.Machines().ExpectProofs() // ignore a write error, which must not hide a valid result
+		s.plane.MachineKeys().RequireResultProofs() // ignore a write error, which must not hide a valid result
 	}
 
 	sameCommand := len(tickets) == 0 || tickets[0].Digest == o.Proof.Digest
-	oldPlane := o.Proof == wire.ResultProof{} && !s.plane.Machines().ExpectsProofs()
+	oldPlane := o.Proof == wire.ResultProof{} && !s.plane.MachineKeys().RequiresResultProofs()
 	if (signed && sameCommand) || oldPlane {
 		return nil
 	}
@@ -45,38 +45,38 @@ func (s *Store) verifyResult(o *wire.OrderRecord) error {
 	return nil
 }
 
-// learnKey stores a machine's signing key from a result, if none is known yet. The result proves that the key is the
+// learnSigningKey stores a machine's signing key from a result, if none is known yet. The result proves that the key is the
 // machine's by answering a challenge that only the machine could decrypt.
 //
-// fleet forgets a key when it rolls an agent back, because the older agent may not sign its results. learnKey therefore
+// fleet forgets a key when it rolls an agent back, because the older agent may not sign its results. learnSigningKey therefore
 // ignores orders from before that time, which would bring the key back.
-func (s *Store) learnKey(o *wire.OrderRecord, tickets []datedTicket) error {
+func (s *Store) learnSigningKey(o *wire.OrderRecord, tickets []datedTicket) error {
 	if o.Proof.Voucher == "" || len(tickets) == 0 {
 		return nil
 	}
 
-	record, err := s.plane.Machines().KeyRecord(o.Machine)
+	record, err := s.plane.MachineKeys().SigningKeyRecord(o.Machine)
 	if err != nil || record.Key != "" {
 		return err
 	}
 
 	for _, t := range tickets {
-		if key := t.VouchedKey(o.Proof); key != "" && t.at.After(record.Since) {
-			if err := s.plane.Machines().ExpectProofs(); err != nil {
+		if key := t.VouchedKey(o.Proof); key != "" && t.submittedAt.After(record.Since) {
+			if err := s.plane.MachineKeys().RequireResultProofs(); err != nil {
 				return err
 			}
-			return s.plane.Machines().KeepKey(o.Machine, key)
+			return s.plane.MachineKeys().SaveSigningKey(o.Machine, key)
 		}
 	}
 
 	return nil
 }
 
-// OrderSigner returns the key with which the machine must have signed an order's result, or "" if no signature is
+// ResultSigningKey returns the key with which the machine must have signed an order's result, or "" if no signature is
 // required. None is required if the machine's key is unknown, or if this workstation submitted the order before it
 // learned the key, because an older agent may have run it.
-func (s *Store) OrderSigner(machine, batch, order string) (machinekey.Public, error) {
-	record, err := s.plane.Machines().KeyRecord(machine)
+func (s *Store) ResultSigningKey(machine, batch, order string) (machinekey.Public, error) {
+	record, err := s.plane.MachineKeys().SigningKeyRecord(machine)
 	if err != nil || record.Key == "" {
 		return "", err
 	}

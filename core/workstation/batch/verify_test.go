@@ -34,7 +34,7 @@ func (r results) must(err error) {
 
 func (r results) submit(id string, in time.Duration) order.Ticket {
 	ticket := order.Ticket{Digest: "digest of " + id, Challenge: "challenge of " + id}
-	r.must(r.keepTickets(&Tickets{Order: id, At: time.Now().Add(in), Machines: map[string]order.Ticket{r.machine: ticket}}))
+	r.must(r.saveTickets(&Tickets{Order: id, At: time.Now().Add(in), Machines: map[string]order.Ticket{r.machine: ticket}}))
 	return ticket
 }
 
@@ -53,14 +53,14 @@ func (r results) believes(id string, proof wire.ResultProof) bool {
 
 func (r results) wantKey(want machinekey.Public) {
 	r.Helper()
-	if got, err := r.plane.Machines().Key(r.machine); got != want || err != nil {
+	if got, err := r.plane.MachineKeys().SigningKey(r.machine); got != want || err != nil {
 		r.Errorf("the recorded key is %q, want %q: %v", got, want, err)
 	}
 }
 
 func TestOnlySignedResultIsSuccess(t *testing.T) { // R48
 	r := newResults(t)
-	r.must(r.plane.Machines().KeepKey(r.machine, r.key.Public()))
+	r.must(r.plane.MachineKeys().SaveSigningKey(r.machine, r.key.Public()))
 	r.submit("earlier", -time.Hour)
 	ticket := r.submit("a.1", time.Hour)
 	if !r.believes("a.1", wire.ResultProof{}) {
@@ -105,7 +105,7 @@ func TestResultTeachesKeyOnlyWithChallenge(t *testing.T) { // R48
 	r.believes("a", genuine)
 	r.wantKey(r.key.Public())
 
-	r.must(r.plane.Machines().ForgetKey(r.machine))
+	r.must(r.plane.MachineKeys().ForgetSigningKey(r.machine))
 	r.believes("a", genuine) // it is from before the rollback
 	r.wantKey("")
 	r.believes("b", r.proof(r.key, "b", r.submit("b", time.Hour), 0))
@@ -117,14 +117,14 @@ func TestKeyBindsLaterOrdersUntilAgentStopsSigning(t *testing.T) { // R39
 	machine := wire.NewMachineID()
 	key, _ := machinekey.Derive(secret.FromString("seed"), "one")
 	learn := func(id wire.Identity) {
-		if _, err := store.plane.Machines().LearnAudienceKey(machine, id); err != nil {
+		if _, err := store.plane.MachineKeys().LearnAudienceKey(machine, id); err != nil {
 			t.Fatal(err)
 		}
 	}
 
 	expect := func(order string, want machinekey.Public) {
 		t.Helper()
-		if got, err := store.OrderSigner(machine, order, order); got != want || err != nil {
+		if got, err := store.ResultSigningKey(machine, order, order); got != want || err != nil {
 			t.Errorf("order %s needs %q, want %q: %v", order, got, want, err)
 		}
 	}
@@ -138,7 +138,7 @@ func TestKeyBindsLaterOrdersUntilAgentStopsSigning(t *testing.T) { // R39
 			Machines:   []string{machine},
 			Work:       orderspec.Work{Argv: []wire.Exact{"true"}},
 		}
-		if err := store.keepRecord(&LocalRecord{Submission: *s}); err != nil {
+		if err := store.saveRecord(&LocalRecord{Submission: *s}); err != nil {
 			t.Fatal(err)
 		}
 	}

@@ -21,7 +21,7 @@ func TestNoteAboutWithheldSecretsHasOneLine(t *testing.T) {
 	kiosk.Err = fault.Usagef("skipped").WithHint("one\ntwo")
 
 	var note lastNote
-	noteWithheld(&note, []*PendingOrder{kiosk})
+	printWithheld(&note, []*PendingOrder{kiosk})
 	if want := "fleet: kiosk: skipped; one; two"; note.text != want {
 		t.Errorf("got %q, want %q", note.text, want)
 	}

@@ -9,11 +9,11 @@ import (
 	"fleet.example/fleet/core/workstation/batch/orderspec"
 )
 
-// words is a part of a command line.
-type words []string
+// argList is a part of a command line.
+type argList []string
 
 // add appends the flag once for each value that is not empty.
-func (w *words) add(flag string, values ...string) {
+func (w *argList) add(flag string, values ...string) {
 	for _, value := range values {
 		if value != "" {
 			*w = append(*w, flag, value)
@@ -21,25 +21,25 @@ func (w *words) add(flag string, values ...string) {
 	}
 }
 
-func (w *words) addExact(flag string, values ...wire.Exact) {
+func (w *argList) addExact(flag string, values ...wire.Exact) {
 	for _, value := range values {
 		w.add(flag, string(value))
 	}
 }
 
-func (w *words) addIf(set bool, given ...string) {
+func (w *argList) addIf(set bool, given ...string) {
 	if set {
 		*w = append(*w, given...)
 	}
 }
 
-func (w *words) addSeconds(flag string, seconds int64) {
+func (w *argList) addSeconds(flag string, seconds int64) {
 	w.addIf(seconds > 0, flag, (time.Duration(seconds) * time.Second).String())
 }
 
-// optionWords reconstructs a submission's fleet run flags, for wire.BatchRecord.Options.
-func optionWords(s *Submission) []string {
-	var w words
+// optionArgs reconstructs a submission's fleet run flags, for wire.BatchRecord.Options.
+func optionArgs(s *Submission) []string {
+	var w argList
 	work := s.Work
 	if r := work.Release; r != nil {
 		w.add("--release", r.Name+"="+r.Version)
@@ -71,17 +71,17 @@ func optionWords(s *Submission) []string {
 	w.addIf(!work.Window.IsZero(), "--window", work.Window.String())
 	w.addIf(!work.NotBefore.IsZero(), "--not-before", work.NotBefore.UTC().Format(time.RFC3339))
 	w.addIf(!work.Until.IsZero(), "--expires", work.Until.UTC().Format(time.RFC3339))
-	w.addIf(work.Until.IsZero() && work.Lifetime != orderspec.UsualExpiry, "--expires", work.Lifetime.Round(time.Second).String())
+	w.addIf(work.Until.IsZero() && work.Lifetime != orderspec.DefaultExpiry, "--expires", work.Lifetime.Round(time.Second).String())
 	return w
 }
 
-// selectorWords reconstructs the command-line arguments that selected the machines, for wire.BatchRecord.Selector.
-func selectorWords(f *wire.MachineFilter) []string {
+// selectorArgs reconstructs the command-line arguments that selected the machines, for wire.BatchRecord.Selector.
+func selectorArgs(f *wire.MachineFilter) []string {
 	if f == nil {
 		return nil
 	}
 
-	w := words(strings.Fields(f.Match + " " + f.Names))
+	w := argList(strings.Fields(f.Match + " " + f.Names))
 	w.add("-l", f.Selector)
 	w.add("--fact", strings.Split(f.Facts, "\n")...)
 	w.add("--release", strings.Split(f.Releases, "\n")...)

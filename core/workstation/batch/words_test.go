@@ -11,7 +11,7 @@ import (
 	"fleet.example/fleet/core/workstation/batch/orderspec"
 )
 
-// TestEveryFieldOfWorkReachesTheRecord fails for a new field until optionWords or scriptsOf shows it to colleagues.
+// TestEveryFieldOfWorkReachesTheRecord fails for a new field until optionArgs or scriptsOf shows it to colleagues.
 func TestEveryFieldOfWorkReachesTheRecord(t *testing.T) {
 	notChosen := map[string]string{
 		"InTurn":      "fleet sets it for every run",
@@ -19,8 +19,10 @@ func TestEveryFieldOfWorkReachesTheRecord(t *testing.T) {
 		"GuardFiles":  "it follows from the key",
 	}
 
-	recordOf := func(w orderspec.Work) wire.BatchRecord { return (&teamRecord{Submission: Submission{Work: w}}).shown() }
-	usual := orderspec.Work{Argv: []wire.Exact{"true"}, Lifetime: orderspec.UsualExpiry}
+	recordOf := func(w orderspec.Work) wire.BatchRecord {
+		return (&teamRecord{Submission: Submission{Work: w}}).toBatchRecord()
+	}
+	usual := orderspec.Work{Argv: []wire.Exact{"true"}, Lifetime: orderspec.DefaultExpiry}
 	for field := range reflect.TypeFor[orderspec.Work]().Fields() {
 		work := usual
 		setExample(t, reflect.ValueOf(&work).Elem().FieldByIndex(field.Index))
@@ -47,7 +49,7 @@ func setExample(t *testing.T, v reflect.Value) {
 		v.Set(reflect.ValueOf(time.Unix(1e9, 0)))
 		return
 	case orderspec.FileName:
-		v.Set(reflect.ValueOf(orderspec.LastName("x")))
+		v.Set(reflect.ValueOf(orderspec.BaseName("x")))
 		return
 	}
 
@@ -75,7 +77,7 @@ func setExample(t *testing.T, v reflect.Value) {
 	}
 }
 
-// A field that selectorWords forgets is recorded as --all.
+// A field that selectorArgs forgets is recorded as --all.
 func TestEveryFilterFieldIsRecorded(t *testing.T) {
 	for i := range reflect.TypeFor[wire.MachineFilter]().NumField() {
 		var filter wire.MachineFilter
@@ -93,7 +95,7 @@ func TestEveryFilterFieldIsRecorded(t *testing.T) {
 			t.Fatalf("teach this test and selectorWords the type of MachineFilter.%s", name)
 		}
 
-		got := selectorWords(&filter)
+		got := selectorArgs(&filter)
 		if !strings.Contains(strings.Join(got, " "), want) {
 			t.Errorf("MachineFilter.%s should appear in the record, but the words are %q", name, got)
 		}

@@ -42,8 +42,8 @@ type Submission struct {
 // empty.
 type LocalFiles struct{ paths []wire.Exact }
 
-// ChooseFiles returns the files at these absolute paths. The paths must never come from a document or from the plane.
-func ChooseFiles(paths ...string) LocalFiles {
+// NewLocalFiles returns the files at these absolute paths. The paths must never come from a document or from the plane.
+func NewLocalFiles(paths ...string) LocalFiles {
 	var files LocalFiles
 	for _, path := range paths {
 		files.paths = append(files.paths, wire.Exact(path))
@@ -51,8 +51,8 @@ func ChooseFiles(paths ...string) LocalFiles {
 	return files
 }
 
-// Empty reports whether there are no files.
-func (f LocalFiles) Empty() bool { return len(f.paths) == 0 }
+// IsEmpty reports whether there are no files.
+func (f LocalFiles) IsEmpty() bool { return len(f.paths) == 0 }
 
 // Paths returns the absolute paths.
 func (f LocalFiles) Paths() (paths []string) {
@@ -65,7 +65,7 @@ func (f LocalFiles) Paths() (paths []string) {
 // Names returns the files' base names, for Work.Files.
 func (f LocalFiles) Names() (names []orderspec.FileName) {
 	for _, path := range f.paths {
-		names = append(names, orderspec.LastName(path))
+		names = append(names, orderspec.BaseName(path))
 	}
 	return names
 }

@@ -36,51 +36,51 @@ func (s Admissions) Get(machine string) (Admission, error) {
 		return Admission{}, nil
 	}
 	var f admissionFile
-	err := durable.ReadJSON(s.plane.file(admissionDir, machine), &f)
+	err := durable.ReadJSON(s.plane.filePath(admissionDir, machine), &f)
 	return Admission{secret.FromString(f.Secret), secret.FromString(f.Key)}, err
 }
 
-// Admitted returns the IDs of the machines that this workstation or a colleague admitted in advance, and whose own
+// AwaitingKeyIDs returns the IDs of the machines that this workstation or a colleague admitted in advance, and whose own
 // encryption key is not known here yet.
-func (s Admissions) Admitted() []string {
+func (s Admissions) AwaitingKeyIDs() []string {
 	var ids []string
-	shared, _ := s.plane.Entries().sharedMachines() // a later key lookup reports the error
+	shared, _ := s.plane.TeamEntries().appliedEntries() // a later key lookup reports the error
 	for id, m := range shared {
 		if m.JoinAudienceKey != "" && m.AudienceKey == "" {
 			ids = append(ids, id)
 		}
 	}
-	ids = append(ids, s.plane.machinesIn(admissionDir)...)
+	ids = append(ids, s.plane.machineIDsIn(admissionDir)...)
 	slices.Sort(ids)
 	return slices.Compact(ids)
 }
 
-// AreShared reports whether admissions' public keys are shared with colleagues. That requires a team whose member lists
+// AreSharedWithTeam reports whether admissions' public keys are shared with colleagues. That requires a team whose member lists
 // form a chain.
-func (s Admissions) AreShared() bool { return Exists(s.plane.file(teamChainedFile)) }
+func (s Admissions) AreSharedWithTeam() bool { return Exists(s.plane.filePath(teamChainedFile)) }
 
-// NoteOneTimeKeys queues an admission's public one-time keys for the team, so that colleagues can send the machine
+// QueueOneTimeKeys queues an admission's public one-time keys for the team, so that colleagues can send the machine
 // orders before it has joined.
-func (s Admissions) NoteOneTimeKeys(machine string, keys join.Keys) error {
-	return s.plane.Changes().noteForChainedTeam(TeamChange{Kind: ChangeJoin, Subject: machine, Value: keys.AudienceKey.String(), Key: keys.SigningKey})
+func (s Admissions) QueueOneTimeKeys(machine string, keys join.Keys) error {
+	return s.plane.Changes().queueForChainedTeam(TeamChange{Kind: ChangeJoin, Subject: machine, Value: keys.AudienceKey.String(), Key: keys.SigningKey})
 }
 
-// OneTimeKeys returns the keys that this workstation or a colleague recorded with NoteOneTimeKeys, or the zero value.
+// OneTimeKeys returns the keys that this workstation or a colleague recorded with QueueOneTimeKeys, or the zero value.
 func (s Admissions) OneTimeKeys(machine string) (join.Keys, error) {
-	shared, err := s.plane.Entries().sharedMachines()
+	shared, err := s.plane.TeamEntries().appliedEntries()
 	if err != nil {
 		return join.Keys{}, err
 	}
 	change := TeamChange{Kind: ChangeJoin, Subject: machine, Value: shared[machine].JoinAudienceKey, Key: shared[machine].JoinKey}
-	if err := durable.ReadJSON(s.plane.file(teamPendingDir, change.file()), &change); err != nil || change.Value == "" {
+	if err := durable.ReadJSON(s.plane.filePath(teamPendingDir, change.fileName()), &change); err != nil || change.Value == "" {
 		return join.Keys{}, err
 	}
 	audienceKey, err := order.ParseAudienceKey(change.Value)
 	return join.Keys{AudienceKey: audienceKey, SigningKey: change.Key}, err
 }
 
-// Keep stores the secrets for a machine.
-func (s Admissions) Keep(machine string, a Admission) error {
+// Save stores the secrets for a machine.
+func (s Admissions) Save(machine string, a Admission) error {
 	if !wire.IsMachineID(machine) {
 		return fmt.Errorf("%q is not a machine ID", machine)
 	}
@@ -91,24 +91,24 @@ func (s Admissions) Keep(machine string, a Admission) error {
 	return writeJSON(filepath.Join(dir, machine), admissionFile{a.Secret.Reveal(), a.Key.Reveal()})
 }
 
-// Forget removes the secrets for a machine.
-func (s Admissions) Forget(machine string) error {
+// Remove removes the secrets for a machine.
+func (s Admissions) Remove(machine string) error {
 	if !wire.IsMachineID(machine) {
 		return nil
 	}
-	return durable.Remove(s.plane.file(admissionDir, machine))
+	return durable.Remove(s.plane.filePath(admissionDir, machine))
 }
 
 // copyAdmissions copies admission secrets from the state of another URL of the plane. It skips machines whose
 // encryption key is already known.
 func (s Admissions) copyAdmissions(from *Plane) error {
-	all, err := os.ReadDir(from.file(admissionDir))
+	all, err := os.ReadDir(from.filePath(admissionDir))
 	if err != nil && !os.IsNotExist(err) {
 		return err
 	}
 
 	for _, e := range all {
-		known, err := s.plane.Machines().AudienceKey(e.Name())
+		known, err := s.plane.MachineKeys().AudienceKey(e.Name())
 		if err != nil {
 			return err
 		}
@@ -121,7 +121,7 @@ func (s Admissions) copyAdmissions(from *Plane) error {
 			return err
 		}
 
-		if err := s.Keep(e.Name(), a); err != nil {
+		if err := s.Save(e.Name(), a); err != nil {
 			return err
 		}
 	}

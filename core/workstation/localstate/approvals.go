@@ -39,12 +39,12 @@ func (s Admissions) BeginApproval(code string, a Approval) error {
 
 // EndApproval removes a record, if it exists.
 func (s Admissions) EndApproval(code string) error {
-	return durable.Remove(s.plane.file(approvalDir, code))
+	return durable.Remove(s.plane.filePath(approvalDir, code))
 }
 
-// BegunApprovals returns the approvals that were begun but not ended, by code.
-func (s Admissions) BegunApprovals() (map[string]Approval, error) {
-	entries, err := os.ReadDir(s.plane.file(approvalDir))
+// PendingApprovals returns the approvals that were begun but not ended, by code.
+func (s Admissions) PendingApprovals() (map[string]Approval, error) {
+	entries, err := os.ReadDir(s.plane.filePath(approvalDir))
 	if err != nil && !errors.Is(err, fs.ErrNotExist) {
 		return nil, fmt.Errorf("cannot read state: %w", err)
 	}
@@ -55,7 +55,7 @@ func (s Admissions) BegunApprovals() (map[string]Approval, error) {
 			continue // it is being written
 		}
 		var a Approval
-		if err := durable.ReadJSON(s.plane.file(approvalDir, e.Name()), &a); err != nil {
+		if err := durable.ReadJSON(s.plane.filePath(approvalDir, e.Name()), &a); err != nil {
 			return nil, err
 		}
 		all[e.Name()] = a

@@ -18,11 +18,11 @@ import (
 	"fleet.example/fleet/core/system/durable"
 )
 
-// Machines stores each machine's encryption key and signing key.
-type Machines struct{ plane *Plane }
+// MachineKeys stores each machine's encryption key and signing key.
+type MachineKeys struct{ plane *Plane }
 
-// Machines returns the machine keys that are stored for this plane.
-func (p *Plane) Machines() Machines { return Machines{p} }
+// MachineKeys returns the machine keys that are stored for this plane.
+func (p *Plane) MachineKeys() MachineKeys { return MachineKeys{p} }
 
 // AudienceKey is the stored form of what fleet needs to send a machine orders: its encryption key, and the audience
 // that names the machine in a signed order. fleet never takes it on the plane's word, because the plane could
@@ -41,22 +41,22 @@ const audienceKeyDir = "addresses"
 
 // AudienceKey returns a machine's encryption key from this workstation's own record, or else from the team's entry. The
 // Value field is empty if neither has it.
-func (s Machines) AudienceKey(machine string) (a AudienceKey, err error) {
+func (s MachineKeys) AudienceKey(machine string) (a AudienceKey, err error) {
 	if !wire.IsMachineID(machine) {
 		return a, nil
 	}
-	if err := durable.ReadJSON(s.plane.file(audienceKeyDir, machine), &a); err != nil || (a.Value != "" && a.Name != "") {
+	if err := durable.ReadJSON(s.plane.filePath(audienceKeyDir, machine), &a); err != nil || (a.Value != "" && a.Name != "") {
 		return a, err
 	}
-	shared, err := s.plane.Entries().sharedMachines()
+	shared, err := s.plane.TeamEntries().appliedEntries()
 	a.Name = cmp.Or(a.Name, shared[machine].Name)
 	a.Value = cmp.Or(a.Value, shared[machine].AudienceKey)
 	return a, err
 }
 
 // Name returns the name that the team or this workstation last gave a machine, or "". It does not look at links.
-func (s Machines) Name(machine string) (string, error) {
-	entry, err := s.plane.Entries().Get(machine)
+func (s MachineKeys) Name(machine string) (string, error) {
+	entry, err := s.plane.TeamEntries().Get(machine)
 	if entry.Name != "" && !s.plane.Changes().Has(TeamChange{Kind: ChangeName, Subject: machine}) {
 		return entry.Name, nil
 	}
@@ -67,40 +67,40 @@ func (s Machines) Name(machine string) (string, error) {
 
 // FindWithAudienceKey looks up a machine by its exact name or ID, among those that have a local AudienceKey record or a team
 // entry. It sets only the Machine and Name fields of the result.
-func (s Machines) FindWithAudienceKey(word string) (l Link, found bool, err error) {
-	x := &s.plane.addressed
+func (s MachineKeys) FindWithAudienceKey(word string) (l Link, found bool, err error) {
+	x := &s.plane.audienceKeys
 	x.mu.Lock()
 	defer x.mu.Unlock()
 
-	if x.byWord == nil {
+	if x.byIDOrName == nil {
 		all, err := s.readWithAudienceKey()
 		if err != nil {
 			return l, false, err
 		}
-		x.byWord = map[string][]Link{}
+		x.byIDOrName = map[string][]Link{}
 		for _, l := range all {
-			x.byWord[l.Machine] = append(x.byWord[l.Machine], l)
-			x.byWord[l.Name] = append(x.byWord[l.Name], l)
+			x.byIDOrName[l.Machine] = append(x.byIDOrName[l.Machine], l)
+			x.byIDOrName[l.Name] = append(x.byIDOrName[l.Name], l)
 		}
 	}
 
-	return FindLink(x.byWord[word], word, true)
+	return FindLink(x.byIDOrName[word], word, true)
 }
 
 // audienceKeyIndex caches the machines' names, so that a command that looks up many of them reads the AudienceKey files only
 // once.
 type audienceKeyIndex struct {
-	mu     sync.Mutex
-	byWord map[string][]Link // by ID and by name; nil until the records are read, and after a write
+	mu         sync.Mutex
+	byIDOrName map[string][]Link // by ID and by name; nil until the records are read, and after a write
 }
 
-func (s Machines) readWithAudienceKey() ([]Link, error) {
-	files, err := os.ReadDir(s.plane.file(audienceKeyDir))
+func (s MachineKeys) readWithAudienceKey() ([]Link, error) {
+	files, err := os.ReadDir(s.plane.filePath(audienceKeyDir))
 	if err != nil && !os.IsNotExist(err) {
 		return nil, err
 	}
 
-	shared, err := s.plane.Entries().sharedMachines()
+	shared, err := s.plane.TeamEntries().appliedEntries()
 	if err != nil {
 		return nil, err
 	}
@@ -125,9 +125,9 @@ func (s Machines) readWithAudienceKey() ([]Link, error) {
 	return all, nil
 }
 
-// KeepAudienceKey stores a machine's encryption key, and queues the change for the team. It does nothing if the record is
+// SaveAudienceKey stores a machine's encryption key, and queues the change for the team. It does nothing if the record is
 // unchanged.
-func (s Machines) KeepAudienceKey(machine string, a AudienceKey) error {
+func (s MachineKeys) SaveAudienceKey(machine string, a AudienceKey) error {
 	if !wire.IsMachineID(machine) {
 		return fmt.Errorf("%q is not a machine ID", machine)
 	}
@@ -138,7 +138,7 @@ func (s Machines) KeepAudienceKey(machine string, a AudienceKey) error {
 	}
 
 	if a.Value != old.Value || a.Name != old.Name {
-		if err := s.plane.Changes().Note(TeamChange{Kind: ChangeAudienceKey, Subject: machine}); err != nil {
+		if err := s.plane.Changes().Queue(TeamChange{Kind: ChangeAudienceKey, Subject: machine}); err != nil {
 			return err
 		}
 	}
@@ -146,15 +146,15 @@ func (s Machines) KeepAudienceKey(machine string, a AudienceKey) error {
 	return s.writeAudienceKey(machine, a)
 }
 
-func (s Machines) writeAudienceKey(machine string, a AudienceKey) error {
+func (s MachineKeys) writeAudienceKey(machine string, a AudienceKey) error {
 	dir, err := s.plane.subdir(audienceKeyDir)
 	if err != nil {
 		return err
 	}
 	err = writeJSON(filepath.Join(dir, machine), a)
-	s.plane.addressed.mu.Lock()
-	defer s.plane.addressed.mu.Unlock()
-	s.plane.addressed.byWord = nil
+	s.plane.audienceKeys.mu.Lock()
+	defer s.plane.audienceKeys.mu.Unlock()
+	s.plane.audienceKeys.byIDOrName = nil
 	return err
 }
 
@@ -163,7 +163,7 @@ func (s Machines) writeAudienceKey(machine string, a AudienceKey) error {
 //
 // An agent reports no encryption key if it is too old for orders, but also if it has only just started. So an empty key
 // replaces the stored one only when the agent's version has changed.
-func (s Machines) LearnAudienceKey(machine string, id wire.Identity) (AudienceKey, error) {
+func (s MachineKeys) LearnAudienceKey(machine string, id wire.Identity) (AudienceKey, error) {
 	known, err := s.AudienceKey(machine)
 	if err != nil {
 		return known, err
@@ -175,27 +175,27 @@ func (s Machines) LearnAudienceKey(machine string, id wire.Identity) (AudienceKe
 	}
 
 	if value != "" {
-		if err := s.KeepKey(machine, machinekey.Public(id.SigningKey)); err != nil {
+		if err := s.SaveSigningKey(machine, machinekey.Public(id.SigningKey)); err != nil {
 			return known, err
 		}
 	}
 
-	return known, s.KeepAudienceKey(machine, known)
+	return known, s.SaveAudienceKey(machine, known)
 }
 
 // copyAudienceKeys copies the encryption keys and unused admissions from the state of another URL of the plane, without
 // overwriting existing keys. It continues after a failure and returns the first error.
-func (s Machines) copyAudienceKeys(from *Plane) error {
-	all, err := os.ReadDir(from.file(audienceKeyDir))
+func (s MachineKeys) copyAudienceKeys(from *Plane) error {
+	all, err := os.ReadDir(from.filePath(audienceKeyDir))
 	if os.IsNotExist(err) {
 		return nil
 	}
 
 	for _, e := range all {
-		if !wire.IsMachineID(e.Name()) || Exists(s.plane.file(audienceKeyDir, e.Name())) {
+		if !wire.IsMachineID(e.Name()) || Exists(s.plane.filePath(audienceKeyDir, e.Name())) {
 			continue
 		}
-		a, rerr := from.Machines().AudienceKey(e.Name())
+		a, rerr := from.MachineKeys().AudienceKey(e.Name())
 		if rerr == nil {
 			rerr = s.writeAudienceKey(e.Name(), a)
 		}
@@ -208,8 +208,8 @@ func (s Machines) copyAudienceKeys(from *Plane) error {
 }
 
 // Forget removes the links, encryption keys and unused admissions of machines that were deleted at the plane.
-func (s Machines) Forget(ctx context.Context, machines ...string) error {
-	if err := s.plane.Changes().noteMachines(ChangeDeleted, machines); err != nil {
+func (s MachineKeys) Forget(ctx context.Context, machines ...string) error {
+	if err := s.plane.Changes().queueForMachines(ChangeDeleted, machines); err != nil {
 		return err
 	}
 
@@ -218,7 +218,7 @@ func (s Machines) Forget(ctx context.Context, machines ...string) error {
 			if !wire.IsMachineID(id) {
 				continue
 			}
-			if err := os.Remove(s.plane.file(dir, id)); err != nil && !errors.Is(err, fs.ErrNotExist) {
+			if err := os.Remove(s.plane.filePath(dir, id)); err != nil && !errors.Is(err, fs.ErrNotExist) {
 				return err
 			}
 		}

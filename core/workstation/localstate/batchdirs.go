@@ -24,7 +24,7 @@ func (p *Plane) BatchDirs() BatchDirs {
 }
 
 // Path returns the path of a file. It is empty if the plane has no state directory.
-func (d BatchDir) Path(file string) string { return d.plane.file(d.name, file) }
+func (d BatchDir) Path(file string) string { return d.plane.filePath(d.name, file) }
 
 // Files returns the names of the files, or nothing if the directory cannot be read.
 func (d BatchDir) Files() (names []string) {
@@ -51,23 +51,23 @@ func (d BatchDir) WriteJSON(file string, v any) error {
 
 // Sweep applies these limits separately to a plane's Records and Tickets directories.
 const (
-	submittedFor   = 30 * 24 * time.Hour // matches the plane's retention period for finished orders
-	maxSubmitted   = 10_000
-	submittedBytes = 32 << 20
+	recordRetention = 30 * 24 * time.Hour // matches the plane's retention period for finished orders
+	maxRecordFiles  = 10_000
+	maxRecordBytes  = 32 << 20
 )
 
-// Sweep deletes the records and tickets that have expired. If too many remain, it also deletes the oldest.
-func (d BatchDirs) Sweep(now time.Time) error {
-	return errors.Join(d.Records.sweep(now), d.Tickets.sweep(now))
+// Prune deletes the records and tickets that have expired. If too many remain, it also deletes the oldest.
+func (d BatchDirs) Prune(now time.Time) error {
+	return errors.Join(d.Records.prune(now), d.Tickets.prune(now))
 }
 
 // copyFrom copies as many records and tickets as it can. It uses hard links, which are fast to create and preserve the
 // modification times.
 func (d BatchDirs) copyFrom(other BatchDirs) error {
-	return errors.Join(d.Records.linkAll(other.Records), d.Tickets.linkAll(other.Tickets), d.Sweep(time.Now()))
+	return errors.Join(d.Records.hardLinkFrom(other.Records), d.Tickets.hardLinkFrom(other.Tickets), d.Prune(time.Now()))
 }
 
-func (d BatchDir) sweep(now time.Time) error {
+func (d BatchDir) prune(now time.Time) error {
 	all, err := os.ReadDir(d.Path(""))
 	if os.IsNotExist(err) {
 		return nil
@@ -84,10 +84,10 @@ func (d BatchDir) sweep(now time.Time) error {
 		return cmp.Or(b.ModTime().Compare(a.ModTime()), cmp.Compare(a.Name(), b.Name()))
 	})
 
-	budget := int64(submittedBytes)
+	budget := int64(maxRecordBytes)
 	for i, st := range files {
 		budget -= st.Size()
-		if i < maxSubmitted && budget >= 0 && now.Sub(st.ModTime()) < submittedFor {
+		if i < maxRecordFiles && budget >= 0 && now.Sub(st.ModTime()) < recordRetention {
 			continue
 		}
 		if rerr := os.Remove(d.Path(st.Name())); err == nil && !os.IsNotExist(rerr) {
@@ -98,7 +98,7 @@ func (d BatchDir) sweep(now time.Time) error {
 	return err
 }
 
-func (d BatchDir) linkAll(from BatchDir) error {
+func (d BatchDir) hardLinkFrom(from BatchDir) error {
 	all, err := os.ReadDir(from.Path(""))
 	if os.IsNotExist(err) {
 		return nil

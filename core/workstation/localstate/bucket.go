@@ -17,18 +17,18 @@ type bucketRecord struct {
 	Uploads s3.UploadMethod `json:"uploads"`
 }
 
-// Uploads returns the method by which machines upload to the bucket. It is empty before LearnUploads has succeeded, and
+// UploadMethod returns the method by which machines upload to the bucket. It is empty before DetectUploadMethod has succeeded, and
 // for the built-in depot.
-func (d *Depot) Uploads() s3.UploadMethod {
+func (d *Depot) UploadMethod() s3.UploadMethod {
 	if bucket, isBucket := d.Storage.(*s3.Bucket); isBucket {
 		return bucket.UploadMethod
 	}
 	return ""
 }
 
-// LearnUploads determines whether the bucket takes uploads by POST or PUT. It uses the cached result unless "again" is
+// DetectUploadMethod determines whether the bucket takes uploads by POST or PUT. It uses the cached result unless "again" is
 // true.
-func (d *Depot) LearnUploads(ctx context.Context, dirs Dirs, again bool) error {
+func (d *Depot) DetectUploadMethod(ctx context.Context, dirs Dirs, again bool) error {
 	bucket, isBucket := d.Storage.(*s3.Bucket)
 	if !isBucket {
 		return nil

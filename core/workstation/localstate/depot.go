@@ -44,8 +44,8 @@ func (d Dirs) Depot() (*depot.Location, error) {
 	return location, err
 }
 
-// KeepDepot stores the choice of a depot.
-func (d Dirs) KeepDepot(location depot.Location) error {
+// SaveDepot stores the choice of a depot.
+func (d Dirs) SaveDepot(location depot.Location) error {
 	path, err := d.stateFile(depotFile)
 	if err != nil {
 		return err
@@ -122,8 +122,8 @@ func (d *Depot) BuiltIn() (builtIn depot.BuiltIn, is bool) {
 	return builtIn, is
 }
 
-// Has reports whether the object at a URL can be downloaded from the depot. Use it only for small objects.
-func (d *Depot) Has(ctx context.Context, objectURL string) bool {
+// HasObject reports whether the object at a URL can be downloaded from the depot. Use it only for small objects.
+func (d *Depot) HasObject(ctx context.Context, objectURL string) bool {
 	ctx, cancel := context.WithTimeout(ctx, depot.ReserveTimeout)
 	defer cancel()
 	_, err := d.client.Download(ctx, objectURL)
@@ -150,7 +150,7 @@ func DepotUsage(ctx context.Context, d depot.BuiltIn, team *teamdir.View) (depot
 	usage := reported
 	usage.Shares = nil
 	for _, share := range reported.Shares {
-		if holder, _ := team.Holder(share.Key); holder != nil {
+		if holder, _ := team.KeyHolder(share.Key); holder != nil {
 			share.Name = holder.Name
 			usage.Shares = append(usage.Shares, share)
 		}
@@ -159,8 +159,8 @@ func DepotUsage(ctx context.Context, d depot.BuiltIn, team *teamdir.View) (depot
 	return usage, err
 }
 
-// DepotFault adds an exit code and a hint to an error from the depot. It returns other errors unchanged.
-func DepotFault(err error) error {
+// WrapDepotError adds an exit code and a hint to an error from the depot. It returns other errors unchanged.
+func WrapDepotError(err error) error {
 	refusal, refused := errors.AsType[*depot.Refusal](err)
 	switch {
 	case errors.As(err, new(*fault.Error)):
@@ -206,7 +206,7 @@ func OpenDepot(dirs Dirs, location depot.Location, access DepotAccess) (*Depot, 
 
 	d := &Depot{Route: depot.Route{Proxy: proxy.FromEnv(dirs.Getenv)}, Key: key, location: location}
 	if access.Team.Mode().HasChain() {
-		if err := d.addTeam(dirs, access.Team, access.SignPass); err != nil {
+		if err := d.loadTeamKeys(dirs, access.Team, access.SignPass); err != nil {
 			return nil, err
 		}
 	}

@@ -34,7 +34,7 @@ func DirsOf(getenv func(string) string) Dirs { return Dirs{Getenv: getenv, UID: 
 
 func (d Dirs) home() string { return d.Getenv("HOME") }
 
-func (d Dirs) xdg(variable, below string) (string, error) {
+func (d Dirs) xdgDir(variable, below string) (string, error) {
 	if v := d.Getenv(variable); filepath.IsAbs(v) {
 		return v, nil
 	}
@@ -47,7 +47,7 @@ func (d Dirs) xdg(variable, below string) (string, error) {
 // ConfigFiles returns the configuration files. The first one that sets a key wins.
 func (d Dirs) ConfigFiles() []string {
 	var files []string
-	if c, err := d.xdg("XDG_CONFIG_HOME", ".config"); err == nil {
+	if c, err := d.xdgDir("XDG_CONFIG_HOME", ".config"); err == nil {
 		files = append(files, filepath.Join(c, "fleet", "config.toml"))
 	}
 	return append(files, clipath.SystemRoot+"/etc/fleet/config.toml")
@@ -56,7 +56,7 @@ func (d Dirs) ConfigFiles() []string {
 // Data returns the directory of the user's plugins and artifacts. It does not create the
 // directory.
 func (d Dirs) Data() (string, error) {
-	h, err := d.xdg("XDG_DATA_HOME", ".local/share")
+	h, err := d.xdgDir("XDG_DATA_HOME", ".local/share")
 	if err != nil {
 		return "", err
 	}
@@ -69,17 +69,17 @@ func (d Dirs) State() (string, error) {
 	if d.JobErr != nil {
 		return "", d.JobErr
 	}
-	state, err := d.accountState()
+	state, err := d.accountStateDir()
 	if err != nil || d.Job == nil {
 		return state, err
 	}
-	return d.jobState(state)
+	return d.jobStateDir(state)
 }
 
-func (d Dirs) accountState() (string, error) {
-	dir, err := d.xdg("XDG_STATE_HOME", ".local/state")
+func (d Dirs) accountStateDir() (string, error) {
+	dir, err := d.xdgDir("XDG_STATE_HOME", ".local/state")
 	if err == nil {
-		dir, err = d.private(filepath.Join(dir, "fleet"))
+		dir, err = d.ensurePrivateDir(filepath.Join(dir, "fleet"))
 		if !errors.Is(err, fs.ErrPermission) && !errors.Is(err, syscall.EROFS) {
 			return dir, err
 		}
@@ -94,7 +94,7 @@ var errNoState = errors.New("cannot store state")
 // Cache returns the cache directory. It refuses a location that belongs to another user, as can happen under
 // sudo. A directory created there would be unusable for that user.
 func (d Dirs) Cache() (string, error) {
-	h, err := d.xdg("XDG_CACHE_HOME", ".cache")
+	h, err := d.xdgDir("XDG_CACHE_HOME", ".cache")
 	if err != nil {
 		return "", err
 	}
@@ -113,12 +113,12 @@ func (d Dirs) Cache() (string, error) {
 		break
 	}
 
-	return d.private(filepath.Join(h, "fleet"))
+	return d.ensurePrivateDir(filepath.Join(h, "fleet"))
 }
 
 // Runtime returns the directory for sockets (see clipath.SocketDir).
 func (d Dirs) Runtime() (string, error) {
-	dir, err := d.private(clipath.SocketDir(d.Getenv, d.UID))
+	dir, err := d.ensurePrivateDir(clipath.SocketDir(d.Getenv, d.UID))
 	if err != nil {
 		return "", fault.New(fault.Failure, "runtime_dir", "cannot use the directory for sockets: %w", err).
 			WithHint("set XDG_RUNTIME_DIR to a directory that only you can open")
@@ -126,12 +126,12 @@ func (d Dirs) Runtime() (string, error) {
 	return dir, nil
 }
 
-// private creates the directory if it is missing. An existing directory must belong to this user, must be
+// ensurePrivateDir creates the directory if it is missing. An existing directory must belong to this user, must be
 // inaccessible to others, and must not be a symbolic link.
-func (d Dirs) private(dir string) (string, error) {
+func (d Dirs) ensurePrivateDir(dir string) (string, error) {
 	// Usually the directory exists. This fast path matters, because one command calls this method several
 	// times.
-	if err := d.owned(dir); err == nil {
+	if err := d.checkOwned(dir); err == nil {
 		return dir, nil
 	} else if !errors.Is(err, fs.ErrNotExist) {
 		return "", err
@@ -143,14 +143,14 @@ func (d Dirs) private(dir string) (string, error) {
 	if err := os.Mkdir(dir, 0o700); err != nil && !errors.Is(err, fs.ErrExist) {
 		return "", fmt.Errorf("cannot create %s: %w", dir, err)
 	}
-	if err := d.owned(dir); err != nil {
+	if err := d.checkOwned(dir); err != nil {
 		return "", err
 	}
 
 	return dir, nil
 }
 
-func (d Dirs) owned(dir string) error {
+func (d Dirs) checkOwned(dir string) error {
 	st, err := os.Lstat(dir)
 	if err != nil {
 		return err
@@ -177,10 +177,10 @@ func Exists(path string) bool {
 
 // subdir returns a private subdirectory for this plane's state, creating it if necessary.
 func (p *Plane) subdir(name string) (string, error) {
-	if p.noState != nil {
-		return "", p.noState
+	if p.noStateErr != nil {
+		return "", p.noStateErr
 	}
-	return Dirs{UID: os.Getuid()}.private(p.file(name))
+	return Dirs{UID: os.Getuid()}.ensurePrivateDir(p.filePath(name))
 }
 
 func writeJSON(path string, v any) error {

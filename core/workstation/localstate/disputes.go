@@ -19,14 +19,14 @@ type Dispute struct {
 // Disputes returns the recorded disputes by name.
 func (s Links) Disputes() (map[string]Dispute, error) {
 	var all map[string]Dispute
-	err := durable.ReadJSON(s.plane.file(disputesFile), &all)
+	err := durable.ReadJSON(s.plane.filePath(disputesFile), &all)
 	return all, err
 }
 
 // SetDisputes stores disputes by machine name. Passing a zero Dispute clears the one for that name.
 func (s Links) SetDisputes(ctx context.Context, changes map[string]Dispute) error {
 	var all map[string]Dispute
-	return s.plane.update(ctx, disputesFile, &all, func() error {
+	return s.plane.updateJSON(ctx, disputesFile, &all, func() error {
 		if all == nil {
 			all = map[string]Dispute{}
 		}

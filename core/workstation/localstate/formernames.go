@@ -14,23 +14,23 @@ import (
 // formerNamesFile maps those names to machine IDs.
 const formerNamesFile = "former-names.json"
 
-// FormerlyNamed returns the link that had this name before a colleague renamed its machine. The result has that name.
-func (s Links) FormerlyNamed(name string) (l Link, found bool) {
+// FindByFormerName returns the link that had this name before a colleague renamed its machine. The result has that name.
+func (s Links) FindByFormerName(name string) (l Link, found bool) {
 	l, found, _ = s.Get(s.formerNames()[name]) // the caller has read the links
 	l.Name = name
 	return l, found
 }
 
 func (s Links) formerNames() (names map[string]string) {
-	durable.ReadJSON(s.plane.file(formerNamesFile), &names) // without the file, only current names work
+	durable.ReadJSON(s.plane.filePath(formerNamesFile), &names) // without the file, only current names work
 	return names
 }
 
 // ForgetFormerNames makes the links answer only to their current names.
-func (s Links) ForgetFormerNames() error { return durable.Remove(s.plane.file(formerNamesFile)) }
+func (s Links) ForgetFormerNames() error { return durable.Remove(s.plane.filePath(formerNamesFile)) }
 
-// keepFormerNames records the names that the links are about to lose to the team's entries.
-func (s Links) keepFormerNames(machines []teamdir.Machine) error {
+// saveFormerNames records the names that the links are about to lose to the team's entries.
+func (s Links) saveFormerNames(machines []teamdir.Machine) error {
 	links, err := s.linkIndex()
 	if err != nil {
 		return err
@@ -55,5 +55,5 @@ func (s Links) keepFormerNames(machines []teamdir.Machine) error {
 	if maps.Equal(names, before) {
 		return nil
 	}
-	return writeJSON(s.plane.file(formerNamesFile), names)
+	return writeJSON(s.plane.filePath(formerNamesFile), names)
 }

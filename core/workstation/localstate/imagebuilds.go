@@ -14,12 +14,12 @@ type ImageBuild struct {
 }
 
 func (s Admissions) imageBuildFile(name string) string {
-	return s.plane.file("image-" + name + ".json")
+	return s.plane.filePath("image-" + name + ".json")
 }
 
-// KeepImageBuild stores the flags of an image build. The caller must have validated the name, which becomes part of a
+// SaveImageBuild stores the flags of an image build. The caller must have validated the name, which becomes part of a
 // file name.
-func (s Admissions) KeepImageBuild(name string, build ImageBuild) error {
+func (s Admissions) SaveImageBuild(name string, build ImageBuild) error {
 	return writeJSON(s.imageBuildFile(name), build)
 }
 

@@ -12,21 +12,21 @@ import (
 	"fleet.example/fleet/core/system/rmtree"
 )
 
-// jobState returns the job's own state directory, which is inside the account's.
-func (d Dirs) jobState(account string) (string, error) {
+// jobStateDir returns the job's own state directory, which is inside the account's.
+func (d Dirs) jobStateDir(account string) (string, error) {
 	dir := filepath.Join(account, "jobs", d.Job.Key.Digest().Hex()[:16], "fleet")
-	if !Exists(dir) && hasEarlierState(account, d.Job) {
-		if err := copyEarlierState(account, dir); err != nil {
+	if !Exists(dir) && hasLegacyJobState(account, d.Job) {
+		if err := copyLegacyJobState(account, dir); err != nil {
 			return "", fmt.Errorf("cannot copy the job's earlier state: %w", err)
 		}
 	}
-	return d.private(dir)
+	return d.ensurePrivateDir(dir)
 }
 
-// hasEarlierState reports whether the account's state directory really belongs to this job. Older versions of fleet
+// hasLegacyJobState reports whether the account's state directory really belongs to this job. Older versions of fleet
 // kept a job's state there. If no user has logged in on the account, the job inherits that state, so that it keeps its
 // batches and accepted member lists.
-func hasEarlierState(account string, job *invitation.Invitation) bool {
+func hasLegacyJobState(account string, job *invitation.Invitation) bool {
 	if Exists(filepath.Join(account, "default-plane")) { // only a user's login writes this file
 		return false
 	}
@@ -34,11 +34,11 @@ func hasEarlierState(account string, job *invitation.Invitation) bool {
 	return len(passes) > 0
 }
 
-// notInherited lists the files that copyEarlierState skips. It includes the login, which may belong to a different job.
-var notInherited = []string{"jobs", "verified-plugins", "session", retiredFile, "login-key"}
+// uninheritedFiles lists the files that copyLegacyJobState skips. It includes the login, which may belong to a different job.
+var uninheritedFiles = []string{"jobs", "verified-plugins", "session", retiredFile, "login-key"}
 
-// copyEarlierState copies the account's state to "dir" atomically.
-func copyEarlierState(account, dir string) error {
+// copyLegacyJobState copies the account's state to "dir" atomically.
+func copyLegacyJobState(account, dir string) error {
 	if err := os.MkdirAll(filepath.Dir(dir), 0o700); err != nil {
 		return err
 	}
@@ -73,7 +73,7 @@ func copyInherited(from, to string) error {
 		source := filepath.Join(from, entry.Name())
 		target := filepath.Join(to, entry.Name())
 		switch {
-		case slices.Contains(notInherited, entry.Name()):
+		case slices.Contains(uninheritedFiles, entry.Name()):
 		case entry.IsDir():
 			err = copyInherited(source, target)
 		case entry.Type().IsRegular():

@@ -16,7 +16,7 @@ func TestJobInheritsEarlierStateButNoLogin(t *testing.T) {
 		dirs := DirsOf(func(name string) string { return map[string]string{"HOME": home}[name] })
 		account := filepath.Join(home, ".local/state/fleet")
 
-		team, err := dirs.TeamState("T")
+		team, err := dirs.TeamStateDir("T")
 		if err != nil {
 			t.Fatal(err)
 		}

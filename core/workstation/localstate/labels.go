@@ -2,25 +2,25 @@ package localstate
 
 import "fleet.example/fleet/core/protocol/wire"
 
-// NoteFirstLabels queues the labels of a newly admitted machine for the team to sign.
+// QueueInitialLabels queues the labels of a newly admitted machine for the team to sign.
 //
 // It does nothing if the team already has a machine with this ID. The plane assigns the ID, and a compromised plane
 // could return an existing machine's ID to get the labels signed for that machine.
-func (s Changes) NoteFirstLabels(machine string, labels map[string]string) error {
+func (s Changes) QueueInitialLabels(machine string, labels map[string]string) error {
 	if len(labels) == 0 || !wire.IsMachineID(machine) {
 		return nil
 	}
-	shared, err := s.plane.Entries().sharedMachines()
+	shared, err := s.plane.TeamEntries().appliedEntries()
 	if _, known := shared[machine]; err != nil || known {
 		return err
 	}
-	return s.NoteLabels(machine, wire.LabelRequest{Set: labels})
+	return s.QueueLabels(machine, wire.LabelRequest{Set: labels})
 }
 
-// NoteLabels queues a label change for the team. The user will sign it, so the labels must come from the user and never
+// QueueLabels queues a label change for the team. The user will sign it, so the labels must come from the user and never
 // from the plane (R48).
-func (s Changes) NoteLabels(machine string, req wire.LabelRequest) error {
-	shared, err := s.plane.Entries().sharedMachines()
+func (s Changes) QueueLabels(machine string, req wire.LabelRequest) error {
+	shared, err := s.plane.TeamEntries().appliedEntries()
 	if err != nil {
 		return err
 	}
@@ -44,5 +44,5 @@ func (s Changes) NoteLabels(machine string, req wire.LabelRequest) error {
 		note(key, value, true)
 	}
 
-	return s.noteForChainedTeam(changes...)
+	return s.queueForChainedTeam(changes...)
 }

@@ -61,7 +61,7 @@ func (s Links) linkStore() *linkStore {
 }
 
 func (s Links) linkIndex() (linkIndex, error) {
-	return s.linkStore().file.ReadAndPrepare(s.plane.file("links.json"), (*linkIndex).prepare)
+	return s.linkStore().file.ReadAndPrepare(s.plane.filePath("links.json"), (*linkIndex).prepare)
 }
 
 // All returns all links, sorted by name and ID.
@@ -116,7 +116,7 @@ func (s Links) SaveAll(ctx context.Context, links []Link) error {
 		ids[i] = l.Machine
 	}
 
-	if err := s.plane.Changes().noteMachines(ChangeLink, ids); err != nil {
+	if err := s.plane.Changes().queueForMachines(ChangeLink, ids); err != nil {
 		return err
 	}
 
@@ -132,18 +132,18 @@ func (s Links) SaveAll(ctx context.Context, links []Link) error {
 	})
 }
 
-// Attempt is the outcome and time of an attempt to connect to a machine. It is stored in Link.LastResult and Link.LastResultAt.
-type Attempt struct {
-	Last string
-	At   wire.TimeText
+// ConnectAttempt is the outcome and time of an attempt to connect to a machine. It is stored in Link.LastResult and Link.LastResultAt.
+type ConnectAttempt struct {
+	Result string
+	At     wire.TimeText
 }
 
 // RecordAttempts stores the attempts of linked machines, by ID, with one write.
-func (s Links) RecordAttempts(ctx context.Context, attempts map[string]Attempt) error {
+func (s Links) RecordAttempts(ctx context.Context, attempts map[string]ConnectAttempt) error {
 	return s.updateLinks(ctx, func(m map[string]Link) {
 		for id, attempt := range attempts {
 			if l, ok := m[id]; ok {
-				l.LastResult = attempt.Last
+				l.LastResult = attempt.Result
 				l.LastResultAt = attempt.At
 				m[id] = l
 			}
@@ -230,19 +230,19 @@ func (s Links) Has(machine string) bool {
 	return found
 }
 
-// AddIdentity adds an SSH key file to every link that already specifies keys with -i.
-func (s Links) AddIdentity(ctx context.Context, file string) error {
+// AddIdentityFile adds an SSH key file to every link that already specifies keys with -i.
+func (s Links) AddIdentityFile(ctx context.Context, file string) error {
 	return s.updateLinks(ctx, func(links map[string]Link) {
 		for id, l := range links {
-			l.SSHArgs = WithIdentity(l.SSHArgs, file)
+			l.SSHArgs = WithIdentityFile(l.SSHArgs, file)
 			links[id] = l
 		}
 	})
 }
 
-// WithIdentity adds a key file to ssh flags that already contain -i. It leaves other flags unchanged, because the
+// WithIdentityFile adds a key file to ssh flags that already contain -i. It leaves other flags unchanged, because the
 // user's SSH configuration then chooses the key.
-func WithIdentity(args []string, file string) []string {
+func WithIdentityFile(args []string, file string) []string {
 	flags, err := sshconfig.ParseFlags(args)
 	if err != nil || len(flags.Identities) == 0 || slices.Contains(flags.Identities, file) {
 		return args

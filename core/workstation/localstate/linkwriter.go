@@ -11,9 +11,9 @@ import (
 // linkWriter combines concurrent link changes into one write. A command for many machines therefore does
 // not compete with itself for the file lock. Each change is durable when updateLinks returns.
 type linkWriter struct {
-	writing sync.Mutex // held during a write; guards linkChange.err
-	mu      sync.Mutex // guards the "waiting" field
-	waiting []*linkChange
+	writeMu sync.Mutex // held during a write; guards linkChange.err
+	mu      sync.Mutex // guards the "pending" field
+	pending []*linkChange
 }
 
 type linkChange struct {
@@ -27,14 +27,14 @@ var errUnchanged = errors.New("no link has changed")
 func (s Links) updateLinks(ctx context.Context, change func(map[string]Link)) error {
 	w, own := &s.linkStore().writer, &linkChange{apply: change}
 	w.mu.Lock()
-	w.waiting = append(w.waiting, own)
+	w.pending = append(w.pending, own)
 	w.mu.Unlock()
 
-	w.writing.Lock()
-	defer w.writing.Unlock()
+	w.writeMu.Lock()
+	defer w.writeMu.Unlock()
 	w.mu.Lock()
-	changes := w.waiting // may not include this call's change, if an earlier write already applied it
-	w.waiting = nil
+	changes := w.pending // may not include this call's change, if an earlier write already applied it
+	w.pending = nil
 	w.mu.Unlock()
 	if len(changes) > 0 {
 		// Canceling one caller must not make the others fail. UpdateJSON has its own deadline.
@@ -48,7 +48,7 @@ func (s Links) updateLinks(ctx context.Context, change func(map[string]Link)) er
 
 func (s Links) writeLinks(ctx context.Context, changes []*linkChange) error {
 	var f linkFile
-	err := s.plane.update(ctx, "links.json", &f, func() error {
+	err := s.plane.updateJSON(ctx, "links.json", &f, func() error {
 		if f.Links == nil {
 			f.Links = map[string]Link{}
 		}

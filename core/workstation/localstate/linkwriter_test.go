@@ -20,14 +20,14 @@ func TestLinksAreWrittenOnlyIfChanged(t *testing.T) {
 	}
 
 	group.Wait()
-	err := errors.Join(p.Links().Remove(ctx, "1", "2"), os.Link(p.file("links.json"), p.file("before")),
+	err := errors.Join(p.Links().Remove(ctx, "1", "2"), os.Link(p.filePath("links.json"), p.filePath("before")),
 		p.Links().Remove(ctx, "1"), p.Links().Save(ctx, Link{Machine: "3", Name: "web"}), p.Links().Update(ctx, "4", func(l *Link) { l.Name = "web" }))
 	if links, _ := p.Links().All(); err != nil || len(links) != 98 {
 		t.Fatalf("All: got %v, error %v; want 98 links and no error", len(links), err)
 	}
 
-	before, _ := os.Stat(p.file("before"))
-	if after, _ := os.Stat(p.file("links.json")); !os.SameFile(before, after) {
+	before, _ := os.Stat(p.filePath("before"))
+	if after, _ := os.Stat(p.filePath("links.json")); !os.SameFile(before, after) {
 		t.Error("the file was written again")
 	}
 }

@@ -30,51 +30,51 @@ func (s Login) HasLimitedKey() bool {
 	if s.plane.Team() == nil {
 		return false
 	}
-	_, key := s.plane.Team().Holder(s.Key())
+	_, key := s.plane.Team().KeyHolder(s.KeyFingerprint())
 	return key != nil && key.Limited
 }
 
-// Keep stores a new login session. "key" is the fingerprint of the SSH key that logged in.
-func (s Login) Keep(ctx context.Context, url, rootsPEM, key string, a wire.LoginAnswer) error {
-	err := s.plane.update(ctx, "plane.json", &s.plane.rec, func() error {
+// Save stores a new login session. "key" is the fingerprint of the SSH key that logged in.
+func (s Login) Save(ctx context.Context, url, rootsPEM, key string, a wire.LoginAnswer) error {
+	err := s.plane.updateJSON(ctx, "plane.json", &s.plane.record, func() error {
 		if err := s.retireSession(); err != nil {
 			return err
 		}
-		s.plane.rec.URL = url
-		s.plane.rec.RootsPEM = rootsPEM
-		s.plane.rec.Person = a.Person
-		s.plane.rec.Key = key
-		s.plane.rec.Expires = a.ExpiresAt.String()
-		return durable.WriteFile(s.plane.file("session"), []byte(a.Token+"\n"), 0o600)
+		s.plane.record.URL = url
+		s.plane.record.RootsPEM = rootsPEM
+		s.plane.record.Person = a.Person
+		s.plane.record.Key = key
+		s.plane.record.Expires = a.ExpiresAt.String()
+		return durable.WriteFile(s.plane.filePath("session"), []byte(a.Token+"\n"), 0o600)
 	})
 	if err == nil && slices.Contains(a.Features, wire.FeatureProofs) {
-		return s.plane.Machines().ExpectProofs()
+		return s.plane.MachineKeys().RequireResultProofs()
 	}
 
 	return err
 }
 
 // Person returns the name of the user who logged in last.
-func (s Login) Person() string { return s.plane.rec.Person }
+func (s Login) Person() string { return s.plane.record.Person }
 
-// Key returns the fingerprint of the key with which the user last logged in.
-func (s Login) Key() string { return s.plane.rec.Key }
+// KeyFingerprint returns the fingerprint of the key with which the user last logged in.
+func (s Login) KeyFingerprint() string { return s.plane.record.Key }
 
 // PublicKey returns the last login's public key in authorized_keys format. It returns "" if that login used an
 // old version of fleet, which did not store the key.
-func (s Login) PublicKey() string { return s.plane.rec.PublicKey }
+func (s Login) PublicKey() string { return s.plane.record.PublicKey }
 
-// KeepKey stores the public key that was used to log in, in authorized_keys format.
-func (s Login) KeepKey(ctx context.Context, authorized string) error {
-	return s.plane.update(ctx, "plane.json", &s.plane.rec, func() error {
-		s.plane.rec.PublicKey = authorized
+// SavePublicKey stores the public key that was used to log in, in authorized_keys format.
+func (s Login) SavePublicKey(ctx context.Context, authorized string) error {
+	return s.plane.updateJSON(ctx, "plane.json", &s.plane.record, func() error {
+		s.plane.record.PublicKey = authorized
 		return nil
 	})
 }
 
 // KeyFile returns the path that was given with --key at the last login, or "" if there was none.
 func (s Login) KeyFile() string {
-	b, err := durable.ReadPrivate(s.plane.file("login-key"), 4096)
+	b, err := durable.ReadPrivate(s.plane.filePath("login-key"), 4096)
 	if err != nil {
 		return "" // ignore the error: the user can still pass --key
 	}
@@ -85,35 +85,35 @@ func (s Login) KeyFile() string {
 // of its own, because older versions of fleet refuse unknown fields in plane.json.
 func (s Login) SetKeyFile(path string) error {
 	if path == "" {
-		return durable.Remove(s.plane.file("login-key"))
+		return durable.Remove(s.plane.filePath("login-key"))
 	}
-	return durable.WriteFile(s.plane.file("login-key"), []byte(path+"\n"), 0o600)
+	return durable.WriteFile(s.plane.filePath("login-key"), []byte(path+"\n"), 0o600)
 }
 
-// Session returns the login session's token. If the session is missing or expired, the error tells the user
+// SessionToken returns the login session's token. If the session is missing or expired, the error tells the user
 // to log in.
-func (s Login) Session() (secret.Text, error) {
+func (s Login) SessionToken() (secret.Text, error) {
 	need := func(format string) error {
-		return fault.New(fault.NeedPerson, wire.CodeLoginRequired, format, s.plane.rec.URL).WithHint("fleet login %s", printable.Shell(s.plane.rec.URL))
+		return fault.New(fault.NeedPerson, wire.CodeLoginRequired, format, s.plane.record.URL).WithHint("fleet login %s", printable.Shell(s.plane.record.URL))
 	}
 
-	b, err := durable.ReadPrivate(s.plane.file("session"), 4096)
+	b, err := durable.ReadPrivate(s.plane.filePath("session"), 4096)
 	if errors.Is(err, fs.ErrNotExist) {
 		return secret.Text{}, need("not logged in to the plane %s")
 	}
 	if err != nil {
 		return secret.Text{}, fmt.Errorf("cannot read the login session: %w", err)
 	}
-	if s.SessionSeemsOver() {
+	if s.SessionSeemsExpired() {
 		return secret.Text{}, need("your login session for the plane %s has expired")
 	}
 
 	return secret.FromString(string(b)), nil
 }
 
-// SessionSeemsOver reports whether the session has expired by this workstation's clock.
-func (s Login) SessionSeemsOver() bool {
-	at, err := time.Parse(time.RFC3339Nano, s.plane.rec.Expires)
+// SessionSeemsExpired reports whether the session has expired by this workstation's clock.
+func (s Login) SessionSeemsExpired() bool {
+	at, err := time.Parse(time.RFC3339Nano, s.plane.record.Expires)
 	return err == nil && time.Now().After(at)
 }
 
@@ -123,7 +123,7 @@ const replacedKeyFile = "replaced-key"
 // KeyReplacedBy returns the key that an unfinished fleet team replace-key was replacing with "next", or "". Both are
 // fingerprints.
 func (s Login) KeyReplacedBy(next string) string {
-	text, _ := durable.ReadPrivate(s.plane.file(replacedKeyFile), 4096) // without the file, the user names the old key
+	text, _ := durable.ReadPrivate(s.plane.filePath(replacedKeyFile), 4096) // without the file, the user names the old key
 	old, found := strings.CutSuffix(string(text), " "+next+"\n")
 	if !found {
 		return ""
@@ -131,11 +131,11 @@ func (s Login) KeyReplacedBy(next string) string {
 	return old
 }
 
-// BeginReplacement records the old and new key of fleet team replace-key. Logging in with the new key overwrites the
+// BeginKeyReplacement records the old and new key of fleet team replace-key. Logging in with the new key overwrites the
 // stored login key, so an interrupted command would otherwise not know which key to remove.
-func (s Login) BeginReplacement(old, next string) error {
-	return durable.WriteFile(s.plane.file(replacedKeyFile), []byte(old+" "+next+"\n"), 0o600)
+func (s Login) BeginKeyReplacement(old, next string) error {
+	return durable.WriteFile(s.plane.filePath(replacedKeyFile), []byte(old+" "+next+"\n"), 0o600)
 }
 
-// EndReplacement removes the record of BeginReplacement.
-func (s Login) EndReplacement() error { return durable.Remove(s.plane.file(replacedKeyFile)) }
+// EndKeyReplacement removes the record of BeginKeyReplacement.
+func (s Login) EndKeyReplacement() error { return durable.Remove(s.plane.filePath(replacedKeyFile)) }

@@ -10,94 +10,94 @@ import (
 	"fleet.example/fleet/core/system/durable"
 )
 
-// keyDir holds a KeyRecord for each machine whose signing key this workstation learned directly, rather than from the
+// signingKeyDir holds a SigningKeyRecord for each machine whose signing key this workstation learned directly, rather than from the
 // team.
-const keyDir = "machine-keys"
+const signingKeyDir = "machine-keys"
 
-// KeyRecord is the public key with which a machine signs its results. This workstation's own record overrides the
+// SigningKeyRecord is the public key with which a machine signs its results. This workstation's own record overrides the
 // team's entry, until a colleague changes the key in that entry.
-type KeyRecord struct {
+type SigningKeyRecord struct {
 	Key   machinekey.Public `json:"key"`   // empty if the machine does not sign its results
 	Since time.Time         `json:"since"` // when this workstation learned the key
 }
 
-// Key returns the recorded signing key of a machine: this workstation's, or else the team's. It is empty if there is
+// SigningKey returns the recorded signing key of a machine: this workstation's, or else the team's. It is empty if there is
 // none. fleet records a key only with proof that it is the machine's, never on the plane's word (R37).
-func (s Machines) Key(machine string) (machinekey.Public, error) {
-	record, err := s.KeyRecord(machine)
+func (s MachineKeys) SigningKey(machine string) (machinekey.Public, error) {
+	record, err := s.SigningKeyRecord(machine)
 	return record.Key, err
 }
 
-// KeyRecord is like Key, but also returns when this workstation learned the key.
-func (s Machines) KeyRecord(machine string) (record KeyRecord, err error) {
+// SigningKeyRecord is like Key, but also returns when this workstation learned the key.
+func (s MachineKeys) SigningKeyRecord(machine string) (record SigningKeyRecord, err error) {
 	if !wire.IsMachineID(machine) {
 		return record, nil
 	}
-	shared, err := s.plane.Entries().sharedMachines()
+	shared, err := s.plane.TeamEntries().appliedEntries()
 	if err != nil {
 		return record, err
 	}
-	record = KeyRecord{Key: shared[machine].Key, Since: shared[machine].KeySince}
-	err = durable.ReadJSON(s.plane.file(keyDir, machine), &record)
+	record = SigningKeyRecord{Key: shared[machine].Key, Since: shared[machine].KeySince}
+	err = durable.ReadJSON(s.plane.filePath(signingKeyDir, machine), &record)
 	return record, err
 }
 
-// KeepKey stores a machine's signing key, and queues it for the team. The caller must have verified that the key is the
+// SaveSigningKey stores a machine's signing key, and queues it for the team. The caller must have verified that the key is the
 // machine's. An empty key means that the machine does not sign its results.
-func (s Machines) KeepKey(machine string, key machinekey.Public) error {
+func (s MachineKeys) SaveSigningKey(machine string, key machinekey.Public) error {
 	if !wire.IsMachineID(machine) {
 		return fmt.Errorf("%q is not a machine ID", machine)
 	}
 	if _, err := key.SSH(); err != nil && key != "" {
 		return err
 	}
-	if old, err := s.Key(machine); err == nil && old == key {
+	if old, err := s.SigningKey(machine); err == nil && old == key {
 		return nil
 	}
-	return s.changeMachineKey(machine, key)
+	return s.changeSigningKey(machine, key)
 }
 
-// ForgetKey forgets a machine's signing key, so that fleet accepts unsigned results and output from it again. fleet
+// ForgetSigningKey forgets a machine's signing key, so that fleet accepts unsigned results and output from it again. fleet
 // relearns the key from a later order or SSH connection.
-func (s Machines) ForgetKey(machine string) error {
+func (s MachineKeys) ForgetSigningKey(machine string) error {
 	if !wire.IsMachineID(machine) {
 		return fmt.Errorf("%q is not a machine ID", machine)
 	}
-	return s.changeMachineKey(machine, "")
+	return s.changeSigningKey(machine, "")
 }
 
-func (s Machines) changeMachineKey(machine string, key machinekey.Public) error {
-	if err := s.plane.Changes().noteForChainedTeam(TeamChange{Kind: ChangeKey, Subject: machine}); err != nil {
+func (s MachineKeys) changeSigningKey(machine string, key machinekey.Public) error {
+	if err := s.plane.Changes().queueForChainedTeam(TeamChange{Kind: ChangeKey, Subject: machine}); err != nil {
 		return err
 	}
-	return s.writeMachineKey(machine, KeyRecord{key, time.Now().Truncate(time.Millisecond)})
+	return s.writeSigningKey(machine, SigningKeyRecord{key, time.Now().Truncate(time.Millisecond)})
 }
 
-func (s Machines) writeMachineKey(machine string, record KeyRecord) error {
-	dir, err := s.plane.subdir(keyDir)
+func (s MachineKeys) writeSigningKey(machine string, record SigningKeyRecord) error {
+	dir, err := s.plane.subdir(signingKeyDir)
 	if err != nil {
 		return err
 	}
 	return writeJSON(filepath.Join(dir, machine), record)
 }
 
-// copyMachineKeys copies the keys from another Plane's state, without overwriting existing ones.
-func (s Machines) copyMachineKeys(from *Plane) error {
-	if Exists(from.file(proofsFile)) {
-		if err := s.ExpectProofs(); err != nil {
+// copySigningKeys copies the keys from another Plane's state, without overwriting existing ones.
+func (s MachineKeys) copySigningKeys(from *Plane) error {
+	if Exists(from.filePath(proofsFile)) {
+		if err := s.RequireResultProofs(); err != nil {
 			return err
 		}
 	}
 
-	for _, machine := range from.machinesIn(keyDir) {
-		if Exists(s.plane.file(keyDir, machine)) {
+	for _, machine := range from.machineIDsIn(signingKeyDir) {
+		if Exists(s.plane.filePath(signingKeyDir, machine)) {
 			continue
 		}
-		record, err := from.Machines().KeyRecord(machine)
+		record, err := from.MachineKeys().SigningKeyRecord(machine)
 		if err != nil {
 			return err
 		}
-		if err := s.writeMachineKey(machine, record); err != nil {
+		if err := s.writeSigningKey(machine, record); err != nil {
 			return err
 		}
 	}
@@ -110,16 +110,16 @@ func (s Machines) copyMachineKeys(from *Plane) error {
 // cannot disable the check by pretending to be old.
 const proofsFile = "passes-proofs"
 
-// ExpectProofs records that the plane forwards machines' signatures on results.
-func (s Machines) ExpectProofs() error {
-	if s.plane.noState != nil || Exists(s.plane.file(proofsFile)) {
+// RequireResultProofs records that the plane forwards machines' signatures on results.
+func (s MachineKeys) RequireResultProofs() error {
+	if s.plane.noStateErr != nil || Exists(s.plane.filePath(proofsFile)) {
 		return nil
 	}
-	return durable.WriteFile(s.plane.file(proofsFile), nil, 0o600)
+	return durable.WriteFile(s.plane.filePath(proofsFile), nil, 0o600)
 }
 
-// ExpectsProofs reports whether the plane should be forwarding machines' signatures on results, so that a missing one
+// RequiresResultProofs reports whether the plane should be forwarding machines' signatures on results, so that a missing one
 // is suspicious. It is always true for a team with a chain, which requires a plane that is new enough.
-func (s Machines) ExpectsProofs() bool {
-	return Exists(s.plane.file(proofsFile)) || Exists(s.plane.file(teamChainedFile))
+func (s MachineKeys) RequiresResultProofs() bool {
+	return Exists(s.plane.filePath(proofsFile)) || Exists(s.plane.filePath(teamChainedFile))
 }

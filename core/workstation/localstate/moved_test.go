@@ -23,7 +23,7 @@ func TestStateIsKeptAfterPlaneMoves(t *testing.T) {
 			move := func(from *Plane, url string) *Plane {
 				var moved error
 				if from != nil && how == "follow" {
-					moved = from.Follow(ctx, d, url)
+					moved = from.MoveToURL(ctx, d, url)
 				} else {
 					_, moved = d.SaveLogin(ctx, url, roots, "SHA256:x", wire.LoginAnswer{Token: "fs_abc", Person: "dana"})
 				}
@@ -36,17 +36,17 @@ func TestStateIsKeptAfterPlaneMoves(t *testing.T) {
 
 			a, argv, head := move(nil, "https://a.example"), []wire.Exact{"backup"}, wire.AuditHead{Seq: 7, Hash: "ab"}
 			if err := errors.Join(a.BatchDirs().Records.WriteJSON("first", argv), a.SetAuditHead(ctx, head),
-				a.KeepURLs(ctx, "", "https://also.example"), a.Links().Save(ctx, Link{Machine: id, Host: "box"})); err != nil {
+				a.RecordURLs(ctx, "", "https://also.example"), a.Links().Save(ctx, Link{Machine: id, Host: "box"})); err != nil {
 				t.Fatal(err)
 			}
 
 			key, _ := machinekey.Derive(secret.FromString("seed"), "one")
-			if err := errors.Join(a.Machines().writeMachineKey(id, KeyRecord{Key: key.Public()}), a.Machines().ExpectProofs()); err != nil {
+			if err := errors.Join(a.MachineKeys().writeSigningKey(id, SigningKeyRecord{Key: key.Public()}), a.MachineKeys().RequireResultProofs()); err != nil {
 				t.Fatal(err)
 			}
 
 			b := move(a, "https://b.example")
-			if got, err := b.Machines().Key(id); got != key.Public() || !b.Machines().ExpectsProofs() {
+			if got, err := b.MachineKeys().SigningKey(id); got != key.Public() || !b.MachineKeys().RequiresResultProofs() {
 				t.Errorf("unsigned results are accepted at the new URL: the signing key is %q, %v", got, err)
 			}
 
@@ -66,11 +66,11 @@ func TestStateIsKeptAfterPlaneMoves(t *testing.T) {
 			if got := move(b, "https://a.example").BatchDirs().Records.Files(); !slices.Equal(got, []string{"first", "second"}) {
 				t.Errorf("after the plane has moved back, the records are %q", got)
 			}
-			if err := errors.Join(os.WriteFile(b.file(teamChainedFile), nil, 0o600), os.Remove(b.file(keyDir, id))); err != nil {
+			if err := errors.Join(os.WriteFile(b.filePath(teamChainedFile), nil, 0o600), os.Remove(b.filePath(signingKeyDir, id))); err != nil {
 				t.Fatal(err)
 			}
 
-			if again := move(nil, "https://b.example"); Exists(again.file(keyDir, id)) {
+			if again := move(nil, "https://b.example"); Exists(again.filePath(signingKeyDir, id)) {
 				t.Error("another login restored a signing key that the team had replaced")
 			}
 		})
@@ -82,9 +82,9 @@ func TestOnlyUnusedAdmissionsFollowPlane(t *testing.T) { // R7
 		from, to := &Plane{dir: t.TempDir()}, &Plane{dir: t.TempDir()}
 		id := wire.NewMachineID()
 		err := errors.Join(
-			from.Machines().writeAudienceKey(id, AudienceKey{Name: "box", Value: audienceKey}),
-			from.Admissions().Keep(id, Admission{Secret: secret.FromString("secret"), Key: secret.FromString("key")}),
-			to.Machines().copyAudienceKeys(from),
+			from.MachineKeys().writeAudienceKey(id, AudienceKey{Name: "box", Value: audienceKey}),
+			from.Admissions().Save(id, Admission{Secret: secret.FromString("secret"), Key: secret.FromString("key")}),
+			to.MachineKeys().copyAudienceKeys(from),
 		)
 		if err != nil {
 			t.Fatal(err)

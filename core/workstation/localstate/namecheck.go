@@ -13,8 +13,8 @@ import (
 )
 
 const (
-	// NamesFreshFor is how long commands rely on the stored names after the depot has confirmed them (R56).
-	NamesFreshFor = 10 * time.Second
+	// NameCacheTTL is how long commands rely on the stored names after the depot has confirmed them (R56).
+	NameCacheTTL = 10 * time.Second
 	// nameCheckRetryDelay is how long commands skip the check after it has failed.
 	nameCheckRetryDelay = time.Minute
 )
@@ -22,7 +22,7 @@ const (
 // NameCheck records when this workstation last asked the depot for changes to the team's directory. The times are the
 // modification times of two empty files. Losing one only costs a request, so they are not flushed, and errors are
 // ignored.
-type NameCheck struct{ passed, failed string }
+type NameCheck struct{ passedFile, failedFile string }
 
 // NameCheck returns the record for a team whose directory is in the depot. Each depot has its own, because a depot that
 // the team has left never reports another change.
@@ -34,24 +34,24 @@ func (d Dirs) NameCheck(v *teamdir.View) NameCheck {
 
 	sum := sha256.Sum256([]byte(v.Settings.Depot.URL))
 	prefix := filepath.Join(teams, v.List.Team, "name-check-"+hex.EncodeToString(sum[:8]))
-	return NameCheck{passed: prefix + ".passed", failed: prefix + ".failed"}
+	return NameCheck{passedFile: prefix + ".passed", failedFile: prefix + ".failed"}
 }
 
 // IsDue reports whether a command must ask the depot before it relies on a name. With read-only state, it could store
 // neither the answer nor a failure, so it does not ask.
 func (c NameCheck) IsDue() bool {
-	isRecent := touchedWithin(c.passed, NamesFreshFor) || touchedWithin(c.failed, nameCheckRetryDelay)
-	return !isRecent && unix.Access(filepath.Dir(c.passed), unix.W_OK) == nil
+	isRecent := touchedWithin(c.passedFile, NameCacheTTL) || touchedWithin(c.failedFile, nameCheckRetryDelay)
+	return !isRecent && unix.Access(filepath.Dir(c.passedFile), unix.W_OK) == nil
 }
 
-// Pass records that this workstation has every change that the depot had at the given time.
-func (c NameCheck) Pass(at time.Time) {
-	touch(c.passed, at)
-	os.Remove(c.failed)
+// RecordSuccess records that this workstation has every change that the depot had at the given time.
+func (c NameCheck) RecordSuccess(at time.Time) {
+	touch(c.passedFile, at)
+	os.Remove(c.failedFile)
 }
 
-// Fail records that a command has given up on the check.
-func (c NameCheck) Fail(at time.Time) { touch(c.failed, at) }
+// RecordFailure records that a command has given up on the check.
+func (c NameCheck) RecordFailure(at time.Time) { touch(c.failedFile, at) }
 
 func touchedWithin(path string, limit time.Duration) bool {
 	info, err := os.Stat(path)

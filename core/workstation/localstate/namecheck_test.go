@@ -16,18 +16,18 @@ func TestNameCheckIsDue(t *testing.T) { // R56
 		want   bool
 	}{
 		{"never checked", func(NameCheck) {}, true},
-		{"passed 9 s ago", func(n NameCheck) { n.Pass(ago(9)) }, false},
-		{"passed 10 s ago", func(n NameCheck) { n.Pass(ago(10)) }, true},
-		{"the clock was set back", func(n NameCheck) { n.Pass(ago(-5)) }, true},
-		{"failed 59 s ago", func(n NameCheck) { n.Fail(ago(59)) }, false},
-		{"failed 60 s ago", func(n NameCheck) { n.Fail(ago(60)) }, true},
-		{"cannot be recorded", func(n NameCheck) { os.Remove(filepath.Dir(n.passed)) }, false},
-		{"the depot came back", func(n NameCheck) { n.Fail(ago(30)); n.Pass(ago(20)) }, true},
+		{"passed 9 s ago", func(n NameCheck) { n.RecordSuccess(ago(9)) }, false},
+		{"passed 10 s ago", func(n NameCheck) { n.RecordSuccess(ago(10)) }, true},
+		{"the clock was set back", func(n NameCheck) { n.RecordSuccess(ago(-5)) }, true},
+		{"failed 59 s ago", func(n NameCheck) { n.RecordFailure(ago(59)) }, false},
+		{"failed 60 s ago", func(n NameCheck) { n.RecordFailure(ago(60)) }, true},
+		{"cannot be recorded", func(n NameCheck) { os.Remove(filepath.Dir(n.passedFile)) }, false},
+		{"the depot came back", func(n NameCheck) { n.RecordFailure(ago(30)); n.RecordSuccess(ago(20)) }, true},
 	} {
 		t.Run(c.name, func(t *testing.T) {
 			synctest.Test(t, func(t *testing.T) {
 				dir := t.TempDir()
-				check := NameCheck{passed: dir + "/passed", failed: dir + "/failed"}
+				check := NameCheck{passedFile: dir + "/passed", failedFile: dir + "/failed"}
 				c.record(check)
 				if got := check.IsDue(); got != c.want {
 					t.Errorf("got %v, want %v", got, c.want)

@@ -15,11 +15,11 @@ func TestAddressIsKeptAfterPlaneMoves(t *testing.T) {
 	p := login(t, d, "https://a.example", time.Now().Add(time.Hour))
 	id := wire.NewMachineID()
 	want := AudienceKey{Name: "laptop", Value: "aa.age1", Version: "2.0.0"}
-	if a, err := p.Machines().AudienceKey(id); err != nil || a != (AudienceKey{}) {
+	if a, err := p.MachineKeys().AudienceKey(id); err != nil || a != (AudienceKey{}) {
 		t.Fatalf("AudienceKey: got %+v, error %v; want no key", a, err)
 	}
 
-	if err := p.Machines().KeepAudienceKey(id, want); err != nil {
+	if err := p.MachineKeys().SaveAudienceKey(id, want); err != nil {
 		t.Fatal(err)
 	}
 
@@ -28,17 +28,17 @@ func TestAddressIsKeptAfterPlaneMoves(t *testing.T) {
 		t.Errorf("os.Stat: got %v, error %v; want mode 0600 and no error", st, err)
 	}
 
-	if err := p.Machines().KeepAudienceKey("../session", want); err == nil {
+	if err := p.MachineKeys().SaveAudienceKey("../session", want); err == nil {
 		t.Error("a path is accepted as a machine ID")
 	}
-	if err := p.Follow(t.Context(), d, "https://b.example"); err != nil {
+	if err := p.MoveToURL(t.Context(), d, "https://b.example"); err != nil {
 		t.Fatal(err)
 	}
 	if p, err = d.OpenPlane("https://b.example"); err != nil {
 		t.Fatal(err)
 	}
 
-	if a, err := p.Machines().AudienceKey(id); err != nil || a != want {
+	if a, err := p.MachineKeys().AudienceKey(id); err != nil || a != want {
 		t.Errorf("AudienceKey: got %+v, error %v; want the stored key", a, err)
 	}
 }
@@ -60,12 +60,12 @@ func TestCommandsOfOldOrdersAreRemoved(t *testing.T) {
 	}
 
 	keep("new", 0, time.Hour)
-	keep("old", 0, submittedFor+time.Hour)
+	keep("old", 0, recordRetention+time.Hour)
 	for i := range 4 { // the size is divided by 6, because JSON encodes a zero byte in six characters
-		keep(fmt.Sprint("large-", i), submittedBytes/6/3, 2*time.Hour+time.Duration(i)*time.Minute)
+		keep(fmt.Sprint("large-", i), maxRecordBytes/6/3, 2*time.Hour+time.Duration(i)*time.Minute)
 	}
 
-	if err := p.BatchDirs().Sweep(now); err != nil {
+	if err := p.BatchDirs().Prune(now); err != nil {
 		t.Fatal(err)
 	}
 

@@ -21,9 +21,9 @@ import (
 // certificate that is stored with a login, so a stray environment variable cannot send the login session to another
 // server.
 
-// RootsOfPin fetches the plane's root certificate, verifies it against the pin, and returns it as PEM. The
+// FetchPinnedRoots fetches the plane's root certificate, verifies it against the pin, and returns it as PEM. The
 // special pin "system" selects the operating system's root certificates.
-func RootsOfPin(ctx context.Context, url, pin string) (string, error) {
+func FetchPinnedRoots(ctx context.Context, url, pin string) (string, error) {
 	if pin == planeclient.SystemRoots {
 		return pin, nil
 	}
@@ -48,7 +48,7 @@ func (d Dirs) openPinned(ctx context.Context, url, pin string, token bool) (*Pla
 			return p, err
 		}
 		if url = p.URL(); p.Login().Person() != "" {
-			return nil, differsFromLogin(url)
+			return nil, pinMismatchError(url)
 		}
 	case !errors.Is(err, ErrNoPlane):
 		return nil, err
@@ -56,16 +56,16 @@ func (d Dirs) openPinned(ctx context.Context, url, pin string, token bool) (*Pla
 		return nil, fault.Usagef("a CA pin is set, but the plane's URL is missing").WithHint("set FLEET_PLANE, or add --plane URL")
 	}
 
-	if url, err = NormalURL(url); err != nil {
+	if url, err = NormalizeURL(url); err != nil {
 		return nil, err
 	}
 
-	roots, err := RootsOfPin(ctx, url, pin)
+	roots, err := FetchPinnedRoots(ctx, url, pin)
 	if err != nil {
 		return nil, err
 	}
 	if noState != nil {
-		return &Plane{rec: planeRecord{URL: url, RootsPEM: roots}, noState: noState}, nil
+		return &Plane{record: planeRecord{URL: url, RootsPEM: roots}, noStateErr: noState}, nil
 	}
 
 	p = &Plane{}
@@ -73,16 +73,16 @@ func (d Dirs) openPinned(ctx context.Context, url, pin string, token bool) (*Pla
 		return nil, err
 	}
 
-	return p, p.update(ctx, "plane.json", &p.rec, func() error {
-		if p.rec.Person != "" && p.rec.RootsPEM != roots { // a concurrent login has stored different root certificates
-			return differsFromLogin(url)
+	return p, p.updateJSON(ctx, "plane.json", &p.record, func() error {
+		if p.record.Person != "" && p.record.RootsPEM != roots { // a concurrent login has stored different root certificates
+			return pinMismatchError(url)
 		}
-		p.rec.URL, p.rec.RootsPEM = url, roots
+		p.record.URL, p.record.RootsPEM = url, roots
 		return nil
 	})
 }
 
-func differsFromLogin(url string) error {
+func pinMismatchError(url string) error {
 	return fault.New(fault.Refused, "plane_pin_mismatch", "the pin does not match the root certificate that was stored when you logged in to %s", url).
 		WithHint("fleet config shows where the pin is set; if the pin is correct, run fleet login with it")
 }

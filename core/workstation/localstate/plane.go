@@ -22,19 +22,19 @@ import (
 )
 
 // Plane is the local state for one plane. Its own methods cover the URL, root certificates and audit log. The rest is
-// reached through accessors: Login, Links, Machines, Admissions, Relays and BatchDirs, and for the team, Membership,
-// Entries, Changes and Lists.
+// reached through accessors: Login, Links, MachineKeys, Admissions, Relays and BatchDirs, and for the team, Membership,
+// TeamEntries, Changes and MemberLists.
 type Plane struct {
-	dir string
-	rec planeRecord
-	// noState is set if there is no writable state directory, as in some containers, and holds the reason. Reads then
+	dir    string
+	record planeRecord
+	// noStateErr is set if there is no writable state directory, as in some containers, and holds the reason. Reads then
 	// find nothing, and writes fail with this error.
-	noState error
+	noStateErr error
 
-	ownLinks    linkStore
-	sharedLinks *linkStore // replaces ownLinks within a command
-	addressed   audienceKeyIndex
-	team        planeTeam
+	ownLinks     linkStore
+	sharedLinks  *linkStore // replaces ownLinks within a command
+	audienceKeys audienceKeyIndex
+	team         planeTeam
 }
 
 type planeRecord struct {
@@ -51,9 +51,9 @@ type planeRecord struct {
 	AuditHash string `json:"audit_hash"`
 }
 
-// NormalURL validates and normalizes a plane URL. The result uses https, has a lowercase host and no path, and
+// NormalizeURL validates and normalizes a plane URL. The result uses https, has a lowercase host and no path, and
 // omits the default port 443.
-func NormalURL(s string) (string, error) {
+func NormalizeURL(s string) (string, error) {
 	u, err := wire.NormalizePlaneURL(s)
 	if err != nil {
 		return "", fault.Usagef("%q is not a valid plane URL, such as https://fleet.example.org:8443", s)
@@ -67,17 +67,17 @@ func (d Dirs) planeDir(url string) (string, error) {
 		return "", err
 	}
 	sum := sha256.Sum256([]byte(url))
-	if _, err := d.private(filepath.Join(st, "planes")); err != nil {
+	if _, err := d.ensurePrivateDir(filepath.Join(st, "planes")); err != nil {
 		return "", err
 	}
-	return d.private(filepath.Join(st, "planes", hex.EncodeToString(sum[:8])))
+	return d.ensurePrivateDir(filepath.Join(st, "planes", hex.EncodeToString(sum[:8])))
 }
 
 // ErrNoPlane means that this workstation has no stored login for the plane.
 var ErrNoPlane = errors.New("you are not logged in on this workstation")
 
-// firstLogin returns a hint that explains how to log in to a plane for the first time.
-func firstLogin(url string) string {
+// firstLoginHint returns a hint that explains how to log in to a plane for the first time.
+func firstLoginHint(url string) string {
 	return "log in with fleet login " + printable.Shell(url) + "; the first login may need --ca-pin and --invite-file (fleet help login)"
 }
 
@@ -92,7 +92,7 @@ func (d Dirs) OpenPlane(url string) (*Plane, error) {
 
 		b, err := durable.ReadPrivate(filepath.Join(st, "default-plane"), 4096)
 		if errors.Is(err, fs.ErrNotExist) {
-			return nil, fault.New(fault.NeedPerson, wire.CodeLoginRequired, "%w", ErrNoPlane).WithHint("%s", firstLogin("URL"))
+			return nil, fault.New(fault.NeedPerson, wire.CodeLoginRequired, "%w", ErrNoPlane).WithHint("%s", firstLoginHint("URL"))
 		}
 		if err != nil {
 			return nil, fmt.Errorf("cannot read state: %w", err)
@@ -100,7 +100,7 @@ func (d Dirs) OpenPlane(url string) (*Plane, error) {
 		url = strings.TrimSpace(string(b))
 	}
 
-	url, err := NormalURL(d.ResolvePlane(url))
+	url, err := NormalizeURL(d.ResolvePlaneURL(url))
 	if err != nil {
 		if known := d.KnownPlanes(); len(known) > 0 {
 			err = fault.Of(err).WithHint("planes known to this workstation: %s", strings.Join(known, ", "))
@@ -114,11 +114,11 @@ func (d Dirs) OpenPlane(url string) (*Plane, error) {
 	}
 
 	p := &Plane{dir: dir}
-	if err := durable.ReadJSON(p.file("plane.json"), &p.rec); err != nil {
+	if err := durable.ReadJSON(p.filePath("plane.json"), &p.record); err != nil {
 		return nil, err
 	}
-	if p.rec.URL != url {
-		return nil, fault.New(fault.NeedPerson, wire.CodeLoginRequired, "cannot use the plane %s: %w", url, ErrNoPlane).WithHint("%s", firstLogin(url))
+	if p.record.URL != url {
+		return nil, fault.New(fault.NeedPerson, wire.CodeLoginRequired, "cannot use the plane %s: %w", url, ErrNoPlane).WithHint("%s", firstLoginHint(url))
 	}
 
 	return p, nil
@@ -132,8 +132,8 @@ func (d Dirs) SaveLogin(ctx context.Context, url, rootsPEM, key string, a wire.L
 		return nil, err
 	}
 	p := &Plane{dir: dir}
-	first := !Exists(p.file("plane.json"))
-	if err := p.Login().Keep(ctx, url, rootsPEM, key, a); err != nil {
+	first := !Exists(p.filePath("plane.json"))
+	if err := p.Login().Save(ctx, url, rootsPEM, key, a); err != nil {
 		return nil, err
 	}
 	p.copyFromOtherURLs(ctx, first)
@@ -144,17 +144,17 @@ func (d Dirs) SaveLogin(ctx context.Context, url, rootsPEM, key string, a wire.L
 // recent login wins. "first" is true for the first login at p's URL. Errors are ignored, because the login
 // works without this state.
 func (p *Plane) copyFromOtherURLs(ctx context.Context, first bool) {
-	others, hasLinks := p.otherLogins(), Exists(p.file("links.json"))
-	slices.SortFunc(others, func(a, b *Plane) int { return strings.Compare(b.rec.Expires, a.rec.Expires) })
+	others, hasLinks := p.otherLogins(), Exists(p.filePath("links.json"))
+	slices.SortFunc(others, func(a, b *Plane) int { return strings.Compare(b.record.Expires, a.record.Expires) })
 	for _, other := range others {
 		if !hasLinks { // copy the links only once, so that deleted links do not reappear
 			p.Links().copyLinks(ctx, other)
 			p.Membership().copyTeam(other)
 		}
 
-		p.Machines().copyAudienceKeys(other)
-		if first || !Exists(p.file(teamChainedFile)) { // a team's newer key deletes the local one, which must not reappear
-			p.Machines().copyMachineKeys(other)
+		p.MachineKeys().copyAudienceKeys(other)
+		if first || !Exists(p.filePath(teamChainedFile)) { // a team's newer key deletes the local one, which must not reappear
+			p.MachineKeys().copySigningKeys(other)
 		}
 
 		p.BatchDirs().copyFrom(other.BatchDirs())
@@ -163,10 +163,10 @@ func (p *Plane) copyFromOtherURLs(ctx context.Context, first bool) {
 		}
 
 		var u URLs
-		if durable.ReadJSON(other.file("urls.json"), &u) == nil && len(u.Known) > 0 {
-			p.KeepURLs(ctx, "", u.Known...)
+		if durable.ReadJSON(other.filePath("urls.json"), &u) == nil && len(u.Known) > 0 {
+			p.RecordURLs(ctx, "", u.Known...)
 		}
-		if p.rec.AuditSeq == 0 { // keep the last verified entry, so that changing the URL cannot hide a rewritten audit log
+		if p.record.AuditSeq == 0 { // keep the last verified entry, so that changing the URL cannot hide a rewritten audit log
 			p.SetAuditHead(ctx, other.AuditHead())
 		}
 	}
@@ -176,50 +176,50 @@ func (p *Plane) copyFromOtherURLs(ctx context.Context, first bool) {
 func (p *Plane) Dir() string { return p.dir }
 
 // ReceiptFile returns the path for package receipt, or "" if nothing can be stored.
-func (p *Plane) ReceiptFile() string { return p.file("receipt") }
+func (p *Plane) ReceiptFile() string { return p.filePath("receipt") }
 
-// file returns the path of one of the plane's files. Without a directory, it returns "", which names no file.
-func (p *Plane) file(names ...string) string {
-	if p.noState != nil {
+// filePath returns the path of one of the plane's files. Without a directory, it returns "", which names no file.
+func (p *Plane) filePath(names ...string) string {
+	if p.noStateErr != nil {
 		return ""
 	}
 	return filepath.Join(p.dir, filepath.Join(names...))
 }
 
-// update is durable.UpdateJSON for one of the plane's files.
-func (p *Plane) update(ctx context.Context, name string, v any, change func() error) error {
-	if p.noState != nil {
-		return p.noState
+// updateJSON is durable.UpdateJSON for one of the plane's files.
+func (p *Plane) updateJSON(ctx context.Context, name string, v any, change func() error) error {
+	if p.noStateErr != nil {
+		return p.noStateErr
 	}
-	return durable.UpdateJSON(ctx, p.file(name), v, change)
+	return durable.UpdateJSON(ctx, p.filePath(name), v, change)
 }
 
 // URL returns the plane's normalized URL.
-func (p *Plane) URL() string { return p.rec.URL }
+func (p *Plane) URL() string { return p.record.URL }
 
 // RootsPEM returns the root certificates with which fleet verifies the plane. The text "system"
 // stands for the root certificates of the operating system.
-func (p *Plane) RootsPEM() string { return p.rec.RootsPEM }
+func (p *Plane) RootsPEM() string { return p.record.RootsPEM }
 
 // AuditHead returns the last audit entry that was verified on this workstation. Seq is 0 if
 // there is none.
 func (p *Plane) AuditHead() wire.AuditHead {
-	return wire.AuditHead{Seq: p.rec.AuditSeq, Hash: p.rec.AuditHash}
+	return wire.AuditHead{Seq: p.record.AuditSeq, Hash: p.record.AuditHash}
 }
 
 // SetAuditHead stores the last verified audit entry.
 func (p *Plane) SetAuditHead(ctx context.Context, h wire.AuditHead) error {
-	return p.update(ctx, "plane.json", &p.rec, func() error {
-		p.rec.AuditSeq, p.rec.AuditHash = h.Seq, h.Hash
+	return p.updateJSON(ctx, "plane.json", &p.record, func() error {
+		p.record.AuditSeq, p.record.AuditHash = h.Seq, h.Hash
 		return nil
 	})
 }
 
 // AddRoots adds root certificates to those that fleet trusts for this plane.
 func (p *Plane) AddRoots(ctx context.Context, pem string) error {
-	return p.update(ctx, "plane.json", &p.rec, func() error {
-		if !strings.Contains(p.rec.RootsPEM, strings.TrimSpace(pem)) {
-			p.rec.RootsPEM = strings.TrimRight(p.rec.RootsPEM, "\n") + "\n" + pem
+	return p.updateJSON(ctx, "plane.json", &p.record, func() error {
+		if !strings.Contains(p.record.RootsPEM, strings.TrimSpace(pem)) {
+			p.record.RootsPEM = strings.TrimRight(p.record.RootsPEM, "\n") + "\n" + pem
 		}
 		return nil
 	})
@@ -227,40 +227,40 @@ func (p *Plane) AddRoots(ctx context.Context, pem string) error {
 
 // SetRoots replaces the roots that fleet trusts for this plane. They can be planeclient.SystemRoots.
 func (p *Plane) SetRoots(ctx context.Context, roots string) error {
-	err := p.update(ctx, "plane.json", &p.rec, func() error {
-		p.rec.RootsPEM = roots
+	err := p.updateJSON(ctx, "plane.json", &p.record, func() error {
+		p.record.RootsPEM = roots
 		return nil
 	})
 	if err != nil {
 		return err
 	}
-	return p.Changes().Note(TeamChange{Kind: ChangePlane})
+	return p.Changes().Queue(TeamChange{Kind: ChangePlane})
 }
 
 // KeepOnlyRoots stops trusting the root certificates that are not in the given PEM text. It adds none, and changes
 // nothing if none would be left.
 func (p *Plane) KeepOnlyRoots(ctx context.Context, valid string) error {
-	before := p.rec.RootsPEM
-	err := p.update(ctx, "plane.json", &p.rec, func() error {
+	before := p.record.RootsPEM
+	err := p.updateJSON(ctx, "plane.json", &p.record, func() error {
 		kept := ""
-		for block, rest := pem.Decode([]byte(p.rec.RootsPEM)); block != nil; block, rest = pem.Decode(rest) {
+		for block, rest := pem.Decode([]byte(p.record.RootsPEM)); block != nil; block, rest = pem.Decode(rest) {
 			if root := string(pem.EncodeToMemory(block)); planeclient.HasRoot(valid, root) {
 				kept += root
 			}
 		}
 		if kept != "" {
-			p.rec.RootsPEM = kept
+			p.record.RootsPEM = kept
 		}
 		return nil
 	})
-	if err != nil || p.rec.RootsPEM == before {
+	if err != nil || p.record.RootsPEM == before {
 		return err
 	}
 
-	return p.Changes().Note(TeamChange{Kind: ChangePlane})
+	return p.Changes().Queue(TeamChange{Kind: ChangePlane})
 }
 
-// Successor returns the state stored under the plane's new URL if the plane has moved (see Follow), or nil.
+// Successor returns the state stored under the plane's new URL if the plane has moved (see MoveToURL), or nil.
 func (p *Plane) Successor(d Dirs) *Plane {
 	u, err := p.URLs()
 	if err != nil || u.To == "" || u.To == p.URL() {
@@ -270,10 +270,10 @@ func (p *Plane) Successor(d Dirs) *Plane {
 	return moved
 }
 
-// Follow switches to the plane's new URL and makes it the default. It copies the plane's local state,
+// MoveToURL switches to the plane's new URL and makes it the default. It copies the plane's local state,
 // including the login session, links and submitted orders, to the new URL's directory. The old directory is
 // kept.
-func (p *Plane) Follow(ctx context.Context, d Dirs, url string) error {
+func (p *Plane) MoveToURL(ctx context.Context, d Dirs, url string) error {
 	dir, err := d.planeDir(url)
 	if err != nil {
 		return err
@@ -281,22 +281,22 @@ func (p *Plane) Follow(ctx context.Context, d Dirs, url string) error {
 
 	n := &Plane{dir: dir}
 	for _, name := range []string{"links.json", "session", retiredFile, "login-key", "urls.json"} {
-		b, err := durable.ReadPrivate(p.file(name), maxMoved)
+		b, err := durable.ReadPrivate(p.filePath(name), maxMovedFileSize)
 		if errors.Is(err, fs.ErrNotExist) {
 			continue
 		}
 		if err == nil {
-			err = durable.WriteFile(n.file(name), b, 0o600)
+			err = durable.WriteFile(n.filePath(name), b, 0o600)
 		}
 		if err != nil {
 			return fmt.Errorf("cannot copy the local state for the plane's new URL: %w", err)
 		}
 	}
 
-	if err := n.Machines().copyAudienceKeys(p); err != nil {
+	if err := n.MachineKeys().copyAudienceKeys(p); err != nil {
 		return fmt.Errorf("cannot copy the stored encryption keys for the plane's new URL: %w", err)
 	}
-	if err := n.Machines().copyMachineKeys(p); err != nil {
+	if err := n.MachineKeys().copySigningKeys(p); err != nil {
 		return fmt.Errorf("cannot copy the stored signing keys for the plane's new URL: %w", err)
 	}
 	if err := n.Membership().copyTeam(p); err != nil {
@@ -305,10 +305,10 @@ func (p *Plane) Follow(ctx context.Context, d Dirs, url string) error {
 
 	n.BatchDirs().copyFrom(p.BatchDirs()) // ignore errors: fleet can show an order without its recorded command
 	// Reread and lock the old record, because fleet rotate ca may be changing its roots.
-	if err := p.update(ctx, "plane.json", &p.rec, func() error {
-		return n.update(ctx, "plane.json", &n.rec, func() error {
-			n.rec = p.rec
-			n.rec.URL = url
+	if err := p.updateJSON(ctx, "plane.json", &p.record, func() error {
+		return n.updateJSON(ctx, "plane.json", &n.record, func() error {
+			n.record = p.record
+			n.record.URL = url
 			return nil
 		})
 	}); err != nil {
@@ -316,8 +316,8 @@ func (p *Plane) Follow(ctx context.Context, d Dirs, url string) error {
 	}
 
 	n.team.view = p.team.view
-	n.team.changed = p.team.changed
-	if err := n.Changes().Note(TeamChange{Kind: ChangePlane}); err != nil {
+	n.team.changedPlane = p.team.changedPlane
+	if err := n.Changes().Queue(TeamChange{Kind: ChangePlane}); err != nil {
 		return err
 	}
 
@@ -333,15 +333,15 @@ func (d Dirs) SetDefaultPlane(url string) error {
 	return durable.WriteFile(filepath.Join(st, "default-plane"), []byte(url+"\n"), 0o600)
 }
 
-// maxMoved is the largest file that Follow copies, in bytes.
-const maxMoved = 64 << 20
+// maxMovedFileSize is the largest file that MoveToURL copies, in bytes.
+const maxMovedFileSize = 64 << 20
 
 // Team returns the plane's team, or nil.
 func (p *Plane) Team() *teamdir.View { return p.team.view }
 
-// machinesIn returns the IDs that have a file in one of the plane's directories.
-func (p *Plane) machinesIn(dir string) (ids []string) {
-	entries, _ := os.ReadDir(p.file(dir)) // the directory is created with its first file
+// machineIDsIn returns the IDs that have a file in one of the plane's directories.
+func (p *Plane) machineIDsIn(dir string) (ids []string) {
+	entries, _ := os.ReadDir(p.filePath(dir)) // the directory is created with its first file
 	for _, e := range entries {
 		if wire.IsMachineID(e.Name()) {
 			ids = append(ids, e.Name())

@@ -11,27 +11,27 @@ import (
 
 const refusalsDir = "refused-logins"
 
-// refusal records that sshd or sudo rejected this workstation's login. OpenSSH blocks a client's IP address after a few
+// loginRefusal records that sshd or sudo rejected this workstation's login. OpenSSH blocks a client's IP address after a few
 // failures, so fleet does not retry such a login unless the user asks for it. Errors with the record are ignored,
 // because losing it only costs one more attempt.
-type refusal struct {
+type loginRefusal struct {
 	Destination []string  `json:"destination"`
 	At          time.Time `json:"at"`
 }
 
-// NoteRefusal records that SSH has refused the login for a link.
-func (s Links) NoteRefusal(l Link) {
+// RecordLoginRefusal records that SSH has refused the login for a link.
+func (s Links) RecordLoginRefusal(l Link) {
 	if dir, err := s.plane.subdir(refusalsDir); err == nil {
-		writeJSON(filepath.Join(dir, l.Machine), refusal{l.DestinationArgs(), time.Now()})
+		writeJSON(filepath.Join(dir, l.Machine), loginRefusal{l.DestinationArgs(), time.Now()})
 	}
 }
 
-// ForgetRefusal clears the record of a rejected login, after a login has succeeded.
-func (s Links) ForgetRefusal(l Link) { os.Remove(s.plane.file(refusalsDir, l.Machine)) }
+// ClearLoginRefusal clears the record of a rejected login, after a login has succeeded.
+func (s Links) ClearLoginRefusal(l Link) { os.Remove(s.plane.filePath(refusalsDir, l.Machine)) }
 
 // RefusedWithin reports whether a login to the link's current destination was rejected less than "age" ago.
 func (s Links) RefusedWithin(l Link, age time.Duration) bool {
-	var last refusal
-	err := durable.ReadJSON(s.plane.file(refusalsDir, l.Machine), &last)
+	var last loginRefusal
+	err := durable.ReadJSON(s.plane.filePath(refusalsDir, l.Machine), &last)
 	return err == nil && slices.Equal(last.Destination, l.DestinationArgs()) && time.Since(last.At).Abs() < age
 }

@@ -33,11 +33,11 @@ const relayDir = "meetings"
 // Get returns the stored relayed connection to a machine, or nil. It deletes an expired record.
 func (s Relays) Get(machine string) *Relay {
 	var m *Relay
-	if !wire.IsMachineID(machine) || durable.ReadJSON(s.plane.file(relayDir, machine), &m) != nil || m == nil {
+	if !wire.IsMachineID(machine) || durable.ReadJSON(s.plane.filePath(relayDir, machine), &m) != nil || m == nil {
 		return nil // a new relayed connection will overwrite a damaged record
 	}
 	if time.Now().After(m.Until) {
-		s.Drop(m)
+		s.Remove(m)
 		return nil
 	}
 	return m
@@ -45,7 +45,7 @@ func (s Relays) Get(machine string) *Relay {
 
 // All returns the stored relayed connections that have not expired.
 func (s Relays) All() (all []*Relay) {
-	for _, machine := range s.plane.machinesIn(relayDir) {
+	for _, machine := range s.plane.machineIDsIn(relayDir) {
 		if m := s.Get(machine); m != nil {
 			all = append(all, m)
 		}
@@ -53,15 +53,15 @@ func (s Relays) All() (all []*Relay) {
 	return all
 }
 
-// Keep writes a record. The caller holds Lock.
-func (s Relays) Keep(m *Relay) error { return writeJSON(s.plane.file(relayDir, m.Machine), m) }
+// Save writes a record. The caller holds Lock.
+func (s Relays) Save(m *Relay) error { return writeJSON(s.plane.filePath(relayDir, m.Machine), m) }
 
-// Drop removes the record of m, unless a newer connection has replaced it. It ignores errors, because a stale record
+// Remove removes the record of m, unless a newer connection has replaced it. It ignores errors, because a stale record
 // only costs the next command one request.
-func (s Relays) Drop(m *Relay) {
+func (s Relays) Remove(m *Relay) {
 	var stored Relay
-	if durable.ReadJSON(s.plane.file(relayDir, m.Machine), &stored) == nil && stored.Order == m.Order {
-		os.Remove(s.plane.file(relayDir, m.Machine))
+	if durable.ReadJSON(s.plane.filePath(relayDir, m.Machine), &stored) == nil && stored.Order == m.Order {
+		os.Remove(s.plane.filePath(relayDir, m.Machine))
 	}
 }
 
@@ -92,9 +92,9 @@ func (s Relays) Lock(ctx context.Context) (unlock func(), err error) {
 
 const relayDepotFile = "meeting-depot.json"
 
-// KeepRelayDepot stores which built-in depot relays connections when the main depot is an S3 bucket, which cannot
+// SaveRelayDepot stores which built-in depot relays connections when the main depot is an S3 bucket, which cannot
 // relay. A nil location removes the setting.
-func (d Dirs) KeepRelayDepot(location *depot.Location) error {
+func (d Dirs) SaveRelayDepot(location *depot.Location) error {
 	path, err := d.stateFile(relayDepotFile)
 	if err != nil {
 		return err
@@ -105,7 +105,7 @@ func (d Dirs) KeepRelayDepot(location *depot.Location) error {
 	return writeJSON(path, location)
 }
 
-// RelayDepot returns the depot that KeepRelayDepot stored, or nil.
+// RelayDepot returns the depot that SaveRelayDepot stored, or nil.
 func (d Dirs) RelayDepot() (*depot.Location, error) {
 	path, err := d.stateFile(relayDepotFile)
 	if err != nil || !Exists(path) {

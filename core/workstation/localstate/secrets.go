@@ -51,8 +51,8 @@ func ReadInvitation(path string) ([]byte, error) {
 	return ReadSecret(path)
 }
 
-// TokenFile reads an automation token from a private file.
-func TokenFile(path string) (secret.Text, error) {
+// ReadTokenFile reads an automation token from a private file.
+func ReadTokenFile(path string) (secret.Text, error) {
 	b, err := ReadSecret(path)
 	if err != nil {
 		return secret.Text{}, fmt.Errorf("cannot read the token file: %w", err)

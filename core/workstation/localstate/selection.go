@@ -12,15 +12,15 @@ import (
 	"fleet.example/fleet/core/workstation/teamdir"
 )
 
-// Selection says which plane a command should use, as given by flags, variables and configuration.
-type Selection struct {
+// PlaneSelection says which plane a command should use, as given by flags, variables and configuration.
+type PlaneSelection struct {
 	URL      string // "" selects the plane of the last login
 	Pin      string // of its root certificate, or ""
 	HasToken bool   // the caller has an automation token, and needs no login
 }
 
 // Open is like Dirs.OpenPlane. With a pin, it also fetches the root certificate of a plane that this workstation does not know.
-func (s Selection) Open(ctx context.Context, d Dirs) (*Plane, error) {
+func (s PlaneSelection) Open(ctx context.Context, d Dirs) (*Plane, error) {
 	if s.Pin != "" {
 		return d.openPinned(ctx, s.URL, s.Pin, s.HasToken)
 	}
@@ -32,15 +32,15 @@ func (s Selection) Open(ctx context.Context, d Dirs) (*Plane, error) {
 	return p, err
 }
 
-// OrTeam fills in a missing URL and CA pin from the team's settings. It uses the team's pin only if the user has not
+// WithTeamDefaults fills in a missing URL and CA pin from the team's settings. It uses the team's pin only if the user has not
 // logged in to that plane, because only fleet login may replace the root certificate of an existing login.
-func (s Selection) OrTeam(d Dirs, v *teamdir.View) (Selection, error) {
+func (s PlaneSelection) WithTeamDefaults(d Dirs, v *teamdir.View) (PlaneSelection, error) {
 	if v.Settings == nil {
 		return s, fault.New(fault.Refused, "team_invalid", "the team's directory %s does not specify a plane", v.Dir).
 			WithSteps(remedy.Fix("update your copy of the directory, or ask an administrator to run", "team", "save", "--all"))
 	}
 
-	url, err := NormalURL(cmp.Or(s.URL, v.Settings.Plane))
+	url, err := NormalizeURL(cmp.Or(s.URL, v.Settings.Plane))
 	if err != nil {
 		return s, err
 	}
@@ -54,22 +54,22 @@ func (s Selection) OrTeam(d Dirs, v *teamdir.View) (Selection, error) {
 	return s, nil
 }
 
-// Shared holds the state that all Plane values in one command share. It is safe for concurrent use.
-type Shared struct {
-	links   sync.Map // a *linkStore for each directory of a plane
-	changed atomic.Pointer[Plane]
+// CommandState holds the state that all Plane values in one command share. It is safe for concurrent use.
+type CommandState struct {
+	linksByPlaneDir sync.Map // a *linkStore for each directory of a plane
+	changedPlane    atomic.Pointer[Plane]
 }
 
-// Add makes p use the shared cache of links, and report its pending team changes to Changed. Call it before other
+// Attach makes p use the shared cache of links, and report its pending team changes to ChangedPlane. Call it before other
 // goroutines use p.
-func (s *Shared) Add(p *Plane) {
-	if p.noState != nil || p.sharedLinks != nil {
+func (s *CommandState) Attach(p *Plane) {
+	if p.noStateErr != nil || p.sharedLinks != nil {
 		return
 	}
-	store, _ := s.links.LoadOrStore(p.dir, new(linkStore))
+	store, _ := s.linksByPlaneDir.LoadOrStore(p.dir, new(linkStore))
 	p.sharedLinks = store.(*linkStore)
-	p.team.changed = &s.changed
+	p.team.changedPlane = &s.changedPlane
 }
 
-// Changed returns the plane for which this command queued changes for the team, or nil.
-func (s *Shared) Changed() *Plane { return s.changed.Load() }
+// ChangedPlane returns the plane for which this command queued changes for the team, or nil.
+func (s *CommandState) ChangedPlane() *Plane { return s.changedPlane.Load() }

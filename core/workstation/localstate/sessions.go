@@ -30,9 +30,9 @@ import (
 const (
 	// retiredFile has one line for each session: the token, and the time when it expires.
 	retiredFile = "retired-sessions"
-	// maxRetired limits retiredFile to the number of sessions that the plane keeps per user. The plane revokes older
+	// maxRetiredSessions limits retiredFile to the number of sessions that the plane keeps per user. The plane revokes older
 	// ones itself.
-	maxRetired = 2048
+	maxRetiredSessions = 2048
 	// maxRetiredBytes is the size limit of retiredFile.
 	maxRetiredBytes = 1 << 20
 )
@@ -47,9 +47,9 @@ func (s retiredSession) expired() bool {
 	return err == nil && time.Now().After(at)
 }
 
-// readExposed reads a file of session tokens without checking its permissions. The tokens are read only to revoke them,
+// readSessionFile reads a file of session tokens without checking its permissions. The tokens are read only to revoke them,
 // which matters even more if others could read the file. A missing file counts as empty.
-func readExposed(path string) (string, error) {
+func readSessionFile(path string) (string, error) {
 	f, err := os.OpenFile(path, os.O_RDONLY|syscall.O_NOFOLLOW|syscall.O_NONBLOCK, 0)
 	if errors.Is(err, fs.ErrNotExist) {
 		return "", nil
@@ -83,55 +83,55 @@ func parseSessions(text, expires string) (all []retiredSession) {
 	return all
 }
 
-func (s Login) sessionsIn(name string) ([]retiredSession, error) {
-	text, err := readExposed(s.plane.file(name))
-	return parseSessions(text, s.plane.rec.Expires), err
+func (s Login) readSessions(name string) ([]retiredSession, error) {
+	text, err := readSessionFile(s.plane.filePath(name))
+	return parseSessions(text, s.plane.record.Expires), err
 }
 
 // writeRetired replaces retiredFile. The caller holds the lock of plane.json.
 func (s Login) writeRetired(all []retiredSession) error {
 	if len(all) == 0 {
-		return durable.Remove(s.plane.file(retiredFile))
+		return durable.Remove(s.plane.filePath(retiredFile))
 	}
 	var b strings.Builder
-	for _, session := range all[max(0, len(all)-maxRetired):] {
+	for _, session := range all[max(0, len(all)-maxRetiredSessions):] {
 		b.WriteString(session.token.Reveal() + " " + session.expires + "\n")
 	}
-	return durable.WriteFile(s.plane.file(retiredFile), []byte(b.String()), 0o600)
+	return durable.WriteFile(s.plane.filePath(retiredFile), []byte(b.String()), 0o600)
 }
 
 // retireSession copies the current session to retiredFile, and drops earlier ones that have expired. The caller holds
 // the lock of plane.json.
 func (s Login) retireSession() error {
-	earlier, err := s.sessionsIn(retiredFile)
+	earlier, err := s.readSessions(retiredFile)
 	if err != nil {
 		return err
 	}
-	current, err := s.sessionsIn("session")
+	current, err := s.readSessions("session")
 	if err != nil {
 		return err
 	}
 	return s.writeRetired(append(slices.DeleteFunc(earlier, retiredSession.expired), current...))
 }
 
-// End logs out locally: it retires the session token and drops the relayed connections, but keeps the plane's other
-// state. Call EndSessions afterward to revoke the token at the plane.
-func (s Login) End(ctx context.Context) error {
-	return s.plane.update(ctx, "plane.json", &s.plane.rec, func() error {
+// LogOut logs out locally: it retires the session token and drops the relayed connections, but keeps the plane's other
+// state. Call RevokeOldSessions afterward to revoke the token at the plane.
+func (s Login) LogOut(ctx context.Context) error {
+	return s.plane.updateJSON(ctx, "plane.json", &s.plane.record, func() error {
 		if err := s.retireSession(); err != nil {
 			return err
 		}
 		for _, m := range s.plane.Relays().All() {
-			s.plane.Relays().Drop(m)
+			s.plane.Relays().Remove(m)
 		}
-		return durable.Remove(s.plane.file("session"))
+		return durable.Remove(s.plane.filePath("session"))
 	})
 }
 
-// EndSessions revokes all of this workstation's login sessions at the plane except the current one, including those
+// RevokeOldSessions revokes all of this workstation's login sessions at the plane except the current one, including those
 // stored under the plane's other URLs. After an error, calling it again continues with the remaining sessions.
-func (s Login) EndSessions(ctx context.Context, connect func(url, rootsPEM string) (*planeclient.Client, error)) error {
-	all, err := s.unusedSessions()
+func (s Login) RevokeOldSessions(ctx context.Context, connect func(url, rootsPEM string) (*planeclient.Client, error)) error {
+	all, err := s.oldSessions()
 	if err != nil || len(all) == 0 {
 		return err
 	}
@@ -151,8 +151,8 @@ func (s Login) EndSessions(ctx context.Context, connect func(url, rootsPEM strin
 		}
 		ended[session.token.Digest()] = true
 	}
-	err = s.plane.update(context.WithoutCancel(ctx), "plane.json", &s.plane.rec, func() error {
-		left, err := s.sessionsIn(retiredFile)
+	err = s.plane.updateJSON(context.WithoutCancel(ctx), "plane.json", &s.plane.record, func() error {
+		left, err := s.readSessions(retiredFile)
 		if err != nil {
 			return err
 		}
@@ -161,16 +161,16 @@ func (s Login) EndSessions(ctx context.Context, connect func(url, rootsPEM strin
 	return cmp.Or(planeErr, err)
 }
 
-// unusedSessions returns the stored login sessions other than the current one.
-func (s Login) unusedSessions() ([]retiredSession, error) {
-	all, err := s.sessionsIn(retiredFile)
+// oldSessions returns the stored login sessions other than the current one.
+func (s Login) oldSessions() ([]retiredSession, error) {
+	all, err := s.readSessions(retiredFile)
 	if err != nil {
 		return nil, err
 	}
 
 	for _, other := range s.plane.otherLogins() {
 		for _, name := range []string{"session", retiredFile} {
-			more, err := other.Login().sessionsIn(name)
+			more, err := other.Login().readSessions(name)
 			if err != nil {
 				return nil, err
 			}
@@ -178,7 +178,7 @@ func (s Login) unusedSessions() ([]retiredSession, error) {
 		}
 	}
 
-	current, err := s.sessionsIn("session")
+	current, err := s.readSessions("session")
 	for _, c := range current {
 		all = slices.DeleteFunc(all, func(session retiredSession) bool { return session.token.Digest() == c.token.Digest() })
 	}

@@ -17,8 +17,8 @@ import (
 	"fleet.example/fleet/core/text/textfile"
 )
 
-// file is the schema of config.toml. Each key sets the corresponding flag: for example, ca_pin sets --ca-pin.
-type file struct {
+// settingsFile is the schema of config.toml. Each key sets the corresponding flag: for example, ca_pin sets --ca-pin.
+type settingsFile struct {
 	Plane     *string `toml:"plane"`
 	CAPin     *string `toml:"ca_pin"`
 	TokenFile *string `toml:"token_file"`
@@ -37,7 +37,7 @@ type file struct {
 
 // SettingKeys returns the keys of config.toml.
 func SettingKeys() (keys []string) {
-	schema := reflect.TypeFor[file]()
+	schema := reflect.TypeFor[settingsFile]()
 	for i := range schema.NumField() {
 		keys = append(keys, schema.Field(i).Tag.Get("toml"))
 	}
@@ -71,14 +71,14 @@ func transportRules(d Dirs) ([]sshconfig.TransportRule, error) {
 }
 
 // readSettingsFile reads and checks one configuration file. A missing file is empty.
-func readSettingsFile(d Dirs, path string) (file, error) {
-	var f file
+func readSettingsFile(d Dirs, path string) (settingsFile, error) {
+	var f settingsFile
 	b, err := textfile.ReadFile(path, 1<<20)
 	if errors.Is(err, fs.ErrNotExist) {
 		return f, nil
 	}
 	if errors.Is(err, fs.ErrPermission) {
-		return f, unreadableSettings(d, path, err)
+		return f, unreadableSettingsError(d, path, err)
 	}
 	if err != nil {
 		return f, fmt.Errorf("cannot read configuration: %w", err)
@@ -105,12 +105,12 @@ func readSettingsFile(d Dirs, path string) (file, error) {
 // LoadSettings reads the configuration files and returns their values by flag name. A missing
 // file is not an error, but an unknown key is.
 func LoadSettings(d Dirs) (map[string]string, error) {
-	values, _, err := ReadSettings(d)
+	values, _, err := LoadSettingsWithSources(d)
 	return values, err
 }
 
-// ReadSettings is like LoadSettings, and also returns the file that each value comes from.
-func ReadSettings(d Dirs) (values, from map[string]string, err error) {
+// LoadSettingsWithSources is like LoadSettings, and also returns the file that each value comes from.
+func LoadSettingsWithSources(d Dirs) (values, from map[string]string, err error) {
 	values, from = map[string]string{}, map[string]string{}
 	files := d.ConfigFiles()
 	for i := len(files) - 1; i >= 0; i-- {
@@ -152,9 +152,9 @@ func ReadSettings(d Dirs) (values, from map[string]string, err error) {
 	return values, from, nil
 }
 
-// unreadableSettings returns the error for an unreadable configuration file. The hint names the file or
+// unreadableSettingsError returns the error for an unreadable configuration file. The hint names the file or
 // directory that blocks access.
-func unreadableSettings(d Dirs, path string, err error) error {
+func unreadableSettingsError(d Dirs, path string, err error) error {
 	for !Exists(path) && path != "/" {
 		path = filepath.Dir(path)
 	}

@@ -37,7 +37,7 @@ func TestSessionIsPrivateAndExpires(t *testing.T) {
 	}
 
 	p := login(t, d, "https://a.example", time.Now().Add(time.Hour))
-	st, err := os.Stat(p.file("session"))
+	st, err := os.Stat(p.filePath("session"))
 	if err != nil || st.Mode().Perm() != 0o600 {
 		t.Fatalf("os.Stat: got %v, error %v; want mode 0600 and no error", st, err)
 	}
@@ -47,21 +47,21 @@ func TestSessionIsPrivateAndExpires(t *testing.T) {
 		t.Fatalf(`OpenPlane(""): got %+v, error %v; want https://a.example`, p, err)
 	}
 
-	if tok, err := p.Login().Session(); err != nil || tok.Reveal() != "fs_abc" {
+	if tok, err := p.Login().SessionToken(); err != nil || tok.Reveal() != "fs_abc" {
 		t.Fatalf("Session: got %v, want the stored token", err)
 	}
 
 	p = login(t, d, "https://a.example", time.Now().Add(-time.Second))
-	if _, err := p.Login().Session(); fault.Of(err).Exit != fault.NeedPerson {
+	if _, err := p.Login().SessionToken(); fault.Of(err).Exit != fault.NeedPerson {
 		t.Fatalf("an ended session was used: %v", err)
 	}
 
 	login(t, d, "https://a.example", time.Now().Add(time.Hour))
-	if err := p.Login().End(t.Context()); err != nil {
+	if err := p.Login().LogOut(t.Context()); err != nil {
 		t.Fatal(err)
 	}
 
-	if _, err := p.Login().Session(); fault.Of(err).Exit != fault.NeedPerson {
+	if _, err := p.Login().SessionToken(); fault.Of(err).Exit != fault.NeedPerson {
 		t.Fatalf("Session: got %v, want exit fault.NeedPerson", err)
 	}
 	if err := os.Chmod(filepath.Join(p.dir, "plane.json"), 0o644); err != nil {
@@ -220,13 +220,13 @@ func TestNormalURLRefusesOtherURLs(t *testing.T) {
 		"https://10.0.0.1:8443": "https://10.0.0.1:8443",
 		"https://[::1]:8443":    "https://[::1]:8443",
 	} {
-		if got, err := NormalURL(in); err != nil || got != want {
+		if got, err := NormalizeURL(in); err != nil || got != want {
 			t.Errorf("%s: NormalURL: got %s, error %v; want %v and no error", in, got, err, want)
 		}
 	}
 
 	for _, in := range []string{"", "http://a", "a.b", "https://u:p@a", "https://a/x", "https://a?x=1", "https://"} {
-		if _, err := NormalURL(in); err == nil {
+		if _, err := NormalizeURL(in); err == nil {
 			t.Errorf("the URL %q was accepted", in)
 		}
 	}

@@ -12,7 +12,7 @@ import (
 )
 
 // The files in teams/ID of the state directory cache what this workstation has accepted from a team's directory. A
-// command compares the directory's teamdir.Stamp with the cached one, and verifies the directory again only if they
+// command compares the directory's teamdir.DirStamp with the cached one, and verifies the directory again only if they
 // differ.
 const (
 	TeamsDir         = "teams"
@@ -23,25 +23,25 @@ const (
 	ChainPrefix = "chain-"
 )
 
-// TeamFile returns the name of a state file such as TeamViewFile for this team, adding ChainPrefix if needed.
-func TeamFile(v *teamdir.View, name string) string {
+// TeamFileName returns the name of a state file such as TeamViewFile for this team, adding ChainPrefix if needed.
+func TeamFileName(v *teamdir.View, name string) string {
 	if v.Mode().HasChain() {
 		return ChainPrefix + name
 	}
 	return name
 }
 
-// TeamState returns the path of this workstation's private state for a team, creating the directory if needed.
-func (d Dirs) TeamState(id string) (string, error) {
+// TeamStateDir returns the path of this workstation's private state for a team, creating the directory if needed.
+func (d Dirs) TeamStateDir(id string) (string, error) {
 	teams, err := d.stateFile(TeamsDir)
 	if err != nil {
 		return "", err
 	}
-	return d.private(filepath.Join(teams, id))
+	return d.ensurePrivateDir(filepath.Join(teams, id))
 }
 
-// TeamAt returns the stored view of the team that this workstation last read from "dir", or nil.
-func (d Dirs) TeamAt(dir string) (*teamdir.View, error) {
+// CachedTeamView returns the stored view of the team that this workstation last read from "dir", or nil.
+func (d Dirs) CachedTeamView(dir string) (*teamdir.View, error) {
 	teams, err := d.stateFile(TeamsDir)
 	if err != nil {
 		return nil, err
@@ -89,7 +89,7 @@ func (d Dirs) PlanesOfTeam(dir string, v *teamdir.View) ([]*Plane, error) {
 			continue // such as .DS_Store
 		}
 		p := &Plane{dir: filepath.Join(planes, e.Name())}
-		choice, err := p.Membership().Choice()
+		choice, err := p.Membership().Settings()
 		if err != nil {
 			return nil, err
 		}

@@ -22,8 +22,8 @@ import (
 // links.json is written before the record of what was applied. A crash in between makes a team link look like the
 // user's own, which is harmless.
 
-// sharedMachine is a copy of a machine's team entry, as of the last time that applyMachines ran.
-type sharedMachine struct {
+// appliedEntry is a copy of a machine's team entry, as of the last time that applyMachines ran.
+type appliedEntry struct {
 	Name        string        `json:"name,omitempty"`
 	AudienceKey string        `json:"address,omitempty"`
 	Link        *teamdir.Link `json:"link,omitempty"`
@@ -43,41 +43,41 @@ type sharedMachine struct {
 
 // TeamMachines returns the accepted entries of a team, with the deleted ones.
 func (d Dirs) TeamMachines(v *teamdir.View) (machines []teamdir.Machine, err error) {
-	state, err := d.TeamState(v.List.Team)
+	state, err := d.TeamStateDir(v.List.Team)
 	if err != nil {
 		return nil, err
 	}
-	err = durable.ReadJSON(filepath.Join(state, TeamFile(v, TeamMachinesFile)), &machines)
+	err = durable.ReadJSON(filepath.Join(state, TeamFileName(v, TeamMachinesFile)), &machines)
 	return machines, err
 }
 
-// sharedMachines returns the team's entries by machine ID, as applyMachines last stored them. The caller must not
+// appliedEntries returns the team's entries by machine ID, as applyMachines last stored them. The caller must not
 // modify the map.
-func (s Entries) sharedMachines() (map[string]sharedMachine, error) {
+func (s TeamEntries) appliedEntries() (map[string]appliedEntry, error) {
 	s.plane.team.mu.Lock()
 	defer s.plane.team.mu.Unlock()
-	if s.plane.team.shared != nil {
-		return s.plane.team.shared, nil
+	if s.plane.team.entriesByID != nil {
+		return s.plane.team.entriesByID, nil
 	}
-	shared := map[string]sharedMachine{}
-	if err := durable.ReadJSON(s.plane.file(teamSharedFile), &shared); err != nil {
+	shared := map[string]appliedEntry{}
+	if err := durable.ReadJSON(s.plane.filePath(teamSharedFile), &shared); err != nil {
 		return nil, err
 	}
-	s.plane.team.shared = shared
+	s.plane.team.entriesByID = shared
 	return shared, nil
 }
 
-// application is one run of applyMachines.
-type application struct {
-	choice  TeamChoice
-	unsaved map[string]bool // the machines with a local change that the team does not have yet
-	before  map[string]sharedMachine
-	after   map[string]sharedMachine
+// applyRun is one run of applyMachines.
+type applyRun struct {
+	settings         TeamSettings
+	hasUnsavedChange map[string]bool // the machines with a local change that the team does not have yet
+	before           map[string]appliedEntry
+	after            map[string]appliedEntry
 }
 
-func (s Entries) applyMachines(ctx context.Context, choice TeamChoice, machines []teamdir.Machine) error {
-	a := application{choice: choice, unsaved: map[string]bool{}, before: map[string]sharedMachine{}, after: map[string]sharedMachine{}}
-	if err := durable.ReadJSON(s.plane.file(teamSharedFile), &a.before); err != nil {
+func (s TeamEntries) applyMachines(ctx context.Context, choice TeamSettings, machines []teamdir.Machine) error {
+	a := applyRun{settings: choice, hasUnsavedChange: map[string]bool{}, before: map[string]appliedEntry{}, after: map[string]appliedEntry{}}
+	if err := durable.ReadJSON(s.plane.filePath(teamSharedFile), &a.before); err != nil {
 		return err
 	}
 
@@ -87,10 +87,10 @@ func (s Entries) applyMachines(ctx context.Context, choice TeamChoice, machines 
 	}
 
 	for _, change := range changes {
-		a.unsaved[change.Subject] = a.unsaved[change.Subject] || !slices.Contains([]string{ChangeAudienceKey, ChangeKey, ChangeLabel}, change.Kind)
+		a.hasUnsavedChange[change.Subject] = a.hasUnsavedChange[change.Subject] || !slices.Contains([]string{ChangeAudienceKey, ChangeKey, ChangeLabel}, change.Kind)
 	}
 
-	if err := s.plane.Links().keepFormerNames(machines); err != nil {
+	if err := s.plane.Links().saveFormerNames(machines); err != nil {
 		return err
 	}
 	if err := s.plane.Links().updateLinks(ctx, func(links map[string]Link) { a.applyLinks(links, machines) }); err != nil {
@@ -98,10 +98,10 @@ func (s Entries) applyMachines(ctx context.Context, choice TeamChoice, machines 
 	}
 
 	for _, m := range machines {
-		if err := s.applyAudienceKey(m, a.before[m.ID], a.unsaved[m.ID]); err != nil {
+		if err := s.applyAudienceKey(m, a.before[m.ID], a.hasUnsavedChange[m.ID]); err != nil {
 			return err
 		}
-		if err := s.applyKey(m, a.before[m.ID]); err != nil {
+		if err := s.applySigningKey(m, a.before[m.ID]); err != nil {
 			return err
 		}
 	}
@@ -109,19 +109,19 @@ func (s Entries) applyMachines(ctx context.Context, choice TeamChoice, machines 
 	s.plane.team.mu.Lock()
 	defer s.plane.team.mu.Unlock()
 
-	s.plane.team.shared = nil
-	s.plane.team.byName = nil
-	return writeJSON(s.plane.file(teamSharedFile), a.after)
+	s.plane.team.entriesByID = nil
+	s.plane.team.idsByName = nil
+	return writeJSON(s.plane.filePath(teamSharedFile), a.after)
 }
 
-func (a *application) applyLinks(links map[string]Link, machines []teamdir.Machine) {
+func (a *applyRun) applyLinks(links map[string]Link, machines []teamdir.Machine) {
 	for _, m := range machines {
 		if m.Deleted {
 			delete(links, m.ID)
 			continue
 		}
 
-		shared := sharedMachine{Name: m.Name, AudienceKey: m.AudienceKey, Key: m.Key, Labels: m.Labels, Link: m.Link, Personal: a.before[m.ID].Personal}
+		shared := appliedEntry{Name: m.Name, AudienceKey: m.AudienceKey, Key: m.Key, Labels: m.Labels, Link: m.Link, Personal: a.before[m.ID].Personal}
 		shared.JoinAudienceKey = m.JoinAudienceKey
 		shared.JoinKey = m.JoinKey
 
@@ -146,11 +146,11 @@ func (a *application) applyLinks(links map[string]Link, machines []teamdir.Machi
 	}
 }
 
-// applyLink brings one local link up to date, and returns the new value of sharedMachine.Imported.
-func (a *application) applyLink(links map[string]Link, m teamdir.Machine, personal []string) []string {
+// applyLink brings one local link up to date, and returns the new value of appliedEntry.Imported.
+func (a *applyRun) applyLink(links map[string]Link, m teamdir.Machine, personal []string) []string {
 	was := a.before[m.ID]
 	local, linked := links[m.ID]
-	if a.unsaved[m.ID] {
+	if a.hasUnsavedChange[m.ID] {
 		// A job may never be able to save its link, which must still follow a colleague's rename.
 		if linked && m.Name != "" && local.Name == was.Name {
 			local.Name = m.Name
@@ -169,14 +169,14 @@ func (a *application) applyLink(links map[string]Link, m teamdir.Machine, person
 		return nil
 	}
 
-	if m.Link == nil || !a.choice.allows(m.Link) {
+	if m.Link == nil || !a.settings.allowsLink(m.Link) {
 		delete(links, m.ID)
 		return nil
 	}
 
 	host, flags := m.Link.Destination()
-	if len(a.choice.SSHArgs) > 0 {
-		personal = a.choice.SSHArgs
+	if len(a.settings.SSHArgs) > 0 {
+		personal = a.settings.SSHArgs
 	}
 
 	kept, _ := sshconfig.ParseFlags(personal) // fleet wrote these flags, so they parse
@@ -193,16 +193,16 @@ func (a *application) applyLink(links map[string]Link, m teamdir.Machine, person
 	return link.DestinationArgs()
 }
 
-// allows reports whether fleet may use a team link: either it needs no approval, or the user approved it.
-func (choice TeamChoice) allows(l *teamdir.Link) bool {
-	return l.Choices() == "" || slices.Contains(choice.Allowed, l.Choices())
+// allowsLink reports whether fleet may use a team link: either it needs no approval, or the user approved it.
+func (choice TeamSettings) allowsLink(l *teamdir.Link) bool {
+	return l.PartsToApprove() == "" || slices.Contains(choice.Allowed, l.PartsToApprove())
 }
 
 // applyAudienceKey updates this workstation's own record of a machine's name and encryption key when the team's entry
-// changes, because the local record takes precedence. If there is no local record, Machines.AudienceKey falls back to
+// changes, because the local record takes precedence. If there is no local record, MachineKeys.AudienceKey falls back to
 // the entry, so there is nothing to do.
-func (s Entries) applyAudienceKey(m teamdir.Machine, was sharedMachine, unsaved bool) error {
-	path := s.plane.file(audienceKeyDir, m.ID)
+func (s TeamEntries) applyAudienceKey(m teamdir.Machine, was appliedEntry, unsaved bool) error {
+	path := s.plane.filePath(audienceKeyDir, m.ID)
 	if unsaved || !Exists(path) {
 		return nil
 	}
@@ -226,13 +226,13 @@ func (s Entries) applyAudienceKey(m teamdir.Machine, was sharedMachine, unsaved 
 		return nil
 	}
 
-	return s.plane.Machines().writeAudienceKey(m.ID, changed)
+	return s.plane.MachineKeys().writeAudienceKey(m.ID, changed)
 }
 
-// applyKey deletes this workstation's own record of a machine's signing key when the team's entry changes, so that
-// Machines.Key falls back to the team's key.
-func (s Entries) applyKey(m teamdir.Machine, was sharedMachine) error {
-	path := s.plane.file(keyDir, m.ID)
+// applySigningKey deletes this workstation's own record of a machine's signing key when the team's entry changes, so that
+// Machines.SigningKey falls back to the team's key.
+func (s TeamEntries) applySigningKey(m teamdir.Machine, was appliedEntry) error {
+	path := s.plane.filePath(signingKeyDir, m.ID)
 	if (m.Key == was.Key && !m.Deleted) || !Exists(path) || s.plane.Changes().Has(TeamChange{Kind: ChangeKey, Subject: m.ID}) {
 		return nil
 	}

@@ -21,7 +21,7 @@ type Changes struct{ plane *Plane }
 func (p *Plane) Changes() Changes { return Changes{p} }
 
 // TeamChange is a local change that is not in the team's directory yet. Saving it requires the user's signature, which
-// can fail. So a command first queues ("notes") the change, and team.Save removes it from the queue once it is signed
+// can fail. So a command first queues the change, and team.Save removes it from the queue once it is signed
 // and written.
 type TeamChange struct {
 	Kind    string            `json:"kind"`
@@ -47,7 +47,7 @@ const (
 	ChangeJoin        = "join"  // only in a team with a chain; the one-time keys of an admission
 )
 
-func (c TeamChange) file() string {
+func (c TeamChange) fileName() string {
 	subject := c.Subject
 	if c.Kind == ChangeLabel {
 		subject += " " + c.Name
@@ -56,9 +56,9 @@ func (c TeamChange) file() string {
 	return c.Kind + "-" + hex.EncodeToString(sum[:16])
 }
 
-// Note queues changes to be saved to the team's directory. It does nothing if the plane has no team.
-func (s Changes) Note(changes ...TeamChange) error {
-	if len(changes) == 0 || !Exists(s.plane.file(teamChoiceFile)) {
+// Queue queues changes to be saved to the team's directory. It does nothing if the plane has no team.
+func (s Changes) Queue(changes ...TeamChange) error {
+	if len(changes) == 0 || !Exists(s.plane.filePath(teamChoiceFile)) {
 		return nil
 	}
 
@@ -68,38 +68,38 @@ func (s Changes) Note(changes ...TeamChange) error {
 	}
 
 	for _, change := range changes {
-		if err := writeJSON(filepath.Join(dir, change.file()), change); err != nil {
+		if err := writeJSON(filepath.Join(dir, change.fileName()), change); err != nil {
 			return err
 		}
 	}
 
-	if s.plane.team.view != nil && s.plane.team.changed != nil {
-		s.plane.team.changed.Store(s.plane)
+	if s.plane.team.view != nil && s.plane.team.changedPlane != nil {
+		s.plane.team.changedPlane.Store(s.plane)
 	}
 
 	return nil
 }
 
-// noteForChainedTeam is like Note, but does nothing unless the team's member lists form a chain. The older format
+// queueForChainedTeam is like Queue, but does nothing unless the team's member lists form a chain. The older format
 // cannot store these kinds of change.
-func (s Changes) noteForChainedTeam(changes ...TeamChange) error {
-	if !Exists(s.plane.file(teamChainedFile)) {
+func (s Changes) queueForChainedTeam(changes ...TeamChange) error {
+	if !Exists(s.plane.filePath(teamChainedFile)) {
 		return nil
 	}
-	return s.Note(changes...)
+	return s.Queue(changes...)
 }
 
-func (s Changes) noteMachines(kind string, ids []string) error {
+func (s Changes) queueForMachines(kind string, ids []string) error {
 	changes := make([]TeamChange, len(ids))
 	for i, id := range ids {
 		changes[i] = TeamChange{Kind: kind, Subject: id}
 	}
-	return s.Note(changes...)
+	return s.Queue(changes...)
 }
 
 // All returns the queued changes, sorted by kind.
 func (s Changes) All() ([]TeamChange, error) {
-	entries, err := os.ReadDir(s.plane.file(teamPendingDir))
+	entries, err := os.ReadDir(s.plane.filePath(teamPendingDir))
 	if err != nil && !errors.Is(err, fs.ErrNotExist) {
 		return nil, fmt.Errorf("cannot read state: %w", err)
 	}
@@ -110,7 +110,7 @@ func (s Changes) All() ([]TeamChange, error) {
 			continue // it is being written
 		}
 		var change TeamChange
-		if err := durable.ReadJSON(s.plane.file(teamPendingDir, e.Name()), &change); err != nil {
+		if err := durable.ReadJSON(s.plane.filePath(teamPendingDir, e.Name()), &change); err != nil {
 			return nil, err
 		}
 		if change.Kind != "" { // another command may just have saved it
@@ -123,13 +123,13 @@ func (s Changes) All() ([]TeamChange, error) {
 
 // Has reports whether a change of the same kind is queued for the same subject.
 func (s Changes) Has(change TeamChange) bool {
-	return Exists(s.plane.file(teamPendingDir, change.file()))
+	return Exists(s.plane.filePath(teamPendingDir, change.fileName()))
 }
 
-// Drop removes changes from the queue, after they were saved or if they are not meant for the team.
-func (s Changes) Drop(changes ...TeamChange) error {
+// Remove removes changes from the queue, after they were saved or if they are not meant for the team.
+func (s Changes) Remove(changes ...TeamChange) error {
 	for _, change := range changes {
-		err := os.Remove(s.plane.file(teamPendingDir, change.file()))
+		err := os.Remove(s.plane.filePath(teamPendingDir, change.fileName()))
 		if err != nil && !errors.Is(err, fs.ErrNotExist) {
 			return fmt.Errorf("cannot write state: %w", err)
 		}
@@ -137,10 +137,10 @@ func (s Changes) Drop(changes ...TeamChange) error {
 	return nil
 }
 
-// Unshared returns a TeamChange for each link, encryption key and signing key that this workstation has and the team's
+// MissingFromTeam returns a TeamChange for each link, encryption key and signing key that this workstation has and the team's
 // directory does not.
-func (s Changes) Unshared() ([]TeamChange, error) {
-	shared, err := s.plane.Entries().sharedMachines()
+func (s Changes) MissingFromTeam() ([]TeamChange, error) {
+	shared, err := s.plane.TeamEntries().appliedEntries()
 	if err != nil {
 		return nil, err
 	}
@@ -157,14 +157,14 @@ func (s Changes) Unshared() ([]TeamChange, error) {
 		}
 	}
 
-	for _, id := range s.plane.machinesIn(audienceKeyDir) {
+	for _, id := range s.plane.machineIDsIn(audienceKeyDir) {
 		if shared[id].AudienceKey == "" {
 			changes = append(changes, TeamChange{Kind: ChangeAudienceKey, Subject: id})
 		}
 	}
 
-	for _, id := range s.plane.machinesIn(keyDir) {
-		if shared[id].Key == "" && Exists(s.plane.file(teamChainedFile)) {
+	for _, id := range s.plane.machineIDsIn(signingKeyDir) {
+		if shared[id].Key == "" && Exists(s.plane.filePath(teamChainedFile)) {
 			changes = append(changes, TeamChange{Kind: ChangeKey, Subject: id})
 		}
 	}
@@ -172,7 +172,7 @@ func (s Changes) Unshared() ([]TeamChange, error) {
 	return changes, nil
 }
 
-// NoteName queues a machine's name for the team, after the user has set or confirmed it.
-func (s Changes) NoteName(machine, name string) error {
-	return s.Note(TeamChange{Kind: ChangeName, Subject: machine, Name: name})
+// QueueName queues a machine's name for the team, after the user has set or confirmed it.
+func (s Changes) QueueName(machine, name string) error {
+	return s.Queue(TeamChange{Kind: ChangeName, Subject: machine, Name: name})
 }

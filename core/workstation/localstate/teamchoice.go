@@ -32,13 +32,13 @@ const (
 	teamChainedFile = "team-chained"
 )
 
-// TeamChoice holds the user's local settings for a plane's team: where its directory is, and how to use its links.
-type TeamChoice struct {
+// TeamSettings holds the user's local settings for a plane's team: where its directory is, and how to use its links.
+type TeamSettings struct {
 	Team string `json:"team,omitempty"` // the team's ID
 	Dir  string `json:"dir,omitempty"`  // empty if the directory was only given with --team
 	// SSHArgs are the user's own -i and -F for the team's links.
 	SSHArgs []string `json:"ssh_args,omitempty"`
-	// Allowed holds the link commands and unusual directories that the user approved, as teamdir.Link.Choices describes
+	// Allowed holds the link commands and unusual directories that the user approved, as teamdir.Link.PartsToApprove describes
 	// them.
 	Allowed []string `json:"allowed,omitempty"`
 	// Unconfirmed holds the IDs of the machines whose team link is waiting for the user's approval.
@@ -49,33 +49,33 @@ type TeamChoice struct {
 
 // planeTeam is the part of a Plane that concerns its team.
 type planeTeam struct {
-	view    *teamdir.View          // nil if the command uses no team
-	changed *atomic.Pointer[Plane] // see Shared; nil outside a command
-	state   string                 // the directory with what this workstation has accepted of the team
+	view         *teamdir.View          // nil if the command uses no team
+	changedPlane *atomic.Pointer[Plane] // see CommandState; nil outside a command
+	stateDir     string                 // the directory with what this workstation has accepted of the team
 
-	mu      sync.Mutex
-	shared  map[string]sharedMachine // nil until it has been read
-	byName  map[string][]string      // the IDs in "shared", by machine name; nil until it has been read
-	inForce *teamlist.InForce        // nil until it has been read
+	mu           sync.Mutex
+	entriesByID  map[string]appliedEntry // nil until it has been read
+	idsByName    map[string][]string     // the IDs in entriesByID, by machine name; nil until it has been read
+	listsInForce *teamlist.InForce       // nil until it has been read
 }
 
-// Choice returns the user's settings for the team. They are empty if the plane has no team.
-func (s Membership) Choice() (choice TeamChoice, err error) {
-	err = durable.ReadJSON(s.plane.file(teamChoiceFile), &choice)
+// Settings returns the user's settings for the team. They are empty if the plane has no team.
+func (s Membership) Settings() (choice TeamSettings, err error) {
+	err = durable.ReadJSON(s.plane.filePath(teamChoiceFile), &choice)
 	return choice, err
 }
 
-// AwaitsConfirmation reports whether the team's link to a machine is unused because the user has not approved it yet.
-func (s Membership) AwaitsConfirmation(machine string) bool {
-	choice, _ := s.Choice() // the answer only improves a hint
+// LinkAwaitsApproval reports whether the team's link to a machine is unused because the user has not approved it yet.
+func (s Membership) LinkAwaitsApproval(machine string) bool {
+	choice, _ := s.Settings() // the answer only improves a hint
 	return slices.Contains(choice.Unconfirmed, machine)
 }
 
-// ChangeChoice edits the user's settings for the team. The settings affect links, so it also makes the next Apply
+// UpdateSettings edits the user's settings for the team. The settings affect links, so it also makes the next Apply
 // rebuild them.
-func (s Membership) ChangeChoice(ctx context.Context, change func(*TeamChoice)) error {
-	var choice TeamChoice
-	return s.plane.update(ctx, teamChoiceFile, &choice, func() error {
+func (s Membership) UpdateSettings(ctx context.Context, change func(*TeamSettings)) error {
+	var choice TeamSettings
+	return s.plane.updateJSON(ctx, teamChoiceFile, &choice, func() error {
 		change(&choice)
 		choice.Applied = ""
 		return nil
@@ -91,13 +91,13 @@ func (s Membership) Apply(ctx context.Context, d Dirs, v *teamdir.View) error {
 	}
 
 	s.plane.team.mu.Lock()
-	s.plane.team.state = filepath.Join(teams, v.List.Team)
-	s.plane.team.inForce = nil
+	s.plane.team.stateDir = filepath.Join(teams, v.List.Team)
+	s.plane.team.listsInForce = nil
 	s.plane.team.mu.Unlock()
 
-	choice, err := s.Choice()
+	choice, err := s.Settings()
 	if err == nil {
-		err = s.noteForm(v)
+		err = s.updateChainedMarker(v)
 	}
 	if err != nil || choice.Applied == v.Revision {
 		return err
@@ -108,12 +108,12 @@ func (s Membership) Apply(ctx context.Context, d Dirs, v *teamdir.View) error {
 		return err
 	}
 
-	if s.plane.noState != nil {
-		return s.plane.noState
+	if s.plane.noStateErr != nil {
+		return s.plane.noStateErr
 	}
 
-	choice = TeamChoice{}
-	return durable.UpdateJSONIfChanged(ctx, s.plane.file(teamChoiceFile), &choice, func() error {
+	choice = TeamSettings{}
+	return durable.UpdateJSONIfChanged(ctx, s.plane.filePath(teamChoiceFile), &choice, func() error {
 		if choice.Applied == v.Revision { // by another command, while this one waited for the lock
 			return nil
 		}
@@ -122,17 +122,17 @@ func (s Membership) Apply(ctx context.Context, d Dirs, v *teamdir.View) error {
 		choice.Applied = v.Revision
 		choice.Unconfirmed = nil
 		for _, m := range machines {
-			if m.Link != nil && !choice.allows(m.Link) {
+			if m.Link != nil && !choice.allowsLink(m.Link) {
 				choice.Unconfirmed = append(choice.Unconfirmed, m.ID)
 			}
 		}
-		return s.plane.Entries().applyMachines(ctx, choice, machines)
+		return s.plane.TeamEntries().applyMachines(ctx, choice, machines)
 	})
 }
 
-// noteForm creates or removes teamChainedFile to match the team's format.
-func (s Membership) noteForm(v *teamdir.View) error {
-	switch file := s.plane.file(teamChainedFile); {
+// updateChainedMarker creates or removes teamChainedFile to match the team's format.
+func (s Membership) updateChainedMarker(v *teamdir.View) error {
+	switch file := s.plane.filePath(teamChainedFile); {
 	case v.Mode().HasChain() == Exists(file):
 		return nil
 	case v.Mode().HasChain():
@@ -142,64 +142,64 @@ func (s Membership) noteForm(v *teamdir.View) error {
 	}
 }
 
-// Forget leaves the team on this workstation. It removes the links and keys that came from the team, the pending
+// Leave leaves the team on this workstation. It removes the links and keys that came from the team, the pending
 // changes, and the user's settings for it.
-func (s Membership) Forget(ctx context.Context) error {
-	if err := rmtree.Remove(s.plane.file(teamPendingDir)); err != nil {
+func (s Membership) Leave(ctx context.Context) error {
+	if err := rmtree.Remove(s.plane.filePath(teamPendingDir)); err != nil {
 		return err
 	}
-	if err := s.plane.Entries().applyMachines(ctx, TeamChoice{}, nil); err != nil {
+	if err := s.plane.TeamEntries().applyMachines(ctx, TeamSettings{}, nil); err != nil {
 		return err
 	}
 	return s.removeTeamFiles()
 }
 
 func (s Membership) removeTeamFiles() error {
-	return errors.Join(durable.Remove(s.plane.file(teamChainedFile)),
-		durable.Remove(s.plane.file(teamSharedFile)), durable.Remove(s.plane.file(teamChoiceFile)))
+	return errors.Join(durable.Remove(s.plane.filePath(teamChainedFile)),
+		durable.Remove(s.plane.filePath(teamSharedFile)), durable.Remove(s.plane.filePath(teamChoiceFile)))
 }
 
-// ForgetKeepingMachines is like Forget, but keeps the team's links, encryption keys and signing keys as local records.
+// LeaveKeepingMachines is like Leave, but keeps the team's links, encryption keys and signing keys as local records.
 // It queues the machines' labels, so that the next team signs them. It removes the team's files last, so an interrupted
 // call is safe to repeat.
-func (s Membership) ForgetKeepingMachines() error {
-	shared, err := s.plane.Entries().sharedMachines()
+func (s Membership) LeaveKeepingMachines() error {
+	shared, err := s.plane.TeamEntries().appliedEntries()
 	if err != nil {
 		return err
 	}
 	for id, m := range shared {
-		if err := s.keepMachine(id, m); err != nil {
+		if err := s.saveEntryLocally(id, m); err != nil {
 			return err
 		}
 	}
 	return s.removeTeamFiles()
 }
 
-// ReturnToMachines resets the local links and keys to an earlier version of the team's entries. Call it before
-// ForgetKeepingMachines to keep the machines as they were before a key was stolen.
-func (s Membership) ReturnToMachines(ctx context.Context, machines []teamdir.Machine) error {
-	var choice TeamChoice
-	return s.plane.update(ctx, teamChoiceFile, &choice, func() error {
+// RestoreMachines resets the local links and keys to an earlier version of the team's entries. Call it before
+// LeaveKeepingMachines to keep the machines as they were before a key was stolen.
+func (s Membership) RestoreMachines(ctx context.Context, machines []teamdir.Machine) error {
+	var choice TeamSettings
+	return s.plane.updateJSON(ctx, teamChoiceFile, &choice, func() error {
 		choice.Applied = ""
-		return s.plane.Entries().applyMachines(ctx, choice, machines)
+		return s.plane.TeamEntries().applyMachines(ctx, choice, machines)
 	})
 }
 
-// keepMachine copies one team entry into the local records. It skips a machine that was admitted but has not joined,
+// saveEntryLocally copies one team entry into the local records. It skips a machine that was admitted but has not joined,
 // because members of the old team may still have its admission file.
-func (s Membership) keepMachine(id string, m sharedMachine) error {
-	audienceKey, err := s.plane.Machines().AudienceKey(id)
+func (s Membership) saveEntryLocally(id string, m appliedEntry) error {
+	audienceKey, err := s.plane.MachineKeys().AudienceKey(id)
 	if err != nil || (audienceKey.Value == "" && m.Link == nil) {
 		return err
 	}
 
-	if err := s.plane.Machines().writeAudienceKey(id, audienceKey); err != nil {
+	if err := s.plane.MachineKeys().writeAudienceKey(id, audienceKey); err != nil {
 		return err
 	}
 
-	key, err := s.plane.Machines().KeyRecord(id)
+	key, err := s.plane.MachineKeys().SigningKeyRecord(id)
 	if err == nil && key.Key != "" {
-		err = s.plane.Machines().writeMachineKey(id, key)
+		err = s.plane.MachineKeys().writeSigningKey(id, key)
 	}
 	if err != nil {
 		return err
@@ -212,18 +212,18 @@ func (s Membership) keepMachine(id string, m sharedMachine) error {
 		}
 	}
 
-	return s.plane.Changes().Note(labels...)
+	return s.plane.Changes().Queue(labels...)
 }
 
 // copyTeam copies the team's files from the state under another URL of the plane.
 func (s Membership) copyTeam(from *Plane) error {
 	for _, name := range []string{teamSharedFile, teamChoiceFile} {
-		b, err := durable.ReadPrivate(from.file(name), maxMoved)
+		b, err := durable.ReadPrivate(from.filePath(name), maxMovedFileSize)
 		if errors.Is(err, fs.ErrNotExist) {
 			return nil
 		}
 		if err == nil {
-			err = durable.WriteFile(s.plane.file(name), b, 0o600)
+			err = durable.WriteFile(s.plane.filePath(name), b, 0o600)
 		}
 		if err != nil {
 			return err
@@ -235,19 +235,19 @@ func (s Membership) copyTeam(from *Plane) error {
 		return err
 	}
 
-	return s.plane.Changes().Note(changes...)
+	return s.plane.Changes().Queue(changes...)
 }
 
-// OrPull adds the hint to run git pull before an error's other hints, if this workstation gets the team's directory
+// WithPullHint adds the hint to run git pull before an error's other hints, if this workstation gets the team's directory
 // through git.
-func (s Membership) OrPull(f *fault.Error) *fault.Error {
-	if s.plane.Team() == nil || s.FollowsDepot() {
+func (s Membership) WithPullHint(f *fault.Error) *fault.Error {
+	if s.plane.Team() == nil || s.SyncsThroughDepot() {
 		return f
 	}
 	return f.WithSteps(PullStep).AddSteps(f.Steps()...)
 }
 
-// FollowsDepot reports whether this workstation gets its team's directory from the depot.
-func (s Membership) FollowsDepot() bool {
-	return s.plane.Team().Mode().InDepot() && Exists(filepath.Join(s.plane.team.state, TeamLedgerFile))
+// SyncsThroughDepot reports whether this workstation gets its team's directory from the depot.
+func (s Membership) SyncsThroughDepot() bool {
+	return s.plane.Team().Mode().InDepot() && Exists(filepath.Join(s.plane.team.stateDir, TeamLedgerFile))
 }

@@ -23,8 +23,8 @@ var PullStep = remedy.Fix(phrase.PullHint)
 // CheckNotWithheld returns an error if the depot seems to be withholding a member list, because one of the team's
 // machines reports a newer list than this workstation received. The missing list may remove a member, so the caller
 // must then not sign a release version or a colleague's work. It does nothing for a team that uses git.
-func (s Lists) CheckNotWithheld(ctx context.Context, client *planeclient.Client) error {
-	if !s.plane.Membership().FollowsDepot() {
+func (s MemberLists) CheckNotWithheld(ctx context.Context, client *planeclient.Client) error {
+	if !s.plane.Membership().SyncsThroughDepot() {
 		return nil
 	}
 	return s.CheckLatestOfTeam(ctx, client, nil)
@@ -35,7 +35,7 @@ func (s Lists) CheckNotWithheld(ctx context.Context, client *planeclient.Client)
 // anything for the team (R46).
 //
 // If the depot or the plane is unreachable, that part of the check is skipped. client and d can be nil.
-func (s Lists) CheckLatest(ctx context.Context, client *planeclient.Client, d *Depot, machines []string) error {
+func (s MemberLists) CheckLatest(ctx context.Context, client *planeclient.Client, d *Depot, machines []string) error {
 	inForce, err := s.InForce()
 	if inForce == nil {
 		return err
@@ -54,13 +54,13 @@ func (s Lists) CheckLatest(ctx context.Context, client *planeclient.Client, d *D
 	}
 	asking.Wait()
 	if s.lacksList(inForce, atDepot.List) {
-		return s.laterListAt("the depot")
+		return s.newerListError("the depot")
 	}
 
 	for _, id := range machines {
-		if s.HasUnknown(inForce, id, reports[id]) && reports[id].Team.Number > v.List.Number {
-			entry, _ := s.plane.Entries().Get(id) // HasUnknown has read it
-			f := s.laterListAt(cmp.Or(entry.Name, id))
+		if s.ReportsUnknownList(inForce, id, reports[id]) && reports[id].Team.Number > v.List.Number {
+			entry, _ := s.plane.TeamEntries().Get(id) // ReportsUnknownList has read it
+			f := s.newerListError(cmp.Or(entry.Name, id))
 			return f.AddSteps(remedy.Remove("if the machine forged the list, run", "delete", id).
 				Destroying("the machine's labels, waiting orders and access"))
 		}
@@ -69,49 +69,49 @@ func (s Lists) CheckLatest(ctx context.Context, client *planeclient.Client, d *D
 	return ctx.Err()
 }
 
-// HasUnknown reports whether one of the team's machines has signed a report naming a member list that this workstation
+// ReportsUnknownList reports whether one of the team's machines has signed a report naming a member list that this workstation
 // does not have. That list may be newer, or on another branch.
-func (s Lists) HasUnknown(inForce *teamlist.InForce, machine string, report wire.MachineSigners) bool {
+func (s MemberLists) ReportsUnknownList(inForce *teamlist.InForce, machine string, report wire.MachineSigners) bool {
 	v := s.plane.Team()
 	onMachine := report.Team
 	if onMachine == nil || onMachine.Identity != string(v.Chain.Identity) || !s.lacksList(inForce, onMachine.ListDigest) {
 		return false
 	}
-	entry, _ := s.plane.Entries().Get(machine)
-	return entry.ID != "" && s.hasSignedList(machine, report) && !s.plane.Changes().Has(TeamChange{Kind: ChangeDeleted, Subject: machine})
+	entry, _ := s.plane.TeamEntries().Get(machine)
+	return entry.ID != "" && s.isReportSigned(machine, report) && !s.plane.Changes().Has(TeamChange{Kind: ChangeDeleted, Subject: machine})
 }
 
-func (s Lists) lacksList(inForce *teamlist.InForce, digest string) bool {
+func (s MemberLists) lacksList(inForce *teamlist.InForce, digest string) bool {
 	chain := s.plane.Team().Chain
 	list := teamlist.Digest(digest)
-	isSide := slices.ContainsFunc(chain.Sides, func(s teamdir.Side) bool { return s.Pin == list })
+	isSide := slices.ContainsFunc(chain.Sides, func(s teamdir.Branch) bool { return s.Pin == list })
 	return list.Valid() && list != chain.Pin && !inForce.HasList(list) && !isSide
 }
 
 // CheckLatestOfTeam is CheckLatest for all machines of the team.
-func (s Lists) CheckLatestOfTeam(ctx context.Context, client *planeclient.Client, d *Depot) error {
-	shared, err := s.plane.Entries().sharedMachines()
+func (s MemberLists) CheckLatestOfTeam(ctx context.Context, client *planeclient.Client, d *Depot) error {
+	shared, err := s.plane.TeamEntries().appliedEntries()
 	if err != nil {
 		return err
 	}
 	return s.CheckLatest(ctx, client, d, slices.Sorted(maps.Keys(shared)))
 }
 
-// hasSignedList reports whether the report carries a valid signature from the machine. It is false if the machine's
+// isReportSigned reports whether the report carries a valid signature from the machine. It is false if the machine's
 // signing key is unknown, because the plane could then have forged the report.
-func (s Lists) hasSignedList(machine string, report wire.MachineSigners) bool {
-	key, err := s.plane.Machines().Key(machine)
-	return err == nil && key != "" && s.Confirmed(machine, report) != nil
+func (s MemberLists) isReportSigned(machine string, report wire.MachineSigners) bool {
+	key, err := s.plane.MachineKeys().SigningKey(machine)
+	return err == nil && key != "" && s.VerifiedReport(machine, report) != nil
 }
 
-func (s Lists) laterListAt(party string) *fault.Error {
+func (s MemberLists) newerListError(party string) *fault.Error {
 	ifLost := []remedy.Step{
 		remedy.Fix("if the list was lost in a restore, an administrator must run", "login", "--invite-file", "fleet.invite"),
 		remedy.Fix("otherwise, to fetch the list (without the new team key that a removal creates)", "team", "merge"),
 		remedy.Inspect("--take-over replaces only the other branch of a fork, never a newer version of your member list"),
 	}
 
-	if s.plane.Membership().FollowsDepot() {
+	if s.plane.Membership().SyncsThroughDepot() {
 		return fault.New(fault.Refused, "team_list_older",
 			"%s has a member list that this workstation has not received from the depot, so fleet will not sign or encrypt anything for the team", party).
 			WithSteps(remedy.Fix("to upload it", "team", "status").PerformedBy("the administrator who changed the member list")).AddSteps(ifLost...)
@@ -122,13 +122,13 @@ func (s Lists) laterListAt(party string) *fault.Error {
 		WithSteps(PullStep).AddSteps(ifLost...)
 }
 
-// CheckNoneDropped returns an error if a newer member list is known to remove or restrict a key that ForMachines would
+// CheckNoKeyDropped returns an error if a newer member list is known to remove or restrict a key that ForMachines would
 // give to a new machine (R46). It is for a team that uses git, whose checkout may be out of date.
 //
 // builtIn is nil if the team has no built-in depot, and client is nil without a login. If the depot is down, nothing is known.
-func (s Lists) CheckNoneDropped(ctx context.Context, client *planeclient.Client, builtIn *depot.BuiltIn) error {
+func (s MemberLists) CheckNoKeyDropped(ctx context.Context, client *planeclient.Client, builtIn *depot.BuiltIn) error {
 	inForce, err := s.InForce()
-	if inForce == nil || s.plane.Membership().FollowsDepot() {
+	if inForce == nil || s.plane.Membership().SyncsThroughDepot() {
 		return err
 	}
 
@@ -140,12 +140,12 @@ func (s Lists) CheckNoneDropped(ctx context.Context, client *planeclient.Client,
 		former, _ := builtIn.FormerKeys(ctx, v.List.Team)
 		for _, key := range inForce.Signers() {
 			if slices.Contains(former, key.Fingerprint) {
-				return errDropped("the depot", key)
+				return errKeyDropped("the depot", key)
 			}
 		}
 	}
 
-	shared, err := s.plane.Entries().sharedMachines()
+	shared, err := s.plane.TeamEntries().appliedEntries()
 	if err != nil || client == nil || len(shared) == 0 {
 		return err
 	}
@@ -153,13 +153,13 @@ func (s Lists) CheckNoneDropped(ctx context.Context, client *planeclient.Client,
 	// The depot does not name restricted keys, or removed keys that its own file of signers still accepts.
 	reports, _ := client.SignersWithNewerList(ctx, slices.Sorted(maps.Keys(shared)), v.List.Number)
 	for id, report := range reports {
-		if report.Incomplete || !s.HasUnknown(inForce, id, report) || report.Team.Number <= v.List.Number {
+		if report.Incomplete || !s.ReportsUnknownList(inForce, id, report) || report.Team.Number <= v.List.Number {
 			continue
 		}
 		for _, key := range inForce.Signers() {
 			// A key that its owner added may only have yet to reach the machine.
-			if isListed(inForce, key) && key.Kind() == wire.SignerFull && !mayBeFull(report, key) {
-				return errDropped(cmp.Or(shared[id].Name, id), key)
+			if isListed(inForce, key) && key.Kind() == wire.SignerFull && !mayHaveFullAccess(report, key) {
+				return errKeyDropped(cmp.Or(shared[id].Name, id), key)
 			}
 		}
 	}
@@ -172,13 +172,13 @@ func isListed(inForce *teamlist.InForce, key wire.Signer) bool {
 	return found
 }
 
-func mayBeFull(report wire.MachineSigners, key wire.Signer) bool {
+func mayHaveFullAccess(report wire.MachineSigners, key wire.Signer) bool {
 	return slices.ContainsFunc(report.Signers, func(r wire.ReportedSigner) bool {
 		return r.Fingerprint == key.Fingerprint && (r.Kind == wire.SignerFull || r.Kind == wire.SignerUnstated)
 	})
 }
 
-func errDropped(party string, key wire.Signer) error {
+func errKeyDropped(party string, key wire.Signer) error {
 	return fault.New(fault.Refused, "team_list_older",
 		"%s has a newer member list that removes or restricts the key %s (%s), which a new machine would trust", party, key.Fingerprint, key.Comment).
 		WithSteps(remedy.Fix("pull the team's directory, and run the command again"),

@@ -34,10 +34,10 @@ func TestNewerListCountsOnlyIfTeamMachineSignedIt(t *testing.T) { // R46
 	} {
 		p := &Plane{dir: t.TempDir()}
 		p.team.view = &teamdir.View{Chain: &teamdir.ChainView{Identity: first, Pin: first}}
-		p.team.shared = map[string]sharedMachine{id: {Key: own.Public()}}
+		p.team.entriesByID = map[string]appliedEntry{id: {Key: own.Public()}}
 		report := wire.MachineSigners{Team: &wire.TeamReport{Identity: string(c.team), ListDigest: string(c.list)}}
 		report.Team.Signature, _ = c.by.Sign(machinekey.Signers, id, report.SignedText())
-		if got := p.Lists().HasUnknown(inForce, id, report); got != (name == "newer") {
+		if got := p.MemberLists().ReportsUnknownList(inForce, id, report); got != (name == "newer") {
 			t.Errorf("%s: got unknown %t", name, got)
 		}
 	}

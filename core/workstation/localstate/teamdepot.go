@@ -23,10 +23,10 @@ const (
 	teamCopyDir        = "directory" // on a workstation that has joined without a checkout
 )
 
-// TeamCopy returns the path of this workstation's copy of a team's directory. If it has none yet, TeamCopy returns a
+// TeamCopyDir returns the path of this workstation's copy of a team's directory. If it has none yet, TeamCopyDir returns a
 // path for one inside the state directory.
-func (d Dirs) TeamCopy(team string) (string, error) {
-	state, err := d.TeamState(team)
+func (d Dirs) TeamCopyDir(team string) (string, error) {
+	state, err := d.TeamStateDir(team)
 	if err != nil {
 		return "", err
 	}
@@ -37,14 +37,14 @@ func (d Dirs) TeamCopy(team string) (string, error) {
 	return filepath.Join(state, teamCopyDir), nil
 }
 
-// InvitationKey returns the age key from the running job's invitation, or else the key that KeepInvitationKey stored,
+// InvitationKey returns the age key from the running job's invitation, or else the key that SaveInvitationKey stored,
 // or nil.
 func (d Dirs) InvitationKey(team string) (*depot.Key, error) {
 	if d.Job != nil {
 		return KeyOfInvitation(*d.Job)
 	}
 
-	state, err := d.TeamState(team)
+	state, err := d.TeamStateDir(team)
 	file := filepath.Join(state, teamInvitationFile)
 	if err != nil || !Exists(file) {
 		return nil, err
@@ -67,10 +67,10 @@ func KeyOfInvitation(invited invitation.Invitation) (*depot.Key, error) {
 	return key, nil
 }
 
-// KeepInvitationKey stores an invitation's age key, which decrypts the keys that the depot holds for that invitation.
+// SaveInvitationKey stores an invitation's age key, which decrypts the keys that the depot holds for that invitation.
 // An empty key removes the stored one.
-func (d Dirs) KeepInvitationKey(team string, key secret.Text) error {
-	state, err := d.TeamState(team)
+func (d Dirs) SaveInvitationKey(team string, key secret.Text) error {
+	state, err := d.TeamStateDir(team)
 	if err != nil {
 		return err
 	}
@@ -82,9 +82,9 @@ func (d Dirs) KeepInvitationKey(team string, key secret.Text) error {
 }
 
 // TeamPass returns this workstation's pass for reading a team's data from the depot. For a job, the file name includes
-// a digest of its invitation, which hasEarlierState relies on.
+// a digest of its invitation, which hasLegacyJobState relies on.
 func (d Dirs) TeamPass(team string, sign func(message []byte) ([]byte, error)) (*depot.Pass, error) {
-	state, err := d.TeamState(team)
+	state, err := d.TeamStateDir(team)
 	if err != nil {
 		return nil, err
 	}
@@ -103,8 +103,8 @@ func (d Dirs) TeamPass(team string, sign func(message []byte) ([]byte, error)) (
 	return &depot.Pass{Team: team, Token: secret.FromString(string(token)), Sign: sign, SaveToken: keep}, nil
 }
 
-// addTeam loads the team's private keys and this workstation's pass into d.
-func (d *Depot) addTeam(dirs Dirs, v *teamdir.View, signPass func(message []byte) ([]byte, error)) error {
+// loadTeamKeys loads the team's private keys and this workstation's pass into d.
+func (d *Depot) loadTeamKeys(dirs Dirs, v *teamdir.View, signPass func(message []byte) ([]byte, error)) error {
 	teamKeys, err := dirs.TeamKeys(v)
 	if err != nil {
 		return err
@@ -117,7 +117,7 @@ func (d *Depot) addTeam(dirs Dirs, v *teamdir.View, signPass func(message []byte
 
 	d.Key = d.Key.WithFallbacks(teamKeys)
 	if invited != nil &&
-		!slices.Contains(v.Readers(), d.Key.PublicKey()) { // prefer the invitation's key, the only one that the job's next container will still have
+		!slices.Contains(v.WorkstationAgeKeys(), d.Key.PublicKey()) { // prefer the invitation's key, the only one that the job's next container will still have
 		d.Key = invited.WithFallbacks([]*depot.Key{d.Key})
 	}
 

@@ -11,11 +11,11 @@ import (
 	"fleet.example/fleet/core/workstation/teamdir"
 )
 
-// Entries gives access to the team's signed entries for machines.
-type Entries struct{ plane *Plane }
+// TeamEntries gives access to the team's signed entries for machines.
+type TeamEntries struct{ plane *Plane }
 
-// Entries returns the team entries that are stored for this plane.
-func (p *Plane) Entries() Entries { return Entries{p} }
+// TeamEntries returns the team entries that are stored for this plane.
+func (p *Plane) TeamEntries() TeamEntries { return TeamEntries{p} }
 
 // TeamEntry holds a machine's name and labels as the team's members signed them. The Labels map is shared, and must not
 // be modified.
@@ -25,8 +25,8 @@ type TeamEntry struct {
 }
 
 // All returns the team's machines in no particular order.
-func (s Entries) All() ([]TeamEntry, error) {
-	shared, err := s.sharedMachines()
+func (s TeamEntries) All() ([]TeamEntry, error) {
+	shared, err := s.appliedEntries()
 	entries := make([]TeamEntry, 0, len(shared))
 	for id, m := range shared {
 		entries = append(entries, TeamEntry{id, m.Name, m.Labels})
@@ -35,8 +35,8 @@ func (s Entries) All() ([]TeamEntry, error) {
 }
 
 // Get returns one machine of the team. It is empty if the team does not have the machine.
-func (s Entries) Get(machine string) (TeamEntry, error) {
-	shared, err := s.sharedMachines()
+func (s TeamEntries) Get(machine string) (TeamEntry, error) {
+	shared, err := s.appliedEntries()
 	m, has := shared[machine]
 	if !has {
 		return TeamEntry{}, err
@@ -57,15 +57,15 @@ func (d Dirs) SuccessorNames(v *teamdir.View) (map[string]string, error) {
 	return names, err
 }
 
-// HasOwnName reports whether the machine chose its own name, and no user has confirmed it yet.
-func (e TeamEntry) HasOwnName() bool {
+// HasSelfChosenName reports whether the machine chose its own name, and no user has confirmed it yet.
+func (e TeamEntry) HasSelfChosenName() bool {
 	return e.Labels[naming.UnconfirmedLabel] == naming.SelfChosenName
 }
 
-// GivenLabels returns the labels that should also be at the plane. It omits the label that marks a self-chosen name as
+// LabelsForPlane returns the labels that should also be at the plane. It omits the label that marks a self-chosen name as
 // unconfirmed, which exists only in the team's entry.
-func (e TeamEntry) GivenLabels() map[string]string {
-	if !e.HasOwnName() {
+func (e TeamEntry) LabelsForPlane() map[string]string {
+	if !e.HasSelfChosenName() {
 		return e.Labels
 	}
 	labels := maps.Clone(e.Labels)
@@ -77,8 +77,8 @@ func (e TeamEntry) GivenLabels() map[string]string {
 const CodeNameTaken = "name_taken"
 
 // CheckNameIsFree returns an error if the team has another machine with this name.
-func (s Entries) CheckNameIsFree(machine, name string) error {
-	holders, err := s.Named(name)
+func (s TeamEntries) CheckNameIsFree(machine, name string) error {
+	holders, err := s.IDsWithName(name)
 	for _, id := range holders {
 		if id != machine {
 			return fault.New(fault.Refused, CodeNameTaken, "machine %s in the team is already named %s", id, name).
@@ -89,10 +89,10 @@ func (s Entries) CheckNameIsFree(machine, name string) error {
 	return err
 }
 
-// Named returns the IDs of the team's machines that have this name. It skips a machine that this workstation is
+// IDsWithName returns the IDs of the team's machines that have this name. It skips a machine that this workstation is
 // renaming or deleting.
-func (s Entries) Named(name string) (ids []string, _ error) {
-	shared, err := s.sharedMachines()
+func (s TeamEntries) IDsWithName(name string) (ids []string, _ error) {
+	shared, err := s.appliedEntries()
 	if err != nil {
 		return nil, err
 	}
@@ -100,14 +100,14 @@ func (s Entries) Named(name string) (ids []string, _ error) {
 	s.plane.team.mu.Lock()
 	defer s.plane.team.mu.Unlock()
 
-	if s.plane.team.byName == nil {
-		s.plane.team.byName = map[string][]string{}
+	if s.plane.team.idsByName == nil {
+		s.plane.team.idsByName = map[string][]string{}
 		for id, m := range shared {
-			s.plane.team.byName[m.Name] = append(s.plane.team.byName[m.Name], id)
+			s.plane.team.idsByName[m.Name] = append(s.plane.team.idsByName[m.Name], id)
 		}
 	}
 
-	for _, id := range s.plane.team.byName[name] {
+	for _, id := range s.plane.team.idsByName[name] {
 		isRenamed := s.plane.Changes().Has(TeamChange{Kind: ChangeName, Subject: id})
 		if !isRenamed && !s.plane.Changes().Has(TeamChange{Kind: ChangeDeleted, Subject: id}) {
 			ids = append(ids, id)
@@ -119,11 +119,11 @@ func (s Entries) Named(name string) (ids []string, _ error) {
 
 // SignedLabels returns the labels in the team's entries, by machine ID. It omits the machines that have none. The caller
 // must not change the labels.
-func (s Entries) SignedLabels() (map[string]map[string]string, error) {
-	shared, err := s.sharedMachines()
+func (s TeamEntries) SignedLabels() (map[string]map[string]string, error) {
+	shared, err := s.appliedEntries()
 	labels := map[string]map[string]string{}
 	for id, m := range shared {
-		if given := (TeamEntry{Labels: m.Labels}).GivenLabels(); len(given) > 0 {
+		if given := (TeamEntry{Labels: m.Labels}).LabelsForPlane(); len(given) > 0 {
 			labels[id] = given
 		}
 	}

@@ -13,8 +13,8 @@ import (
 func TestSharedNameBelongsToNeitherMachine(t *testing.T) { // R48
 	for other, want := range map[string]string{"db": "", "web": CodeNameTaken} {
 		p, id := &Plane{dir: t.TempDir()}, wire.NewMachineID()
-		p.team.shared = map[string]sharedMachine{id: {Name: "web"}, wire.NewMachineID(): {Name: other}}
-		if err := p.Entries().CheckNameIsFree(id, "web"); fault.CodeOf(err) != want {
+		p.team.entriesByID = map[string]appliedEntry{id: {Name: "web"}, wire.NewMachineID(): {Name: other}}
+		if err := p.TeamEntries().CheckNameIsFree(id, "web"); fault.CodeOf(err) != want {
 			t.Errorf("other machine named %s: got %v, want code %q", other, err, want)
 		}
 	}
@@ -25,10 +25,10 @@ func TestMachineIDCannotNameAnotherFile(t *testing.T) { // R48
 	for id, want := range map[string]bool{wire.NewMachineID(): true, "../other": false} {
 		p := &Plane{dir: t.TempDir()}
 		for name, err := range map[string]error{
-			"KeepKey":         p.Machines().KeepKey(id, key.Public()),
-			"ForgetKey":       p.Machines().ForgetKey(id),
-			"KeepAudienceKey": p.Machines().KeepAudienceKey(id, AudienceKey{Name: "web"}),
-			"Admissions.Keep": p.Admissions().Keep(id, Admission{}),
+			"KeepKey":         p.MachineKeys().SaveSigningKey(id, key.Public()),
+			"ForgetKey":       p.MachineKeys().ForgetSigningKey(id),
+			"KeepAudienceKey": p.MachineKeys().SaveAudienceKey(id, AudienceKey{Name: "web"}),
+			"Admissions.Keep": p.Admissions().Save(id, Admission{}),
 		} {
 			if (err == nil) != want {
 				t.Errorf("%s(%s): got %v", name, id, err)
@@ -40,10 +40,10 @@ func TestMachineIDCannotNameAnotherFile(t *testing.T) { // R48
 func TestChainedTeamExpectsSignedResults(t *testing.T) { // R48
 	for file, want := range map[string]bool{"other": false, proofsFile: true, teamChainedFile: true} {
 		p := &Plane{dir: t.TempDir()}
-		if err := os.WriteFile(p.file(file), nil, 0o600); err != nil {
+		if err := os.WriteFile(p.filePath(file), nil, 0o600); err != nil {
 			t.Fatal(err)
 		}
-		if got := p.Machines().ExpectsProofs(); got != want {
+		if got := p.MachineKeys().RequiresResultProofs(); got != want {
 			t.Errorf("with the file %s: got %t, want %t", file, got, want)
 		}
 	}

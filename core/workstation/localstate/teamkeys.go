@@ -22,7 +22,7 @@ func (d Dirs) TeamKeys(v *teamdir.View) (teamKeys []*depot.Key, err error) {
 		return nil, nil
 	}
 
-	state, err := d.TeamState(v.List.Team)
+	state, err := d.TeamStateDir(v.List.Team)
 	if err != nil {
 		return nil, err
 	}
@@ -34,7 +34,7 @@ func (d Dirs) TeamKeys(v *teamdir.View) (teamKeys []*depot.Key, err error) {
 	}
 
 	for line := range strings.FieldsSeq(string(text)) {
-		if private, err := depot.ParseKey(secret.FromString(line)); err == nil { // skip a damaged key; KeepTeamKeys recovers it from the directory
+		if private, err := depot.ParseKey(secret.FromString(line)); err == nil { // skip a damaged key; SaveTeamKeys recovers it from the directory
 			teamKeys = append(teamKeys, private)
 		}
 	}
@@ -42,9 +42,9 @@ func (d Dirs) TeamKeys(v *teamdir.View) (teamKeys []*depot.Key, err error) {
 	return teamKeys, nil
 }
 
-// KeepTeamKeys decrypts and stores any new team keys that the directory holds for this workstation. The caller holds
+// SaveTeamKeys decrypts and stores any new team keys that the directory holds for this workstation. The caller holds
 // the lock on the team's state.
-func (d Dirs) KeepTeamKeys(a *teamdir.Accepted) error {
+func (d Dirs) SaveTeamKeys(a *teamdir.Accepted) error {
 	known, err := d.TeamKeys(&a.View)
 	if err != nil {
 		return err
@@ -60,7 +60,7 @@ func (d Dirs) KeepTeamKeys(a *teamdir.Accepted) error {
 		return nil
 	}
 
-	state, err := d.TeamState(a.View.List.Team)
+	state, err := d.TeamStateDir(a.View.List.Team)
 	if err != nil {
 		return err
 	}
@@ -85,7 +85,7 @@ func (d Dirs) TeamKeyAdvice(v *teamdir.View) string {
 	}
 
 	own, err := d.DepotKey()
-	if err != nil || !slices.Contains(v.Readers(), own.PublicKey()) {
+	if err != nil || !slices.Contains(v.WorkstationAgeKeys(), own.PublicKey()) {
 		return "this workstation does not have the team's key because it is not in the team's directory; if you have full access, run fleet team save and push"
 	}
 

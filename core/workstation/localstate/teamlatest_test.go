@@ -47,30 +47,30 @@ func TestNothingIsEncryptedUnderOutdatedList(t *testing.T) { // R46
 		p := &Plane{dir: t.TempDir()}
 		p.team.view = &teamdir.View{Chain: &teamdir.ChainView{Identity: first, Pin: first}}
 		p.team.view.List.Number = 1
-		p.team.shared = map[string]sharedMachine{id: {Key: key.Public()}}
-		p.team.inForce = inForce
-		if err := p.Lists().CheckLatestOfTeam(t.Context(), client, nil); fault.CodeOf(err) != want {
+		p.team.entriesByID = map[string]appliedEntry{id: {Key: key.Public()}}
+		p.team.listsInForce = inForce
+		if err := p.MemberLists().CheckLatestOfTeam(t.Context(), client, nil); fault.CodeOf(err) != want {
 			t.Errorf("got %v, want code %q", err, want)
 		}
 
 		d := &Depot{Storage: depot.BuiltIn{Client: depot.NewClient(server.URL, depot.PinOf(server.Certificate()), depot.Route{})}}
-		if err := p.Lists().CheckLatest(t.Context(), client, d, nil); fault.CodeOf(err) != want {
+		if err := p.MemberLists().CheckLatest(t.Context(), client, d, nil); fault.CodeOf(err) != want {
 			t.Errorf("list at the depot: got %v, want code %q", err, want)
 		}
 
 		p.team.view.Chain.Carrier = teamlist.CarrierDepot
 		p.team.view.Settings = &teamdir.Settings{Depot: new(teamdir.Depot)}
-		p.team.state = t.TempDir()
-		if err := os.WriteFile(filepath.Join(p.team.state, TeamLedgerFile), nil, 0o600); err != nil {
+		p.team.stateDir = t.TempDir()
+		if err := os.WriteFile(filepath.Join(p.team.stateDir, TeamLedgerFile), nil, 0o600); err != nil {
 			t.Fatal(err)
 		}
 
-		if err := p.Lists().CheckNotWithheld(t.Context(), client); fault.CodeOf(err) != want {
+		if err := p.MemberLists().CheckNotWithheld(t.Context(), client); fault.CodeOf(err) != want {
 			t.Errorf("directory in the depot: got %v, want code %q", err, want)
 		}
 
 		p.team.view.Chain.Withheld = true
-		if p.Lists().CheckLatestOfTeam(t.Context(), client, nil) == nil {
+		if p.MemberLists().CheckLatestOfTeam(t.Context(), client, nil) == nil {
 			t.Error("an undecided fork is accepted")
 		}
 	}
@@ -135,9 +135,9 @@ func TestNewMachineGetsNoDroppedKey(t *testing.T) { // R46
 			p.team.view = &teamdir.View{Chain: &teamdir.ChainView{Identity: first, Pin: first}}
 			p.team.view.List.Number = 1
 			p.team.view.List.Team = "team"
-			p.team.shared = map[string]sharedMachine{id: {Key: key.Public()}}
-			p.team.inForce = inForce
-			if err := p.Lists().CheckNoneDropped(t.Context(), client, builtIn); (err != nil) != row.refuses {
+			p.team.entriesByID = map[string]appliedEntry{id: {Key: key.Public()}}
+			p.team.listsInForce = inForce
+			if err := p.MemberLists().CheckNoKeyDropped(t.Context(), client, builtIn); (err != nil) != row.refuses {
 				t.Errorf("got %v, want a refusal: %t", err, row.refuses)
 			}
 		})

@@ -12,69 +12,69 @@ import (
 	"fleet.example/fleet/core/workstation/teamdir"
 )
 
-// Lists gives access to the team's member lists, and compares them with those that machines and the depot have.
-type Lists struct{ plane *Plane }
+// MemberLists gives access to the team's member lists, and compares them with those that machines and the depot have.
+type MemberLists struct{ plane *Plane }
 
-// Lists returns the member lists that are stored for this plane's team.
-func (p *Plane) Lists() Lists { return Lists{p} }
+// MemberLists returns the member lists that are stored for this plane's team.
+func (p *Plane) MemberLists() MemberLists { return MemberLists{p} }
 
 // Files in the state of a team with a chain.
 const (
-	TeamGivenFile = "chain-given" // the teamlist.Update that this workstation gives to machines and to the depot
+	TeamListsFile = "chain-given" // the teamlist.Update that this workstation gives to machines and to the depot
 	teamKeysFile  = "chain-keys"  // the team's private keys, one on each line
 )
 
-// maxGiven limits the size of TeamGivenFile. It is large enough that a team at teamlist.MaxTeamBytes can still add the
+// maxListsFileSize limits the size of TeamListsFile. It is large enough that a team at teamlist.MaxTeamBytes can still add the
 // lists that remove all its keys.
-const maxGiven = 256 << 20 // bytes
+const maxListsFileSize = 256 << 20 // bytes
 
 // InForce returns the member lists and added keys that this workstation sends to machines and the depot. It returns nil
 // if the plane has no team with a chain, and an error if it is unclear which list is current.
 //
 // The result can be older than Team().List: if the newest list only granted rights and was reverted in git, it is not
 // sent.
-func (s Lists) InForce() (*teamlist.InForce, error) {
+func (s MemberLists) InForce() (*teamlist.InForce, error) {
 	v := s.plane.Team()
 	if !v.Mode().HasChain() {
 		return nil, nil
 	}
 	if v.Chain.Withheld {
-		return nil, TeamUndecided(v)
+		return nil, TeamUndecidedError(v)
 	}
 
 	s.plane.team.mu.Lock()
 	defer s.plane.team.mu.Unlock()
 
-	if s.plane.team.inForce != nil {
-		return s.plane.team.inForce, nil
+	if s.plane.team.listsInForce != nil {
+		return s.plane.team.listsInForce, nil
 	}
 
-	file := filepath.Join(s.plane.team.state, TeamGivenFile)
-	text, err := durable.ReadPrivate(file, maxGiven)
+	file := filepath.Join(s.plane.team.stateDir, TeamListsFile)
+	text, err := durable.ReadPrivate(file, maxListsFileSize)
 	if err != nil {
 		return nil, fmt.Errorf("cannot read state: %w", err)
 	}
 
-	if s.plane.team.inForce, err = teamlist.Load(text); err != nil {
+	if s.plane.team.listsInForce, err = teamlist.Load(text); err != nil {
 		return nil, fmt.Errorf("cannot read state: %s: %w", file, err)
 	}
 
-	return s.plane.team.inForce, nil
+	return s.plane.team.listsInForce, nil
 }
 
 // Deliverable is like InForce, but omits new grants that have not been uploaded to the depot yet (see
-// teamdir.Outbox.Deliverable). Use it for anything that is sent to machines.
-func (s Lists) Deliverable() (*teamlist.InForce, error) {
+// teamdir.Outbox.DeliverableLists). Use it for anything that is sent to machines.
+func (s MemberLists) Deliverable() (*teamlist.InForce, error) {
 	inForce, err := s.InForce()
 	if err != nil || !s.plane.Team().Mode().InDepot() {
 		return inForce, err
 	}
-	return teamdir.Outbox(filepath.Join(s.plane.team.state, TeamOutboxDir)).Deliverable(inForce), nil
+	return teamdir.Outbox(filepath.Join(s.plane.team.stateDir, TeamOutboxDir)).DeliverableLists(inForce), nil
 }
 
 // ForMachines returns the complete member list for a machine or depot that may not have any yet. It returns nil if the
 // plane has no team.
-func (s Lists) ForMachines() (*signerfile.TeamList, error) {
+func (s MemberLists) ForMachines() (*signerfile.TeamList, error) {
 	inForce, err := s.Deliverable()
 	if err != nil || s.plane.Team() == nil {
 		return nil, err
@@ -84,19 +84,19 @@ func (s Lists) ForMachines() (*signerfile.TeamList, error) {
 
 // Flatten converts the result of InForce or Deliverable to the form that is sent to machines. The plane must have a
 // team.
-func (s Lists) Flatten(inForce *teamlist.InForce) signerfile.TeamList {
+func (s MemberLists) Flatten(inForce *teamlist.InForce) signerfile.TeamList {
 	v := s.plane.Team()
 	if inForce == nil {
-		return teamdir.ForMachines(v)
+		return teamdir.FlatListForMachines(v)
 	}
 	list := inForce.FlatList(inForce.InitialUpdate())
 	list.SyncAuthorizedKeys = v.Settings != nil && v.Settings.AuthorizedKeys
 	return list
 }
 
-// TeamUndecided returns the error, with hints, for a team directory whose member list has forked, or that is missing
+// TeamUndecidedError returns the error, with hints, for a team directory whose member list has forked, or that is missing
 // the list that this workstation accepted.
-func TeamUndecided(v *teamdir.View) error {
+func TeamUndecidedError(v *teamdir.View) error {
 	if !v.Behind {
 		return fault.New(fault.Refused, "team_forked", "the member list in %s has forked", v.Dir).
 			WithSteps(

@@ -13,7 +13,7 @@ func TestPlaneCannotAlterConfirmation(t *testing.T) { // R49
 	machine := wire.NewMachineID()
 	own, _ := machinekey.Derive(secret.FromString("seed"), "one")
 	other, _ := machinekey.Derive(secret.FromString("seed"), "two")
-	if err := p.Machines().KeepKey(machine, own.Public()); err != nil {
+	if err := p.MachineKeys().SaveSigningKey(machine, own.Public()); err != nil {
 		t.Fatal(err)
 	}
 
@@ -27,11 +27,11 @@ func TestPlaneCannotAlterConfirmation(t *testing.T) { // R49
 		s.Team.Signature = signature
 		return s
 	}
-	if p.Lists().Confirmed(machine, report(own)) == nil {
+	if p.MemberLists().VerifiedReport(machine, report(own)) == nil {
 		t.Fatal("the machine's own report confirms nothing")
 	}
 
-	if !p.Lists().hasSignedList(machine, report(own)) || p.Lists().hasSignedList(wire.NewMachineID(), report(own)) {
+	if !p.MemberLists().isReportSigned(machine, report(own)) || p.MemberLists().isReportSigned(wire.NewMachineID(), report(own)) {
 		t.Error("a report must count as signed exactly if the machine's key is known")
 	}
 
@@ -45,7 +45,7 @@ func TestPlaneCannotAlterConfirmation(t *testing.T) { // R49
 		"a complete list": func(s *wire.MachineSigners) { s.Incomplete = false },
 	} {
 		s := report(own)
-		if alter(&s); p.Lists().Confirmed(machine, s) != nil {
+		if alter(&s); p.MemberLists().VerifiedReport(machine, s) != nil {
 			t.Errorf("a report with %s counts", name)
 		}
 	}

@@ -21,10 +21,10 @@ type URLs struct {
 // URLs returns every URL that the user has typed, signed or logged in to for this plane, including p.URL().
 func (p *Plane) URLs() (URLs, error) {
 	var u URLs
-	err := durable.ReadJSON(p.file("urls.json"), &u)
-	u = u.with(p.URL())
+	err := durable.ReadJSON(p.filePath("urls.json"), &u)
+	u = u.withKnown(p.URL())
 	for _, other := range p.otherLogins() {
-		u = u.with(other.URL())
+		u = u.withKnown(other.URL())
 	}
 	return u, err
 }
@@ -33,14 +33,14 @@ func (p *Plane) URLs() (URLs, error) {
 // plane moved. Each plane creates its own root certificate, so logins that share a root belong to the same
 // plane. For a plane with a publicly trusted certificate, otherLogins returns nil.
 func (p *Plane) otherLogins() (all []*Plane) {
-	if p.RootsPEM() == planeclient.SystemRoots || p.noState != nil {
+	if p.RootsPEM() == planeclient.SystemRoots || p.noStateErr != nil {
 		return nil
 	}
 
 	dirs, _ := filepath.Glob(filepath.Join(filepath.Dir(p.dir), "*"))
 	for _, dir := range dirs {
 		other := &Plane{dir: dir}
-		if err := durable.ReadJSON(other.file("plane.json"), &other.rec); err != nil || other.URL() == "" || dir == p.dir {
+		if err := durable.ReadJSON(other.filePath("plane.json"), &other.record); err != nil || other.URL() == "" || dir == p.dir {
 			continue
 		}
 		if planeclient.HasRoot(p.RootsPEM(), other.RootsPEM()) {
@@ -51,21 +51,21 @@ func (p *Plane) otherLogins() (all []*Plane) {
 	return all
 }
 
-// KeepURLs records plane URLs that the user has typed or signed. If "to" is not empty, it is also recorded
+// RecordURLs records plane URLs that the user has typed or signed. If "to" is not empty, it is also recorded
 // as the target of the current URL rotation.
-func (p *Plane) KeepURLs(ctx context.Context, to string, known ...string) error {
+func (p *Plane) RecordURLs(ctx context.Context, to string, known ...string) error {
 	var u URLs
-	return p.update(ctx, "urls.json", &u, func() error {
-		u = u.with(known...)
+	return p.updateJSON(ctx, "urls.json", &u, func() error {
+		u = u.withKnown(known...)
 		if to != "" {
-			u = u.with(to)
+			u = u.withKnown(to)
 			u.To = to
 		}
 		return nil
 	})
 }
 
-func (u URLs) with(urls ...string) URLs {
+func (u URLs) withKnown(urls ...string) URLs {
 	for _, url := range urls {
 		if !slices.Contains(u.Known, url) {
 			u.Known = append(u.Known, url)

@@ -7,37 +7,37 @@ import (
 	"fleet.example/fleet/core/protocol/wire"
 )
 
-// batch lets all machine lookups of one command share a single request to the plane.
+// lookupBatch lets all machine lookups of one command share a single request to the plane.
 // It is stored in the context, because commands wrap this package's lookups in their own
 // Find functions. Only one goroutine uses a batch.
 //
 // A batch is only an optimization and reports no errors. If a name or ID is not in the batch, AtPlane looks it
 // up separately.
-type batch struct {
-	words []string
-	asked bool
-	found map[string]wire.Machine
+type lookupBatch struct {
+	namesOrIDs    []string
+	fetched       bool
+	machineByWord map[string]wire.Machine
 }
 
 type batchKey struct{}
 
 // WithBatch returns a context in which AtPlane looks up all these words with one request.
 func WithBatch(ctx context.Context, words []string) context.Context {
-	return context.WithValue(ctx, batchKey{}, &batch{words: words})
+	return context.WithValue(ctx, batchKey{}, &lookupBatch{namesOrIDs: words})
 }
 
 // fromBatch returns the machine with the name or ID in "word". The first call resolves all the command's
 // arguments in one request. The lookup is lazy, so a command whose machines all have links never contacts the
 // plane.
 func fromBatch(ctx context.Context, p *planeclient.Client, word string, exact bool) (wire.Machine, bool) {
-	b, _ := ctx.Value(batchKey{}).(*batch)
-	if b == nil || len(b.words) < 2 {
+	b, _ := ctx.Value(batchKey{}).(*lookupBatch)
+	if b == nil || len(b.namesOrIDs) < 2 {
 		return wire.Machine{}, false
 	}
-	if !b.asked {
-		b.asked = true
-		b.found, _ = p.Resolve(ctx, b.words)
+	if !b.fetched {
+		b.fetched = true
+		b.machineByWord, _ = p.Resolve(ctx, b.namesOrIDs)
 	}
-	m, ok := b.found[word]
-	return m, ok && standsFor(word, m, exact)
+	m, ok := b.machineByWord[word]
+	return m, ok && matchesMachine(word, m, exact)
 }

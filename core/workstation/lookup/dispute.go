@@ -28,7 +28,7 @@ func CheckPlaneName(ctx context.Context, p *localstate.Plane, client *planeclien
 	if !found {
 		return nil
 	}
-	return compare(ctx, p, client, l, m.ID)
+	return checkLinkAgainstPlane(ctx, p, client, l, m.ID)
 }
 
 // CheckLinkName returns an error if the plane uses a link's name for another machine. If the plane gives no clear
@@ -38,7 +38,7 @@ func CheckLinkName(ctx context.Context, p *localstate.Plane, client *planeclient
 	m, err := AtPlane(ctx, client, l.Name, true)
 	isConclusive := err == nil || fault.Of(err).Exit == fault.NotFound || fault.Of(err).Code == "ambiguous"
 	if err == nil {
-		if err := compare(ctx, p, client, l, m.ID); err != nil {
+		if err := checkLinkAgainstPlane(ctx, p, client, l, m.ID); err != nil {
 			return err
 		}
 	}
@@ -51,12 +51,12 @@ func CheckLinkName(ctx context.Context, p *localstate.Plane, client *planeclient
 		return p.Links().SetDisputes(ctx, map[string]localstate.Dispute{l.Name: {}})
 	}
 
-	return disputed(p, l.Name, d)
+	return nameDisputeError(p, l.Name, d)
 }
 
-// compare checks a link against atPlane, the ID of the machine that has the link's name at the plane. If they differ
+// checkLinkAgainstPlane checks a link against atPlane, the ID of the machine that has the link's name at the plane. If they differ
 // and the linked machine still exists, it records the dispute and returns it as an error.
-func compare(ctx context.Context, p *localstate.Plane, client *planeclient.Client, l localstate.Link, atPlane string) error {
+func checkLinkAgainstPlane(ctx context.Context, p *localstate.Plane, client *planeclient.Client, l localstate.Link, atPlane string) error {
 	if atPlane == l.Machine {
 		return nil
 	}
@@ -65,7 +65,7 @@ func compare(ctx context.Context, p *localstate.Plane, client *planeclient.Clien
 	}
 	d := localstate.Dispute{Linked: l.Machine, AtPlane: atPlane}
 	p.Links().SetDisputes(ctx, map[string]localstate.Dispute{l.Name: d}) // the command stops, even if the state is read-only
-	return disputed(p, l.Name, d)
+	return nameDisputeError(p, l.Name, d)
 }
 
 func recordedDispute(p *localstate.Plane, l localstate.Link) (localstate.Dispute, bool) {
@@ -74,7 +74,7 @@ func recordedDispute(p *localstate.Plane, l localstate.Link) (localstate.Dispute
 	return d, d.Linked == l.Machine
 }
 
-func disputed(p *localstate.Plane, name string, d localstate.Dispute) *fault.Error {
+func nameDisputeError(p *localstate.Plane, name string, d localstate.Dispute) *fault.Error {
 	hint := "use the ID; to accept the plane's names, link the machines again:"
 	links, _ := p.Links().All()
 	for _, l := range links {
@@ -92,10 +92,10 @@ func disputed(p *localstate.Plane, name string, d localstate.Dispute) *fault.Err
 		WithHint("%s", hint)
 }
 
-// CheckRecorded returns an error if a dispute about the link's name is recorded. It does not ask the plane.
-func CheckRecorded(p *localstate.Plane, l localstate.Link) error {
+// CheckRecordedDispute returns an error if a dispute about the link's name is recorded. It does not ask the plane.
+func CheckRecordedDispute(p *localstate.Plane, l localstate.Link) error {
 	if d, recorded := recordedDispute(p, l); recorded {
-		return disputed(p, l.Name, d)
+		return nameDisputeError(p, l.Name, d)
 	}
 	return nil
 }

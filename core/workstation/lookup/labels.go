@@ -21,13 +21,13 @@ func MatchLabels(selector string) (func(labels map[string]string) bool, error) {
 	return s.Match, err
 }
 
-// dispute returns an error if a machine has signed labels, and the plane contradicts one that the selector uses.
-func dispute(s wire.LabelSelector, m wire.Machine, signed map[string]string) error {
+// checkLabelsAgree returns an error if a machine has signed labels, and the plane contradicts one that the selector uses.
+func checkLabelsAgree(s wire.LabelSelector, m wire.Machine, signed map[string]string) error {
 	if len(signed) == 0 {
 		return nil
 	}
 	for _, key := range s.Keys() {
-		atPlane, inEntry := labelWord(m.Labels, key), labelWord(signed, key)
+		atPlane, inEntry := formatLabel(m.Labels, key), formatLabel(signed, key)
 		if atPlane != inEntry {
 			return fault.New(fault.Refused, "label_disputed", "left out: the plane has %s, but the team's directory has %s", printable.Line(atPlane), inEntry).
 				WithHint("update your checkout of the team's directory; if they still differ, fleet overview shows both ways to resolve the conflict")
@@ -36,7 +36,7 @@ func dispute(s wire.LabelSelector, m wire.Machine, signed map[string]string) err
 	return nil
 }
 
-func labelWord(labels map[string]string, key string) string {
+func formatLabel(labels map[string]string, key string) string {
 	if value, has := labels[key]; has {
 		return key + "=" + value
 	}
@@ -49,7 +49,7 @@ func labelWord(labels map[string]string, key string) string {
 func CheckedMatches(
 	ctx context.Context, p *localstate.Plane, client *planeclient.Client, f wire.MachineFilter,
 ) (list []wire.MachineSortKey, leftOut map[string]error, err error) {
-	signed, err := p.Entries().SignedLabels()
+	signed, err := p.TeamEntries().SignedLabels()
 	if err != nil {
 		return nil, nil, err
 	}
@@ -114,13 +114,13 @@ func compareMatches(
 		if !selector.Match(m.Labels) && (own == nil || !selector.Match(own)) {
 			return nil
 		}
-		if len(list) == maxChecked {
-			return fault.Usagef("the selector matches more than %d machines", maxChecked)
+		if len(list) == maxMatches {
+			return fault.Usagef("the selector matches more than %d machines", maxMatches)
 		}
 
 		sortKey := wire.MachineSortKey{Name: strings.Clone(m.Name), ID: strings.Clone(m.ID)} // clone, so that the strings do not keep the whole row in memory
 		list = append(list, sortKey)
-		if err := dispute(selector, m, own); err != nil {
+		if err := checkLabelsAgree(selector, m, own); err != nil {
 			leftOut[sortKey.ID] = err
 		}
 
@@ -130,13 +130,13 @@ func compareMatches(
 	return list, leftOut, err
 }
 
-// maxChecked limits the result of CheckedMatches.
-const maxChecked = 1 << 20
+// maxMatches limits the result of CheckedMatches.
+const maxMatches = 1 << 20
 
-// LeaveOutUnmatched sets Machine.LeftOut on each machine whose signed labels do not match the selector. Use it for
+// SkipUnmatched sets Machine.SkipErr on each machine whose signed labels do not match the selector. Use it for
 // machines that the plane selected earlier, without the check in CheckedMatches.
-func LeaveOutUnmatched(p *localstate.Plane, text string, machines []*Machine) error {
-	signed, err := p.Entries().SignedLabels()
+func SkipUnmatched(p *localstate.Plane, text string, machines []*Machine) error {
+	signed, err := p.TeamEntries().SignedLabels()
 	if err != nil || len(signed) == 0 {
 		return err
 	}
@@ -148,7 +148,7 @@ func LeaveOutUnmatched(p *localstate.Plane, text string, machines []*Machine) er
 
 	for _, m := range machines {
 		if own := signed[m.ID]; own != nil && !selector.Match(own) {
-			m.LeftOut = fault.New(fault.Refused, "label_disputed",
+			m.SkipErr = fault.New(fault.Refused, "label_disputed",
 				"left out: the machine's labels in the team's directory do not match %s", printable.Shell(text))
 		}
 	}

@@ -79,9 +79,9 @@ func TestSelectionSkipsMachineWithDisputedLabel(t *testing.T) { // R48
 			t.Errorf("%s: got %v, left out %v, error %v; want disputed %t", name, list, leftOut, err, c.disputed)
 		}
 		retried := &Machine{ID: m.ID}
-		err = LeaveOutUnmatched(p, "ring=beta", []*Machine{retried})
-		if err != nil || hasCode(retried.LeftOut, "label_disputed") != c.skippedOnRetry {
-			t.Errorf("%s: retry: got %v, error %v; want skipped %t", name, retried.LeftOut, err, c.skippedOnRetry)
+		err = SkipUnmatched(p, "ring=beta", []*Machine{retried})
+		if err != nil || hasCode(retried.SkipErr, "label_disputed") != c.skippedOnRetry {
+			t.Errorf("%s: retry: got %v, error %v; want skipped %t", name, retried.SkipErr, err, c.skippedOnRetry)
 		}
 	}
 }
@@ -98,7 +98,7 @@ func TestSwappedNameRequiresMachineID(t *testing.T) { // R37
 		for i, err := range []error{
 			CheckPlaneName(t.Context(), p, client, "web", m),
 			CheckLinkName(t.Context(), p, client, link),
-			CheckRecorded(p, link),
+			CheckRecordedDispute(p, link),
 		} {
 			if hasCode(err, "ambiguous") != swapped {
 				t.Errorf("check %d, swapped %t: got %v", i, swapped, err)

@@ -15,24 +15,24 @@ type Machine struct {
 	ID, Name string
 	// Link holds the SSH destination. It is nil if there is no link on this workstation.
 	Link *localstate.Link
-	// LeftOut, if set, says why the command must do nothing on the machine. The machine counts as failed.
-	LeftOut error
+	// SkipErr, if set, says why the command must do nothing on the machine. The machine counts as failed.
+	SkipErr error
 	// Relayed means that the command will use a relayed connection, because the machine has no link.
 	Relayed bool
 	// Unjoined means that the machine was looked up by name, and has not used its admission yet.
 	Unjoined bool
 }
 
-// Label returns the machine's printable name, or its ID if it has no name.
-func (m Machine) Label() string {
+// DisplayName returns the machine's printable name, or its ID if it has no name.
+func (m Machine) DisplayName() string {
 	if m.Name == "" {
 		return printable.Line(m.ID)
 	}
 	return printable.Line(m.Name)
 }
 
-// About adds this machine's ID and name to a JSON document. See phrase.WithMachineRef.
-func (m Machine) About(doc any) any { return phrase.WithMachineRef(m.ID, m.Name, doc) }
+// AnnotateJSON adds this machine's ID and name to a JSON document. See phrase.WithMachineRef.
+func (m Machine) AnnotateJSON(doc any) any { return phrase.WithMachineRef(m.ID, m.Name, doc) }
 
 // IDs returns the IDs of the machines.
 func IDs(machines []Machine) []string {

@@ -14,8 +14,8 @@ import (
 	"fleet.example/fleet/core/text/printable"
 )
 
-// CheckWord returns a usage error if the argument is not a well-formed machine name or ID.
-func CheckWord(word string) error {
+// CheckNameOrID returns a usage error if the argument is not a well-formed machine name or ID.
+func CheckNameOrID(word string) error {
 	if !wire.IsMachineID(word) && wire.CheckName(word) != nil {
 		f := fault.Usagef("%q is not a machine ID or name: %s", printable.Line(word), wire.ErrName)
 		if _, err := wire.ParseSelector(word); err == nil && word != "" {
@@ -26,20 +26,22 @@ func CheckWord(word string) error {
 	return nil
 }
 
-// ErrRetired is the cause of AtPlane's error if the name belonged to a machine that was deleted or renamed. Such a name
+// ErrNameRetired is the cause of AtPlane's error if the name belonged to a machine that was deleted or renamed. Such a name
 // is never treated as a prefix: after the machine web is deleted, "web" does not select web-2.
-var ErrRetired = errors.New("the name is retired")
+var ErrNameRetired = errors.New("the name is retired")
 
 type exactKey struct{}
 
-// Exactly returns a context in which lookups require a machine's full name or ID, and do not accept a prefix.
-func Exactly(ctx context.Context) context.Context { return context.WithValue(ctx, exactKey{}, true) }
+// WithExactMatch returns a context in which lookups require a machine's full name or ID, and do not accept a prefix.
+func WithExactMatch(ctx context.Context) context.Context {
+	return context.WithValue(ctx, exactKey{}, true)
+}
 
-// IsExact reports whether ctx comes from Exactly.
+// IsExact reports whether ctx comes from WithExactMatch.
 func IsExact(ctx context.Context) bool { return ctx.Value(exactKey{}) != nil }
 
 // AtPlane looks up a machine at the plane by ID or name. A unique prefix also matches, unless "exact" is set or ctx
-// comes from Exactly.
+// comes from WithExactMatch.
 func AtPlane(ctx context.Context, p *planeclient.Client, word string, exact bool) (wire.Machine, error) {
 	exact = exact || IsExact(ctx)
 	if m, ok := fromBatch(ctx, p, word, exact); ok {
@@ -51,7 +53,7 @@ func AtPlane(ctx context.Context, p *planeclient.Client, word string, exact bool
 		return p.Machine(ctx, word)
 	}
 
-	if err := CheckWord(word); err != nil {
+	if err := CheckNameOrID(word); err != nil {
 		return none, err
 	}
 
@@ -62,7 +64,7 @@ func AtPlane(ctx context.Context, p *planeclient.Client, word string, exact bool
 
 	var fit []wire.Machine
 	for _, m := range found.Machines {
-		if standsFor(word, m, exact) {
+		if matchesMachine(word, m, exact) {
 			fit = append(fit, m)
 		}
 	}
@@ -71,12 +73,12 @@ func AtPlane(ctx context.Context, p *planeclient.Client, word string, exact bool
 	case len(fit) == 1 && found.MoreMatches == 0:
 		return fit[0], nil
 	case found.NameRetired:
-		f := NoMachine(word, nil).WithHint("the machine with this name was deleted or renamed; fleet ls lists the machines")
-		f.Err = ErrRetired
+		f := NotFoundError(word, nil).WithHint("the machine with this name was deleted or renamed; fleet ls lists the machines")
+		f.Err = ErrNameRetired
 		return none, f
 	case len(fit) == 0:
-		err := NoMachine(word, found.SimilarNames)
-		if exact && slices.ContainsFunc(found.Machines, func(m wire.Machine) bool { return standsFor(word, m, false) }) {
+		err := NotFoundError(word, found.SimilarNames)
+		if exact && slices.ContainsFunc(found.Machines, func(m wire.Machine) bool { return matchesMachine(word, m, false) }) {
 			err = err.WithHint("this command does not accept an abbreviated name; use the exact name or the ID")
 		}
 		return none, err
@@ -94,9 +96,9 @@ func AtPlane(ctx context.Context, p *planeclient.Client, word string, exact bool
 	return none, fault.New(fault.Usage, "ambiguous", "%q matches %d machines: %s", word, len(fit)+found.MoreMatches, strings.Join(names, ", "))
 }
 
-// NoMachine returns the error for a name or ID that matches no machine. "similar" holds the plane's
+// NotFoundError returns the error for a name or ID that matches no machine. "similar" holds the plane's
 // suggestions.
-func NoMachine(word string, similar []string) *fault.Error {
+func NotFoundError(word string, similar []string) *fault.Error {
 	return fault.New(fault.NotFound, wire.CodeNotFound, "no machine %q", word).WithHint("%s", DidYouMean(word, similar, "fleet ls lists the machines"))
 }
 
@@ -113,9 +115,9 @@ func DidYouMean(word string, names []string, then string) string {
 	return strings.TrimSpace("did you mean " + strings.Join(similar, " or ") + "?\n" + then)
 }
 
-// standsFor reports whether a word is a machine's name or ID or, unless "exact" is set, an accepted abbreviation. The
+// matchesMachine reports whether a word is a machine's name or ID or, unless "exact" is set, an accepted abbreviation. The
 // plane returns all prefix matches, which is more than fleet accepts.
-func standsFor(word string, m wire.Machine, exact bool) bool {
+func matchesMachine(word string, m wire.Machine, exact bool) bool {
 	if exact {
 		return m.ID == word || m.Name == word
 	}

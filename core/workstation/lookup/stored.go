@@ -12,27 +12,27 @@ import (
 	"fleet.example/fleet/core/workstation/localstate"
 )
 
-// Stored resolves a full name or ID to a machine that has a link or a stored relay (R56). It contacts no server. If
+// FromLocalState resolves a full name or ID to a machine that has a link or a stored relay (R56). It contacts no server. If
 // there is no such machine, the result has no ID.
 //
 // Links are renamed whenever the team's directory changes. A link's former name, or the name that a relay was opened
 // under, counts only until another machine takes it.
-func Stored(p *localstate.Plane, word string) (Machine, error) {
+func FromLocalState(p *localstate.Plane, word string) (Machine, error) {
 	l, found, err := p.Links().Find(word, true)
 	if err != nil {
 		return Machine{}, err
 	}
 	if found {
-		return OfLink(l), nil
+		return FromLink(l), nil
 	}
 
-	if l, found := p.Links().FormerlyNamed(word); found && p.Membership().FollowsDepot() && !isTaken(p, word) {
-		return OfLink(l), nil
+	if l, found := p.Links().FindByFormerName(word); found && p.Membership().SyncsThroughDepot() && !isNameTaken(p, word) {
+		return FromLink(l), nil
 	}
 
 	var current, former []Machine
 	for _, relay := range p.Relays().All() {
-		name, err := p.Machines().Name(relay.Machine)
+		name, err := p.MachineKeys().Name(relay.Machine)
 		if err != nil {
 			return Machine{}, err
 		}
@@ -48,42 +48,42 @@ func Stored(p *localstate.Plane, word string) (Machine, error) {
 	switch {
 	case len(current) == 1:
 		return current[0], nil
-	case len(current) == 0 && len(former) == 1 && !isTaken(p, word):
+	case len(current) == 0 && len(former) == 1 && !isNameTaken(p, word):
 		return former[0], nil
 	}
 
 	return Machine{}, nil
 }
 
-func isTaken(p *localstate.Plane, name string) bool {
-	_, found, err := p.Machines().FindWithAudienceKey(name)
+func isNameTaken(p *localstate.Plane, name string) bool {
+	_, found, err := p.MachineKeys().FindWithAudienceKey(name)
 	return found || err != nil
 }
 
-// OfLink returns the machine that a link leads to.
-func OfLink(l localstate.Link) Machine {
+// FromLink returns the machine that a link leads to.
+func FromLink(l localstate.Link) Machine {
 	return Machine{ID: l.Machine, Name: l.Name, Link: &l}
 }
 
 // CheckSignedName returns an error if the plane resolved "word" to the machine atPlane, but the team's directory gives
 // that name to another. It does nothing for a team that uses git, whose directory may simply be out of date.
 func CheckSignedName(p *localstate.Plane, word, atPlane string) error {
-	if !p.Membership().FollowsDepot() {
+	if !p.Membership().SyncsThroughDepot() {
 		return nil
 	}
 
-	holders, err := p.Entries().Named(word)
+	holders, err := p.TeamEntries().IDsWithName(word)
 	if err != nil || len(holders) == 0 || slices.Contains(holders, atPlane) {
 		return err
 	}
 
-	return disputed(p, word, localstate.Dispute{Linked: holders[0], AtPlane: atPlane})
+	return nameDisputeError(p, word, localstate.Dispute{Linked: holders[0], AtPlane: atPlane})
 }
 
 // predecessors returns the current names of the machines that were replaced by the one with this name. It is meant for
 // hints, so it ignores unreadable state.
 func predecessors(p *localstate.Plane, name string) (names []string) {
-	entries, _ := p.Entries().All()
+	entries, _ := p.TeamEntries().All()
 	for _, e := range entries {
 		if name != "" && e.Labels[naming.ReplacedLabel] == name {
 			names = append(names, cmp.Or(e.Name, e.ID))
@@ -92,7 +92,7 @@ func predecessors(p *localstate.Plane, name string) (names []string) {
 
 	links, _ := p.Links().All()
 	for _, relay := range p.Relays().All() {
-		current, _ := p.Machines().Name(relay.Machine)
+		current, _ := p.MachineKeys().Name(relay.Machine)
 		links = append(links, localstate.Link{Machine: relay.Machine, Name: current})
 	}
 	for _, l := range links { // without a team, only the name shows the replacement
@@ -105,8 +105,8 @@ func predecessors(p *localstate.Plane, name string) (names []string) {
 	return slices.Compact(names)
 }
 
-// NamePredecessors extends an error about an unreachable machine, in case the user meant a machine that it replaced.
-func NamePredecessors(p *localstate.Plane, name string, f *fault.Error) *fault.Error {
+// WithPredecessorHint extends an error about an unreachable machine, in case the user meant a machine that it replaced.
+func WithPredecessorHint(p *localstate.Plane, name string, f *fault.Error) *fault.Error {
 	var hint strings.Builder
 	for _, old := range predecessors(p, name) {
 		fmt.Fprintf(&hint, "the old %s is now named %s\n", printable.Line(name), printable.Line(old))

@@ -38,14 +38,14 @@ func TestRelayIsFoundByCurrentName(t *testing.T) { // R56
 			defer unlock()
 
 			err = errors.Join(
-				p.Relays().Keep(&localstate.Relay{Machine: old, Until: time.Now().Add(time.Hour), Pass: wire.RelayPass{Name: "kiosk"}}),
-				p.Machines().KeepAudienceKey(old, localstate.AudienceKey{Name: c.oldName}),
-				p.Machines().KeepAudienceKey(next, localstate.AudienceKey{Name: c.nextName}))
+				p.Relays().Save(&localstate.Relay{Machine: old, Until: time.Now().Add(time.Hour), Pass: wire.RelayPass{Name: "kiosk"}}),
+				p.MachineKeys().SaveAudienceKey(old, localstate.AudienceKey{Name: c.oldName}),
+				p.MachineKeys().SaveAudienceKey(next, localstate.AudienceKey{Name: c.nextName}))
 			if err != nil {
 				t.Fatal(err)
 			}
 
-			if got, err := Stored(p, c.word); err != nil || got.ID != c.want {
+			if got, err := FromLocalState(p, c.word); err != nil || got.ID != c.want {
 				t.Errorf("got %q and %v, want %q", got.ID, err, c.want)
 			}
 		})

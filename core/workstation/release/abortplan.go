@@ -17,63 +17,63 @@ import (
 // planAbort plans a rollback that stops the bad version's rollout, and sends orders only to the machines that may have
 // started it. More machines can start before the plan is applied, so it checks again after stopping the rollout.
 func (s *Snapshot) planAbort(ctx context.Context, r *history.Release, rollback planner.Rollback, window orderspec.Window) (*Plan, error) {
-	planned := planner.ToRollBack(r, rollback)
-	orders, err := s.planReturnOf(ctx, r, rollback, window, planned)
+	planned := planner.MachinesToRollBack(r, rollback)
+	orders, err := s.planRepublishFor(ctx, r, rollback, window, planned)
 	if err != nil {
 		return nil, err
 	}
 
 	plan := &Plan{Preview: orders.Preview}
 	plan.AddAbort(r, rollback)
-	plan.apply = func(ctx context.Context) (Sent, error) {
+	plan.apply = func(ctx context.Context) (SentBatch, error) {
 		if err := s.stopRollout(ctx, r, rollback); err != nil {
-			return Sent{}, err
+			return SentBatch{}, err
 		}
 		if err := s.rereadOrders(ctx, r); err != nil {
-			return Sent{}, err
+			return SentBatch{}, err
 		}
 
-		late := history.Filter(planner.ToRollBack(r, rollback), func(m *history.Machine) bool { return !slices.Contains(planned, m) })
+		late := history.Filter(planner.MachinesToRollBack(r, rollback), func(m *history.Machine) bool { return !slices.Contains(planned, m) })
 		if len(late) == 0 {
 			return orders.Apply(ctx)
 		}
 
 		s.client.Progress.Notef("fleet: these machines just started installing %s and will also be rolled back: %s",
 			rollback.From.Mark(), phrase.JoinNames(history.NamesOf(late)))
-		more, err := s.planReturnOf(ctx, r, rollback, window, slices.Concat(planned, late))
+		more, err := s.planRepublishFor(ctx, r, rollback, window, slices.Concat(planned, late))
 		if err != nil {
-			return Sent{}, err
+			return SentBatch{}, err
 		}
 
 		return more.Apply(ctx)
 	}
 
-	return plan.listingOnError(r.MachinesOf(rollback.For)), nil
+	return plan.withTargetsOnError(r.MachinesOf(rollback.Selection)), nil
 }
 
-// planAbortAndReturn stops the bad version's rollout as planAbort does, but sends orders to all the selected machines.
-func (s *Snapshot) planAbortAndReturn(ctx context.Context, r *history.Release, rollback planner.Rollback, window orderspec.Window) (*Plan, error) {
-	plan, err := s.planReturn(ctx, r, rollback, window)
+// planAbortAndRepublish stops the bad version's rollout as planAbort does, but sends orders to all the selected machines.
+func (s *Snapshot) planAbortAndRepublish(ctx context.Context, r *history.Release, rollback planner.Rollback, window orderspec.Window) (*Plan, error) {
+	plan, err := s.planRepublish(ctx, r, rollback, window)
 	if err != nil {
 		return nil, err
 	}
 
 	publish := plan.apply
-	plan.apply = func(ctx context.Context) (Sent, error) {
+	plan.apply = func(ctx context.Context) (SentBatch, error) {
 		if err := s.stopRollout(ctx, r, rollback); err != nil {
-			return Sent{}, err
+			return SentBatch{}, err
 		}
 		return publish(ctx)
 	}
 
-	return plan.listingOnError(r.MachinesOf(rollback.For)), nil
+	return plan.withTargetsOnError(r.MachinesOf(rollback.Selection)), nil
 }
 
-// listingOnError makes Apply return the machines as not begun if it fails before it has sent their orders. The rollout
+// withTargetsOnError makes Apply return the machines as not begun if it fails before it has sent their orders. The rollout
 // may have been stopped by then, so the command owes a document (R59).
-func (p *Plan) listingOnError(machines []*history.Machine) *Plan {
+func (p *Plan) withTargetsOnError(machines []*history.Machine) *Plan {
 	apply := p.apply
-	p.apply = func(ctx context.Context) (Sent, error) {
+	p.apply = func(ctx context.Context) (SentBatch, error) {
 		sent, err := apply(ctx)
 		if err != nil && len(sent.Targets) == 0 {
 			notBegun := fault.New(fault.NotYet, wire.StatusNotBegun, "not begun: %s", fault.Of(err).Msg)
@@ -86,8 +86,8 @@ func (p *Plan) listingOnError(machines []*history.Machine) *Plan {
 	return p
 }
 
-// planReturnOf is planReturn for some of the rollback's machines.
-func (s *Snapshot) planReturnOf(
+// planRepublishFor is planRepublish for some of the rollback's machines.
+func (s *Snapshot) planRepublishFor(
 	ctx context.Context,
 	r *history.Release,
 	rollback planner.Rollback,
@@ -97,16 +97,16 @@ func (s *Snapshot) planReturnOf(
 	if len(machines) == 0 {
 		return emptyPlan(rollback.To.Mark()), nil
 	}
-	return s.planReturn(ctx, r, rollback.LimitedTo(r, machines), window)
+	return s.planRepublish(ctx, r, rollback.LimitedTo(r, machines), window)
 }
 
 // stopRollout keeps the rollback's machines from starting the bad version, by cancelling their waiting orders. If the
 // rollback covers all of the version's machines, or the version has already failed or been cancelled, it first calls
-// endVersion.
+// abortVersion.
 func (s *Snapshot) stopRollout(ctx context.Context, r *history.Release, rollback planner.Rollback) error {
 	bad := rollback.From
-	if verdict, ends := rollback.EndsVersion(r); ends {
-		if err := s.endVersion(ctx, r, bad, verdict); err != nil {
+	if verdict, ends := rollback.AbortVerdict(r); ends {
+		if err := s.abortVersion(ctx, r, bad, verdict); err != nil {
 			return err
 		}
 		if err := s.rereadOrders(ctx, r); err != nil {
@@ -114,8 +114,8 @@ func (s *Snapshot) stopRollout(ctx context.Context, r *history.Release, rollback
 		}
 	}
 
-	for _, m := range r.MachinesOf(rollback.For) {
-		if err := s.withdraw(ctx, m, planner.WaitingForVersion(m, bad)...); err != nil {
+	for _, m := range r.MachinesOf(rollback.Selection) {
+		if err := s.cancelOutdatedOrders(ctx, m, planner.WaitingOrdersFor(m, bad)...); err != nil {
 			return err
 		}
 	}
@@ -123,8 +123,8 @@ func (s *Snapshot) stopRollout(ctx context.Context, r *history.Release, rollback
 	return nil
 }
 
-// endVersion stores the verdict that marks a version as aborted, and cancels its batch if that is still running.
-func (s *Snapshot) endVersion(ctx context.Context, r *history.Release, bad *history.Revision, verdict history.VerdictDoc) error {
+// abortVersion stores the verdict that marks a version as aborted, and cancels its batch if that is still running.
+func (s *Snapshot) abortVersion(ctx context.Context, r *history.Release, bad *history.Revision, verdict history.VerdictDoc) error {
 	if !bad.IsAborted() {
 		if err := s.shelf.SignVerdict(ctx, r, bad, verdict); err != nil {
 			return err

@@ -15,7 +15,7 @@ import (
 // This file lets a full member accept that the depot has lost revisions, for example after a restore. The member signs
 // an index that omits them. Its number is the current time, so it also covers lost revisions that only a colleague or
 // an offline machine has seen. The release then continues from what the depot has, and a machine keeps a lost version
-// or per-machine file until it gets a later one (planner/keptloss.go).
+// or per-machine file until it gets a later one (planner/lostversion.go).
 //
 // A team that is not upgraded may use programs that ignore indexes, so it can close a gap only with fleet run
 // --accept-gap.
@@ -65,7 +65,7 @@ func (s *Snapshot) acceptGap(ctx context.Context, r *history.Release) error {
 
 // acceptLoss closes the gaps whose numbers are at least "from".
 func (s *Snapshot) acceptLoss(ctx context.Context, r *history.Release, from int64) error {
-	if err := cmp.Or(s.shelf.RequireFull(r, "--accept-gap"), s.shelf.CheckMaySeal(ctx)); err != nil { // an outdated member list can also cause a gap
+	if err := cmp.Or(s.shelf.RequireFullKey(r, "--accept-gap"), s.shelf.CheckMaySeal(ctx)); err != nil { // an outdated member list can also cause a gap
 		return err
 	}
 
@@ -73,7 +73,7 @@ func (s *Snapshot) acceptLoss(ctx context.Context, r *history.Release, from int6
 		s.client.Progress.Notef("%s", line)
 	}
 
-	index := r.IndexWithoutGaps(s.shelf.Header(history.KindIndex, r.Name, r.NextNumber(time.Now())), from)
+	index := r.IndexWithoutGaps(s.shelf.NewHeader(history.KindIndex, r.Name, r.NextNumber(time.Now())), from)
 	if !s.client.DryRun {
 		if err := storage.WriteDocument(ctx, s.shelf, r, index, "that "+r.Name+" continues from the versions in the depot"); err != nil {
 			return err
@@ -81,6 +81,6 @@ func (s *Snapshot) acceptLoss(ctx context.Context, r *history.Release, from int6
 	}
 
 	r.Indexes = append(r.Indexes, index)
-	r.Gaps = slices.DeleteFunc(r.Gaps, func(g history.Gap) bool { return r.WasRemoved(g.Number) })
+	r.Gaps = slices.DeleteFunc(r.Gaps, func(g history.Gap) bool { return r.WasPrunedOrLost(g.Number) })
 	return nil
 }

@@ -12,19 +12,19 @@ import (
 	"fleet.example/fleet/core/workstation/release/planner"
 )
 
-// prepareAgain restricts a Sync to the machines of --again. With --each, it also stores their new per-machine files.
-func (s *Snapshot) prepareAgain(ctx context.Context, r *history.Release, opts *Sync) error {
-	machines, err := planner.ChooseAgain(r, *opts.Again, opts.Each != "")
+// prepareReinstall restricts a Sync to the machines of --again. With --each, it also stores their new per-machine files.
+func (s *Snapshot) prepareReinstall(ctx context.Context, r *history.Release, opts *SyncOptions) error {
+	machines, err := planner.ChooseReinstalls(r, *opts.Reinstall, opts.Each != "")
 	if err != nil {
 		return err
 	}
 
-	opts.Only = map[string]bool{}
+	opts.OnlyMachines = map[string]bool{}
 	for _, m := range machines {
-		opts.Only[m.ID] = true
+		opts.OnlyMachines[m.ID] = true
 	}
 
-	if err := opts.confirm(planner.New(r, opts.Request).WindowDoubts()...); err != nil {
+	if err := opts.confirm(planner.New(r, opts.SyncRequest).WindowConfirmWarnings()...); err != nil {
 		return err
 	}
 
@@ -35,9 +35,9 @@ func (s *Snapshot) prepareAgain(ctx context.Context, r *history.Release, opts *S
 	}
 
 	for _, m := range machines {
-		if m.Lost {
+		if m.RunsLostVersion {
 			s.client.Progress.Notef("%s will not get its per-machine file until its next version, because the depot has lost %s",
-				m.DisplayName(), phrase.Sanitize(m.Has.String()))
+				m.DisplayName(), phrase.Sanitize(m.InstalledVersion.String()))
 		}
 	}
 
@@ -46,7 +46,7 @@ func (s *Snapshot) prepareAgain(ctx context.Context, r *history.Release, opts *S
 
 // replaceEntries stores new per-machine files for these machines. It records them as a revision of the release. If the
 // depot later hides them, fleet then sees a gap, instead of sending the old secrets again.
-func (s *Snapshot) replaceEntries(ctx context.Context, r *history.Release, machines []planner.MachineState, opts Sync) error {
+func (s *Snapshot) replaceEntries(ctx context.Context, r *history.Release, machines []planner.MachineState, opts SyncOptions) error {
 	sets := s.sender.setsOf(ctx, r)
 	archives := map[string][]byte{}
 	var changes planner.EntryChanges
@@ -57,7 +57,7 @@ func (s *Snapshot) replaceEntries(ctx context.Context, r *history.Release, machi
 			return planner.ErrNoEntries(m.Target)
 		}
 
-		name, err := opts.Each.Choose(m.Name, m.Labels)
+		name, err := opts.Each.ChooseFile(m.Name, m.Labels)
 		if err == nil {
 			archives[name], err = opts.Each.Archive(name, machines[0].Target.EachName)
 		}
@@ -65,20 +65,20 @@ func (s *Snapshot) replaceEntries(ctx context.Context, r *history.Release, machi
 			return fmt.Errorf("%s: %w", m.DisplayName(), err)
 		}
 
-		if changes.Replaces(r, sets, m, planner.NamedEntry{Name: name, Archive: archives[name]}) {
+		if changes.AddIfReplaced(r, sets, m, planner.NamedEntry{Name: name, Archive: archives[name]}) {
 			changed = append(changed, m.Name)
 		} else { // store it anyway, because the machine's file may differ from the depot's
 			same = append(same, m.Name)
 		}
 	}
 
-	if doubt := changes.Doubt(); doubt != "" {
+	if doubt := changes.ConfirmWarning(); doubt != "" {
 		if err := opts.confirm(doubt); err != nil {
 			return err
 		}
 	}
 
-	content, partial := planner.Replace(r, machines, archives)
+	content, partial := planner.NewEntryReplacement(r, machines, archives)
 	for _, label := range partial {
 		s.client.Progress.Notef("fleet: the other machines with %s keep the previous per-machine file; to update all of them, use --again %[1]s", label)
 	}
@@ -92,24 +92,24 @@ func (s *Snapshot) replaceEntries(ctx context.Context, r *history.Release, machi
 		verb = "would replace"
 	}
 
-	s.noteEntries(r, verb, changed, same)
+	s.printEntryChanges(r, verb, changed, same)
 	return nil
 }
 
 // storeNewEntries adds a revision that only replaces per-machine files. A dry run adds it in memory only.
-func (s *Snapshot) storeNewEntries(ctx context.Context, r *history.Release, content planner.Replacement) error {
-	revision, err := s.sender.newVersion(ctx, r, content.Like.Version, content.Body())
+func (s *Snapshot) storeNewEntries(ctx context.Context, r *history.Release, content planner.EntryReplacement) error {
+	revision, err := s.sender.newVersion(ctx, r, content.Template.Version, content.Body())
 	if err != nil {
 		return err
 	}
 
-	content.Complete(r, revision)
+	content.FillRevision(r, revision)
 	set := s.sender.entriesOf(r, revision)
 	for name, archive := range content.Archives {
-		set.Added[name] = history.Entry{Archive: archive, Digest: rand.Text()}
+		set.NewEntries[name] = history.Entry{Archive: archive, Digest: rand.Text()}
 	}
 
-	set.ByName = maps.Clone(set.Added)
+	set.ByName = maps.Clone(set.NewEntries)
 	if s.client.DryRun {
 		r.Revisions = slices.Insert(r.Revisions, 0, revision)
 		return nil
@@ -122,7 +122,7 @@ func (s *Snapshot) storeNewEntries(ctx context.Context, r *history.Release, cont
 	return s.sender.storeDocument(ctx, r, revision)
 }
 
-func (s *Snapshot) noteEntries(r *history.Release, verb string, changed, same []string) {
+func (s *Snapshot) printEntryChanges(r *history.Release, verb string, changed, same []string) {
 	if len(changed) > 0 {
 		s.client.Progress.Notef("%s the per-machine files for %s in %s", verb, phrase.JoinNames(changed), r.Name)
 	}

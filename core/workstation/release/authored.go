@@ -7,24 +7,24 @@ import (
 	"fleet.example/fleet/core/workstation/release/history"
 )
 
-// WorkOf is history.Release.WorkOf for all releases.
-func (s *Snapshot) WorkOf(keys ...string) (list []history.Authored) {
+// VersionsDependingOn is history.Release.VersionsDependingOn for all releases.
+func (s *Snapshot) VersionsDependingOn(keys ...string) (list []history.KeyDependency) {
 	for _, r := range s.releases {
-		list = append(list, r.WorkOf(keys)...)
+		list = append(list, r.VersionsDependingOn(keys)...)
 	}
 	return list
 }
 
-// KeepGood makes the caller the author of the good versions that depend on these keys, so that removing the keys does
+// AdoptGoodVersions makes the caller the author of the good versions that depend on these keys, so that removing the keys does
 // not put those versions on hold. It works before or after the removal. It skips a version whose command its author was
 // never allowed to run.
-func (s *Snapshot) KeepGood(ctx context.Context, keys ...string) (steps []Step, failed error) {
+func (s *Snapshot) AdoptGoodVersions(ctx context.Context, keys ...string) (steps []SyncResult, failed error) {
 	for _, r := range s.releases {
-		revisions := r.GoodWorkOf(keys)
+		revisions := r.AdoptableRevisions(keys)
 		if len(revisions) == 0 {
 			continue
 		}
-		var done []Step
+		var done []SyncResult
 		err := cmp.Or(s.requireAdmin(r), r.CheckComplete())
 		if err == nil {
 			done, err = s.adopt(ctx, r, revisions, keys)

@@ -9,43 +9,43 @@ import (
 	"fleet.example/fleet/core/workstation/release/planner"
 )
 
-// PlanBack plans a rollback from planner.ChooseRollback. The user's --window applies only to the orders sent now, and
+// PlanRollback plans a rollback from planner.ChooseRollback. The user's --window applies only to the orders sent now, and
 // is not stored for machines that catch up later.
-func (s *Snapshot) PlanBack(ctx context.Context, r *history.Release, rollback planner.Rollback, window orderspec.Window) (plan *Plan, err error) {
-	if err := s.beginBack(r); err != nil {
+func (s *Snapshot) PlanRollback(ctx context.Context, r *history.Release, rollback planner.Rollback, window orderspec.Window) (plan *Plan, err error) {
+	if err := s.beginRollback(r); err != nil {
 		return nil, err
 	}
 
 	switch rollback.Method(r) {
-	case planner.AbortsAndReturns:
-		plan, err = s.planAbortAndReturn(ctx, r, rollback, window)
-	case planner.Aborts:
+	case planner.MethodAbortAndRepublish:
+		plan, err = s.planAbortAndRepublish(ctx, r, rollback, window)
+	case planner.MethodAbort:
 		plan, err = s.planAbort(ctx, r, rollback, window)
-	case planner.Returns:
-		plan, err = s.planReturn(ctx, r, rollback, window)
+	case planner.MethodRepublish:
+		plan, err = s.planRepublish(ctx, r, rollback, window)
 	}
 	if err != nil {
 		return nil, err
 	}
 
-	plan.AddDoubt(rollback.Doubt(r, &plan.Preview))
-	plan.AddOthers(r)
+	plan.AddConfirmWarning(rollback.ConfirmWarning(r, &plan.Preview))
+	plan.AddUnselected(r)
 	return plan, nil
 }
 
-func (s *Snapshot) beginBack(r *history.Release) error {
+func (s *Snapshot) beginRollback(r *history.Release) error {
 	s.client.Urgent = true
-	return s.shelf.RequireFull(r, "fleet release back")
+	return s.shelf.RequireFullKey(r, "fleet release back")
 }
 
-// planReturn plans to publish the earlier version under a new number.
-func (s *Snapshot) planReturn(ctx context.Context, r *history.Release, rollback planner.Rollback, window orderspec.Window) (*Plan, error) {
+// planRepublish plans to publish the earlier version under a new number.
+func (s *Snapshot) planRepublish(ctx context.Context, r *history.Release, rollback planner.Rollback, window orderspec.Window) (*Plan, error) {
 	v, err := s.sender.newVersion(ctx, r, rollback.To.Version, rollback.Body())
 	if err != nil {
 		return nil, err
 	}
 
-	d := rollback.Complete(r, v)
+	d := rollback.FillRevision(r, v)
 	if err := s.sender.chooseWindow(r, d, window); err != nil {
 		return nil, err
 	}
@@ -55,14 +55,14 @@ func (s *Snapshot) planReturn(ctx context.Context, r *history.Release, rollback 
 		return nil, err
 	}
 
-	plan.Restores = rollback.To.Mark()
+	plan.RestoredVersion = rollback.To.Mark()
 	return plan, nil
 }
 
 // PlanNewWindow plans to send an unfinished rollback again with another window. d comes from planner.PendingRollback,
 // and its orders replace the waiting ones.
 func (s *Snapshot) PlanNewWindow(ctx context.Context, r *history.Release, d *planner.Delivery, window orderspec.Window) (*Plan, error) {
-	if err := cmp.Or(s.beginBack(r), s.sender.chooseWindow(r, d, window)); err != nil {
+	if err := cmp.Or(s.beginRollback(r), s.sender.chooseWindow(r, d, window)); err != nil {
 		return nil, err
 	}
 
@@ -73,16 +73,16 @@ func (s *Snapshot) PlanNewWindow(ctx context.Context, r *history.Release, d *pla
 
 	plan := &Plan{Preview: planner.Preview{Version: d.Version.Mark()}}
 	plan.addBatch(r, ready)
-	plan.AddOthers(r)
+	plan.AddUnselected(r)
 
-	plan.apply = func(ctx context.Context) (Sent, error) {
+	plan.apply = func(ctx context.Context) (SentBatch, error) {
 		ordered := map[string]bool{}
 		for _, po := range ready.orders.Pending {
 			ordered[po.ID] = po.Err == nil
 		}
 		for _, m := range history.Filter(d.Machines, func(m *history.Machine) bool { return ordered[m.ID] }) {
-			if err := s.withdraw(ctx, m, planner.WaitingForVersion(m, d.Version)...); err != nil {
-				return Sent{}, err
+			if err := s.cancelOutdatedOrders(ctx, m, planner.WaitingOrdersFor(m, d.Version)...); err != nil {
+				return SentBatch{}, err
 			}
 		}
 		return s.sender.send(ctx, r, ready)

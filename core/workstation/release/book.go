@@ -16,13 +16,13 @@ import (
 // Snapshot holds a team's releases, read from the depot and the plane when a command starts. Its methods ask
 // package planner what to do, and then sign and send the result. It is not safe for concurrent use.
 type Snapshot struct {
-	client   *batch.Client
-	shelf    *storage.Shelf
-	sender   *sender
-	releases []*history.Release // the oldest release first
-	named    bool               // the caller asked for these releases by name
-	usage    *depot.Usage       // see depotUsage
-	assumed  *wire.LabelRequest // see AssumeLabels
+	client             *batch.Client
+	shelf              *storage.Shelf
+	sender             *sender
+	releases           []*history.Release // the oldest release first
+	openedByName       bool               // the caller asked for these releases by name
+	cachedUsage        *depot.Usage       // see depotUsage
+	assumedLabelChange *wire.LabelRequest // see AssumeLabels
 }
 
 // checkSetUp returns an error unless the user has a team and a depot that support releases.
@@ -44,16 +44,16 @@ func Open(ctx context.Context, client *batch.Client, names ...string) (*Snapshot
 	return open(ctx, client, (*storage.Shelf).Read, names)
 }
 
-// OpenToList is like Open, but stays fast for a release with many unpruned revisions, because it may skip old ones. The
+// OpenForListing is like Open, but stays fast for a release with many unpruned revisions, because it may skip old ones. The
 // caller must therefore not sign or store anything.
-func OpenToList(ctx context.Context, client *batch.Client, names ...string) (*Snapshot, error) {
+func OpenForListing(ctx context.Context, client *batch.Client, names ...string) (*Snapshot, error) {
 	return open(ctx, client, (*storage.Shelf).ReadForListing, names)
 }
 
-// reader is a method of storage.Shelf that reads releases.
-type reader func(*storage.Shelf, context.Context, []string) ([]*history.Release, error)
+// readFunc is a method of storage.Shelf that reads releases.
+type readFunc func(*storage.Shelf, context.Context, []string) ([]*history.Release, error)
 
-func open(ctx context.Context, client *batch.Client, read reader, names []string) (*Snapshot, error) {
+func open(ctx context.Context, client *batch.Client, read readFunc, names []string) (*Snapshot, error) {
 	if err := checkSetUp(client); err != nil {
 		return nil, err
 	}
@@ -62,25 +62,25 @@ func open(ctx context.Context, client *batch.Client, read reader, names []string
 			return nil, fault.Usagef("%q: %w", name, err)
 		}
 	}
-	return openOn(ctx, storage.NewShelf(client), read, names)
+	return openFromShelf(ctx, storage.NewShelf(client), read, names)
 }
 
 // reopen reads one release again. It asks the plane and lists the depot as Open does, but reuses the documents that s
 // has already verified.
 func (s *Snapshot) reopen(ctx context.Context, name string) (*Snapshot, error) {
 	shelf := storage.NewShelf(s.client)
-	shelf.Memory = s.shelf.Memory
-	return openOn(ctx, shelf, (*storage.Shelf).Read, []string{name})
+	shelf.ReadCache = s.shelf.ReadCache
+	return openFromShelf(ctx, shelf, (*storage.Shelf).Read, []string{name})
 }
 
-func openOn(ctx context.Context, s *storage.Shelf, read reader, names []string) (*Snapshot, error) {
+func openFromShelf(ctx context.Context, s *storage.Shelf, read readFunc, names []string) (*Snapshot, error) {
 	client := s.Client
 	releases, err := read(s, ctx, names)
 	if err != nil {
 		return nil, err
 	}
-	storage.RememberNumbers(client, releases...)
-	return &Snapshot{client: client, shelf: s, sender: newSender(client, s), releases: releases, named: len(names) > 0}, nil
+	storage.SaveSeenRevisions(client, releases...)
+	return &Snapshot{client: client, shelf: s, sender: newSender(client, s), releases: releases, openedByName: len(names) > 0}, nil
 }
 
 // OpenIfAny is like Open, but returns nil, without contacting the plane, if the user has no releases.
@@ -95,7 +95,7 @@ func mayHaveReleases(ctx context.Context, client *batch.Client) bool {
 	if checkSetUp(client) != nil {
 		return false
 	}
-	if known, _, _ := storage.ReadNumbers(client); len(known) > 0 {
+	if known, _, _ := storage.ReadSeenRevisions(client); len(known) > 0 {
 		return true
 	}
 	items, _ := storage.NewShelf(client).Store.List(ctx, history.ShelfPrefix) // without known releases, ignore a depot that is down or too old
@@ -105,10 +105,10 @@ func mayHaveReleases(ctx context.Context, client *batch.Client) bool {
 // depotUsage returns how full the depot is, and caches the result for the other releases. It does not reuse a result
 // that says the depot is crowded, because pruning one release may have freed enough space.
 func (s *Snapshot) depotUsage(ctx context.Context) *depot.Usage {
-	if s.usage == nil || s.usage.IsNearlyFull() || slices.ContainsFunc(s.usage.Shares, depot.Share.IsNearlyFull) {
-		s.usage = s.client.DepotUsage(ctx)
+	if s.cachedUsage == nil || s.cachedUsage.IsNearlyFull() || slices.ContainsFunc(s.cachedUsage.Shares, depot.Share.IsNearlyFull) {
+		s.cachedUsage = s.client.DepotUsage(ctx)
 	}
-	return s.usage
+	return s.cachedUsage
 }
 
 // Release returns a release whose name Open was given. It has no versions if nobody has published it.
@@ -116,10 +116,10 @@ func (s *Snapshot) Release(name string) *history.Release {
 	return s.releases[slices.IndexFunc(s.releases, func(r *history.Release) bool { return r.Name == name })]
 }
 
-// checkNamed returns an error if Open was given a name that no release has.
-func (s *Snapshot) checkNamed() error {
+// checkNamedExist returns an error if Open was given a name that no release has.
+func (s *Snapshot) checkNamedExist() error {
 	for _, r := range s.releases {
-		if err := r.CheckExists(); err != nil && s.named {
+		if err := r.CheckExists(); err != nil && s.openedByName {
 			return err
 		}
 	}

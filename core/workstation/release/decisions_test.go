@@ -39,7 +39,7 @@ func snapshotOf(releases ...*history.Release) (*Snapshot, *notes) {
 }
 
 func TestListRejectsUnknownReleaseOnlyIfNamed(t *testing.T) {
-	lost := historytest.Plain()
+	lost := historytest.NewRelease()
 	lost.Gaps = []history.Gap{{Number: 1}}
 	for name, c := range map[string]struct {
 		release  *history.Release
@@ -47,40 +47,40 @@ func TestListRejectsUnknownReleaseOnlyIfNamed(t *testing.T) {
 		listed   int
 		wantCode string
 	}{
-		"it exists":               {release: historytest.Plain("v1 good"), named: true, listed: 1},
-		"it was never published":  {release: historytest.Plain(), named: true, wantCode: wire.CodeNotFound},
-		"it was removed":          {release: historytest.Plain("v1 good", "- good"), named: true, wantCode: wire.CodeNotFound},
-		"all are listed":          {release: historytest.Plain("v1 good", "- good")},
+		"it exists":               {release: historytest.NewRelease("v1 good"), named: true, listed: 1},
+		"it was never published":  {release: historytest.NewRelease(), named: true, wantCode: wire.CodeNotFound},
+		"it was removed":          {release: historytest.NewRelease("v1 good", "- good"), named: true, wantCode: wire.CodeNotFound},
+		"all are listed":          {release: historytest.NewRelease("v1 good", "- good")},
 		"the depot lost it whole": {release: lost, named: true, listed: 1},
 	} {
 		s, _ := snapshotOf(c.release)
-		s.named = c.named
+		s.openedByName = c.named
 		list, err := s.List()
 		if len(list) != c.listed || historytest.CodeOf(err) != c.wantCode {
 			t.Errorf("%s: List returns %d releases and %v, want %d and the code %q", name, len(list), err, c.listed, c.wantCode)
 		}
-		if err := s.checkNamed(); historytest.CodeOf(err) != c.wantCode {
+		if err := s.checkNamedExist(); historytest.CodeOf(err) != c.wantCode {
 			t.Errorf("%s: a sync returns %v, want the code %q", name, err, c.wantCode)
 		}
 	}
 }
 
 func TestStepFailsUnlessOnlyEntriesAreWithheld(t *testing.T) {
-	missed := func(codes ...string) (step Step) {
+	missed := func(codes ...string) (step SyncResult) {
 		for _, code := range codes {
-			step.Missed = append(step.Missed, planner.Miss{Error: wire.ErrorDetail{Code: code}})
+			step.Missed = append(step.Missed, planner.MissedMachine{Error: wire.ErrorDetail{Code: code}})
 		}
 		return step
 	}
 
 	for name, c := range map[string]struct {
-		step Step
+		step SyncResult
 		want bool
 	}{
-		"all machines got orders": {Step{Machines: []string{"a"}}, false},
+		"all machines got orders": {SyncResult{Machines: []string{"a"}}, false},
 		"an entry is withheld":    {missed(orderspec.CodeWithheld), false},
 		"an entry is missing too": {missed(orderspec.CodeWithheld, orderspec.CodeNoEntry), true},
-		"the release has stopped": {Step{Error: &wire.ErrorDetail{}}, true},
+		"the release has stopped": {SyncResult{Error: &wire.ErrorDetail{}}, true},
 	} {
 		if got := c.step.HasFailed(); got != c.want {
 			t.Errorf("%s: HasFailed is %v, want %v", name, got, c.want)
@@ -98,7 +98,7 @@ func TestDryRunAssumesLabelsOnlyForItsMachines(t *testing.T) {
 		"a removal":       {&wire.LabelRequest{Remove: []string{"site"}}, "map[role:kiosk]"},
 		"set and removed": {&wire.LabelRequest{Set: map[string]string{"site": "south"}, Remove: []string{"site"}}, "map[role:kiosk site:south]"},
 	} {
-		r := historytest.WithRings("v1 good role=kiosk")
+		r := historytest.NewReleaseWithRings("v1 good role=kiosk")
 		signed := r.MachineNamed("stable").Labels
 		s, _ := snapshotOf(r)
 		s.AssumeLabels(map[string]bool{"stable": true}, c.change)
@@ -113,41 +113,41 @@ func TestDryRunAssumesLabelsOnlyForItsMachines(t *testing.T) {
 
 func TestFreezeOfUnknownReleaseWarns(t *testing.T) {
 	for value, want := range map[string]string{"all": "", "till": "", "til": "no release til;", "till.vpn": "no release vpn;"} {
-		s, printed := snapshotOf(historytest.Plain("v1 good"))
-		s.NoteUnknownFreeze(map[string]string{releasestate.FreezeLabel: value})
+		s, printed := snapshotOf(historytest.NewRelease("v1 good"))
+		s.WarnOfUnknownFreeze(map[string]string{releasestate.FreezeLabel: value})
 		printed.check(t, value, want)
 	}
 }
 
 func TestSyncNamesMachinesThatItCannotHelp(t *testing.T) {
 	m := &history.Machine{ID: "m_1", Name: "a"}
-	concerned := planner.SyncPlan{Concerned: []planner.MachineState{{Machine: m}}}
+	concerned := planner.SyncPlan{Machines: []planner.MachineState{{Machine: m}}}
 	for name, c := range map[string]struct {
 		needs planner.SyncPlan
-		moves map[string]planner.Move
+		moves map[string]planner.EntryMove
 		want  string
 	}{
 		"an ordinary machine":     {needs: concerned},
-		"it moved, with an entry": {concerned, map[string]planner.Move{m.ID: {Left: "site=x", Entry: planner.NamedEntry{Name: "site=y"}}}, ""},
-		"it moved, without one":   {concerned, map[string]planner.Move{m.ID: {Left: "site=x"}}, "fleet release sync till --each DIR"},
+		"it moved, with an entry": {concerned, map[string]planner.EntryMove{m.ID: {FormerName: "site=x", NewEntry: planner.NamedEntry{Name: "site=y"}}}, ""},
+		"it moved, without one":   {concerned, map[string]planner.EntryMove{m.ID: {FormerName: "site=x"}}, "fleet release sync till --each DIR"},
 		"its agent is too old":    {needs: planner.SyncPlan{CannotLeave: []*history.Machine{m}}, want: "a still runs the health check"},
-		"no version is good":      {needs: planner.SyncPlan{NoGood: true}, want: "till has no good version"},
+		"no version is good":      {needs: planner.SyncPlan{NoGoodVersion: true}, want: "till has no good version"},
 	} {
-		s, printed := snapshotOf(historytest.Plain("v1 good"))
-		run := syncRun{Snapshot: s, release: s.releases[0], needs: c.needs}
-		run.noteLeftAlone(c.moves)
+		s, printed := snapshotOf(historytest.NewRelease("v1 good"))
+		run := syncRun{Snapshot: s, release: s.releases[0], syncPlan: c.needs}
+		run.warnOfUnfixable(c.moves)
 		printed.check(t, name, c.want)
 	}
 }
 
 // The snapshot has no plane client, so a request would panic.
 func TestDryRunReportsCancellationsWithoutMakingThem(t *testing.T) {
-	s, _ := snapshotOf(historytest.Plain("v1 good"))
+	s, _ := snapshotOf(historytest.NewRelease("v1 good"))
 	s.client.DryRun = true
 	a, other := &history.Machine{Name: "a"}, &history.Machine{Name: "b"}
 	run := syncRun{Snapshot: s, release: s.releases[0]}
-	run.needs.Cancellations = []planner.Cancellation{{Machine: a}, {Machine: a}, {Machine: other}}
-	run.needs.Missed = []planner.Miss{{Machine: "c"}}
+	run.syncPlan.Cancellations = []planner.Cancellation{{Machine: a}, {Machine: a}, {Machine: other}}
+	run.syncPlan.Missed = []planner.MissedMachine{{Machine: "c"}}
 	steps, err := run.apply(t.Context())
 	if err != nil || len(steps) != 2 || fmt.Sprint(steps[0].Cancelled) != "[a b]" || !steps[1].HasFailed() {
 		t.Errorf("want one step that names a and b once, and one that fails for c; got %+v, %v", steps, err)

@@ -32,7 +32,7 @@ func (s *sender) eachSource(ctx context.Context, r *history.Release, v *history.
 
 		m := byName[to.Name]
 		var chosen string
-		number, err := planner.FindEntry(r, v, to.Name, m, func(source *history.Revision, q planner.Query) error {
+		number, err := planner.FindEntry(r, v, to.Name, m, func(source *history.Revision, q planner.EntryQuery) error {
 			to.Name, to.Labels = q.Name, q.Labels
 			found, name, err := s.entriesOf(r, source).SealedEntry(ctx, to)
 			if err == nil {
@@ -57,7 +57,7 @@ func (s *sender) eachSource(ctx context.Context, r *history.Release, v *history.
 	}
 }
 
-// storedSets implements planner.Sets for one call of the planner. It reads each set from the depot once.
+// storedSets implements planner.EntrySets for one call of the planner. It reads each set from the depot once.
 type storedSets struct {
 	ctx     context.Context
 	sender  *sender
@@ -68,20 +68,20 @@ func (s *sender) setsOf(ctx context.Context, r *history.Release) storedSets {
 	return storedSets{ctx, s, r}
 }
 
-// Entries implements planner.Sets.
+// Entries implements planner.EntrySets.
 func (s storedSets) Entries(source *history.Revision) (map[string]history.Entry, error) {
 	set := s.sender.entriesOf(s.release, source)
 	err := set.ReadEntries(s.ctx)
 	return set.ByName, err
 }
 
-// SealedFor implements planner.Sets.
-func (s storedSets) SealedFor(source *history.Revision, m *history.Machine) (func(string) bool, error) {
+// EncryptedFor implements planner.EntrySets.
+func (s storedSets) EncryptedFor(source *history.Revision, m *history.Machine) (func(string) bool, error) {
 	oneTime, err := s.sender.client.Plane.Admissions().OneTimeKeys(m.ID)
 	if err != nil {
 		return nil, err
 	}
-	to := batch.EachReceiver{OneTime: oneTime.AudienceKey}
+	to := batch.EachReceiver{OneTimeKey: oneTime.AudienceKey}
 	to.AudienceKey, _ = order.ParseAudienceKey(m.AudienceKey) // if the key is unknown, no copy matches
 	set := s.sender.entriesOf(s.release, source)
 	return func(name string) bool { return set.IsSealedFor(to, name) }, set.ReadCopies(s.ctx)
@@ -104,39 +104,39 @@ func (s *sender) addEntries(ctx context.Context, r *history.Release, v *history.
 		s.client.Progress.Notef("fleet: %s keeps its previous per-machine files for %s, because no machine has such a name", r.Name, phrase.JoinNames(unused))
 	}
 
-	set.NoteUnknown()
+	set.WarnUnmatched()
 	return nil
 }
 
 // storeEntries uploads the new per-machine files and copies in all of a release's sets.
 func (s *sender) storeEntries(ctx context.Context, r *history.Release) error {
-	for _, set := range s.sets[r] {
-		if err := set.Store(ctx); err != nil {
+	for _, set := range s.entrySets[r] {
+		if err := set.UploadNew(ctx); err != nil {
 			return err
 		}
 	}
 	return nil
 }
 
-// sealForJobs encrypts each machine's per-machine file for that machine in advance. A job cannot do that itself, so
+// encryptEntriesForJobs encrypts each machine's per-machine file for that machine in advance. A job cannot do that itself, so
 // without these copies its next version would skip the machines.
-func (s *sender) sealForJobs(ctx context.Context, r *history.Release, machines []planner.MachineState) error {
+func (s *sender) encryptEntriesForJobs(ctx context.Context, r *history.Release, machines []planner.MachineState) error {
 	for _, next := range planner.NextVersionsOfJobs(r) {
-		if err := s.sealFor(ctx, s.eachSource(ctx, r, next, nil), machines); err != nil {
+		if err := s.encryptEntries(ctx, s.eachSource(ctx, r, next, nil), machines); err != nil {
 			return err
 		}
 	}
 	return s.storeEntries(ctx, r)
 }
 
-// sealFor makes an encrypted copy of each machine's per-machine file. It skips machines that have no file or may not
+// encryptEntries makes an encrypted copy of each machine's per-machine file. It skips machines that have no file or may not
 // get one, and those whose encryption key is unknown.
-func (s *sender) sealFor(ctx context.Context, source batch.EachSource, machines []planner.MachineState) error {
+func (s *sender) encryptEntries(ctx context.Context, source batch.EachSource, machines []planner.MachineState) error {
 	p := s.shelf.Client.Plane
 	for _, m := range machines {
-		known, err := p.Machines().AudienceKey(m.ID)
-		if err == nil && known.Value == "" && m.Report.Admission == nil && s.shelf.Client.OpenAdmitted(ctx, m.ID) == nil { // it has just joined
-			known, err = p.Machines().AudienceKey(m.ID)
+		known, err := p.MachineKeys().AudienceKey(m.ID)
+		if err == nil && known.Value == "" && m.Report.Admission == nil && s.shelf.Client.LearnAdmittedKey(ctx, m.ID) == nil { // it has just joined
+			known, err = p.MachineKeys().AudienceKey(m.ID)
 		}
 		if err != nil {
 			return err

@@ -24,14 +24,14 @@ import (
 	"fleet.example/fleet/core/workstation/release/planner"
 )
 
-// Get writes a version's scripts and files into a new or empty directory, and its per-machine files too if withEntries
+// Export writes a version's scripts and files into a new or empty directory, and its per-machine files too if withEntries
 // is set. If "version" is empty, it takes the latest good one. It runs nothing, so it also works for a held version.
-func (s *Snapshot) Get(ctx context.Context, r *history.Release, version, dir string, withEntries bool) (wire.ReleaseMark, error) {
-	if err := s.shelf.RequireFull(r, "fleet release get"); err != nil {
+func (s *Snapshot) Export(ctx context.Context, r *history.Release, version, dir string, withEntries bool) (wire.ReleaseMark, error) {
+	if err := s.shelf.RequireFullKey(r, "fleet release get"); err != nil {
 		return wire.ReleaseMark{}, err
 	}
 
-	v := r.LastNamed(version)
+	v := r.LatestVersionNamed(version)
 	if version == "" {
 		if err := r.CheckComplete(); err != nil {
 			return wire.ReleaseMark{}, fault.Of(err).
@@ -43,13 +43,13 @@ func (s *Snapshot) Get(ctx context.Context, r *history.Release, version, dir str
 	switch {
 	case v == nil:
 		return wire.ReleaseMark{}, r.ErrNoVersion(version)
-	case v.Unreadable != nil:
-		return v.Mark(), v.Unreadable
+	case v.UnreadableErr != nil:
+		return v.Mark(), v.UnreadableErr
 	case withEntries && v.Entries == 0:
 		return v.Mark(), planner.ErrNoEntries(v)
 	}
 
-	if err := r.CheckFiles(v); err != nil {
+	if err := r.CheckFilesStored(v); err != nil {
 		return v.Mark(), err
 	}
 
@@ -123,14 +123,14 @@ func (s *Snapshot) writeFiles(ctx context.Context, v *history.Revision, dir stri
 		return err
 	}
 	_, err := filearchive.Unpack(v.Content.Files.Open(ctx, s.shelf.Store), dir, true)
-	return localstate.DepotFault(err)
+	return localstate.WrapDepotError(err)
 }
 
 // writeEntries writes the per-machine files that machines get with a version to dir/each, in the layout that --each
 // reads.
 func (s *Snapshot) writeEntries(ctx context.Context, r *history.Release, v *history.Revision, dir string) error {
 	own := s.sender.entriesOf(r, v)
-	if err := cmp.Or(r.CheckEntries(v), own.ReadEntries(ctx), os.Mkdir(filepath.Join(dir, "each"), 0o700)); err != nil {
+	if err := cmp.Or(r.CheckEntrySigners(v), own.ReadEntries(ctx), os.Mkdir(filepath.Join(dir, "each"), 0o700)); err != nil {
 		return err
 	}
 

@@ -18,18 +18,18 @@ import (
 	"fleet.example/fleet/core/workstation/release/storage"
 )
 
-// ReasonsToKeep describes each held or undecided version. It returns an error if the caller cannot keep all of them.
-func (s *Snapshot) ReasonsToKeep(r *history.Release) (reasons []string, err error) {
-	if err := cmp.Or(r.CheckComplete(), s.shelf.RequireFull(r, "fleet release keep")); err != nil {
+// DescribeVersionsToKeep describes each held or undecided version. It returns an error if the caller cannot keep all of them.
+func (s *Snapshot) DescribeVersionsToKeep(r *history.Release) (reasons []string, err error) {
+	if err := cmp.Or(r.CheckComplete(), s.shelf.RequireFullKey(r, "fleet release keep")); err != nil {
 		return nil, err
 	}
 
-	for _, v := range r.ToKeep() {
+	for _, v := range r.HeldOrUndecided() {
 		held := r.CheckNotHeld(v) != nil
 		switch {
-		case v.Unreadable != nil:
-			return nil, v.Unreadable
-		case !held && !v.CanBeKept():
+		case v.UnreadableErr != nil:
+			return nil, v.UnreadableErr
+		case !held && !v.CanBeDeclaredGood():
 			return nil, history.UndecidedError(v)
 		case held:
 			if err := s.requireAdmin(r); err != nil {
@@ -50,7 +50,7 @@ func (s *Snapshot) ReasonsToKeep(r *history.Release) (reasons []string, err erro
 }
 
 func (s *Snapshot) requireAdmin(r *history.Release) error {
-	own, err := s.shelf.OwnKey(r)
+	own, err := s.shelf.SigningKey(r)
 	if err == nil && !own.Admin {
 		return fault.New(fault.Refused, wire.CodeForbidden, "only a team administrator can keep a release that is on hold")
 	}
@@ -72,9 +72,9 @@ func quoteCommand(w orderspec.Work) string {
 	return printable.Shell(words...)
 }
 
-// Keep accepts the versions that ReasonsToKeep has described. It then restores their health checks and waiting orders.
-func (s *Snapshot) Keep(ctx context.Context, r *history.Release) ([]Step, error) {
-	revisions := r.ToKeep()
+// Keep accepts the versions that DescribeVersionsToKeep has described. It then restores their health checks and waiting orders.
+func (s *Snapshot) Keep(ctx context.Context, r *history.Release) ([]SyncResult, error) {
+	revisions := r.HeldOrUndecided()
 	for _, v := range r.ToDeclareGood() {
 		if err := s.shelf.SignVerdict(ctx, r, v, history.VerdictDoc{State: history.Good, Decided: true}); err != nil {
 			return nil, err
@@ -86,10 +86,10 @@ func (s *Snapshot) Keep(ctx context.Context, r *history.Release) ([]Step, error)
 // adopt signs these revisions again with the caller's key, wherever they depend on a key that has left the team or is
 // in "leaving". That can affect a revision's verdict, its per-machine files and its own document. adopt then syncs the
 // release, to restart the health checks and replace the waiting orders.
-func (s *Snapshot) adopt(ctx context.Context, r *history.Release, revisions []*history.Revision, leaving []string) ([]Step, error) {
+func (s *Snapshot) adopt(ctx context.Context, r *history.Release, revisions []*history.Revision, leaving []string) ([]SyncResult, error) {
 	kept := map[int64]bool{}
 	for _, v := range revisions {
-		changesAuthor := v.Held != nil || v.IsBy(leaving)
+		changesAuthor := v.HeldErr != nil || v.IsSignedOrAuthoredBy(leaving)
 		if err := s.adoptVerdict(ctx, r, v, changesAuthor, leaving); err != nil {
 			return nil, err
 		}
@@ -112,7 +112,7 @@ func (s *Snapshot) adopt(ctx context.Context, r *history.Release, revisions []*h
 		return nil, err
 	}
 
-	return fresh.Sync(ctx, Sync{Request: planner.Request{Kept: kept}})
+	return fresh.Sync(ctx, SyncOptions{SyncRequest: planner.SyncRequest{AdoptedVersions: kept}})
 }
 
 func (s *Snapshot) adoptVerdict(ctx context.Context, r *history.Release, v *history.Revision, changesAuthor bool, leaving []string) error {
@@ -139,13 +139,13 @@ func (s *Snapshot) adoptEntries(ctx context.Context, r *history.Release, v *hist
 		signer := r.Rights.SignerOf(o)
 		file, err := s.shelf.Store.Get(ctx, o.Name)
 		if err != nil {
-			return localstate.DepotFault(err)
+			return localstate.WrapDepotError(err)
 		}
 
 		signed, err := storage.OpenDocument[history.Header](s.shelf.Team.Chain.Identity, o, file)
-		hasCounted := err == nil && signed.Signer == signer && r.OnceAcceptedEntries(v.SetID, signer)
+		hasCounted := err == nil && signed.Signer == signer && r.OnceTrustedEntriesFrom(v.SetID, signer)
 		if hasCounted {
-			if err := s.shelf.WriteText(ctx, r, signed.Doc, teamlist.File(file).Text(), "a part of "+v.Mark().String()); err != nil {
+			if err := s.shelf.WriteEncoded(ctx, r, signed.Doc, teamlist.File(file).Text(), "a part of "+v.Mark().String()); err != nil {
 				return err
 			}
 		}
@@ -158,10 +158,10 @@ func (s *Snapshot) adoptEntries(ctx context.Context, r *history.Release, v *hist
 	return nil
 }
 
-// SignCancel stores a "cancelled" verdict for the version or promotion that this batch publishes, and reports whether
+// StoreCancelVerdict stores a "cancelled" verdict for the version or promotion that this batch publishes, and reports whether
 // that version is now cancelled. "cancelled" says whether this command just cancelled the batch. If it did not,
-// SignCancel acts only on an undecided version.
-func (s *Snapshot) SignCancel(ctx context.Context, live *wire.Batch, cancelled bool) (bool, error) {
+// StoreCancelVerdict acts only on an undecided version.
+func (s *Snapshot) StoreCancelVerdict(ctx context.Context, live *wire.Batch, cancelled bool) (bool, error) {
 	r := s.Release(live.About.Release.Name)
 	v := history.Find(r.Versions(), func(v *history.Revision) bool { return v.BatchID() == live.ID && v.Submitter == live.Submitter })
 	switch {
@@ -173,7 +173,7 @@ func (s *Snapshot) SignCancel(ctx context.Context, live *wire.Batch, cancelled b
 		return false, nil
 	}
 
-	if err := s.shelf.RequireFull(r, "that"); err != nil {
+	if err := s.shelf.RequireFullKey(r, "that"); err != nil {
 		return false, err
 	}
 

@@ -15,27 +15,27 @@ import (
 	"fleet.example/fleet/core/workstation/release/storage"
 )
 
-// maxLeftOut limits the names that NoteLeftOut collects from the plane.
-const maxLeftOut = 100_000
+// maxSkippedNames limits the names that WarnOfSkippedMachines collects from the plane.
+const maxSkippedNames = 100_000
 
 var errTooMany = errors.New("too many machines are left out")
 
-// NoteLeftOut warns about machines that a release skips because they match the selection only by the plane's names and
+// WarnOfSkippedMachines warns about machines that a release skips because they match the selection only by the plane's names and
 // labels, not by the signed ones. It ignores errors. To save time, it asks the plane while meanwhile() runs, so
 // meanwhile() must not change the machines.
-func (s *Snapshot) NoteLeftOut(ctx context.Context, name string, selection history.Selection, meanwhile func()) {
+func (s *Snapshot) WarnOfSkippedMachines(ctx context.Context, name string, selection history.Selection, meanwhile func()) {
 	var names []string
 	var asking sync.WaitGroup
-	asking.Go(func() { names = s.findLeftOut(ctx, name, selection) })
+	asking.Go(func() { names = s.findSkippedMachines(ctx, name, selection) })
 	meanwhile()
 	asking.Wait()
-	s.warnLeftOut(name, names)
+	s.printSkippedMachines(name, names)
 }
 
-// findLeftOut returns the names of the machines that NoteLeftOut warns about. It is safe for concurrent use.
-func (s *Snapshot) findLeftOut(ctx context.Context, name string, selection history.Selection) []string {
+// findSkippedMachines returns the names of the machines that WarnOfSkippedMachines warns about. It is safe for concurrent use.
+func (s *Snapshot) findSkippedMachines(ctx context.Context, name string, selection history.Selection) []string {
 	machines := s.Release(name).Machines
-	chosen, _ := selection.Choose(machines)
+	chosen, _ := selection.Select(machines)
 	explained := map[string]bool{}
 	for _, m := range machines {
 		explained[m.ID] = m.IsRetired()
@@ -50,7 +50,7 @@ func (s *Snapshot) findLeftOut(ctx context.Context, name string, selection histo
 		if !explained[m.ID] && m.Admission == nil { // an unused admission is not a machine yet
 			names = append(names, strings.Clone(phrase.MachineName(m.Name, m.ID)))
 		}
-		if len(names) == maxLeftOut {
+		if len(names) == maxSkippedNames {
 			return errTooMany
 		}
 		return nil
@@ -59,25 +59,25 @@ func (s *Snapshot) findLeftOut(ctx context.Context, name string, selection histo
 	return names
 }
 
-func (s *Snapshot) warnLeftOut(name string, names []string) {
+func (s *Snapshot) printSkippedMachines(name string, names []string) {
 	if len(names) > 0 {
 		s.client.Progress.Notef("fleet: %s skips %s, whose labels or names the team has not signed; %s, then see fleet team status",
 			name, phrase.JoinNames(names), phrase.PullHint)
 	}
 }
 
-// NoteLeftOutOfRings is NoteLeftOut for every ring of the listed releases. It sends the requests to the plane
+// WarnOfSkippedInRings is WarnOfSkippedMachines for every ring of the listed releases. It sends the requests to the plane
 // concurrently.
-func (s *Snapshot) NoteLeftOutOfRings(ctx context.Context, list []planner.Summary) {
+func (s *Snapshot) WarnOfSkippedInRings(ctx context.Context, list []planner.Summary) {
 	var questions errgroup.Group
-	questions.SetLimit(storage.QuestionsAtOnce)
+	questions.SetLimit(storage.MaxConcurrentRequests)
 	leftOut := make([][][]string, len(list)) // by release and ring
 	for i, sum := range list {
 		rings := s.Release(sum.Name).RingSelections()
 		leftOut[i] = make([][]string, len(rings))
 		for j, ring := range rings {
 			questions.Go(func() error {
-				leftOut[i][j] = s.findLeftOut(ctx, sum.Name, ring)
+				leftOut[i][j] = s.findSkippedMachines(ctx, sum.Name, ring)
 				return nil
 			})
 		}
@@ -86,7 +86,7 @@ func (s *Snapshot) NoteLeftOutOfRings(ctx context.Context, list []planner.Summar
 	questions.Wait()
 	for i, sum := range list {
 		for _, names := range leftOut[i] {
-			s.warnLeftOut(sum.Name, names)
+			s.printSkippedMachines(sum.Name, names)
 		}
 	}
 }

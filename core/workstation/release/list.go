@@ -14,7 +14,7 @@ func ListIfAny(ctx context.Context, client *batch.Client) (list []planner.Summar
 	if !mayHaveReleases(ctx, client) {
 		return nil, nil
 	}
-	s, err := OpenToList(ctx, client)
+	s, err := OpenForListing(ctx, client)
 	if s != nil {
 		list, err = s.Diagnose(ctx)
 	}
@@ -29,7 +29,7 @@ func (s *Snapshot) List() ([]planner.Summary, error) {
 	list := []planner.Summary{}
 	for _, r := range s.releases {
 		if err := r.CheckExists(); err != nil && planner.CheckNotAllLost(r) == nil {
-			if s.named {
+			if s.openedByName {
 				return nil, err
 			}
 			continue

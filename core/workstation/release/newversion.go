@@ -21,7 +21,7 @@ import (
 // newVersion returns the release's next revision, with this version name and body, for the caller's key to sign. It
 // stores nothing.
 func (s *sender) newVersion(ctx context.Context, r *history.Release, name string, work *history.Body) (*history.Revision, error) {
-	own, err := s.shelf.OwnKey(r)
+	own, err := s.shelf.SigningKey(r)
 	if err != nil {
 		return nil, err
 	}
@@ -37,7 +37,7 @@ func (s *sender) newVersion(ctx context.Context, r *history.Release, name string
 
 	v.Team = s.shelf.Team.Chain.Identity
 	if v.Rings {
-		v.Scope = s.shelf.ScopeOf(r, work.Machines)
+		v.Scope = s.shelf.ScopeDigest(r, work.Machines)
 	}
 
 	v.Submitter, err = s.client.Person(ctx)
@@ -51,20 +51,20 @@ func (s *sender) planRevision(ctx context.Context, r *history.Release, d *planne
 		return nil, err
 	}
 
-	if err := d.RecordFrozen(r, ready.frozen); err != nil {
+	if err := d.RecordFrozen(r, ready.frozenMachines); err != nil {
 		return nil, err
 	}
 
-	plan := &Plan{Preview: planner.Preview{Version: d.Version.Mark(), For: d.Content.Machines}}
+	plan := &Plan{Preview: planner.Preview{Version: d.Version.Mark(), Selection: d.Content.Machines}}
 	plan.addBatch(r, ready)
 	plan.AddEntryChanges(r, s.setsOf(ctx, r), d)
-	plan.apply = func(ctx context.Context) (Sent, error) { return s.publish(ctx, r, ready) }
+	plan.apply = func(ctx context.Context) (SentBatch, error) { return s.publish(ctx, r, ready) }
 	return plan, nil
 }
 
 // publish uploads a new revision's files, stores its document, and submits its batch, in that order. If the revision
 // needs a batch and no machine can get an order, it stores nothing.
-func (s *sender) publish(ctx context.Context, r *history.Release, ready *prepared) (Sent, error) {
+func (s *sender) publish(ctx context.Context, r *history.Release, ready *preparedDelivery) (SentBatch, error) {
 	v := ready.Version
 	orders := 0
 	for _, po := range ready.orders.Pending {
@@ -80,17 +80,17 @@ func (s *sender) publish(ctx context.Context, r *history.Release, ready *prepare
 
 	v.Canary = min(v.Content.Pacing.Canary, orders)
 	if err := s.storeParts(ctx, r, v, ready); err != nil {
-		s.dropRefused(ctx, r, v, err)
-		return Sent{}, fmt.Errorf("%w; nothing was published", err)
+		s.deleteRefusedFiles(ctx, r, v, err)
+		return SentBatch{}, fmt.Errorf("%w; nothing was published", err)
 	}
 
-	if err := s.withSpace(ctx, r, v, func() error { return s.storeDocument(ctx, r, v) }); err != nil { // the depot may have stored it despite the error
-		s.dropRefused(ctx, r, v, err)
-		return Sent{}, fmt.Errorf("%w; no orders were submitted, so repeat the command", err)
+	if err := s.retryIfDepotFull(ctx, r, v, func() error { return s.storeDocument(ctx, r, v) }); err != nil { // the depot may have stored it despite the error
+		s.deleteRefusedFiles(ctx, r, v, err)
+		return SentBatch{}, fmt.Errorf("%w; no orders were submitted, so repeat the command", err)
 	}
 
 	sent, err := s.submit(ctx, ready)
-	if err != nil && !v.Removes() {
+	if err != nil && !v.IsRemoval() {
 		s.client.Progress.Notef("fleet: the depot has %s, but its orders may be missing; to submit them, repeat the command", v.Mark())
 	}
 
@@ -99,11 +99,11 @@ func (s *sender) publish(ctx context.Context, r *history.Release, ready *prepare
 
 // storeParts uploads a new revision's files, per-machine files and patches, and then fills in the digests and the
 // encrypted body of its document. "ready" is nil for a revision that only replaces per-machine files.
-func (s *sender) storeParts(ctx context.Context, r *history.Release, v *history.Revision, ready *prepared) (err error) {
+func (s *sender) storeParts(ctx context.Context, r *history.Release, v *history.Revision, ready *preparedDelivery) (err error) {
 	if v.Files == v.Number {
 		upload := func() error { return s.storeFiles(ctx, r, v, &ready.request.Jobs[0]) }
-		if err := s.withSpace(ctx, r, v, upload); err != nil {
-			return localstate.DepotFault(err)
+		if err := s.retryIfDepotFull(ctx, r, v, upload); err != nil {
+			return localstate.WrapDepotError(err)
 		}
 	}
 
@@ -123,7 +123,7 @@ func (s *sender) storeParts(ctx context.Context, r *history.Release, v *history.
 	v.EntryParts = len(r.ObjectsOf(history.KindEntries, v.Number))
 	work := *v.Content
 	if v.Promotes != 0 {
-		work = work.OfPromotion()
+		work = work.PromotionFields()
 	}
 
 	if v.Digest, err = work.Digest(v); err != nil {
@@ -152,7 +152,7 @@ func (s *sender) storeFiles(ctx context.Context, r *history.Release, v *history.
 
 	done()
 	if err != nil {
-		left := s.dropFiles(ctx, r, work.Files)
+		left := s.deleteFiles(ctx, r, work.Files)
 		if left != nil && depot.IsFull(err) { // do not retry: the leftover pieces have the same names, but another encryption key
 			return fault.New(fault.Refused, "depot_refused", "cannot upload the files: %v; %v", err, left)
 		}
@@ -166,19 +166,19 @@ func (s *sender) storeFiles(ctx context.Context, r *history.Release, v *history.
 // storeDocument writes the document of a version that storeParts has completed.
 func (s *sender) storeDocument(ctx context.Context, r *history.Release, v *history.Revision) error {
 	what := v.Mark().String()
-	if v.Removes() {
+	if v.IsRemoval() {
 		what = "the removal of " + v.Release
 	}
 	if err := storage.WriteDocument(ctx, s.shelf, r, v.VersionDoc, what); err != nil {
 		return err
 	}
 	r.Revisions = slices.Insert(r.Revisions, 0, v)
-	storage.RememberNumbers(s.client, r)
+	storage.SaveSeenRevisions(s.client, r)
 	return nil
 }
 
-// dropFiles deletes the pieces that a failed upload left in the depot.
-func (s *sender) dropFiles(ctx context.Context, r *history.Release, files *depot.ShelfArchive) error {
+// deleteFiles deletes the pieces that a failed upload left in the depot.
+func (s *sender) deleteFiles(ctx context.Context, r *history.Release, files *depot.ShelfArchive) error {
 	var pieces []history.Object
 	for number := range len(files.MACs) {
 		pieces = append(pieces, history.Object{Name: files.Prefix + strconv.Itoa(number)})
@@ -191,9 +191,9 @@ func (s *sender) dropFiles(ctx context.Context, r *history.Release, files *depot
 	return nil
 }
 
-// dropRefused deletes the files of a revision that the depot refused because the team changed during the upload. The
+// deleteRefusedFiles deletes the files of a revision that the depot refused because the team changed during the upload. The
 // next attempt uploads them again anyway. If deleting fails, they stay until a later command prunes them.
-func (s *sender) dropRefused(ctx context.Context, r *history.Release, v *history.Revision, cause error) {
+func (s *sender) deleteRefusedFiles(ctx context.Context, r *history.Release, v *history.Revision, cause error) {
 	if !depot.HasStatus(cause, http.StatusConflict) {
 		return
 	}

@@ -30,20 +30,20 @@ import (
 // Patches only save bandwidth: a machine can always download the whole archive, and it verifies the result of each
 // patch. A failure to make a patch therefore never fails a command.
 
-// downloads describes the files that a delivery's machines already have, from which patches can start.
-type downloads struct {
-	machines []planner.Holding
-	archives map[string]*depot.ShelfArchive // by their digests
-	notes    []string                       // for the plan
+// patchSources describes the files that a delivery's machines already have, from which patches can start.
+type patchSources struct {
+	machines        []planner.InstalledFiles
+	archiveByDigest map[string]*depot.ShelfArchive // by their digests
+	notes           []string                       // for the plan
 }
 
-func (s *sender) planDownloads(r *history.Release, ready *prepared) downloads {
+func (s *sender) planPatchSources(r *history.Release, ready *preparedDelivery) patchSources {
 	v := ready.Version
 	if v.Files == 0 {
-		return downloads{}
+		return patchSources{}
 	}
 
-	plan := s.findHoldings(r, ready.Delivery, ready.orders)
+	plan := s.findInstalledFiles(r, ready.Delivery, ready.orders)
 	var target depot.ShelfArchive
 	if v.Content.Files != nil {
 		target = *v.Content.Files
@@ -53,13 +53,13 @@ func (s *sender) planDownloads(r *history.Release, ready *prepared) downloads {
 	}
 
 	useful := append([]string{target.SHA256}, basesOf(v.Content.Patches())...)
-	if ready.request.Jobs[0].KeptFiles != nil {
+	if ready.request.Jobs[0].ReuseFiles != nil {
 		useful = append(useful, planner.PatchBases(useful, plan.machines)...)
 	}
-	if ready.Action() == planner.Installs {
-		plan.notes = planner.WholeDownloadNotes(target.SizeBytes, useful, plan.machines)
+	if ready.Action() == planner.ActionInstall {
+		plan.notes = planner.FullDownloadNotes(target.SizeBytes, useful, plan.machines)
 	}
-	if len(plan.notes) > 0 && slices.ContainsFunc(plan.machines, planner.Holding.IsUnreadable) {
+	if len(plan.notes) > 0 && slices.ContainsFunc(plan.machines, planner.InstalledFiles.IsUnreadable) {
 		plan.notes = append(plan.notes, s.suggestAllowPatches(r)...)
 	}
 
@@ -68,7 +68,7 @@ func (s *sender) planDownloads(r *history.Release, ready *prepared) downloads {
 
 // suggestAllowPatches returns a note for a job that lacks --allow-patches, or nothing.
 func (s *sender) suggestAllowPatches(r *history.Release) []string {
-	own, err := s.shelf.OwnKey(r)
+	own, err := s.shelf.SigningKey(r)
 	if err != nil || !own.HasAllowlist() || signerfile.AllowsPatches(own.Signer) {
 		return nil
 	}
@@ -83,8 +83,8 @@ func basesOf(patches []*depot.ShelfPatch) (bases []string) {
 	return bases
 }
 
-func (s *sender) findHoldings(r *history.Release, d *planner.Delivery, orders *batch.Plan) downloads {
-	found := downloads{archives: map[string]*depot.ShelfArchive{}}
+func (s *sender) findInstalledFiles(r *history.Release, d *planner.Delivery, orders *batch.Plan) patchSources {
+	found := patchSources{archiveByDigest: map[string]*depot.ShelfArchive{}}
 	installed := map[string]int64{}
 	for _, m := range d.Machines {
 		installed[m.ID] = m.Installed(r.Name).Number
@@ -98,14 +98,14 @@ func (s *sender) findHoldings(r *history.Release, d *planner.Delivery, orders *b
 		}
 		if files := s.shelf.ReadableFiles(r, v); files != nil {
 			digests[number] = files.SHA256
-			found.archives[files.SHA256] = files
+			found.archiveByDigest[files.SHA256] = files
 		}
 	}
 
 	for _, po := range orders.Pending {
 		if number := installed[po.ID]; po.Err == nil {
-			oldAgent := po.Lacks(wire.FeatureWeekdays) // agents gained patches and weekday windows at the same time
-			found.machines = append(found.machines, planner.Holding{Machine: po.Label(), Number: number, Files: digests[number], OldAgent: oldAgent})
+			oldAgent := po.LacksFeature(wire.FeatureWeekdays) // agents gained patches and weekday windows at the same time
+			found.machines = append(found.machines, planner.InstalledFiles{Machine: po.DisplayName(), VersionNumber: number, ArchiveDigest: digests[number], AgentLacksPatches: oldAgent})
 		}
 	}
 
@@ -114,36 +114,36 @@ func (s *sender) findHoldings(r *history.Release, d *planner.Delivery, orders *b
 
 // addPatches makes the patches that update the machines' installed files to a new version or promotion, and adds them
 // to its body.
-func (s *sender) addPatches(ctx context.Context, r *history.Release, ready *prepared) {
-	ready.hasOwnPatches = true
+func (s *sender) addPatches(ctx context.Context, r *history.Release, ready *preparedDelivery) {
+	ready.patchesAttempted = true
 	v := ready.Version
 	work := v.Content
-	if work.Files == nil || work.Files.SizeBytes < planner.MinPatched {
+	if work.Files == nil || work.Files.SizeBytes < planner.MinPatchableSize {
 		return
 	}
 
-	machines := ready.downloads.machines
+	machines := ready.patchSources.machines
 	patches := work.Patches() // a promotion keeps those of its version
 	covered := append(basesOf(patches), work.Files.SHA256)
 	bases := planner.PatchBases(covered, machines)
-	if !slices.Contains(covered, "") && planner.WantsPatchFromNothing(work.Files, slices.Concat(covered, bases), machines) {
+	if !slices.Contains(covered, "") && planner.WantsBaselessPatch(work.Files, slices.Concat(covered, bases), machines) {
 		bases = append(bases, "")
 	}
 
-	maker := patchMaker{sender: s, release: r, ready: ready, files: work.Files, store: s.shelf.Store}
-	patches = append(patches, maker.makeAll(ctx, history.FilesPrefix(v.Release, v.Number)+history.PatchPiece, bases)...)
+	maker := patchMaker{sender: s, release: r, delivery: ready, files: work.Files, store: s.shelf.Store}
+	patches = append(patches, maker.makeAll(ctx, history.FilesPrefix(v.Release, v.Number)+history.PatchMarker, bases)...)
 	planner.SortPatches(patches, planner.PatchBases([]string{work.Files.SHA256}, machines))
 	if len(patches) > 0 {
 		work.Patch, work.MorePatches = patches[0], patches[1:]
 	}
 }
 
-// rollbackPatchTime limits how long making patches can delay a rollback.
-const rollbackPatchTime = 30 * time.Second
+// rollbackPatchTimeout limits how long making patches can delay a rollback.
+const rollbackPatchTimeout = 30 * time.Second
 
-// filesSource returns batch.Job.KeptFiles for a delivery. It returns nil if the version has no files, or if a job must upload
+// filesSource returns batch.Job.ReuseFiles for a delivery. It returns nil if the version has no files, or if a job must upload
 // them again.
-func (s *sender) filesSource(r *history.Release, ready *prepared) func(context.Context, depot.Reservation) (*wire.OrderFiles, error) {
+func (s *sender) filesSource(r *history.Release, ready *preparedDelivery) func(context.Context, depot.Reservation) (*wire.OrderFiles, error) {
 	v := ready.Version
 	if v.Files == 0 {
 		return nil
@@ -160,7 +160,7 @@ func (s *sender) filesSource(r *history.Release, ready *prepared) func(context.C
 	return func(ctx context.Context, reservation depot.Reservation) (*wire.OrderFiles, error) {
 		files := cmp.Or(uploaded, v.Content.Files) // a new version has its files only after the upload
 		patches := v.Content.Patches()
-		if !ready.hasOwnPatches && files.SizeBytes >= planner.MinPatched {
+		if !ready.patchesAttempted && files.SizeBytes >= planner.MinPatchableSize {
 			patches = s.withMissingPatches(ctx, r, ready, files, reservation.Until())
 		}
 		return files.UploadIndex(ctx, s.shelf.Store, reservation, s.client.Depot.Route, patches)
@@ -173,18 +173,18 @@ func (s *sender) filesSource(r *history.Release, ready *prepared) func(context.C
 //
 // The new patches do not use history.FilesPrefix. A job would take such objects for its own version's files and try to
 // prune them, which the depot would refuse.
-func (s *sender) withMissingPatches(ctx context.Context, r *history.Release, ready *prepared, files *depot.ShelfArchive, until time.Time) []*depot.ShelfPatch {
+func (s *sender) withMissingPatches(ctx context.Context, r *history.Release, ready *preparedDelivery, files *depot.ShelfArchive, until time.Time) []*depot.ShelfPatch {
 	if s.client.Urgent {
 		var cancel context.CancelFunc
-		ctx, cancel = context.WithTimeout(ctx, rollbackPatchTime)
+		ctx, cancel = context.WithTimeout(ctx, rollbackPatchTimeout)
 		defer cancel()
 	}
 
-	machines := ready.downloads.machines
+	machines := ready.patchSources.machines
 	patches := ready.Version.Content.Patches()
 	bases := planner.PatchBases(append(basesOf(patches), files.SHA256), machines)
-	maker := patchMaker{sender: s, release: r, ready: ready, files: files, store: expiringShelf{s.shelf.Store, until}}
-	patches = append(patches, maker.makeAll(ctx, history.ShelfPrefix+r.Name+"/"+history.PatchPiece+strings.ToLower(rand.Text())+"-", bases)...)
+	maker := patchMaker{sender: s, release: r, delivery: ready, files: files, store: expiringShelf{s.shelf.Store, until}}
+	patches = append(patches, maker.makeAll(ctx, history.ShelfPrefix+r.Name+"/"+history.PatchMarker+strings.ToLower(rand.Text())+"-", bases)...)
 	planner.SortPatches(patches, planner.PatchBases([]string{files.SHA256}, machines))
 	return patches
 }
@@ -192,17 +192,17 @@ func (s *sender) withMissingPatches(ctx context.Context, r *history.Release, rea
 // expiringShelf stores every object until a fixed time.
 type expiringShelf struct {
 	depot.Shelf
-	until time.Time
+	expiresAt time.Time
 }
 
 func (s expiringShelf) Put(ctx context.Context, reservation depot.Reservation, name string, data []byte, _ time.Time) error {
-	return s.Shelf.Put(ctx, reservation, name, data, s.until)
+	return s.Shelf.Put(ctx, reservation, name, data, s.expiresAt)
 }
 
-func (s *sender) noteNoPatch(ready *prepared, base string, size int64, cause error) {
+func (s *sender) reportPatchFailure(ready *preparedDelivery, base string, size int64, cause error) {
 	var names []string
-	for _, m := range ready.downloads.machines {
-		if m.Files == base {
+	for _, m := range ready.patchSources.machines {
+		if m.ArchiveDigest == base {
 			names = append(names, m.Machine)
 		}
 	}
@@ -222,10 +222,10 @@ func (s *sender) noteNoPatch(ready *prepared, base string, size int64, cause err
 // patchMaker makes the patches that lead to one archive.
 type patchMaker struct {
 	*sender
-	release *history.Release
-	ready   *prepared
-	files   *depot.ShelfArchive
-	store   depot.Shelf
+	release  *history.Release
+	delivery *preparedDelivery
+	files    *depot.ShelfArchive
+	store    depot.Shelf
 
 	scratch scratchFiles
 	target  *io.SectionReader // nil before the first patch
@@ -239,7 +239,7 @@ func (m *patchMaker) makeAll(ctx context.Context, prefix string, bases []string)
 		case err == nil:
 			patches = append(patches, made)
 		case base != "" && ctx.Err() == nil:
-			m.noteNoPatch(m.ready, base, m.files.SizeBytes, err)
+			m.reportPatchFailure(m.delivery, base, m.files.SizeBytes, err)
 		}
 	}
 	return patches
@@ -257,7 +257,7 @@ func (m *patchMaker) makeOne(ctx context.Context, prefix, base string) (_ *depot
 
 	from := io.NewSectionReader(strings.NewReader(""), 0, 0)
 	if base != "" {
-		if from, err = m.copyFiles(ctx, &scratch, m.ready.downloads.archives[base]); err != nil {
+		if from, err = m.copyFiles(ctx, &scratch, m.delivery.patchSources.archiveByDigest[base]); err != nil {
 			return nil, err
 		}
 	}
@@ -274,7 +274,7 @@ func (m *patchMaker) makeOne(ctx context.Context, prefix, base string) (_ *depot
 
 	kept, err := depot.UploadArchive(ctx, m.store, reservation, prefix, made)
 	if err != nil {
-		return nil, errors.Join(err, m.dropFiles(ctx, m.release, kept))
+		return nil, errors.Join(err, m.deleteFiles(ctx, m.release, kept))
 	}
 
 	return &depot.ShelfPatch{ShelfArchive: *kept, Base: base}, nil
@@ -284,7 +284,7 @@ func (m *patchMaker) makeOne(ctx context.Context, prefix, base string) (_ *depot
 // depot.
 func (m *patchMaker) copyFiles(ctx context.Context, scratch *scratchFiles, files *depot.ShelfArchive) (*io.SectionReader, error) {
 	nearby := files.Open(ctx, m.shelf.CachedFiles())
-	if m.ready.FromDraft && files == m.files {
+	if m.delivery.FromDraft && files == m.files {
 		local, done := batch.Archive(m.draftFiles)
 		defer done()
 		nearby = local

@@ -15,20 +15,20 @@ import (
 // or write. A dry run prints the plan, and the real command prints it and calls Apply, which submits the same orders.
 type Plan struct {
 	planner.Preview
-	apply func(context.Context) (Sent, error)
+	apply func(context.Context) (SentBatch, error)
 }
 
 // Apply signs, stores and submits. Book.Sync applies its plans itself.
-func (p *Plan) Apply(ctx context.Context) (Sent, error) { return p.apply(ctx) }
+func (p *Plan) Apply(ctx context.Context) (SentBatch, error) { return p.apply(ctx) }
 
 // emptyPlan returns a plan that submits no order.
 func emptyPlan(version wire.ReleaseMark) *Plan {
-	return &Plan{Preview: planner.Preview{Version: version}, apply: func(context.Context) (Sent, error) { return Sent{Version: version}, nil }}
+	return &Plan{Preview: planner.Preview{Version: version}, apply: func(context.Context) (SentBatch, error) { return SentBatch{Version: version}, nil }}
 }
 
 // addBatch adds the outcome for each machine of a prepared batch to the preview, along with the batch's warnings.
-func (p *Plan) addBatch(r *history.Release, ready *prepared) {
-	p.Warnings = append(p.Warnings, ready.downloads.notes...)
+func (p *Plan) addBatch(r *history.Release, ready *preparedDelivery) {
+	p.Warnings = append(p.Warnings, ready.patchSources.notes...)
 	byID := map[string]*history.Machine{}
 	for _, m := range ready.Machines {
 		byID[m.ID] = m
@@ -36,24 +36,24 @@ func (p *Plan) addBatch(r *history.Release, ready *prepared) {
 
 	for _, po := range ready.orders.Pending {
 		if po.Err != nil {
-			p.Add(byID[po.ID], planner.Outcome{Effect: skippedFor(po.Err), Err: po.Err})
+			p.Add(byID[po.ID], planner.Outcome{Effect: skippedEffect(po.Err), Err: po.Err})
 		} else {
 			p.Add(byID[po.ID], planner.Outcome{Effect: ready.effectOn(po)})
 		}
 	}
 
 	for _, po := range ready.orders.Withheld {
-		p.Add(byID[po.ID], planner.Outcome{Effect: skippedFor(po.Err)})
+		p.Add(byID[po.ID], planner.Outcome{Effect: skippedEffect(po.Err)})
 	}
 
-	for _, m := range ready.frozen {
+	for _, m := range ready.frozenMachines {
 		p.Add(m, planner.Outcome{Effect: planner.FrozenEffect(m, p.Version.Name)})
 	}
-	p.AddExceptions(r, ready.Delivery)
+	p.AddOverrideWarnings(r, ready.Delivery)
 }
 
 // effectOn describes the order of one machine.
-func (ready *prepared) effectOn(po *batch.PendingOrder) planner.Effect {
+func (ready *preparedDelivery) effectOn(po *batch.PendingOrder) planner.Effect {
 	e := planner.Effect{Action: ready.Action(), To: ready.Version.Version, Window: po.Window().Window}
 	if !e.Window.IsZero() {
 		e.Reason = "in the window " + po.Window().Describe(ready.Content.Work.NotBefore)
@@ -61,6 +61,6 @@ func (ready *prepared) effectOn(po *batch.PendingOrder) planner.Effect {
 	return e
 }
 
-func skippedFor(err error) planner.Effect {
-	return planner.Effect{Action: planner.Skipped, Reason: strings.TrimPrefix(fault.Of(err).Msg, "no order was created because ")}
+func skippedEffect(err error) planner.Effect {
+	return planner.Effect{Action: planner.ActionSkip, Reason: strings.TrimPrefix(fault.Of(err).Msg, "no order was created because ")}
 }

@@ -10,13 +10,13 @@ import (
 
 // PlanPromote plans to store a result of ChoosePromotion, and to submit its batch.
 func (s *Snapshot) PlanPromote(ctx context.Context, r *history.Release, p planner.Promotion, opts planner.PromoteOptions) (*Plan, error) {
-	if err := s.shelf.RequireFull(r, "fleet release promote"); err != nil {
+	if err := s.shelf.RequireFullKey(r, "fleet release promote"); err != nil {
 		return nil, err
 	}
 
-	if p.Done {
+	if p.AlreadyCovered {
 		plan := emptyPlan(p.Version.Mark())
-		plan.AddOthers(r)
+		plan.AddUnselected(r)
 		return plan, nil
 	}
 
@@ -30,13 +30,13 @@ func (s *Snapshot) PlanPromote(ctx context.Context, r *history.Release, p planne
 		return nil, err
 	}
 
-	plan, err := s.sender.planRevision(ctx, r, p.Complete(r, v, opts))
+	plan, err := s.sender.planRevision(ctx, r, p.FillRevision(r, v, opts))
 	if err != nil {
 		return nil, err
 	}
 
 	plan.Warnings = slices.Concat(plan.Warnings, p.Warnings, planner.DowngradeNotes(r, &plan.Preview), planner.WindowNotes(r, work.Work, p.Machines))
-	plan.AddDoubt(p.Doubt)
-	plan.AddOthers(r)
+	plan.AddConfirmWarning(p.ConfirmWarning)
+	plan.AddUnselected(r)
 	return plan, nil
 }

@@ -11,21 +11,21 @@ import (
 
 // Remove removes a release: it stores the removal, sends it to the machines that have or await a version, and deletes
 // the other objects from the depot.
-func (s *Snapshot) Remove(ctx context.Context, r *history.Release) (Sent, error) {
-	if err := s.shelf.RequireFull(r, "fleet release rm"); err != nil {
-		return Sent{}, err
+func (s *Snapshot) Remove(ctx context.Context, r *history.Release) (SentBatch, error) {
+	if err := s.shelf.RequireFullKey(r, "fleet release rm"); err != nil {
+		return SentBatch{}, err
 	}
 
 	s.client.Urgent = true
 	work := &history.Body{Work: orderspec.Work{Argv: []wire.Exact{"true"}, InTurn: true, Lifetime: wire.MaxOrderLifetime}}
 	v, err := s.sender.newVersion(ctx, r, "", work)
 	if err != nil {
-		return Sent{}, err
+		return SentBatch{}, err
 	}
 
-	plan, err := s.sender.planRevision(ctx, r, planner.NewDelivery(v, planner.StillToRemoveFrom(r, v)))
+	plan, err := s.sender.planRevision(ctx, r, planner.NewDelivery(v, planner.MachinesNeedingRemoval(r, v)))
 	if err != nil {
-		return Sent{}, err
+		return SentBatch{}, err
 	}
 
 	sent, err := plan.Apply(ctx)
@@ -33,5 +33,5 @@ func (s *Snapshot) Remove(ctx context.Context, r *history.Release) (Sent, error)
 		return sent, err
 	}
 
-	return sent, s.shelf.Remove(ctx, r, append(r.Unneeded([]*history.Revision{v}, []*history.Revision{v}), r.Ignored...))
+	return sent, s.shelf.Remove(ctx, r, append(r.PrunableObjects([]*history.Revision{v}, []*history.Revision{v}), r.IgnoredObjects...))
 }

@@ -24,18 +24,18 @@ func (s *sender) planMissingOrders(ctx context.Context, r *history.Release, repe
 	plan := &Plan{Preview: planner.Preview{Version: repeat.Version.Mark()}}
 	plan.addBatch(r, ready)
 	plan.Warnings = append(plan.Warnings, repeat.WindowWarnings()...)
-	plan.apply = func(ctx context.Context) (Sent, error) { return s.sendRepetition(ctx, r, repeat, ready) }
+	plan.apply = func(ctx context.Context) (SentBatch, error) { return s.sendRepetition(ctx, r, repeat, ready) }
 	return plan, nil
 }
 
-func (s *sender) sendRepetition(ctx context.Context, r *history.Release, repeat planner.Repetition, ready *prepared) (Sent, error) {
+func (s *sender) sendRepetition(ctx context.Context, r *history.Release, repeat planner.Repetition, ready *preparedDelivery) (SentBatch, error) {
 	v := repeat.Version
-	waiting, err := s.withLinks(repeat.Waiting)
+	waiting, err := s.withLinks(repeat.MachinesWithOpenOrders)
 	if err != nil {
-		return Sent{}, err
+		return SentBatch{}, err
 	}
 
-	sent := Sent{Version: v.Mark(), Batch: v.Submitter + ":" + v.BatchID(), revision: v.Number}
+	sent := SentBatch{Version: v.Mark(), Batch: v.Submitter + ":" + v.BatchID(), revision: v.Number}
 	if len(repeat.Machines) == 0 {
 		err = s.storeEntries(ctx, r)
 	} else {
@@ -43,8 +43,8 @@ func (s *sender) sendRepetition(ctx context.Context, r *history.Release, repeat 
 	}
 
 	for i, m := range waiting {
-		o := repeat.Waiting[i].OrderFor(v)
-		sent.Targets = append(sent.Targets, batch.Target{Machine: m, Order: *o, Earlier: o.StartedAt != nil})
+		o := repeat.MachinesWithOpenOrders[i].OrderFor(v)
+		sent.Targets = append(sent.Targets, batch.Target{Machine: m, Order: *o, AlreadyStarted: o.StartedAt != nil})
 	}
 
 	return sent, err

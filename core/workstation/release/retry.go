@@ -11,12 +11,12 @@ import (
 )
 
 // PlanRetry plans to retry a release's batch, as a new round of that batch.
-func (s *Snapshot) PlanRetry(ctx context.Context, named *batch.Named, opts planner.RetryOptions) (*Plan, error) {
+func (s *Snapshot) PlanRetry(ctx context.Context, named *batch.RetryScope, opts planner.RetryOptions) (*Plan, error) {
 	live := named.Batch()
 	r := s.Release(live.About.Release.Name)
 	repeats := map[string]bool{}
 	for _, o := range named.Orders() {
-		repeats[o.Machine] = named.Repeats(o)
+		repeats[o.Machine] = named.ShouldRetry(o)
 	}
 
 	d, err := planner.PlanRetry(r, live, repeats, opts, time.Now())
@@ -26,8 +26,8 @@ func (s *Snapshot) PlanRetry(ctx context.Context, named *batch.Named, opts plann
 
 	plan := &Plan{Preview: planner.Preview{Version: d.Version.Mark()}}
 	if len(d.Machines) == 0 {
-		plan.apply = func(context.Context) (Sent, error) {
-			return Sent{Version: *live.About.Release, Batch: live.ID, revision: d.Version.Number}, nil
+		plan.apply = func(context.Context) (SentBatch, error) {
+			return SentBatch{Version: *live.About.Release, Batch: live.ID, revision: d.Version.Number}, nil
 		}
 		return plan, nil
 	}
@@ -36,11 +36,11 @@ func (s *Snapshot) PlanRetry(ctx context.Context, named *batch.Named, opts plann
 	if err != nil {
 		return nil, err
 	}
-	if len(ready.frozen) > 0 {
-		s.client.Progress.Notef("fleet: skipping the frozen machines %s", phrase.JoinNames(history.NamesOf(ready.frozen)))
+	if len(ready.frozenMachines) > 0 {
+		s.client.Progress.Notef("fleet: skipping the frozen machines %s", phrase.JoinNames(history.NamesOf(ready.frozenMachines)))
 	}
 
-	plan.AddExceptions(r, d)
-	plan.apply = func(ctx context.Context) (Sent, error) { return s.sender.send(ctx, r, ready) }
+	plan.AddOverrideWarnings(r, d)
+	plan.apply = func(ctx context.Context) (SentBatch, error) { return s.sender.send(ctx, r, ready) }
 	return plan, nil
 }

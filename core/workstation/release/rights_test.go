@@ -31,21 +31,21 @@ func TestLimitedKeyCannotManageRelease(t *testing.T) { // R53
 	r := &history.Release{Name: "till", Rights: history.Rights{Keys: []teamlist.Key{{Signer: full}}}}
 	client := &batch.Client{Key: publicOnly{public: public}}
 	s := &Snapshot{client: client, shelf: &storage.Shelf{Client: client}, releases: []*history.Release{r}}
-	if err := s.beginBack(r); err != nil {
+	if err := s.beginRollback(r); err != nil {
 		t.Fatal(err)
 	}
 
 	r.Rights.Keys[0].OrdersOnly = true
 	r.Rights.Keys[0].Limits = &wire.SignerLimits{Releases: []string{"till"}}
-	errs := map[string]error{"back": s.beginBack(r)}
+	errs := map[string]error{"back": s.beginRollback(r)}
 	_, errs["promote"] = s.PlanPromote(t.Context(), r, planner.Promotion{}, planner.PromoteOptions{})
 	_, errs["rm"] = s.Remove(t.Context(), r)
-	_, errs["get"] = s.Get(t.Context(), r, "v1", t.TempDir(), false)
-	_, errs["keep"] = s.ReasonsToKeep(r)
+	_, errs["get"] = s.Export(t.Context(), r, "v1", t.TempDir(), false)
+	_, errs["keep"] = s.DescribeVersionsToKeep(r)
 
 	client.Finder = &batch.Finder{Plane: statetest.InTeam(t)}
 	errs["--accept-gap"] = s.acceptLoss(t.Context(), r, 0)
-	_, errs["sync"] = s.Sync(t.Context(), Sync{})
+	_, errs["sync"] = s.Sync(t.Context(), SyncOptions{})
 	for verb, err := range errs {
 		if fault.CodeOf(err) != wire.CodeForbidden {
 			t.Errorf("%s: got %v", verb, err)
@@ -62,7 +62,7 @@ func TestReleaseIsNotChangedWhileListIsInDoubt(t *testing.T) { // R46
 	client := &batch.Client{Finder: &batch.Finder{Plane: p}, Key: publicOnly{public: public}}
 	shelf := &storage.Shelf{Client: client, Team: p.Team()}
 
-	want := fault.CodeOf(localstate.TeamUndecided(p.Team()))
+	want := fault.CodeOf(localstate.TeamUndecidedError(p.Team()))
 	if _, err := (&sender{client: client, shelf: shelf}).newVersion(t.Context(), r, "v1", new(history.Body)); fault.CodeOf(err) != want {
 		t.Errorf("new version: got %v", err)
 	}

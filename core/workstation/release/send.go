@@ -18,8 +18,8 @@ import (
 	"fleet.example/fleet/core/workstation/release/storage"
 )
 
-// Sent is a batch that a command has submitted.
-type Sent struct {
+// SentBatch is a batch that a command has submitted.
+type SentBatch struct {
 	Version wire.ReleaseMark
 	Batch   string // the batch's name, as the fleet order commands accept it
 	Targets []batch.Target
@@ -29,15 +29,15 @@ type Sent struct {
 
 // sender turns deliveries into batches, and submits them.
 type sender struct {
-	client *batch.Client
-	shelf  *storage.Shelf
-	sets   map[*history.Release]map[history.SetID]*storage.EntrySet
+	client    *batch.Client
+	shelf     *storage.Shelf
+	entrySets map[*history.Release]map[history.SetID]*storage.EntrySet
 
 	draftFiles batch.LocalFiles // see planner.Delivery.FromDraft
 }
 
 func newSender(client *batch.Client, s *storage.Shelf) *sender {
-	return &sender{client: client, shelf: s, sets: map[*history.Release]map[history.SetID]*storage.EntrySet{}}
+	return &sender{client: client, shelf: s, entrySets: map[*history.Release]map[history.SetID]*storage.EntrySet{}}
 }
 
 // entriesOf returns a version's set of per-machine files, or nil if it has none. Versions that share a set get the same
@@ -46,13 +46,13 @@ func (s *sender) entriesOf(r *history.Release, v *history.Revision) *storage.Ent
 	if v.Entries == 0 {
 		return nil
 	}
-	if s.sets[r] == nil {
-		s.sets[r] = map[history.SetID]*storage.EntrySet{}
+	if s.entrySets[r] == nil {
+		s.entrySets[r] = map[history.SetID]*storage.EntrySet{}
 	}
-	if s.sets[r][v.SetID] == nil {
-		s.sets[r][v.SetID] = storage.NewEntrySet(s.shelf, r, v.SetID, time.Now())
+	if s.entrySets[r][v.SetID] == nil {
+		s.entrySets[r][v.SetID] = storage.NewEntrySet(s.shelf, r, v.SetID, time.Now())
 	}
-	return s.sets[r][v.SetID]
+	return s.entrySets[r][v.SetID]
 }
 
 func (s *sender) withLinks(machines []*history.Machine) ([]lookup.Machine, error) {
@@ -66,24 +66,24 @@ func (s *sender) withLinks(machines []*history.Machine) ([]lookup.Machine, error
 // newRequest converts a delivery to a batch.Request, which contains exactly one batch.Job.
 func (s *sender) newRequest(ctx context.Context, r *history.Release, d *planner.Delivery) (request batch.Request, err error) {
 	v := d.Version
-	request = batch.Request{Batch: v.BatchID(), Pacing: d.Content.Pacing, About: d.Content.Machines.About(v.Mark()), Needs: "releases"}
-	if d.CatchesUp {
+	request = batch.Request{Batch: v.BatchID(), Pacing: d.Content.Pacing, About: d.Content.Machines.BatchAbout(v.Mark()), BatchesRequiredBy: "releases"}
+	if d.IsCatchUp {
 		request.Batch += "-" + strings.ToLower(rand.Text()[:4])
-		request.About.CatchesUp = !v.Removes()
+		request.About.CatchesUp = !v.IsRemoval()
 	}
 
 	if r.HasRings && r.PlaneHasRings {
 		request.About.Ring = d.Ring()
 	}
 
-	if d.Continues != nil {
+	if d.ExistingBatch != nil {
 		if err := s.continueBatch(ctx, d, &request); err != nil {
 			return request, err
 		}
 	}
 
 	job := batch.Job{Work: d.Content.Work, Values: batch.Values{Env: d.Content.Env, Input: d.Content.Input}}
-	job.FirstOrder = request.Batch
+	job.FirstOrderID = request.Batch
 	job.Author = v.AuthorKey()
 	job.WithEach = d.WithEach
 	job.ExpiryChosen = d.ExpiryChosen
@@ -91,19 +91,19 @@ func (s *sender) newRequest(ctx context.Context, r *history.Release, d *planner.
 		job.Files = s.draftFiles
 	}
 
-	job.SecretEnv = v.Content.HasSecretEnv()
-	job.LabelWindows = map[string]bool{}
-	job.Bases = map[string]*wire.OrderBasis{}
+	job.HasSecretEnv = v.Content.HasSecretEnv()
+	job.UsesLabelWindow = map[string]bool{}
+	job.BasisByMachine = map[string]*wire.OrderBasis{}
 	for _, m := range d.Machines {
-		job.LabelWindows[m.ID] = d.TakesLabelWindow(r, m)
+		job.UsesLabelWindow[m.ID] = d.UsesLabelWindow(r, m)
 		if r.PlaneHasBases {
-			job.Bases[m.ID] = d.Basis(r, m)
+			job.BasisByMachine[m.ID] = d.Basis(r, m)
 		}
 	}
 
 	job.Filter = d.Content.Machines.Filter()
 	if v.Entries != 0 {
-		job.Each = s.eachSource(ctx, r, v, job.Bases)
+		job.Each = s.eachSource(ctx, r, v, job.BasisByMachine)
 	}
 
 	job.Machines, err = s.withLinks(d.Machines)
@@ -122,7 +122,7 @@ func (s *sender) chooseWindow(r *history.Release, d *planner.Delivery, typed ord
 
 // continueBatch makes a request add its orders to a batch that the plane has.
 func (s *sender) continueBatch(ctx context.Context, d *planner.Delivery, request *batch.Request) error {
-	live := d.Continues
+	live := d.ExistingBatch
 	request.Batch = live.ID
 	request.Submitter = live.Submitter
 	request.Pacing = live.Pacing
@@ -135,43 +135,43 @@ func (s *sender) continueBatch(ctx context.Context, d *planner.Delivery, request
 	return err
 }
 
-// prepared is a delivery whose orders are checked, and ready to be signed.
-type prepared struct {
+// preparedDelivery is a delivery whose orders are checked, and ready to be signed.
+type preparedDelivery struct {
 	*planner.Delivery
-	request   batch.Request
-	orders    *batch.Plan
-	frozen    []*history.Machine // removed from the delivery by DropFrozen
-	downloads downloads
-	// hasOwnPatches means that this command has already tried to make the patches, as part of a new revision.
-	hasOwnPatches bool
+	request        batch.Request
+	orders         *batch.Plan
+	frozenMachines []*history.Machine // removed from the delivery by DropFrozen
+	patchSources   patchSources
+	// patchesAttempted means that this command has already tried to make the patches, as part of a new revision.
+	patchesAttempted bool
 }
 
 // prepare finds out which machines of a delivery can get their orders. It signs and stores nothing.
-func (s *sender) prepare(ctx context.Context, r *history.Release, d *planner.Delivery) (*prepared, error) {
+func (s *sender) prepare(ctx context.Context, r *history.Release, d *planner.Delivery) (*preparedDelivery, error) {
 	frozen := d.DropFrozen(r)
 	request, err := s.newRequest(ctx, r, d)
 	if err != nil {
 		return nil, err
 	}
 
-	if err := s.checkOwnLimits(r, &request.Jobs[0]); err != nil {
+	if err := s.checkKeyLimits(r, &request.Jobs[0]); err != nil {
 		return nil, err
 	}
 
-	ready := &prepared{Delivery: d, request: request, frozen: frozen}
-	request.Jobs[0].KeptFiles = s.filesSource(r, ready)
+	ready := &preparedDelivery{Delivery: d, request: request, frozenMachines: frozen}
+	request.Jobs[0].ReuseFiles = s.filesSource(r, ready)
 	if ready.orders, err = s.client.Prepare(ctx, request); err != nil {
 		return nil, err
 	}
 
-	ready.downloads = s.planDownloads(r, ready)
+	ready.patchSources = s.planPatchSources(r, ready)
 	return ready, ready.orders.Check()
 }
 
-// storeForOrders writes what must be in the depot before more orders for a version are submitted: its verdict, if they
+// storePrerequisites writes what must be in the depot before more orders for a version are submitted: its verdict, if they
 // continue its batch, and any new per-machine files or copies.
-func (s *sender) storeForOrders(ctx context.Context, r *history.Release, ready *prepared) error {
-	if ready.Continues != nil { // once a new round starts, the plane no longer shows the earlier results
+func (s *sender) storePrerequisites(ctx context.Context, r *history.Release, ready *preparedDelivery) error {
+	if ready.ExistingBatch != nil { // once a new round starts, the plane no longer shows the earlier results
 		if err := s.shelf.WriteVerdict(ctx, r, ready.Version); err != nil {
 			return err
 		}
@@ -180,16 +180,16 @@ func (s *sender) storeForOrders(ctx context.Context, r *history.Release, ready *
 }
 
 // send submits a batch for a version that is already stored in the depot.
-func (s *sender) send(ctx context.Context, r *history.Release, ready *prepared) (Sent, error) {
-	if err := s.storeForOrders(ctx, r, ready); err != nil {
-		return Sent{}, err
+func (s *sender) send(ctx context.Context, r *history.Release, ready *preparedDelivery) (SentBatch, error) {
+	if err := s.storePrerequisites(ctx, r, ready); err != nil {
+		return SentBatch{}, err
 	}
 	return s.submit(ctx, ready)
 }
 
-func (s *sender) submit(ctx context.Context, ready *prepared) (Sent, error) {
+func (s *sender) submit(ctx context.Context, ready *preparedDelivery) (SentBatch, error) {
 	v, request := ready.Version, ready.request
-	sent := Sent{Version: v.Mark(), Batch: request.Batch, revision: v.Number}
+	sent := SentBatch{Version: v.Mark(), Batch: request.Batch, revision: v.Number}
 	if person, _ := s.client.Person(ctx); request.Submitter != "" && request.Submitter != person { // if Person fails, the form with the submitter still works
 		sent.Batch = request.Submitter + ":" + sent.Batch
 	}
@@ -198,15 +198,15 @@ func (s *sender) submit(ctx context.Context, ready *prepared) (Sent, error) {
 	return sent, err
 }
 
-// checkOwnLimits returns an error if the command exceeds the limits of the publishing key, because machines would
+// checkKeyLimits returns an error if the command exceeds the limits of the publishing key, because machines would
 // refuse the orders.
-func (s *sender) checkOwnLimits(r *history.Release, job *batch.Job) error {
-	own, err := s.shelf.OwnKey(r)
+func (s *sender) checkKeyLimits(r *history.Release, job *batch.Job) error {
+	own, err := s.shelf.SigningKey(r)
 	if err != nil {
 		return err
 	}
 	now := time.Now()
-	if err := order.CheckAllowed(own.Signer, job.Sample(now), now); err != nil {
+	if err := order.CheckAllowed(own.Signer, job.SampleOrder(now), now); err != nil {
 		return fault.New(fault.Refused, wire.OrderNotAllowed, "%s cannot publish this: %w", own.Comment, err).
 			WithSteps(remedy.Fix("an administrator can change a key's limits with fleet team add"))
 	}

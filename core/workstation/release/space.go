@@ -9,24 +9,24 @@ import (
 	"fleet.example/fleet/core/workstation/release/history"
 )
 
-// withSpace runs a step of a publication. If the depot is full, it frees what nothing needs, and runs the step again.
-func (s *sender) withSpace(ctx context.Context, r *history.Release, v *history.Revision, step func() error) error {
+// retryIfDepotFull runs a step of a publication. If the depot is full, it frees what nothing needs, and runs the step again.
+func (s *sender) retryIfDepotFull(ctx context.Context, r *history.Release, v *history.Revision, step func() error) error {
 	err := step()
 	if !depot.IsFull(err) {
 		return err
 	}
-	if err := s.freeSpare(ctx, r, v); err != nil {
+	if err := s.freeDepotSpace(ctx, r, v); err != nil {
 		s.client.Progress.Notef("fleet: cannot free space in the depot: %s", strings.ReplaceAll(err.Error(), "\n", "; "))
 	}
 	return step()
 }
 
-// freeSpare makes room in the depot. It prunes releases down to history.FewestGood good versions, and deletes the files
+// freeDepotSpace makes room in the depot. It prunes releases down to history.MinGoodKept good versions, and deletes the files
 // of batches that need no retry.
-func (s *sender) freeSpare(ctx context.Context, r *history.Release, v *history.Revision) error {
+func (s *sender) freeDepotSpace(ctx context.Context, r *history.Release, v *history.Revision) error {
 	failed := s.client.FreeTeamFiles(ctx, s.client.Depot)
 	if v.Files == v.Number { // a rollback or promotion reuses older files, which pruning could delete
-		failed = errors.Join(failed, s.shelf.RemoveUnneeded(ctx, r, history.FewestGood))
+		failed = errors.Join(failed, s.shelf.RemoveUnneeded(ctx, r, history.MinGoodKept))
 	}
 
 	all, err := Open(ctx, s.client)
@@ -36,7 +36,7 @@ func (s *sender) freeSpare(ctx context.Context, r *history.Release, v *history.R
 
 	for _, other := range all.releases {
 		if other.Name != r.Name {
-			failed = errors.Join(failed, all.shelf.RemoveUnneeded(ctx, other, history.FewestGood))
+			failed = errors.Join(failed, all.shelf.RemoveUnneeded(ctx, other, history.MinGoodKept))
 		}
 	}
 

@@ -15,28 +15,28 @@ import (
 	"fleet.example/fleet/core/workstation/release/planner"
 )
 
-// Sync has the options of Snapshot.Sync. With Again, Each or AcceptGap, the Snapshot must have one release.
-type Sync struct {
-	planner.Request
-	Each      batch.EachDir // the --each directory, or ""; with Again, its files replace the machines' existing ones
-	AcceptGap bool          // first accept the loss of the revisions that the depot lacks
-	Prunes    bool          // prune old documents even though Only is set
-	// Show is called with each release's plan before its orders are submitted. It can be nil.
-	Show func(*planner.Preview)
+// SyncOptions has the options of Snapshot.Sync. With Again, Each or AcceptGap, the Snapshot must have one release.
+type SyncOptions struct {
+	planner.SyncRequest
+	Each       batch.EachDir // the --each directory, or ""; with Again, its files replace the machines' existing ones
+	AcceptGap  bool          // first accept the loss of the revisions that the depot lacks
+	ForcePrune bool          // prune old documents even though Only is set
+	// OnPreview is called with each release's plan before its orders are submitted. It can be nil.
+	OnPreview func(*planner.Preview)
 	// Confirm is called with reasons why a step may be a mistake, and returns an error to stop it. It can be nil unless
 	// Again is set.
 	Confirm func(doubts []string) error
 }
 
-func (s Sync) confirm(doubts ...string) error {
+func (s SyncOptions) confirm(doubts ...string) error {
 	if len(doubts) == 0 {
 		return nil
 	}
 	return s.Confirm(doubts)
 }
 
-// Step is what a Sync has done for one version, or why it could do nothing.
-type Step struct {
+// SyncResult is what a Sync has done for one version, or why it could do nothing.
+type SyncResult struct {
 	Release string `json:"release"`
 	Version string `json:"version"` // empty if the orders remove the release, or if it has an error
 	Batch   string `json:"batch,omitempty"`
@@ -45,33 +45,33 @@ type Step struct {
 	// CheckOnly means that the orders install nothing, and only restart the version's health check.
 	CheckOnly bool `json:"check_only,omitempty"`
 	// Cancelled names the machines whose waiting orders were cancelled, because they no longer apply.
-	Cancelled []string          `json:"cancelled,omitempty"`
-	ExpiresAt wire.Time         `json:"expires_at,omitzero"`
-	Missed    []planner.Miss    `json:"missed,omitempty"`
-	Error     *wire.ErrorDetail `json:"error,omitempty"`
+	Cancelled []string                `json:"cancelled,omitempty"`
+	ExpiresAt wire.Time               `json:"expires_at,omitzero"`
+	Missed    []planner.MissedMachine `json:"missed,omitempty"`
+	Error     *wire.ErrorDetail       `json:"error,omitempty"`
 }
 
 // Sync creates and cancels orders so that each machine gets the version that it should have. It handles the oldest
 // release first, and a failure in one release does not stop the others. In a dry run, the steps say what a real sync
 // would do.
-func (s *Snapshot) Sync(ctx context.Context, opts Sync) ([]Step, error) {
+func (s *Snapshot) Sync(ctx context.Context, opts SyncOptions) ([]SyncResult, error) {
 	if opts.AcceptGap {
 		if err := s.acceptGap(ctx, s.releases[0]); err != nil {
 			return nil, err
 		}
-	} else if err := s.checkNamed(); err != nil {
+	} else if err := s.checkNamedExist(); err != nil {
 		return nil, err
 	}
 
 	releases := s.releases
 	if len(releases) > 0 {
-		if err := s.shelf.RequireFull(releases[0], "catching up"); err != nil {
+		if err := s.shelf.RequireFullKey(releases[0], "catching up"); err != nil {
 			return nil, err
 		}
 	}
 
-	if opts.Again != nil {
-		if err := s.prepareAgain(ctx, releases[0], &opts); err != nil {
+	if opts.Reinstall != nil {
+		if err := s.prepareReinstall(ctx, releases[0], &opts); err != nil {
 			return nil, err
 		}
 	} else if opts.Each != "" {
@@ -80,7 +80,7 @@ func (s *Snapshot) Sync(ctx context.Context, opts Sync) ([]Step, error) {
 		}
 	}
 
-	steps := []Step{}
+	steps := []SyncResult{}
 	for _, r := range releases {
 		done, err := s.syncOne(ctx, r, opts)
 		steps = append(steps, done...)
@@ -88,7 +88,7 @@ func (s *Snapshot) Sync(ctx context.Context, opts Sync) ([]Step, error) {
 			return steps, ctx.Err()
 		}
 		if err != nil {
-			steps = append(steps, Step{Release: r.Name, Machines: []string{}, Error: new(planner.DetailOf(err))})
+			steps = append(steps, SyncResult{Release: r.Name, Machines: []string{}, Error: new(planner.ErrorDetailOf(err))})
 		}
 	}
 
@@ -96,7 +96,7 @@ func (s *Snapshot) Sync(ctx context.Context, opts Sync) ([]Step, error) {
 }
 
 // addEntries adds the new files from --each to the latest version, and to the other versions that new machines can get.
-func (s *Snapshot) addEntries(ctx context.Context, r *history.Release, opts Sync) error {
+func (s *Snapshot) addEntries(ctx context.Context, r *history.Release, opts SyncOptions) error {
 	versions, err := planner.SetsToExtend(r)
 	if err != nil {
 		return err
@@ -108,14 +108,14 @@ func (s *Snapshot) addEntries(ctx context.Context, r *history.Release, opts Sync
 		if _, err := set.AddMissing(ctx, opts.Each); err != nil {
 			return err
 		}
-		maps.Copy(fresh, set.Added)
+		maps.Copy(fresh, set.NewEntries)
 	}
 
 	if err := s.sender.addEntries(ctx, r, versions[0], opts.Each); err != nil {
 		return err
 	}
 
-	maps.Copy(fresh, s.sender.entriesOf(r, versions[0]).Added)
+	maps.Copy(fresh, s.sender.entriesOf(r, versions[0]).NewEntries)
 	added := slices.SortedFunc(maps.Keys(fresh), nameset.Compare)
 	verb := "would add"
 	if !s.client.DryRun {
@@ -132,25 +132,25 @@ func (s *Snapshot) addEntries(ctx context.Context, r *history.Release, opts Sync
 	return nil
 }
 
-func (s *Step) add(po *batch.PendingOrder) {
+func (s *SyncResult) addOrder(po *batch.PendingOrder) {
 	if po.Err != nil {
-		s.Missed = append(s.Missed, planner.Miss{Machine: po.Label(), Error: planner.DetailOf(po.Err), MachineRef: wire.NewMachineRef(po.ID, po.Name)})
+		s.Missed = append(s.Missed, planner.MissedMachine{Machine: po.DisplayName(), Error: planner.ErrorDetailOf(po.Err), MachineRef: wire.NewMachineRef(po.ID, po.Name)})
 		return
 	}
-	s.Machines = append(s.Machines, po.Label())
+	s.Machines = append(s.Machines, po.DisplayName())
 	s.Batch, s.ExpiresAt = po.Order.Batch, po.Order.ExpiresAt
 }
 
 // HasFailed reports whether the step has an error, or a machine missed its order for a reason that the user must fix. A
 // secret that is withheld on purpose (orderspec.CodeWithheld) does not count.
-func (s Step) HasFailed() bool {
-	return s.Error != nil || slices.ContainsFunc(s.Missed, func(m planner.Miss) bool { return m.Error.Code != orderspec.CodeWithheld })
+func (s SyncResult) HasFailed() bool {
+	return s.Error != nil || slices.ContainsFunc(s.Missed, func(m planner.MissedMachine) bool { return m.Error.Code != orderspec.CodeWithheld })
 }
 
 // AssumeLabels applies a label change to the machines with these IDs in memory only, so that a dry run of fleet label
 // can show its effect on releases.
 func (s *Snapshot) AssumeLabels(ids map[string]bool, change *wire.LabelRequest) {
-	s.assumed = change
+	s.assumedLabelChange = change
 	s.client.AssumedLabels = map[string]map[string]string{}
 	for _, r := range s.releases {
 		for _, m := range r.Machines {
@@ -176,9 +176,9 @@ func relabelled(labels map[string]string, change *wire.LabelRequest) map[string]
 	return after
 }
 
-// NoteUnknownFreeze warns if a fleet.freeze label names a release that does not exist. With such a typo, the machine
+// WarnOfUnknownFreeze warns if a fleet.freeze label names a release that does not exist. With such a typo, the machine
 // would not be frozen.
-func (s *Snapshot) NoteUnknownFreeze(labels map[string]string) {
+func (s *Snapshot) WarnOfUnknownFreeze(labels map[string]string) {
 	for _, name := range releasestate.FrozenReleases(labels) {
 		if name != releasestate.FreezeAll && !slices.ContainsFunc(s.releases, func(r *history.Release) bool { return r.Name == name }) {
 			s.client.Progress.Notef("fleet: warning: the team has no release %s; %s must be a release name or all", name, releasestate.FreezeLabel)
@@ -186,8 +186,8 @@ func (s *Snapshot) NoteUnknownFreeze(labels map[string]string) {
 	}
 }
 
-// NoteRename warns about each release that the renamed machines, given by ID, can still lose.
-func (s *Snapshot) NoteRename(ids map[string]bool, former string) {
+// WarnOfRename warns about each release that the renamed machines, given by ID, can still lose.
+func (s *Snapshot) WarnOfRename(ids map[string]bool, former string) {
 	for _, r := range s.releases {
 		for _, m := range history.Filter(r.Machines, func(m *history.Machine) bool { return ids[m.ID] }) {
 			if warning := planner.RenameWarning(r, m, former); warning != "" {

@@ -16,30 +16,30 @@ import (
 type syncRun struct {
 	*Snapshot
 	release *history.Release
-	opts    Sync
+	opts    SyncOptions
 
-	plan    Plan
-	needs   planner.SyncPlan
-	batches []*prepared
+	plan     Plan
+	syncPlan planner.SyncPlan
+	batches  []*preparedDelivery
 }
 
 // syncOne syncs one release. If planning fails partway, it still applies what was planned, so that a problem in one
 // ring does not stop the other rings.
-func (s *Snapshot) syncOne(ctx context.Context, r *history.Release, opts Sync) ([]Step, error) {
+func (s *Snapshot) syncOne(ctx context.Context, r *history.Release, opts SyncOptions) ([]SyncResult, error) {
 	run := &syncRun{Snapshot: s, release: r, opts: opts}
 	run.plan.Version.Name = r.Name
 	problem := run.makePlan(ctx)
 	if slices.Contains(opts.ChangedLabels, releasestate.FreezeLabel) {
-		run.plan.Hints = append(run.plan.Hints, planner.RejoinSteps(r, run.needs.Concerned)...)
+		run.plan.Hints = append(run.plan.Hints, planner.RejoinRingSteps(r, run.syncPlan.Machines)...)
 	}
-	if opts.Show != nil {
-		opts.Show(&run.plan.Preview)
+	if opts.OnPreview != nil {
+		opts.OnPreview(&run.plan.Preview)
 	}
 
 	writes := problem == nil && !s.client.DryRun
-	hasMachines := len(run.needs.Concerned) > 0
+	hasMachines := len(run.syncPlan.Machines) > 0
 	if writes && hasMachines {
-		problem = s.sender.sealForJobs(ctx, r, run.needs.Concerned)
+		problem = s.sender.encryptEntriesForJobs(ctx, r, run.syncPlan.Machines)
 	}
 
 	steps, err := run.apply(ctx)
@@ -48,12 +48,12 @@ func (s *Snapshot) syncOne(ctx context.Context, r *history.Release, opts Sync) (
 	}
 
 	switch {
-	case opts.Only == nil:
+	case opts.OnlyMachines == nil:
 		err = s.shelf.CleanUp(ctx, r, s.depotUsage(ctx))
 	case hasMachines: // a new machine often replaces a canary, whose result stops counting once it is deleted
 		err = s.shelf.WriteVerdicts(ctx, r)
 	}
-	if opts.Prunes && err == nil {
+	if opts.ForcePrune && err == nil {
 		s.shelf.PruneIfDue(ctx, r)
 	}
 
@@ -63,35 +63,35 @@ func (s *Snapshot) syncOne(ctx context.Context, r *history.Release, opts Sync) (
 // makePlan fetches what the planner needs beyond the release itself, runs it, and prepares the resulting batches.
 func (s *syncRun) makePlan(ctx context.Context) (problem error) {
 	r := s.release
-	moves, moveErr := planner.FindMoves(r, s.opts.Request, s.sender.setsOf(ctx, r))
-	p := planner.New(r, s.opts.Request)
+	moves, moveErr := planner.FindMoves(r, s.opts.SyncRequest, s.sender.setsOf(ctx, r))
+	p := planner.New(r, s.opts.SyncRequest)
 	p.Moves = moves
-	if p.AtPlane, problem = s.readAtPlane(ctx, p.Affected()); problem != nil {
+	if p.PlaneMachines, problem = s.fetchPlaneMachines(ctx, p.MachinesToCrossCheck()); problem != nil {
 		return problem
 	}
 
-	for _, content := range p.Copies() {
+	for _, content := range p.EntryCopies() {
 		if moveErr = s.storeNewEntries(ctx, r, content); moveErr != nil {
 			break
 		}
 	}
 
-	s.needs, problem = p.Sync()
-	defer p.ExplainRest(&s.plan.Preview, s.needs)
+	s.syncPlan, problem = p.Sync()
+	defer p.CompletePreview(&s.plan.Preview, s.syncPlan)
 
-	for _, c := range s.needs.Cancellations {
+	for _, c := range s.syncPlan.Cancellations {
 		s.plan.Add(c.Machine, planner.Outcome{Effect: planner.Effect{Action: c.Action, To: c.Order.Release.Version, Reason: string(c.Reason)}})
 	}
 
 	if moveErr != nil { // the cancellations above still apply, so that no order delivers an old secret
 		return moveErr
 	}
-	if s.opts.Only != nil || s.client.DryRun { // a plain sync may run from cron, which would repeat these notes forever
-		s.noteLeftAlone(moves)
+	if s.opts.OnlyMachines != nil || s.client.DryRun { // a plain sync may run from cron, which would repeat these notes forever
+		s.warnOfUnfixable(moves)
 	}
 
-	for _, d := range s.needs.Deliveries {
-		if s.needs.TakesWindow(d) {
+	for _, d := range s.syncPlan.Deliveries {
+		if s.syncPlan.WindowAppliesTo(d) {
 			if err := s.sender.chooseWindow(r, d, s.opts.Window); err != nil {
 				return err
 			}
@@ -107,8 +107,8 @@ func (s *syncRun) makePlan(ctx context.Context) (problem error) {
 	return problem
 }
 
-// readAtPlane fetches the plane's copy of these machines' names and labels, for planner.Planner.AtPlane.
-func (s *syncRun) readAtPlane(ctx context.Context, machines []*history.Machine) (map[string]*history.Machine, error) {
+// fetchPlaneMachines fetches the plane's copy of these machines' names and labels, for planner.Planner.PlaneMachines.
+func (s *syncRun) fetchPlaneMachines(ctx context.Context, machines []*history.Machine) (map[string]*history.Machine, error) {
 	byID := map[string]*history.Machine{}
 	for _, m := range machines {
 		row, err := s.client.Client.Machine(ctx, m.ID)
@@ -117,43 +117,43 @@ func (s *syncRun) readAtPlane(ctx context.Context, machines []*history.Machine) 
 		}
 		atPlane := *m
 		atPlane.Name = row.Name
-		atPlane.Labels = relabelled(row.Labels, s.assumed)
+		atPlane.Labels = relabelled(row.Labels, s.assumedLabelChange)
 		byID[m.ID] = &atPlane
 	}
 
 	return byID, nil
 }
 
-// noteLeftAlone tells the user about problems that a sync cannot fix, such as an agent that is too old or a missing
+// warnOfUnfixable tells the user about problems that a sync cannot fix, such as an agent that is too old or a missing
 // per-machine file.
-func (s *syncRun) noteLeftAlone(moves map[string]planner.Move) {
+func (s *syncRun) warnOfUnfixable(moves map[string]planner.EntryMove) {
 	name := s.release.Name
 	notef := s.client.Progress.Notef
-	for _, m := range s.needs.CannotLeave {
+	for _, m := range s.syncPlan.CannotLeave {
 		notef("fleet: %s still runs the health check for %s because its agent or the plane is too old; after updating, run: fleet release sync",
 			m.DisplayName(), name)
 	}
 
-	for _, m := range s.needs.Concerned {
-		if move, moved := moves[m.ID]; moved && move.Entry.Name == "" {
+	for _, m := range s.syncPlan.Machines {
+		if move, moved := moves[m.ID]; moved && move.NewEntry.Name == "" {
 			notef("fleet: warning: %s no longer has the name or label %s and needs a new per-machine file for %s; add it with: fleet release sync %[3]s --each DIR",
-				m.DisplayName(), move.Left, name)
+				m.DisplayName(), move.FormerName, name)
 		}
 	}
 
-	if s.needs.NoGood {
+	if s.syncPlan.NoGoodVersion {
 		notef("fleet: %s has no good version yet, so no machine will catch up with it", name)
 	}
 }
 
-// withdraw cancels waiting orders of a machine as outdated, except in a dry run.
-func (s *Snapshot) withdraw(ctx context.Context, m *history.Machine, orders ...wire.OrderRecord) error {
+// cancelOutdatedOrders cancels waiting orders of a machine as outdated, except in a dry run.
+func (s *Snapshot) cancelOutdatedOrders(ctx context.Context, m *history.Machine, orders ...wire.OrderRecord) error {
 	if s.client.DryRun {
 		return nil
 	}
 	for _, o := range orders {
 		err := s.client.Client.CancelOutdated(ctx, m.ID, o.ID)
-		if err != nil && !batch.IsConflict(err) { // a conflict means that the machine has just claimed the order
+		if err != nil && !batch.IsAlreadyClaimed(err) { // a conflict means that the machine has just claimed the order
 			return err
 		}
 	}
@@ -161,21 +161,21 @@ func (s *Snapshot) withdraw(ctx context.Context, m *history.Machine, orders ...w
 }
 
 // apply cancels and submits the planned orders. In a dry run, it only describes them.
-func (s *syncRun) apply(ctx context.Context) (steps []Step, _ error) {
+func (s *syncRun) apply(ctx context.Context) (steps []SyncResult, _ error) {
 	r := s.release
 	var cancelled []string
-	for _, d := range s.needs.Cancellations {
-		if err := s.withdraw(ctx, d.Machine, d.Order); err != nil {
+	for _, d := range s.syncPlan.Cancellations {
+		if err := s.cancelOutdatedOrders(ctx, d.Machine, d.Order); err != nil {
 			return nil, err
 		}
 		cancelled = append(cancelled, d.Machine.DisplayName())
 	}
 
 	if len(cancelled) > 0 {
-		steps = append(steps, Step{Release: r.Name, Machines: []string{}, Cancelled: slices.Compact(cancelled)})
+		steps = append(steps, SyncResult{Release: r.Name, Machines: []string{}, Cancelled: slices.Compact(cancelled)})
 	}
-	if len(s.needs.Missed) > 0 {
-		steps = append(steps, Step{Release: r.Name, Version: r.Latest().Version, Machines: []string{}, Missed: s.needs.Missed})
+	if len(s.syncPlan.Missed) > 0 {
+		steps = append(steps, SyncResult{Release: r.Name, Version: r.Latest().Version, Machines: []string{}, Missed: s.syncPlan.Missed})
 	}
 
 	for _, ready := range s.batches {
@@ -184,7 +184,7 @@ func (s *syncRun) apply(ctx context.Context) (steps []Step, _ error) {
 			return steps, err
 		}
 		steps = append(steps, step)
-		if window := ready.VersionWindow(r); !s.needs.TakesWindow(ready.Delivery) && len(step.Machines) > 0 && !window.IsZero() {
+		if window := ready.VersionWindow(r); !s.syncPlan.WindowAppliesTo(ready.Delivery) && len(step.Machines) > 0 && !window.IsZero() {
 			s.client.Progress.Notef("fleet: machines install %s only during its window %s", ready.Version.Mark(), window)
 		}
 	}
@@ -193,10 +193,10 @@ func (s *syncRun) apply(ctx context.Context) (steps []Step, _ error) {
 }
 
 // submit sends one batch, and says which machines it has reached.
-func (s *syncRun) submit(ctx context.Context, ready *prepared) (Step, error) {
-	step := Step{Release: s.release.Name, Version: ready.Version.Version, Machines: []string{}, CheckOnly: ready.Action() == planner.RenewsCheck}
+func (s *syncRun) submit(ctx context.Context, ready *preparedDelivery) (SyncResult, error) {
+	step := SyncResult{Release: s.release.Name, Version: ready.Version.Version, Machines: []string{}, CheckOnly: ready.Action() == planner.ActionRenewCheck}
 	if !s.client.DryRun {
-		if err := s.sender.storeForOrders(ctx, s.release, ready); err != nil {
+		if err := s.sender.storePrerequisites(ctx, s.release, ready); err != nil {
 			return step, err
 		}
 		if err := ready.orders.Send(ctx); err != nil {
@@ -205,7 +205,7 @@ func (s *syncRun) submit(ctx context.Context, ready *prepared) (Step, error) {
 	}
 
 	for _, po := range ready.orders.Pending {
-		step.add(po)
+		step.addOrder(po)
 	}
 
 	return step, nil

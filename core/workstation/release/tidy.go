@@ -10,14 +10,14 @@ import (
 
 // Conclusion is the outcome of a version after its batch has finished.
 type Conclusion struct {
-	Outcome string // a sentence, which can be empty
-	Steps   []Step // for the machines that have left the release
+	Outcome     string       // a sentence, which can be empty
+	SyncResults []SyncResult // for the machines that have left the release
 }
 
 // Conclude runs after a version's batch. It reports the outcome, removes the release from machines that --only left
 // out, stores the verdict and prunes old versions. It reads the release again first, because colleagues may have
 // changed it while the batch ran.
-func (s *Snapshot) Conclude(ctx context.Context, sent Sent) (c Conclusion, _ error) {
+func (s *Snapshot) Conclude(ctx context.Context, sent SentBatch) (c Conclusion, _ error) {
 	mark := sent.Version
 	if s.Release(mark.Name).Revision(sent.revision) == nil {
 		return c, nil
@@ -39,8 +39,8 @@ func (s *Snapshot) Conclude(ctx context.Context, sent Sent) (c Conclusion, _ err
 		c.Outcome = r.DescribeOutcome(mark, v)
 	}
 
-	if others := planner.Displaced(r, v); len(others) > 0 {
-		if c.Steps, err = fresh.syncOne(ctx, r, Sync{Request: planner.Request{Only: others}}); err != nil {
+	if others := planner.ExcludedByOnly(r, v); len(others) > 0 {
+		if c.SyncResults, err = fresh.syncOne(ctx, r, SyncOptions{SyncRequest: planner.SyncRequest{OnlyMachines: others}}); err != nil {
 			return c, err
 		}
 	}

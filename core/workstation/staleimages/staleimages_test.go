@@ -16,20 +16,20 @@ func TestFilesEndWithWhatTheyDependOn(t *testing.T) { // R26
 		return wire.ImageToken{ImageTokenRequest: wire.ImageTokenRequest{Name: name, Key: key}, CreatedAt: day(made)}
 	}
 
-	all := images([]team.Image{
+	all := activeImages([]team.Image{
 		{Image: teamdir.Image{Name: "old", Key: "1", Made: day(1).Time}},
 		{Image: teamdir.Image{Name: "new", Key: "2", Made: day(1).Time}},
 		{Image: teamdir.Image{Name: "retired", Key: "3", Made: day(1).Time, Retired: true}},
 		{Image: teamdir.Image{Name: "rebuilt", Key: "4", Made: day(1).Time}},
 	}, []wire.ImageToken{token("new", "2", 1), token("retired", "3", 1), token("rebuilt", "5", 3)})
 
-	all = append(all, file{name: "a", machine: "a", made: day(1).Time}, file{name: "b", machine: "b", made: day(1).Time, joinToken: true})
+	all = append(all, joinFile{name: "a", machineID: "a", createdAt: day(1).Time}, joinFile{name: "b", machineID: "b", createdAt: day(1).Time, hasJoinToken: true})
 	for kind, want := range map[string]string{
 		wire.MaterialGate: "before {[old rebuilt] [a]}, after {[old] [a]}, next {[] []}",
 		wire.MaterialURL:  "before {[new old rebuilt] [a b]}, after {[new old] [a b]}, next {[rebuilt] []}",
 	} {
 		after := Files{all, map[string]wire.Time{kind: day(2)}}
-		if got := fmt.Sprintf("before %v, after %v, next %v", Files{all: all}.EndedBy(kind), after.Outdated(), after.EndedBy(kind)); got != want {
+		if got := fmt.Sprintf("before %v, after %v, next %v", Files{all: all}.OutdatedByRotating(kind), after.Outdated(), after.OutdatedByRotating(kind)); got != want {
 			t.Errorf("%s: got %s, want %s", kind, got, want)
 		}
 	}

@@ -18,53 +18,53 @@ import (
 // hosts that use the default password. It contains no passwords.
 const groupsFile = "sudo-groups.json"
 
-// group is a random name for a set of logins that share a password. The default group has the empty name.
-type group string
+// passwordGroup is a random name for a set of logins that share a password. The default group has the empty name.
+type passwordGroup string
 
-// password is what a command knows about the password of a group.
-type password struct {
-	group   group
-	untried []byte // as typed
-	text    []byte // set once a host has accepted it
-	failure error  // if set, the group's other hosts fail with this error without trying
+// groupPassword is what a command knows about the password of a group.
+type groupPassword struct {
+	group    passwordGroup
+	untried  []byte // as typed
+	accepted []byte // set once a host has accepted it
+	err      error  // if set, the group's other hosts fail with this error without trying
 }
 
-func (r Request) try(text []byte) error {
-	return r.Try(&wire.SudoPassword{Text: slices.Clone(text), HostKey: r.Host.Key})
+func (r Request) tryPassword(text []byte) error {
+	return r.TryPassword(&wire.SudoPassword{Text: slices.Clone(text), HostKey: r.Host.Key})
 }
 
 // id identifies a host in groupsFile. It includes the host key, because different hosts behind different jump hosts can
 // have the same network address.
 func (h Host) id() string { return h.Login + " " + h.Key }
 
-func isWrong(err error) bool { return fault.CodeOf(err) == wire.CodeSudoWrongPassword }
+func isWrongPassword(err error) bool { return fault.CodeOf(err) == wire.CodeSudoWrongPassword }
 
-// send tries the password of the host's group, asking the user for it if needed. Like all Keeper methods in this file,
+// sendPassword tries the password of the host's group, asking the user for it if needed. Like all PasswordKeeper methods in this file,
 // it requires the caller to hold k.mu.
-func (k *Keeper) send(ctx context.Context, r Request) error {
+func (k *PasswordKeeper) sendPassword(ctx context.Context, r Request) error {
 	p, err := k.passwordOf(r.Host)
 	switch {
 	case err != nil:
 		return err
-	case p.failure != nil:
-		return p.failure
-	case p.text == nil:
-		return k.sendFirst(ctx, r, p)
+	case p.err != nil:
+		return p.err
+	case p.accepted == nil:
+		return k.promptAndSend(ctx, r, p)
 	}
 	k.mu.Unlock()
 
-	err = r.try(p.text)
+	err = r.tryPassword(p.accepted)
 	k.mu.Lock()
-	if isWrong(err) {
-		return k.sendOther(ctx, r, p, err)
+	if isWrongPassword(err) {
+		return k.retryWithOtherPassword(ctx, r, p, err)
 	}
 
 	return err
 }
 
-// sendFirst asks the user for a group's password, and tries it on this host. If the host rejects it, no other host in
+// promptAndSend asks the user for a group's password, and tries it on this host. If the host rejects it, no other host in
 // the group gets it, so that one typo does not cause a failed attempt on every host.
-func (k *Keeper) sendFirst(ctx context.Context, r Request, p *password) (err error) {
+func (k *PasswordKeeper) promptAndSend(ctx context.Context, r Request, p *groupPassword) (err error) {
 	if p.untried == nil {
 		if p.untried, err = k.askPassword(ctx, r.Host, "", nil); err != nil {
 			return err
@@ -72,31 +72,31 @@ func (k *Keeper) sendFirst(ctx context.Context, r Request, p *password) (err err
 	}
 
 	for _, other := range k.passwords {
-		if other.failure != nil && bytes.Equal(other.untried, p.untried) && k.accepted(p.untried) == nil {
-			return other.failure // askpass repeated a password that another group already rejected
+		if other.err != nil && bytes.Equal(other.untried, p.untried) && k.findAccepted(p.untried) == nil {
+			return other.err // askpass repeated a password that another group already rejected
 		}
 	}
 
-	err = r.try(p.untried)
-	if isWrong(err) {
-		p.failure = fault.New(fault.Unreachable, wire.CodeSudoPassword, "your sudo password was not sent because %s already rejected it", r.Host.Login)
+	err = r.tryPassword(p.untried)
+	if isWrongPassword(err) {
+		p.err = fault.New(fault.Unreachable, wire.CodeSudoPassword, "your sudo password was not sent because %s already rejected it", r.Host.Login)
 		// Assume that this host has a different password, and move it to a new group. If it was only a typo, a later
 		// command merges the groups again (see below).
-		return cmp.Or(k.setGroup(ctx, r.Host, group(rand.Text())), err)
+		return cmp.Or(k.setGroup(ctx, r.Host, passwordGroup(rand.Text())), err)
 	}
 	if err != nil {
 		return err
 	}
 
-	same := k.accepted(p.untried)
-	p.text = p.untried
+	same := k.findAccepted(p.untried)
+	p.accepted = p.untried
 	if same == nil {
 		return nil
 	}
 
 	// Two groups turn out to have the same password, so merge them. Keep the smaller name, so that the default group
 	// (the empty name) always survives.
-	return k.changeGroups(ctx, func(groups map[string]group) {
+	return k.changeGroups(ctx, func(groups map[string]passwordGroup) {
 		for id, g := range groups {
 			if g == max(same.group, p.group) {
 				groups[id] = min(same.group, p.group)
@@ -105,113 +105,113 @@ func (k *Keeper) sendFirst(ctx context.Context, r Request, p *password) (err err
 	})
 }
 
-// sendOther handles a host that rejected a password that other hosts accept. It moves the host to its own group, and
+// retryWithOtherPassword handles a host that rejected a password that other hosts accept. It moves the host to its own group, and
 // asks the user for a different password. This is the host's last attempt.
-func (k *Keeper) sendOther(ctx context.Context, r Request, refused *password, refusal error) (err error) {
-	own := &password{group: group(rand.Text()), failure: refusal}
+func (k *PasswordKeeper) retryWithOtherPassword(ctx context.Context, r Request, refused *groupPassword, refusal error) (err error) {
+	own := &groupPassword{group: passwordGroup(rand.Text()), err: refusal}
 	k.passwords[own.group] = own
 	if err := k.setGroup(ctx, r.Host, own.group); err != nil {
 		return err
 	}
 
 	remark := "it differs from the other hosts' password"
-	if k.lastOther != nil {
+	if k.lastOtherPassword != nil {
 		remark = "it also differs; press Enter to use the password for " + printable.Line(k.lastOtherLogin)
 	}
 
-	text, err := k.askPassword(ctx, r.Host, " ("+remark+")", k.lastOther)
+	text, err := k.askPassword(ctx, r.Host, " ("+remark+")", k.lastOtherPassword)
 	if err != nil {
 		return err
 	}
-	if bytes.Equal(text, refused.text) { // askpass may return the same password every time
+	if bytes.Equal(text, refused.accepted) { // askpass may return the same password every time
 		return refusal
 	}
 
-	if err := r.try(text); err != nil {
+	if err := r.tryPassword(text); err != nil {
 		return err
 	}
 
-	k.lastOther = text
+	k.lastOtherPassword = text
 	k.lastOtherLogin = r.Host.Login
-	if same := k.accepted(text); same != nil {
+	if same := k.findAccepted(text); same != nil {
 		return k.setGroup(ctx, r.Host, same.group)
 	}
 
-	own.text = text
-	own.failure = nil
+	own.accepted = text
+	own.err = nil
 	return nil
 }
 
 // askPassword prompts for a host's password. If the user just presses Enter, it returns "preset".
-func (k *Keeper) askPassword(ctx context.Context, host Host, remark string, preset []byte) (text []byte, _ error) {
-	if IsQuiet(ctx) {
-		return nil, ErrNobody
+func (k *PasswordKeeper) askPassword(ctx context.Context, host Host, remark string, preset []byte) (text []byte, _ error) {
+	if PromptsDisabled(ctx) {
+		return nil, ErrCannotPrompt
 	}
-	if k.failure == nil {
-		text, k.failure = k.Person.Password(ctx, "sudo password for "+printable.Line(host.Login)+remark+": ")
+	if k.promptErr == nil {
+		text, k.promptErr = k.Prompter.Password(ctx, "sudo password for "+printable.Line(host.Login)+remark+": ")
 	}
 	if text != nil && len(text) == 0 {
 		text = preset
 	}
 
-	if k.failure == nil && len(text) == 0 {
-		k.failure = fault.New(fault.Unreachable, wire.CodeSudoPassword, "no sudo password was entered")
+	if k.promptErr == nil && len(text) == 0 {
+		k.promptErr = fault.New(fault.Unreachable, wire.CodeSudoPassword, "no sudo password was entered")
 	}
-	if k.failure != nil {
-		return nil, k.failure
+	if k.promptErr != nil {
+		return nil, k.promptErr
 	}
 
 	return text, nil
 }
 
-// accepted returns a password with this text that a host has accepted, or nil.
-func (k *Keeper) accepted(text []byte) *password {
+// findAccepted returns a password with this text that a host has accepted, or nil.
+func (k *PasswordKeeper) findAccepted(text []byte) *groupPassword {
 	for _, p := range k.passwords {
-		if bytes.Equal(p.text, text) {
+		if bytes.Equal(p.accepted, text) {
 			return p
 		}
 	}
 	return nil
 }
 
-func (k *Keeper) passwordOf(host Host) (*password, error) {
+func (k *PasswordKeeper) passwordOf(host Host) (*groupPassword, error) {
 	state, err := k.Dirs.State()
 	if err != nil {
 		return nil, err
 	}
 
-	var groups map[string]group
+	var groups map[string]passwordGroup
 	if err := durable.ReadJSON(filepath.Join(state, groupsFile), &groups); err != nil {
 		return nil, err
 	}
 	if k.passwords == nil {
-		k.passwords = map[group]*password{}
+		k.passwords = map[passwordGroup]*groupPassword{}
 	}
 
 	g := groups[host.id()]
 	if k.passwords[g] == nil {
-		k.passwords[g] = &password{group: g}
+		k.passwords[g] = &groupPassword{group: g}
 	}
 
 	return k.passwords[g], nil
 }
 
-func (k *Keeper) setGroup(ctx context.Context, host Host, g group) error {
-	return k.changeGroups(ctx, func(groups map[string]group) { groups[host.id()] = g })
+func (k *PasswordKeeper) setGroup(ctx context.Context, host Host, g passwordGroup) error {
+	return k.changeGroups(ctx, func(groups map[string]passwordGroup) { groups[host.id()] = g })
 }
 
 // changeGroups updates groupsFile. It ignores cancellation, so that even after Ctrl-C the next command does not retry a
 // rejected password.
-func (k *Keeper) changeGroups(ctx context.Context, change func(map[string]group)) error {
+func (k *PasswordKeeper) changeGroups(ctx context.Context, change func(map[string]passwordGroup)) error {
 	state, err := k.Dirs.State()
 	if err != nil {
 		return err
 	}
 
-	var groups map[string]group
+	var groups map[string]passwordGroup
 	return durable.UpdateJSON(context.WithoutCancel(ctx), filepath.Join(state, groupsFile), &groups, func() error {
 		if groups == nil {
-			groups = map[string]group{}
+			groups = map[string]passwordGroup{}
 		}
 		change(groups)
 		return nil

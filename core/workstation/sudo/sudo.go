@@ -29,8 +29,8 @@ import (
 	"fleet.example/fleet/core/workstation/localstate"
 )
 
-// confirmedFile, in the state directory, lists the hosts that the user has approved to receive the sudo password.
-const confirmedFile = "sudo-hosts.json"
+// approvedHostsFile, in the state directory, lists the hosts that the user has approved to receive the sudo password.
+const approvedHostsFile = "sudo-hosts.json"
 
 // Host is a recipient of the password.
 type Host struct {
@@ -40,53 +40,55 @@ type Host struct {
 	Key string `json:"key"`
 }
 
-// Person prompts the user. Both methods return ErrNobody if prompting is impossible.
-type Person interface {
+// Prompter prompts the user. Both methods return ErrCannotPrompt if prompting is impossible.
+type Prompter interface {
 	Confirm(ctx context.Context, question string) (bool, error)
 	// Password returns nil if the user has cancelled, and an empty slice for an empty line.
 	Password(ctx context.Context, prompt string) ([]byte, error)
 }
 
-// ErrNobody means that there is neither a terminal nor an askpass program.
-var ErrNobody = errors.New("cannot prompt for input")
+// ErrCannotPrompt means that there is neither a terminal nor an askpass program.
+var ErrCannotPrompt = errors.New("cannot prompt for input")
 
-// Keeper has the passwords of one command. It is safe for concurrent use.
-type Keeper struct {
-	Person Person
-	Dirs   localstate.Dirs
-	// ConfirmsAll approves all hosts without prompting, because the user did so on the command line. Set it before the
+// PasswordKeeper has the passwords of one command. It is safe for concurrent use.
+type PasswordKeeper struct {
+	Prompter Prompter
+	Dirs     localstate.Dirs
+	// ApproveAllHosts approves all hosts without prompting, because the user did so on the command line. Set it before the
 	// first use.
-	ConfirmsAll bool
+	ApproveAllHosts bool
 
 	mu        sync.Mutex    // held during a question, and while an unproven password is tried
-	answers   map[Host]bool // the user's answers during this command
-	passwords map[group]*password
-	// lastOther is the password of the most recent host that rejected its group's password. sendOther offers it as the
+	approvals map[Host]bool // the user's answers during this command
+	passwords map[passwordGroup]*groupPassword
+	// lastOtherPassword is the password of the most recent host that rejected its group's password. retryWithOtherPassword offers it as the
 	// default for the next such host.
-	lastOther      []byte
-	lastOtherLogin string
-	failure        error // if set, prompting failed and is not tried again
+	lastOtherPassword []byte
+	lastOtherLogin    string
+	promptErr         error // if set, prompting failed and is not tried again
 }
 
 // Request describes a host on which sudo is asking for the password.
 type Request struct {
 	Host Host
-	// All returns every host that the command will use, so that the user can approve them all in one prompt.
-	All func() []Host
-	// Try authenticates to sudo on the host with the password.
-	Try func(*wire.SudoPassword) error
+	// AllHosts returns every host that the command will use, so that the user can approve them all in one prompt.
+	AllHosts func() []Host
+	// TryPassword authenticates to sudo on the host with the password.
+	TryPassword func(*wire.SudoPassword) error
 }
 
-type quietKey struct{}
+type noPromptsKey struct{}
 
-// Quietly returns a context in which the Keeper never prompts. It still uses a password that the user already entered.
-func Quietly(ctx context.Context) context.Context { return context.WithValue(ctx, quietKey{}, true) }
+// WithoutPrompts returns a context in which the PasswordKeeper never prompts. It still uses a password that the user already entered.
+func WithoutPrompts(ctx context.Context) context.Context {
+	return context.WithValue(ctx, noPromptsKey{}, true)
+}
 
-// IsQuiet reports whether ctx comes from Quietly.
-func IsQuiet(ctx context.Context) bool { return ctx.Value(quietKey{}) != nil }
+// PromptsDisabled reports whether ctx comes from WithoutPrompts.
+func PromptsDisabled(ctx context.Context) bool { return ctx.Value(noPromptsKey{}) != nil }
 
-// Answer checks that the user approves of the host, obtains the password, and calls r.Try with it.
-func (k *Keeper) Answer(ctx context.Context, r Request) error {
+// Authenticate checks that the user approves of the host, obtains the password, and calls r.TryPassword with it.
+func (k *PasswordKeeper) Authenticate(ctx context.Context, r Request) error {
 	k.mu.Lock()
 	defer k.mu.Unlock()
 
@@ -94,11 +96,11 @@ func (k *Keeper) Answer(ctx context.Context, r Request) error {
 		return err
 	}
 
-	err := k.confirm(ctx, r)
+	err := k.confirmHost(ctx, r)
 	if err == nil {
-		err = k.send(ctx, r)
+		err = k.sendPassword(ctx, r)
 	}
-	if errors.Is(err, ErrNobody) {
+	if errors.Is(err, ErrCannotPrompt) {
 		return fault.New(fault.Unreachable, wire.CodeSudoPassword, "sudo at %s needs your password, but fleet cannot prompt for it now", r.Host.Login).
 			WithHint("commands such as exec prompt when they start, on a terminal or through SSH_ASKPASS")
 	}
@@ -106,35 +108,35 @@ func (k *Keeper) Answer(ctx context.Context, r Request) error {
 	return err
 }
 
-func (k *Keeper) confirm(ctx context.Context, r Request) error {
+func (k *PasswordKeeper) confirmHost(ctx context.Context, r Request) error {
 	state, err := k.Dirs.State()
 	if err != nil {
 		return err
 	}
 
-	file := filepath.Join(state, confirmedFile)
+	file := filepath.Join(state, approvedHostsFile)
 	var stored []Host
 	if err := durable.ReadJSON(file, &stored); err != nil || slices.Contains(stored, r.Host) {
 		return err
 	}
 
-	if yes, asked := k.answers[Host{Login: r.Host.Login}]; asked {
-		k.answers[r.Host] = yes
+	if yes, asked := k.approvals[Host{Login: r.Host.Login}]; asked {
+		k.approvals[r.Host] = yes
 	}
 
-	if _, asked := k.answers[r.Host]; !asked {
-		if err := k.askAbout(ctx, r, stored); err != nil {
+	if _, asked := k.approvals[r.Host]; !asked {
+		if err := k.askToApproveHosts(ctx, r, stored); err != nil {
 			return err
 		}
 	}
 
-	if !k.answers[r.Host] {
+	if !k.approvals[r.Host] {
 		return fault.New(fault.Unreachable, wire.CodeSudoPassword, "you have not approved sending your sudo password to %s", r.Host.Login).
 			WithHint("run the command once in a terminal and answer yes")
 	}
 
 	return durable.UpdateJSON(ctx, file, &stored, func() error {
-		for host, yes := range k.answers {
+		for host, yes := range k.approvals {
 			if yes && host.Key != "" && !slices.Contains(stored, host) {
 				stored = append(stored, host)
 			}
@@ -143,20 +145,20 @@ func (k *Keeper) confirm(ctx context.Context, r Request) error {
 	})
 }
 
-// askAbout asks the user, in one prompt, to approve all of the command's hosts that are not approved yet.
-func (k *Keeper) askAbout(ctx context.Context, r Request, stored []Host) (err error) {
-	if IsQuiet(ctx) {
-		return ErrNobody
+// askToApproveHosts asks the user, in one prompt, to approve all of the command's hosts that are not approved yet.
+func (k *PasswordKeeper) askToApproveHosts(ctx context.Context, r Request, stored []Host) (err error) {
+	if PromptsDisabled(ctx) {
+		return ErrCannotPrompt
 	}
-	if k.failure != nil {
-		return k.failure
+	if k.promptErr != nil {
+		return k.promptErr
 	}
 
 	var hosts []Host
 	var question strings.Builder
 	question.WriteString("sudo needs your password, which would be sent to these hosts:\n")
 
-	for _, host := range append(r.All(), r.Host) {
+	for _, host := range append(r.AllHosts(), r.Host) {
 		isPinnedNow := host == Host{Login: r.Host.Login}
 		if !isPinnedNow && !slices.Contains(stored, host) && !slices.Contains(hosts, host) {
 			hosts = append(hosts, host)
@@ -164,21 +166,21 @@ func (k *Keeper) askAbout(ctx context.Context, r Request, stored []Host) (err er
 		}
 	}
 
-	yes := k.ConfirmsAll
+	yes := k.ApproveAllHosts
 	if !yes {
-		yes, err = k.Person.Confirm(ctx, question.String()+"Send it to them, now and in later commands (yes/no)? ")
+		yes, err = k.Prompter.Confirm(ctx, question.String()+"Send it to them, now and in later commands (yes/no)? ")
 	}
 	if err != nil {
-		k.failure = err
+		k.promptErr = err
 		return err
 	}
 
-	if k.answers == nil {
-		k.answers = map[Host]bool{}
+	if k.approvals == nil {
+		k.approvals = map[Host]bool{}
 	}
 
 	for _, host := range hosts {
-		k.answers[host] = yes
+		k.approvals[host] = yes
 	}
 
 	return nil

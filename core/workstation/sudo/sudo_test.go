@@ -49,13 +49,13 @@ func TestWhichHostsGetPassword(t *testing.T) {
 			env := map[string]string{"HOME": t.TempDir()}
 			dirs := localstate.DirsOf(func(name string) string { return env[name] })
 			ctx := t.Context()
-			answerAll(ctx, &Keeper{Person: &fakePerson{agrees: true}, Dirs: dirs}, confirmed, false)
+			answerAll(ctx, &PasswordKeeper{Prompter: &fakePerson{agrees: true}, Dirs: dirs}, confirmed, false)
 			if c.quiet {
-				ctx = Quietly(ctx)
+				ctx = WithoutPrompts(ctx)
 			}
 
 			person := &fakePerson{agrees: c.agrees}
-			sent := answerAll(ctx, &Keeper{Person: person, Dirs: dirs}, c.hosts, c.wrong)
+			sent := answerAll(ctx, &PasswordKeeper{Prompter: person, Dirs: dirs}, c.hosts, c.wrong)
 			if sent != c.sent || person.questions != c.questions || person.prompts != c.prompts {
 				t.Errorf("%d hosts have got the password after %+v", sent, *person)
 			}
@@ -64,7 +64,7 @@ func TestWhichHostsGetPassword(t *testing.T) {
 }
 
 // answerAll lets the hosts ask at once, and returns how many have got the password.
-func answerAll(ctx context.Context, k *Keeper, hosts []Host, wrong bool) int {
+func answerAll(ctx context.Context, k *PasswordKeeper, hosts []Host, wrong bool) int {
 	var sent atomic.Int32
 	try := func(*wire.SudoPassword) error {
 		sent.Add(1)
@@ -77,7 +77,7 @@ func answerAll(ctx context.Context, k *Keeper, hosts []Host, wrong bool) int {
 	var asking sync.WaitGroup
 	for _, host := range hosts {
 		asking.Go(func() {
-			k.Answer(ctx, Request{Host: host, All: func() []Host { return slices.Clone(hosts) }, Try: try})
+			k.Authenticate(ctx, Request{Host: host, AllHosts: func() []Host { return slices.Clone(hosts) }, TryPassword: try})
 		})
 	}
 
@@ -118,7 +118,7 @@ func TestHostsWithOtherPasswords(t *testing.T) {
 		env := map[string]string{"HOME": t.TempDir()}
 		for n, want := range commands {
 			person := &typist{types: want.types}
-			k := &Keeper{Person: person, ConfirmsAll: true, Dirs: localstate.DirsOf(func(name string) string { return env[name] })}
+			k := &PasswordKeeper{Prompter: person, ApproveAllHosts: true, Dirs: localstate.DirsOf(func(name string) string { return env[name] })}
 			got := command{passwords: want.passwords, types: want.types}
 			for i, right := range want.passwords {
 				refusals := 0
@@ -129,7 +129,7 @@ func TestHostsWithOtherPasswords(t *testing.T) {
 					refusals++
 					return fault.New(fault.Unreachable, wire.CodeSudoWrongPassword, "wrong")
 				}
-				if k.Answer(t.Context(), Request{Host: Host{strconv.Itoa(i), "key"}, All: func() []Host { return nil }, Try: try}) != nil {
+				if k.Authenticate(t.Context(), Request{Host: Host{strconv.Itoa(i), "key"}, AllHosts: func() []Host { return nil }, TryPassword: try}) != nil {
 					got.failed++
 				}
 

@@ -19,7 +19,7 @@ import (
 	"fleet.example/fleet/core/workstation/teamdir"
 )
 
-// acceptedFile stores the teamdir.Accepted for a team. writeDerived generates the other state files from it.
+// acceptedFile stores the teamdir.Accepted for a team. writeDerivedState generates the other state files from it.
 const acceptedFile = "accepted.json"
 
 // Read verifies a team's directory, and stores what this workstation accepts from it. See Accept for "pin".
@@ -27,7 +27,7 @@ const acceptedFile = "accepted.json"
 // Once a path is known to hold one team, Read accepts only that team there. Otherwise anyone who can push to the
 // repository could swap in a different team.
 func Read(ctx context.Context, dirs localstate.Dirs, dir, pin string) error {
-	known, err := dirs.TeamAt(dir)
+	known, err := dirs.CachedTeamView(dir)
 	if err != nil {
 		return err
 	}
@@ -47,7 +47,7 @@ func Read(ctx context.Context, dirs localstate.Dirs, dir, pin string) error {
 }
 
 // Identify reports which team a directory claims to belong to. The result is unverified.
-func Identify(dir, pin string) (teamdir.Origin, error) {
+func Identify(dir, pin string) (teamdir.ClaimedTeam, error) {
 	origin, err := teamdir.Identify(dir, pin)
 	switch {
 	case errors.Is(err, teamdir.ErrNoTeam):
@@ -78,25 +78,25 @@ func Accept(ctx context.Context, dirs localstate.Dirs, id, dir, pin string) (*te
 	return accept(ctx, dirs, id, dir, pin, nil)
 }
 
-// isRead reports whether the stored state describes the directory as it is now, and satisfies the pin. A crash can leave
+// isStateCurrent reports whether the stored state describes the directory as it is now, and satisfies the pin. A crash can leave
 // the view newer than "stored".
-func isRead(dirs localstate.Dirs, dir, pin string, stored *teamdir.Accepted) bool {
-	v, _ := dirs.TeamAt(dir) // reading the directory replaces a damaged view
-	isCurrent := v != nil && v.Stamp == stored.View.Stamp && v.Stamp == teamdir.Stamp(dir)
+func isStateCurrent(dirs localstate.Dirs, dir, pin string, stored *teamdir.Accepted) bool {
+	v, _ := dirs.CachedTeamView(dir) // reading the directory replaces a damaged view
+	isCurrent := v != nil && v.Stamp == stored.View.Stamp && v.Stamp == teamdir.DirStamp(dir)
 	return isCurrent && (!teamlist.Digest(pin).Valid() || pin == v.Anchor)
 }
 
 // accept implements Accept. If the caller only wants to bring a view up to date, it passes that view as "outdated", and
 // gets no usable result.
 func accept(ctx context.Context, dirs localstate.Dirs, id, dir, pin string, outdated *teamdir.View) (*teamdir.Accepted, error) {
-	state, err := dirs.TeamState(id)
+	state, err := dirs.TeamStateDir(id)
 	if err != nil {
 		return nil, err
 	}
 
 	var accepted teamdir.Accepted
 	follow := func(chained bool) error {
-		if outdated != nil && isRead(dirs, dir, pin, &accepted) { // by another command, while this one waited for the lock
+		if outdated != nil && isStateCurrent(dirs, dir, pin, &accepted) { // by another command, while this one waited for the lock
 			return nil
 		}
 
@@ -107,8 +107,8 @@ func accept(ctx context.Context, dirs localstate.Dirs, id, dir, pin string, outd
 		next, err := teamdir.Read(dir, &accepted)
 		switch {
 		case errors.Is(err, teamdir.ErrNotConfirmed), err == nil && next.View.List.Team != id:
-			return unconfirmedTeam(dir, pin)
-		case errors.Is(err, teamdir.ErrOtherSide):
+			return errUnconfirmedTeam(dir, pin)
+		case errors.Is(err, teamdir.ErrOtherBranch):
 			return fault.New(fault.Refused, CodeForked, "this workstation and the pin %s are on different branches of a forked member list", pin).
 				WithSteps(remedy.Remove("to switch to the pin's branch, first run", "team", "forget", dir).
 					Destroying("this workstation's record of the team"))
@@ -133,7 +133,7 @@ func accept(ctx context.Context, dirs localstate.Dirs, id, dir, pin string, outd
 		}
 
 		accepted = *next
-		return writeDerived(dirs, state, next, outdated != nil && isOnlyPulled(dirs, outdated))
+		return writeDerivedState(dirs, state, next, outdated != nil && hasUnsyncedDownloads(dirs, outdated))
 	}
 
 	chainFile := filepath.Join(state, localstate.ChainPrefix+acceptedFile)
@@ -156,7 +156,7 @@ func accept(ctx context.Context, dirs localstate.Dirs, id, dir, pin string, outd
 	return &accepted, err
 }
 
-func unconfirmedTeam(dir, pin string) error {
+func errUnconfirmedTeam(dir, pin string) error {
 	switch {
 	case pin == "":
 		return fault.New(fault.NeedPerson, CodeUnconfirmed, "this workstation has not verified the team in %s", dir).
@@ -173,21 +173,21 @@ func unconfirmedTeam(dir, pin string) error {
 			remedy.Fix("update your copy of the directory, and compare the fingerprint with the output of fleet team status on an administrator's workstation"))
 }
 
-// writeDerived writes the state files that other commands read. It writes the view last, because commands take an
+// writeDerivedState writes the state files that other commands read. It writes the view last, because commands take an
 // up-to-date stamp in the view to mean that all the files are current.
-func writeDerived(dirs localstate.Dirs, state string, a *teamdir.Accepted, keepsLinks bool) error {
-	view, machines := a.View, a.All()
+func writeDerivedState(dirs localstate.Dirs, state string, a *teamdir.Accepted, keepsLinks bool) error {
+	view, machines := a.View, a.AllMachines()
 	if keepsLinks {
 		before, _ := dirs.TeamMachines(&view) // if the file is damaged, the new links replace it
-		if keepLinks(machines, before) {
+		if restorePreviousLinks(machines, before) {
 			view.Revision += "-kept-links" // so that the next exchange applies the entries again
 		}
 	}
 
-	if err := writeState(state, hostkey.TeamPinsFile, teamPins(machines)); err != nil {
+	if err := writeState(state, hostkey.TeamPinsFile, hostKeyPins(machines)); err != nil {
 		return err
 	}
-	if err := writeState(state, localstate.TeamFile(&a.View, localstate.TeamMachinesFile), machines); err != nil {
+	if err := writeState(state, localstate.TeamFileName(&a.View, localstate.TeamMachinesFile), machines); err != nil {
 		return err
 	}
 
@@ -197,16 +197,16 @@ func writeDerived(dirs localstate.Dirs, state string, a *teamdir.Accepted, keeps
 		}
 	}
 
-	return writeState(state, localstate.TeamFile(&a.View, localstate.TeamViewFile), view)
+	return writeState(state, localstate.TeamFileName(&a.View, localstate.TeamViewFile), view)
 }
 
 func writeChain(dirs localstate.Dirs, state string, a *teamdir.Accepted) error {
-	if given := a.Chain.Given; given != nil {
-		if err := durable.WriteIfChanged(filepath.Join(state, localstate.TeamGivenFile), given.UpdateSince("").Format(), 0o600); err != nil {
+	if given := a.Chain.ListsToSend; given != nil {
+		if err := durable.WriteIfChanged(filepath.Join(state, localstate.TeamListsFile), given.UpdateSince("").Format(), 0o600); err != nil {
 			return err
 		}
 	}
-	return dirs.KeepTeamKeys(a)
+	return dirs.SaveTeamKeys(a)
 }
 
 func writeState[T any](dir, name string, value T) error {
@@ -217,8 +217,8 @@ func writeState[T any](dir, name string, value T) error {
 	return durable.WriteIfChanged(filepath.Join(dir, name), text, 0o600)
 }
 
-// teamPins returns the host key pins of all machines that are not deleted, without duplicates.
-func teamPins(machines []teamdir.Machine) []hostkey.Entry {
+// hostKeyPins returns the host key pins of all machines that are not deleted, without duplicates.
+func hostKeyPins(machines []teamdir.Machine) []hostkey.Entry {
 	var entries []hostkey.Entry
 	seen := map[teamdir.Pin]bool{}
 	for _, m := range machines {

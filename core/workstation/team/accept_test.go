@@ -36,7 +36,7 @@ func startJob(t *testing.T, dirs localstate.Dirs, dir, pin string) {
 		return
 	}
 
-	v, err := dirs.TeamAt(dir)
+	v, err := dirs.CachedTeamView(dir)
 	if err == nil {
 		err = p.Membership().Apply(t.Context(), dirs, v)
 	}
@@ -76,7 +76,7 @@ func TestParallelJobsFlushNoMoreThanOne(t *testing.T) { // R56
 		id := wire.NewMachineID()
 		entry := func(m teamdir.Machine) func(teamdir.Writer) error {
 			return func(w teamdir.Writer) error {
-				_, err := w.Change(teamdir.Settings{Plane: jobsPlane}, []teamdir.Machine{m})
+				_, err := w.WriteChanges(teamdir.Settings{Plane: jobsPlane}, []teamdir.Machine{m})
 				return err
 			}
 		}
@@ -97,7 +97,7 @@ func TestParallelJobsFlushNoMoreThanOne(t *testing.T) { // R56
 		} {
 			accepted, err := teamdir.Read(dir, &teamdir.Accepted{View: teamdir.View{Anchor: string(pin)}})
 			check(err)
-			check(c.change(teamdir.Writer{Accepted: accepted, Key: key, Computer: computer.PublicKey(), TeamKeys: accepted.OpenTeamKeys(computer, nil)}))
+			check(c.change(teamdir.Writer{Accepted: accepted, Key: key, ComputerKey: computer.PublicKey(), TeamKeys: accepted.OpenTeamKeys(computer, nil)}))
 
 			one := disk.Count(func() { startJob(t, quiet, dir, "") })
 			six := disk.Count(func() {

@@ -50,30 +50,30 @@ type Access struct {
 // AccessRecords holds the plane's records of who has access: its users, its tokens and each machine's signers. A field is
 // empty if the caller may not read it.
 type AccessRecords struct {
-	Persons wire.Persons
-	Tokens  []wire.Token
-	Signers map[string]wire.MachineSigners // by the ID of the machine
-	Older   map[string]string              // the names of the machines without wire.FeatureAccess, by ID
+	Persons          wire.Persons
+	Tokens           []wire.Token
+	SignersByMachine map[string]wire.MachineSigners // by the ID of the machine
+	OldAgentNames    map[string]string              // the names of the machines without wire.FeatureAccess, by ID
 }
 
 // ListAccess returns the access of each key in the member list, followed by any signers, logins and tokens that exist
 // outside the list.
 func ListAccess(v *teamdir.View, machines []teamdir.Machine, r AccessRecords, now time.Time) (all []Access) {
-	machines, _ = Scope{}.Choose(machines) // an empty selector is valid
+	machines, _ = MachineScope{}.Match(machines) // an empty selector is valid
 	for _, member := range v.People {
 		for _, key := range SignersOf(member) {
 			a := accessOf(v, member, key)
-			a.addMachines(key, machines, r.Older)
+			a.addMachines(key, machines, r.OldAgentNames)
 			a.addReplacements(key, machines)
 			a.addLogin(r.Persons.Persons)
 			all = append(all, a)
 		}
 	}
-	return slices.Concat(all, unlistedSigners(v, machines, r.Signers), unlistedAtPlane(v, r, now))
+	return slices.Concat(all, unlistedSigners(v, machines, r.SignersByMachine), unlistedAtPlane(v, r, now))
 }
 
 func accessOf(v *teamdir.View, member teamdir.Person, key wire.Signer) Access {
-	_, listed := v.Holder(key.Fingerprint)
+	_, listed := v.KeyHolder(key.Fingerprint)
 	a := Access{Name: member.Name, Role: roleOf(member, *listed), Listed: true, Key: key.Fingerprint, May: "run anything", Until: wire.Time{Time: key.ExpiresAt()}}
 	if key.HasAllowlist() {
 		a.May = signerfile.DescribeRights(key)
@@ -92,10 +92,10 @@ func (a *Access) addMachines(key wire.Signer, machines []teamdir.Machine, older 
 			continue
 		}
 		if !a.Everywhere {
-			a.Machines = append(a.Machines, m.Label())
+			a.Machines = append(a.Machines, m.DisplayName())
 		}
 		if older[m.ID] != "" {
-			a.OlderAgents = append(a.OlderAgents, m.Label())
+			a.OlderAgents = append(a.OlderAgents, m.DisplayName())
 		}
 	}
 
@@ -104,10 +104,10 @@ func (a *Access) addMachines(key wire.Signer, machines []teamdir.Machine, older 
 		return
 	}
 
-	matching, _ := Scope{Selector: a.Selector}.Choose(machines) // a malformed selector matches nothing
+	matching, _ := MachineScope{Selector: a.Selector}.Match(machines) // a malformed selector matches nothing
 	for _, m := range matching {
 		if !key.IsValidOn(m.AudienceKey) {
-			a.Lacking = append(a.Lacking, m.Label())
+			a.Lacking = append(a.Lacking, m.DisplayName())
 		}
 	}
 }
@@ -121,7 +121,7 @@ func (a *Access) addReplacements(key wire.Signer, machines []teamdir.Machine) {
 	inScope := scopedMachineNames(key, machines)
 	for _, m := range machines {
 		if slices.Contains(inScope, m.Name) && !key.IsValidOn(m.AudienceKey) {
-			a.Replacements = append(a.Replacements, m.Label())
+			a.Replacements = append(a.Replacements, m.DisplayName())
 		}
 	}
 
@@ -134,7 +134,7 @@ func (a *Access) addReplacements(key wire.Signer, machines []teamdir.Machine) {
 func scopedMachineNames(key wire.Signer, machines []teamdir.Machine) (names []string) {
 	for _, m := range machines {
 		if !m.Deleted && key.IsValidOn(m.AudienceKey) {
-			names = append(names, cmp.Or(m.Labels[naming.ReplacedLabel], m.Label()))
+			names = append(names, cmp.Or(m.Labels[naming.ReplacedLabel], m.DisplayName()))
 		}
 	}
 	return names
@@ -159,11 +159,11 @@ func (a *Access) addLogin(persons []wire.Person) {
 func unlistedSigners(v *teamdir.View, machines []teamdir.Machine, reports map[string]wire.MachineSigners) []Access {
 	found := map[wire.ReportedSigner]Access{}
 	listed := v.List.Keys()
-	names := v.Names()
+	names := v.NamesByFingerprint()
 	for _, m := range machines {
 		for _, s := range reports[m.ID].Signers {
 			key, _ := teamlist.FindKey(listed, s.Fingerprint)
-			if holder, _ := v.Holder(s.Fingerprint); holder != nil && !isWidened(key.Kind(), s.Kind) {
+			if holder, _ := v.KeyHolder(s.Fingerprint); holder != nil && !isWidened(key.Kind(), s.Kind) {
 				continue
 			}
 
@@ -177,7 +177,7 @@ func unlistedSigners(v *teamdir.View, machines []teamdir.Machine, reports map[st
 			}
 
 			a.Until = laterExpiry(a.Until, end)
-			a.Machines = append(a.Machines, m.Label())
+			a.Machines = append(a.Machines, m.DisplayName())
 			found[s] = a
 		}
 	}
@@ -206,7 +206,7 @@ func laterExpiry(a, b wire.Time) wire.Time {
 func unlistedAtPlane(v *teamdir.View, r AccessRecords, now time.Time) (all []Access) {
 	for _, p := range r.Persons.Persons {
 		for _, key := range p.Keys {
-			if holder, _ := v.Holder(key.Fingerprint); holder == nil && !p.Locked {
+			if holder, _ := v.KeyHolder(key.Fingerprint); holder == nil && !p.Locked {
 				all = append(all, Access{Name: p.Name, Role: "person", Key: key.Fingerprint, May: "log in", Person: p.Name, PlaneRole: p.Role})
 			}
 		}

@@ -15,7 +15,7 @@ import (
 func TestAccessOfKeysAndLogins(t *testing.T) {
 	var records AccessRecords
 	records.Persons.Persons = []wire.Person{account("dana owner dana"), account("stu limited stu old locked"), account("zed member zed")}
-	records.Signers = map[string]wire.MachineSigners{"m": reportWith("dana", "stu")}
+	records.SignersByMachine = map[string]wire.MachineSigners{"m": reportWith("dana", "stu")}
 	var got []string
 	for _, a := range ListAccess(office(), []teamdir.Machine{{ID: "m"}}, records, time.Now()) {
 		got = append(got, strings.TrimSpace(a.Name+" "+a.Role+" "+a.PlaneRole))

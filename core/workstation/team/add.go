@@ -23,7 +23,7 @@ func (a Addition) NextList(v *teamdir.View, keys []wire.Signer) (teamdir.List, e
 	list := v.List.Clone()
 	if list.Member(a.Name) == nil {
 		if len(keys) == 0 {
-			return list, noMember(a.Name)
+			return list, errNoMember(a.Name)
 		}
 		list.Members = append(list.Members, teamlist.Member{Name: a.Name})
 	}
@@ -34,7 +34,7 @@ func (a Addition) NextList(v *teamdir.View, keys []wire.Signer) (teamdir.List, e
 	}
 
 	for _, key := range keys {
-		if holder, _ := v.Holder(key.Fingerprint); holder != nil && holder.Name != a.Name {
+		if holder, _ := v.KeyHolder(key.Fingerprint); holder != nil && holder.Name != a.Name {
 			return list, fault.New(fault.Refused, wire.CodeConflict, "the key %s belongs to %s", key.Fingerprint, holder.Name)
 		}
 		if list.IsFormer(key.Fingerprint) && !slices.Contains(list.Returned, key.Fingerprint) {
@@ -43,7 +43,7 @@ func (a Addition) NextList(v *teamdir.View, keys []wire.Signer) (teamdir.List, e
 
 		list.Former = slices.DeleteFunc(list.Former, func(f teamlist.FormerKey) bool { return f.Fingerprint == key.Fingerprint })
 		line := teamdir.KeyLine(key, a.Name)
-		if i := slices.IndexFunc(member.Keys, isLineOf(key.Fingerprint)); i >= 0 {
+		if i := slices.IndexFunc(member.Keys, matchesKeyLine(key.Fingerprint)); i >= 0 {
 			member.Keys[i] = line
 		} else {
 			member.Keys = append(member.Keys, line)
@@ -53,13 +53,13 @@ func (a Addition) NextList(v *teamdir.View, keys []wire.Signer) (teamdir.List, e
 	return list, nil
 }
 
-// WithPresentRights implements --keep-limits. It returns the named keys with the limits that the member currently has,
+// WithCurrentLimits implements --keep-limits. It returns the named keys with the limits that the member currently has,
 // or all of the member's keys if none is named. A key that is already in the member list can be named by its
 // fingerprint alone. A new key copies the limits of the member's other keys.
-func (a Addition) WithPresentRights(roster *teamlist.Roster, named []wire.Signer) (keys []wire.Signer, _ error) {
+func (a Addition) WithCurrentLimits(roster *teamlist.Roster, named []wire.Signer) (keys []wire.Signer, _ error) {
 	listed := ListedKeys(roster, a.Name)
 	if len(listed) == 0 {
-		return nil, noMember(a.Name)
+		return nil, errNoMember(a.Name)
 	}
 
 	rightsDiffer := slices.ContainsFunc(listed, func(key teamlist.Key) bool { return !key.SameRights(listed[0].Signer) })
@@ -120,14 +120,14 @@ func CheckSize(size teamlist.Size, was, next *teamlist.Roster) (warning string, 
 	return "", fault.New(fault.Refused, "team_too_large", "the team would have %s", usage).WithSteps(remedy.Fix(hint))
 }
 
-// isLineOf returns a function that reports whether a line has the key with this fingerprint.
-func isLineOf(fingerprint string) func(line string) bool {
+// matchesKeyLine returns a function that reports whether a line has the key with this fingerprint.
+func matchesKeyLine(fingerprint string) func(line string) bool {
 	return func(line string) bool {
 		key, _ := teamdir.ParseKey(line)
 		return key.Fingerprint == fingerprint
 	}
 }
 
-func noMember(name string) error {
+func errNoMember(name string) error {
 	return fault.New(fault.NotFound, wire.CodeNotFound, "the team has no member %q", name).WithSteps(remedy.Inspect("to list the members", "team", "status"))
 }

@@ -76,7 +76,7 @@ func TestKeysWhoseLimitsAreKept(t *testing.T) { // R46
 		"a line with limits":        {"stu", []wire.Signer{narrowed}, ""},
 		"a misspelled member":       {"sut", []wire.Signer{signerOf("laptop")}, ""},
 	} {
-		keys, err := Addition{Name: test.member}.WithPresentRights(&office().List.Roster, test.named)
+		keys, err := Addition{Name: test.member}.WithCurrentLimits(&office().List.Roster, test.named)
 		if (err != nil) != (test.want == "") {
 			t.Errorf("%s: got %v", name, err)
 		} else if err == nil && (keys[0].Key != signerOf(test.want).Key || !keys[0].HasAllowlist()) {

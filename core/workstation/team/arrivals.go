@@ -61,7 +61,7 @@ func StateAt(dirs localstate.Dirs, v *teamdir.View, t time.Time) (*teamdir.Accep
 		return nil, errSinceWithoutChain()
 	}
 
-	state, err := dirs.TeamState(v.List.Team)
+	state, err := dirs.TeamStateDir(v.List.Team)
 	if err != nil {
 		return nil, err
 	}
@@ -80,7 +80,7 @@ func StateAt(dirs localstate.Dirs, v *teamdir.View, t time.Time) (*teamdir.Accep
 	}
 
 	earlier, err := arrivals.StateAt(present, t)
-	return earlier, sinceFault(err)
+	return earlier, wrapSinceError(err)
 }
 
 const omitSinceHint = "to continue now, omit --since; then review the machines and members, because the attacker's changes will remain"
@@ -89,7 +89,7 @@ func errSinceWithoutChain() error {
 	return fault.New(fault.Refused, "team_not_upgraded", "--since requires a team that was upgraded before that time").WithSteps(remedy.Fix(omitSinceHint))
 }
 
-func sinceFault(err error) error {
+func wrapSinceError(err error) error {
 	if err == nil {
 		return nil
 	}

@@ -16,13 +16,13 @@ type UnexplainedKey struct {
 	Machines    []string `json:"machines"`
 }
 
-// confirmations checks whether removed keys are really gone, by comparing the machines' signed reports with the team's
+// signerAudit checks whether removed keys are really gone, by comparing the machines' signed reports with the team's
 // member lists (R49).
-type confirmations struct {
-	inForce   *teamlist.InForce              // nil if it is unclear which member list is current
-	names     map[string]string              // by ID
-	addresses map[string]string              // order.AudienceKey strings by ID, only for machines without the latest member list
-	reports   map[string]wire.MachineSigners // by ID; Team is nil unless the machine has signed it
+type signerAudit struct {
+	inForce          *teamlist.InForce              // nil if it is unclear which member list is current
+	machineNames     map[string]string              // by ID
+	audienceKeys     map[string]string              // order.AudienceKey strings by ID, only for machines without the latest member list
+	reportsByMachine map[string]wire.MachineSigners // by ID; Team is nil unless the machine has signed it
 }
 
 // listRemoves reports whether the member list with this digest is in the team's chain and contains the given removal.
@@ -36,14 +36,14 @@ func listRemoves(inForce *teamlist.InForce, digest string, former teamlist.Forme
 	return list != nil && slices.ContainsFunc(list.Former, isIt)
 }
 
-// whereUnconfirmed returns the machines that still accept a removed key, or have not proved that they dropped it.
-func (c confirmations) whereUnconfirmed(former teamlist.FormerKey) FormerKey {
+// unconfirmedRemoval returns the machines that still accept a removed key, or have not proved that they dropped it.
+func (c signerAudit) unconfirmedRemoval(former teamlist.FormerKey) FormerKey {
 	key := FormerKey{Person: former.Name, Fingerprint: former.Fingerprint, Still: []string{}, Maybe: []string{}}
 	isKey := func(s wire.ReportedSigner) bool { return s.Fingerprint == former.Fingerprint }
 	rights := sync.OnceValue(func() []wire.Signer { return c.pastRights(former.Fingerprint) })
-	for id, name := range c.names {
-		report := c.reports[id]
-		isTrustworthy := c.followsChain(report)
+	for id, name := range c.machineNames {
+		report := c.reportsByMachine[id]
+		isTrustworthy := c.isReliableReport(report)
 		hasRemoval := isTrustworthy && listRemoves(c.inForce, report.Team.ListDigest, former)
 		switch {
 		case slices.ContainsFunc(report.Signers, isKey):
@@ -51,7 +51,7 @@ func (c confirmations) whereUnconfirmed(former teamlist.FormerKey) FormerKey {
 		case !isTrustworthy: // the report may omit the key
 			key.Maybe = append(key.Maybe, name)
 		case !hasRemoval: // an earlier list could still give the machine the key
-			if !neverCounted(rights(), c.addresses[id], report) {
+			if !neverHadAccess(rights(), c.audienceKeys[id], report) {
 				key.Maybe = append(key.Maybe, name)
 			}
 		case slices.Contains(c.inForce.Head.Kept, former.Fingerprint): // an administrator lets it stay in authorized_keys
@@ -67,7 +67,7 @@ func (c confirmations) whereUnconfirmed(former teamlist.FormerKey) FormerKey {
 }
 
 // pastRights returns a key's rights in every member list that ever contained it.
-func (c confirmations) pastRights(fingerprint string) (rights []wire.Signer) {
+func (c signerAudit) pastRights(fingerprint string) (rights []wire.Signer) {
 	for _, list := range c.inForce.Lists() {
 		if key, found := teamlist.FindKey(list.Keys(), fingerprint); found {
 			rights = append(rights, key.Signer)
@@ -76,18 +76,18 @@ func (c confirmations) pastRights(fingerprint string) (rights []wire.Signer) {
 	return rights
 }
 
-// followsChain reports whether a machine's report can be relied on: it lists all signers, the machine signed it, and it
+// isReliableReport reports whether a machine's report can be relied on: it lists all signers, the machine signed it, and it
 // names a member list that this workstation knows.
-func (c confirmations) followsChain(report wire.MachineSigners) bool {
+func (c signerAudit) isReliableReport(report wire.MachineSigners) bool {
 	return c.inForce != nil && !report.Incomplete && report.Team != nil && c.inForce.HasList(teamlist.Digest(report.Team.ListDigest))
 }
 
-// neverCounted reports whether a removed key never had access to a machine, for example because --on excluded that
+// neverHadAccess reports whether a removed key never had access to a machine, for example because --on excluded that
 // machine. Such a machine need not confirm the removal.
 //
 // The key must also be absent from the machine's report. Reports omit a key's limits, so a key that appears there may
 // have been given access with fleet signers add.
-func neverCounted(rights []wire.Signer, address string, report wire.MachineSigners) bool {
+func neverHadAccess(rights []wire.Signer, address string, report wire.MachineSigners) bool {
 	counts := func(key wire.Signer) bool {
 		mayBeHere := address == "" || key.IsValidOn(address) // --on identifies machines by audience, so assume a match if that is unknown
 		return mayBeHere && !key.IsViewOnly()
@@ -100,17 +100,17 @@ func neverCounted(rights []wire.Signer, address string, report wire.MachineSigne
 	return !slices.ContainsFunc(report.Signers, isKey) && !slices.Contains(report.Team.Logins, key.Fingerprint)
 }
 
-// unexplained returns the machines' signers that the member list does not account for. A removed member may have added
+// unexplainedKeys returns the machines' signers that the member list does not account for. A removed member may have added
 // them to keep access. It returns nothing if the team has never removed a key.
-func (c confirmations) unexplained() (keys []UnexplainedKey) {
+func (c signerAudit) unexplainedKeys() (keys []UnexplainedKey) {
 	if c.inForce == nil || len(c.inForce.Head.Former) == 0 {
 		return nil
 	}
 
 	machines := map[string][]string{}
-	for id, name := range c.names {
-		for _, s := range c.reports[id].Signers {
-			if !c.explains(s) {
+	for id, name := range c.machineNames {
+		for _, s := range c.reportsByMachine[id].Signers {
+			if !c.explainsSigner(s) {
 				machines[s.Fingerprint] = append(machines[s.Fingerprint], name)
 			}
 		}
@@ -124,12 +124,12 @@ func (c confirmations) unexplained() (keys []UnexplainedKey) {
 	return keys
 }
 
-// explains reports whether the member list accounts for one of a machine's signers.
-func (c confirmations) explains(signer wire.ReportedSigner) bool {
+// explainsSigner reports whether the member list accounts for one of a machine's signers.
+func (c signerAudit) explainsSigner(signer wire.ReportedSigner) bool {
 	head := c.inForce.Head
 	key, isListed := teamlist.FindKey(c.inForce.Keys, signer.Fingerprint)
 	switch {
-	case head.IsFormer(signer.Fingerprint): // whereUnconfirmed already reports removed keys
+	case head.IsFormer(signer.Fingerprint): // unconfirmedRemoval already reports removed keys
 		return true
 	case slices.Contains(head.Kept, signer.Fingerprint): // an administrator let the key stay, with fleet team sync --keep
 		return true
@@ -137,10 +137,10 @@ func (c confirmations) explains(signer wire.ReportedSigner) bool {
 	return isListed && !isWidened(key.Kind(), signer.Kind)
 }
 
-// otherSide returns the machines that report a member list that this workstation does not know.
-func (c confirmations) otherSide() (machines []string) {
-	for id, name := range c.names {
-		if team := c.reports[id].Team; team != nil && c.inForce != nil && !c.inForce.HasList(teamlist.Digest(team.ListDigest)) {
+// machinesWithUnknownList returns the machines that report a member list that this workstation does not know.
+func (c signerAudit) machinesWithUnknownList() (machines []string) {
+	for id, name := range c.machineNames {
+		if team := c.reportsByMachine[id].Team; team != nil && c.inForce != nil && !c.inForce.HasList(teamlist.Digest(team.ListDigest)) {
 			machines = append(machines, name)
 		}
 	}
@@ -148,9 +148,9 @@ func (c confirmations) otherSide() (machines []string) {
 	return machines
 }
 
-// whereAccepted returns the machines that still accept a removed key or might, for a team without a chain. Such
+// machinesAcceptingKey returns the machines that still accept a removed key or might, for a team without a chain. Such
 // machines do not report which member list they have, so it trusts any complete report that is newer than the removal.
-func whereAccepted(former teamlist.FormerKey, names map[string]string, reports map[string]wire.MachineSigners, now time.Time) FormerKey {
+func machinesAcceptingKey(former teamlist.FormerKey, names map[string]string, reports map[string]wire.MachineSigners, now time.Time) FormerKey {
 	key := FormerKey{Person: former.Name, Fingerprint: former.Fingerprint, Still: []string{}, Maybe: []string{}}
 	isKey := func(signer wire.ReportedSigner) bool { return signer.Fingerprint == former.Fingerprint }
 	for id, name := range names {

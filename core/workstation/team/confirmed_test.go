@@ -40,7 +40,7 @@ func TestOnlyKeyThatNeverCountedNeedsNoConfirmation(t *testing.T) { // R49
 			Signers: []wire.ReportedSigner{{Fingerprint: c.signer, Kind: wire.SignerLimited}},
 			Team:    &wire.TeamReport{Logins: c.logins},
 		}
-		if neverCounted(c.rights, c.address, report) != c.want {
+		if neverHadAccess(c.rights, c.address, report) != c.want {
 			t.Errorf("%s: want %t", name, c.want)
 		}
 	}
@@ -115,7 +115,7 @@ func TestMachineConfirmsRemoval(t *testing.T) { // R49
 		"viewer, incomplete report":   {"viewer", before, "incomplete", "maybe"},
 		"this computer has no lists":  {"viewer", after, "no lists", "maybe"},
 	} {
-		c := confirmations{inForce: inForce, names: map[string]string{"m": "m"}}
+		c := signerAudit{inForce: inForce, machineNames: map[string]string{"m": "m"}}
 		var report wire.MachineSigners
 		if test.list != "" {
 			report.Team = &wire.TeamReport{ListDigest: test.list}
@@ -132,11 +132,11 @@ func TestMachineConfirmsRemoval(t *testing.T) { // R49
 			c.inForce = nil
 		}
 
-		c.reports = map[string]wire.MachineSigners{"m": report}
-		key := c.whereUnconfirmed(former(test.key, 2))
+		c.reportsByMachine = map[string]wire.MachineSigners{"m": report}
+		key := c.unconfirmedRemoval(former(test.key, 2))
 		got := strings.Repeat("still", len(key.Still)) + strings.Repeat("maybe", len(key.Maybe)) + strings.Repeat("login", len(key.Logins))
-		if got != test.want || (c.otherSide() != nil) != (test.list == "other") {
-			t.Errorf("%s: got %q, and %q on another side", name, got, c.otherSide())
+		if got != test.want || (c.machinesWithUnknownList() != nil) != (test.list == "other") {
+			t.Errorf("%s: got %q, and %q on another side", name, got, c.machinesWithUnknownList())
 		}
 	}
 }
@@ -156,8 +156,8 @@ func TestUnexplainedSigners(t *testing.T) { // R49
 		"before the first removal":      {chainOf(t, teamlist.Roster{}), "zed", 0},
 		"without lists":                 {nil, "zed", 0},
 	} {
-		c := confirmations{inForce: test.inForce, names: map[string]string{"m": "m"}, reports: map[string]wire.MachineSigners{"m": reportWith(test.signer)}}
-		if got := c.unexplained(); len(got) != test.want {
+		c := signerAudit{inForce: test.inForce, machineNames: map[string]string{"m": "m"}, reportsByMachine: map[string]wire.MachineSigners{"m": reportWith(test.signer)}}
+		if got := c.unexplainedKeys(); len(got) != test.want {
 			t.Errorf("%s: got %+v", name, got)
 		}
 	}

@@ -34,7 +34,7 @@ func TestMachinesGetOnlyRemovalsBeforeTheDepot(t *testing.T) { // R49
 			}
 		}
 
-		got := outbox.Deliverable(inForce)
+		got := outbox.DeliverableLists(inForce)
 		if got.Head.Number != test.want || len(got.UpdateSince("").Lists) != int(test.want) {
 			t.Errorf("%s: machines get list %d", name, got.Head.Number)
 		}

@@ -12,35 +12,35 @@ import (
 
 // Size limits, in bytes, for member lists that are sent inside an order.
 const (
-	maxOrderedList = 240 << 10 // leaves space for a second copy, because an order also carries the lists outside its signed text
-	maxOrderedPin  = 400 << 10
-	// OrderStep is how many bytes of member lists fit in an order that carries nothing else.
-	OrderStep = wire.MaxSealedOrder - 64<<10
+	maxOrderListBytes = 240 << 10 // leaves space for a second copy, because an order also carries the lists outside its signed text
+	maxOrderPinBytes  = 400 << 10
+	// OrderStepBytes is how many bytes of member lists fit in an order that carries nothing else.
+	OrderStepBytes = wire.MaxSealedOrder - 64<<10
 )
 
-// Delivery splits a team's member lists into messages that are small enough to send to a machine or the depot (R49).
-type Delivery struct {
+// ListDelivery splits a team's member lists into messages that are small enough to send to a machine or the depot (R49).
+type ListDelivery struct {
 	List    signerfile.TeamList // the complete form, for a recipient that has no member list yet
 	InForce *teamlist.InForce   // nil for a team without a chain
 }
 
-// IsLong reports whether the chain of member lists is too long for one message.
-func (d Delivery) IsLong() bool { return d.InForce != nil && !d.InForce.FitsOneText() }
+// ExceedsOneMessage reports whether the chain of member lists is too long for one message.
+func (d ListDelivery) ExceedsOneMessage() bool { return d.InForce != nil && !d.InForce.FitsOneText() }
 
-func (d Delivery) textWith(u teamlist.Update) []byte {
+func (d ListDelivery) encodeUpdate(u teamlist.Update) []byte {
 	list := d.List
 	list.Chain = u.Format()
 	return list.Format()
 }
 
-// Texts returns the messages that update the depot, or a machine over SSH, from the member list "known" to the current
+// UpdateMessages returns the messages that update the depot, or a machine over SSH, from the member list "known" to the current
 // one. They must be sent in order.
-func (d Delivery) Texts(known teamlist.Digest) (texts [][]byte) {
-	if !d.IsLong() {
+func (d ListDelivery) UpdateMessages(known teamlist.Digest) (texts [][]byte) {
+	if !d.ExceedsOneMessage() {
 		return [][]byte{d.List.Format()}
 	}
 	for _, u := range d.InForce.UpdatesToSend(known) {
-		texts = append(texts, d.textWith(u))
+		texts = append(texts, d.encodeUpdate(u))
 	}
 	return texts
 }
@@ -48,32 +48,34 @@ func (d Delivery) Texts(known teamlist.Digest) (texts [][]byte) {
 // OrderText returns the member list to embed in an order, for a machine that may not have any list yet. If the whole
 // chain does not fit, it returns a shortened form. "takesSteps" says whether the agent is new enough to start from the
 // current list without the full chain.
-func (d Delivery) OrderText(takesSteps bool) []byte {
+func (d ListDelivery) OrderText(takesSteps bool) []byte {
 	if d.FitsOrder() {
 		return d.List.Format()
 	}
-	if text := d.textWith(d.InForce.PinnedUpdate(0)); takesSteps && len(text) <= maxOrderedPin {
+	if text := d.encodeUpdate(d.InForce.PinnedUpdate(0)); takesSteps && len(text) <= maxOrderPinBytes {
 		return text
 	}
-	return d.textWith(d.InForce.UpdateSince(d.InForce.Head.Digest)) // just the current list's digest; batch.addLists attaches the missing lists
+	return d.encodeUpdate(d.InForce.UpdateSince(d.InForce.Head.Digest)) // just the current list's digest; batch.attachMemberLists attaches the missing lists
 }
 
 // FitsOrder reports whether the whole chain of member lists fits in an order.
-func (d Delivery) FitsOrder() bool { return d.InForce == nil || len(d.List.Format()) <= maxOrderedList }
+func (d ListDelivery) FitsOrder() bool {
+	return d.InForce == nil || len(d.List.Format()) <= maxOrderListBytes
+}
 
 // OrderTextFrom returns the update to embed in an order for a machine that has the member list "known". If the missing
 // lists do not fit, "needsSteps" is true and the text only names the current list. The caller must then send the
 // missing lists first, in separate orders.
-func (d Delivery) OrderTextFrom(known teamlist.Digest) (text []byte, needsSteps bool) {
-	if text := d.textWith(d.InForce.UpdateSince(known)); len(text) <= maxOrderedList {
+func (d ListDelivery) OrderTextFrom(known teamlist.Digest) (text []byte, needsSteps bool) {
+	if text := d.encodeUpdate(d.InForce.UpdateSince(known)); len(text) <= maxOrderListBytes {
 		return text, false
 	}
-	return d.textWith(d.InForce.UpdateSince(d.InForce.Head.Digest)), true
+	return d.encodeUpdate(d.InForce.UpdateSince(d.InForce.Head.Digest)), true
 }
 
-// Difference describes how sending a member list would change a machine's signers, judging by the machine's last
+// DescribeSignerChanges describes how sending a member list would change a machine's signers, judging by the machine's last
 // report. "names" maps fingerprints to user names.
-func Difference(list signerfile.TeamList, exact bool, report wire.MachineSigners, names map[string]string) string {
+func DescribeSignerChanges(list signerfile.TeamList, exact bool, report wire.MachineSigners, names map[string]string) string {
 	if report.AgeS == nil || report.Incomplete {
 		return "the signers are not known"
 	}

@@ -39,7 +39,7 @@ func TestDifference(t *testing.T) {
 		"another signer":        {report("dana", "zed"), false, "keep the other signer zed"},
 		"another signer, exact": {report("dana", "zed"), true, "remove zed"},
 	} {
-		if got := Difference(list, test.exact, test.report, nil); got != test.want {
+		if got := DescribeSignerChanges(list, test.exact, test.report, nil); got != test.want {
 			t.Errorf("%s: got %q, want %q", name, got, test.want)
 		}
 	}

@@ -19,52 +19,52 @@ func (r *Removal) distrust(ctx context.Context, editor *Editor, roster teamlist.
 		return err
 	}
 
-	s := editor.session
+	deps := editor.deps
 	var choice depotChoice
-	if plan.ChoseDepot {
-		if choice, err = editor.reviewDepot(); err != nil {
+	if plan.DepotSuspect {
+		if choice, err = editor.chooseTrustedDepot(); err != nil {
 			return err
 		}
 	}
 
 	var kept []string
-	for _, list := range plan.Lists {
-		kept = append(kept, fmt.Sprintf("list %d: %s", list.Next.Number, strings.Join(differences(&list.Was.Roster, &list.Next.Roster), "; ")))
+	for _, list := range plan.KeptListChanges {
+		kept = append(kept, fmt.Sprintf("list %d: %s", list.Next.Number, strings.Join(describeKeyChanges(&list.Previous.Roster, &list.Next.Roster), "; ")))
 	}
 
 	dropped, adopted := plan.Dropped, plan.Adopted
-	if s.ToDo != nil {
-		dropped = teamdir.FoldMachines(dropped)
-		adopted = teamdir.FoldMachines(adopted)
+	if deps.FollowUps != nil {
+		dropped = teamdir.FoldMachineLines(dropped)
+		adopted = teamdir.FoldMachineLines(adopted)
 	}
 
-	noteAll(s, "The next member list makes these changes:", differences(&editor.Accepted.View.List.Roster, &plan.Roster))
-	noteAll(s, "These changes made with the keys will be discarded:", dropped)
-	noteAll(s, "These changes made with the keys will be kept, and you vouch for them:", append(kept, adopted...))
-	choice.explain(s)
+	printSection(deps, "The next member list makes these changes:", describeKeyChanges(&editor.Accepted.View.List.Roster, &plan.Roster))
+	printSection(deps, "These changes made with the keys will be discarded:", dropped)
+	printSection(deps, "These changes made with the keys will be kept, and you vouch for them:", append(kept, adopted...))
+	choice.explain(deps)
 	if err := agree(); err != nil {
 		return err
 	}
 
-	replaced, err := editor.Distrust(plan)
+	replaced, err := editor.ApplyDistrust(plan)
 	if err != nil {
-		return listFault(err)
+		return wrapListError(err)
 	}
 
-	if err := choice.apply(s); err != nil {
+	if err := choice.apply(deps); err != nil {
 		return err
 	}
-	if err := editor.finishList(ctx, replaced, false); err != nil {
+	if err := editor.acceptWrittenList(ctx, replaced, false); err != nil {
 		return err
 	}
 
-	r.noteImages(s.toDo(), editor.images())
+	r.warnAboutImages(deps.followUpPrinter(), editor.images())
 	return nil
 }
 
-// noteImages reminds the user of the disk images that the removed member built. An attacker who took an image file from
+// warnAboutImages reminds the user of the disk images that the removed member built. An attacker who took an image file from
 // the stolen workstation could still use it to request to join.
-func (r *Removal) noteImages(s Printer, images []teamdir.Image) {
+func (r *Removal) warnAboutImages(s Printer, images []teamdir.Image) {
 	named := map[string]bool{}
 	for _, image := range images {
 		if image.By == r.Name && !image.Retired && !named[image.Name] {
@@ -75,13 +75,13 @@ func (r *Removal) noteImages(s Printer, images []teamdir.Image) {
 	}
 }
 
-func (r *Removal) planDistrust(editor *Editor, roster teamlist.Roster) (*teamdir.Distrust, error) {
+func (r *Removal) planDistrust(editor *Editor, roster teamlist.Roster) (*teamdir.DistrustPlan, error) {
 	a := editor.Accepted
 	if r.Since.IsZero() {
 		return a.PlanDistrust(roster), nil
 	}
 
-	state, err := editor.session.Dirs.TeamState(a.View.List.Team)
+	state, err := editor.deps.Dirs.TeamStateDir(a.View.List.Team)
 	if err != nil {
 		return nil, err
 	}
@@ -92,11 +92,11 @@ func (r *Removal) planDistrust(editor *Editor, roster teamlist.Roster) (*teamdir
 	}
 
 	plan, err := a.PlanDistrustSince(roster, arrivals, r.Since, time.Now().UTC().Truncate(time.Millisecond))
-	return plan, sinceFault(err)
+	return plan, wrapSinceError(err)
 }
 
-// noteAll prints a heading and indented lines. It prints nothing if there are no lines.
-func noteAll(s Printer, heading string, lines []string) {
+// printSection prints a heading and indented lines. It prints nothing if there are no lines.
+func printSection(s Printer, heading string, lines []string) {
 	if len(lines) > 0 {
 		s.Notef("%s", heading)
 	}
@@ -108,12 +108,12 @@ func noteAll(s Printer, heading string, lines []string) {
 // RepeatRemovals re-signs the machine deletions, image retirements and label removals that were made by someone who has
 // since left the team, so that every workstation applies them. An attacker may have made them, so it prints them first
 // and signs only if confirm returns true.
-func RepeatRemovals(ctx context.Context, s Session, confirm func() (bool, error)) error {
-	if v := s.Plane.Team(); !v.Mode().HasChain() || len(v.Problems) == 0 || v.Behind || v.Chain.Withheld {
+func RepeatRemovals(ctx context.Context, deps Deps, confirm func() (bool, error)) error {
+	if v := deps.Plane.Team(); !v.Mode().HasChain() || len(v.Problems) == 0 || v.Behind || v.Chain.Withheld {
 		return nil
 	}
 
-	editor, err := Edit(ctx, s)
+	editor, err := Edit(ctx, deps)
 	if err != nil {
 		return err
 	}
@@ -124,32 +124,32 @@ func RepeatRemovals(ctx context.Context, s Session, confirm func() (bool, error)
 		return nil
 	}
 
-	noteAll(s, "This workstation keeps these removals, which were made by a key that is no longer in the team:", removals)
+	printSection(deps, "This workstation keeps these removals, which were made by a key that is no longer in the team:", removals)
 	if agreed, err := confirm(); err != nil || !agreed {
 		return err
 	}
 
-	return editor.finishWrite(ctx, editor.RepeatRemovals())
+	return editor.rereadAfterWrite(ctx, editor.RepeatRemovals())
 }
 
 // distrustUnchained carries out fleet team rm --distrust for a team whose member lists form no chain.
 func (t *Editor) distrustUnchained(ctx context.Context, list teamdir.List) error {
-	choice, err := t.reviewDepot()
+	choice, err := t.chooseTrustedDepot()
 	if err != nil {
 		return err
 	}
 
 	replaced, err := t.Writer.ReplaceList(list.Roster, false)
 	if err != nil {
-		return listFault(err)
+		return wrapListError(err)
 	}
 
-	if replaced.Settings {
-		choice.explain(t.session)
-		if err := choice.apply(t.session); err != nil {
+	if replaced.SettingsAffected {
+		choice.explain(t.deps)
+		if err := choice.apply(t.deps); err != nil {
 			return err
 		}
 	}
 
-	return t.finishList(ctx, replaced, false)
+	return t.acceptWrittenList(ctx, replaced, false)
 }

@@ -30,15 +30,15 @@ keys = [%q]
 `
 
 // unchainedSession is like adminSession, for a team whose member lists form no chain.
-func unchainedSession(t *testing.T, member seededKey) Session {
+func unchainedSession(t *testing.T, member seededKey) Deps {
 	admin, dir := newSeededKey(1), t.TempDir()
 	list, err := teamlist.Sign(fmt.Appendf(nil, unchainedList, teamdir.KindList, admin.lines()[0], member.lines()[0]), admin)
 	must(t, err)
 	must(t, os.Mkdir(filepath.Join(dir, teamdir.ListsDir), 0o700))
 	must(t, os.WriteFile(filepath.Join(dir, teamdir.ListsDir, "0001"), list, 0o600))
-	s := loggedIn(t, admin)
-	followTeam(t, s, dir, ssh.FingerprintSHA256(admin.signer.PublicKey()))
-	return s
+	deps := loggedIn(t, admin)
+	followTeam(t, deps, dir, ssh.FingerprintSHA256(admin.signer.PublicKey()))
+	return deps
 }
 
 func TestDistrustWithoutChainDropsLinksAndDepotOfKey(t *testing.T) { // R46
@@ -46,26 +46,26 @@ func TestDistrustWithoutChainDropsLinksAndDepotOfKey(t *testing.T) { // R46
 	link := &teamdir.Link{Host: "web.example", Account: "ops", DataDir: "/d", RuntimeDir: "/r", Scope: "user", Manager: "systemd"}
 	for _, distrust := range []bool{false, true} {
 		member := newSeededKey(2)
-		s := unchainedSession(t, member)
-		asMember := s
+		deps := unchainedSession(t, member)
+		asMember := deps
 		asMember.Key = member
 		editor, err := Edit(t.Context(), asMember)
 		must(t, err)
-		_, err = editor.Change(settings, []teamdir.Machine{{ID: wire.NewMachineID(), Name: "web", Link: link}})
-		must(t, editor.finishWrite(t.Context(), err))
+		_, err = editor.WriteChanges(settings, []teamdir.Machine{{ID: wire.NewMachineID(), Name: "web", Link: link}})
+		must(t, editor.rereadAfterWrite(t.Context(), err))
 		editor.Close()
 
-		must(t, (&Removal{Name: "mo", Distrust: distrust}).RemoveFromList(t.Context(), s, nil))
-		machines, err := s.Dirs.TeamMachines(s.Plane.Team())
+		must(t, (&Removal{Name: "mo", Distrust: distrust}).RemoveFromList(t.Context(), deps, nil))
+		machines, err := deps.Dirs.TeamMachines(deps.Plane.Team())
 		must(t, err)
-		if s.Plane.Team().List.Member("mo") != nil {
+		if deps.Plane.Team().List.Member("mo") != nil {
 			t.Errorf("distrust %t: mo is still a member", distrust)
 		}
 		if len(machines) != 1 || (machines[0].Link == nil) != distrust {
 			t.Errorf("distrust %t: got machines %+v", distrust, machines)
 		}
 		for _, change := range []localstate.TeamChange{localstate.DepotChange, {Kind: localstate.ChangePlane}} {
-			if got := s.Plane.Changes().Has(change); got != distrust {
+			if got := deps.Plane.Changes().Has(change); got != distrust {
 				t.Errorf("distrust %t: %s change queued: %t", distrust, change.Kind, got)
 			}
 		}
@@ -74,11 +74,11 @@ func TestDistrustWithoutChainDropsLinksAndDepotOfKey(t *testing.T) { // R46
 
 func TestOnlyAdministratorAddsOwnKeyToUnchainedList(t *testing.T) { // R46
 	member := newSeededKey(2)
-	s := unchainedSession(t, member)
-	for name, key := range map[string]SigningKey{"dana": s.Key, "mo": member} {
-		s.Key = key
-		must(t, AddOwnKey(t.Context(), s, signerOf(name)))
-		if _, added := s.Plane.Team().Holder(fp(name)); added == nil || (added.AddedWith == "") != (name == "dana") {
+	deps := unchainedSession(t, member)
+	for name, key := range map[string]SigningKey{"dana": deps.Key, "mo": member} {
+		deps.Key = key
+		must(t, AddOwnKey(t.Context(), deps, signerOf(name)))
+		if _, added := deps.Plane.Team().KeyHolder(fp(name)); added == nil || (added.AddedWith == "") != (name == "dana") {
 			t.Errorf("%s: got key %+v", name, added)
 		}
 	}

@@ -18,55 +18,55 @@ const joinedDepotFile = "joined-depot.json"
 // depotFacts holds what is needed to choose the team's depot after a stolen key is removed, since the attacker may have
 // pointed the team at their own depot. A zero Location means no depot.
 type depotFacts struct {
-	current depot.Location // the team's depot now
-	joined  depot.Location // the team's depot when this workstation joined
-	own     depot.Location // the depot that the user has chosen on this workstation
+	current    depot.Location // the team's depot now
+	atJoin     depot.Location // the team's depot when this workstation joined
+	userChoice depot.Location // the depot that the user has chosen on this workstation
 }
 
-// trusted returns the depot that the team should use once the stolen key is removed.
-func (f depotFacts) trusted() depot.Location {
+// trustedDepot returns the depot that the team should use once the stolen key is removed.
+func (f depotFacts) trustedDepot() depot.Location {
 	switch {
-	case f.joined.URL == "":
-		return f.own // this workstation knows of no other depot
-	case f.current == f.joined:
+	case f.atJoin.URL == "":
+		return f.userChoice // this workstation knows of no other depot
+	case f.current == f.atJoin:
 		return f.current // unchanged since the user verified the team
 	}
-	return cmp.Or(f.own, f.joined) // the depot changed since then, possibly by the attacker
+	return cmp.Or(f.userChoice, f.atJoin) // the depot changed since then, possibly by the attacker
 }
 
 // depotChoice is the team's depot before and after a removal. The zero value changes and prints nothing.
 type depotChoice struct {
 	before, after depot.Location
-	// knownSince is set if this workstation has no record of the depot that it joined with. "after" then comes from the
+	// oldestStateAt is set if this workstation has no record of the depot that it joined with. "after" then comes from the
 	// oldest state that it remembers, which dates from this time.
-	knownSince time.Time
+	oldestStateAt time.Time
 }
 
-func (t *Editor) reviewDepot() (choice depotChoice, _ error) {
-	state, stateErr := t.session.Dirs.TeamState(t.Accepted.View.List.Team)
-	own, ownErr := t.session.Dirs.Depot()
+func (t *Editor) chooseTrustedDepot() (choice depotChoice, _ error) {
+	state, stateErr := t.deps.Dirs.TeamStateDir(t.Accepted.View.List.Team)
+	own, ownErr := t.deps.Dirs.Depot()
 	if err := cmp.Or(stateErr, ownErr); err != nil {
 		return choice, err
 	}
 
 	facts := depotFacts{current: depotOf(&t.Accepted.View)}
 	joinedFile := filepath.Join(state, joinedDepotFile)
-	_ = durable.ReadJSON(joinedFile, &facts.joined) // a damaged file must not stop a removal
-	if own != nil && !t.isOtherPlanes(*own) {
-		facts.own = *own
+	_ = durable.ReadJSON(joinedFile, &facts.atJoin) // a damaged file must not stop a removal
+	if own != nil && !t.mayBelongToOtherPlane(*own) {
+		facts.userChoice = *own
 	} else if !localstate.Exists(joinedFile) { // this workstation joined with an older fleet, which did not write the file
-		facts.joined, choice.knownSince = t.earliestDepot(state)
+		facts.atJoin, choice.oldestStateAt = t.earliestDepot(state)
 	}
 
 	choice.before = facts.current
-	choice.after = facts.trusted()
+	choice.after = facts.trustedDepot()
 	return choice, nil
 }
 
-// isOtherPlanes reports whether the depot that the user chose may be meant for a different plane. A workstation stores
+// mayBelongToOtherPlane reports whether the depot that the user chose may be meant for a different plane. A workstation stores
 // only one depot choice, however many planes it uses.
-func (t *Editor) isOtherPlanes(own depot.Location) bool {
-	return own != depotOf(&t.Accepted.View) && len(t.session.Dirs.KnownPlanes()) > 1
+func (t *Editor) mayBelongToOtherPlane(own depot.Location) bool {
+	return own != depotOf(&t.Accepted.View) && len(t.deps.Dirs.KnownPlanes()) > 1
 }
 
 func depotOf(v *teamdir.View) depot.Location {
@@ -89,7 +89,7 @@ func (t *Editor) earliestDepot(state string) (none depot.Location, since time.Ti
 		return none, since
 	}
 
-	earliest, err := StateAt(t.session.Dirs, &t.Accepted.View, arrivals.Since)
+	earliest, err := StateAt(t.deps.Dirs, &t.Accepted.View, arrivals.Since)
 	if err != nil {
 		return none, since
 	}
@@ -101,9 +101,9 @@ func (c depotChoice) explain(out Printer) {
 	switch {
 	case c == depotChoice{}:
 		return
-	case c.after == c.before && !c.knownSince.IsZero():
+	case c.after == c.before && !c.oldestStateAt.IsZero():
 		out.Notef("The team keeps its depot %s, which it already had at %s. If the key was stolen before that, choose another with fleet depot use.",
-			c.after.URL, printable.Time(c.knownSince))
+			c.after.URL, printable.Time(c.oldestStateAt))
 		return
 	case c.after == c.before:
 		out.Notef("The team keeps its depot %s, which you chose or used to join.", c.after.URL)
@@ -132,14 +132,14 @@ func useDepotCommand(at depot.Location) string {
 
 // apply switches to the chosen depot, as fleet depot use would. The change is only queued here, and is signed for the
 // team when the command finishes.
-func (c depotChoice) apply(s Session) error {
+func (c depotChoice) apply(deps Deps) error {
 	if c.after == c.before {
 		return nil
 	}
 	if c.after.URL != "" {
-		if err := s.Dirs.KeepDepot(c.after); err != nil {
+		if err := deps.Dirs.SaveDepot(c.after); err != nil {
 			return err
 		}
 	}
-	return s.Plane.Changes().Note(localstate.DepotChange)
+	return deps.Plane.Changes().Queue(localstate.DepotChange)
 }

@@ -18,7 +18,7 @@ func TestDepotAfterDistrust(t *testing.T) { // R46
 		"removed after the founder chose": {"", "", "team", "team"},
 		"no other depot is known":         {"thief", "", "", ""},
 	} {
-		if got := (depotFacts{at(test.current), at(test.joined), at(test.own)}).trusted(); got.URL != test.want {
+		if got := (depotFacts{at(test.current), at(test.joined), at(test.own)}).trustedDepot(); got.URL != test.want {
 			t.Errorf("%s: got %q", name, got.URL)
 		}
 	}

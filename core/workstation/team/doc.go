@@ -25,7 +25,7 @@
 // roleOf gives each key one role. Machines and the depot enforce the same rights with package teamlist.
 //
 //	role           key                               orders         signs entries,       signs         login at the
-//	                                                                gets the team's key  member lists  plane (loginOf)
+//	                                                                gets the team's key  member lists  plane (planeLoginOf)
 //	viewer         has --view                        none           no                   no            limited
 //	limited        has another limit                 within limits  no                   no            limited
 //	member         has no limit                      all            yes                  no            operator

@@ -25,34 +25,34 @@ import (
 // touches only its own part of an entry. For example, renaming a machine does not also publish the user's personal link
 // to it.
 type draft struct {
-	session  Session
-	pins     *hostkey.Store
-	plane    *localstate.Plane
-	links    map[string]localstate.Link
-	settings teamdir.Settings
-	machines map[string]*teamdir.Machine
-	// New names by machine ID. A user chose those in "given". Those in "claimed" came from the machine or the plane, so
+	deps      Deps
+	hostKeys  *hostkey.Store
+	plane     *localstate.Plane
+	linksByID map[string]localstate.Link
+	settings  teamdir.Settings
+	machines  map[string]*teamdir.Machine
+	// New names by machine ID. A user chose those in userNames. Those in unconfirmedNames came from the machine or the plane, so
 	// they are marked as unconfirmed.
-	given, claimed map[string]string
-	confirmed      map[string]bool // by machine ID; the user has just set or confirmed the name
+	userNames, unconfirmedNames map[string]string
+	isNameConfirmed             map[string]bool // by machine ID; the user has just set or confirmed the name
 }
 
-func newDraft(s Session, accepted *teamdir.Accepted) (*draft, error) {
-	state, err := s.Dirs.State()
+func newDraft(deps Deps, accepted *teamdir.Accepted) (*draft, error) {
+	state, err := deps.Dirs.State()
 	if err != nil {
 		return nil, err
 	}
 
-	links, err := linksByID(s.Plane)
-	d := &draft{session: s, pins: hostkey.OpenStore(state), plane: s.Plane, links: links, machines: map[string]*teamdir.Machine{}}
-	d.confirmed = map[string]bool{}
-	d.given = map[string]string{}
-	d.claimed = map[string]string{}
+	links, err := linksByID(deps.Plane)
+	d := &draft{deps: deps, hostKeys: hostkey.OpenStore(state), plane: deps.Plane, linksByID: links, machines: map[string]*teamdir.Machine{}}
+	d.isNameConfirmed = map[string]bool{}
+	d.userNames = map[string]string{}
+	d.unconfirmedNames = map[string]string{}
 	if accepted.Settings != nil {
 		d.settings = accepted.Settings.Value
 	}
 
-	for _, m := range accepted.All() {
+	for _, m := range accepted.AllMachines() {
 		m.Pins = slices.Clone(m.Pins)
 		m.Labels = maps.Clone(m.Labels)
 		d.machines[m.ID] = &m
@@ -88,21 +88,21 @@ func (d *draft) apply(ctx context.Context, change localstate.TeamChange) error {
 		return nil
 	}
 
-	audienceKey, err := d.plane.Machines().AudienceKey(id)
+	audienceKey, err := d.plane.MachineKeys().AudienceKey(id)
 	if err != nil {
 		return err
 	}
 
-	link, linked := d.links[id]
+	link, linked := d.linksByID[id]
 	switch change.Kind {
 	case localstate.ChangeName:
-		d.given[id] = change.Name
-		d.confirmed[id] = true
+		d.userNames[id] = change.Name
+		d.isNameConfirmed[id] = true
 	case localstate.ChangeAudienceKey:
 		m.AudienceKey = cmp.Or(audienceKey.Value, m.AudienceKey)
-		d.offerName(m, link, audienceKey)
+		d.proposeName(m, link, audienceKey)
 	case localstate.ChangeKey:
-		m.Key, err = d.plane.Machines().Key(id)
+		m.Key, err = d.plane.MachineKeys().SigningKey(id)
 	case localstate.ChangeJoin:
 		m.JoinAudienceKey = change.Value
 		m.JoinKey = change.Key
@@ -110,7 +110,7 @@ func (d *draft) apply(ctx context.Context, change localstate.TeamChange) error {
 		setLabel(m, change)
 	case localstate.ChangeLink:
 		m.AudienceKey = cmp.Or(m.AudienceKey, audienceKey.Value)
-		d.offerName(m, link, audienceKey)
+		d.proposeName(m, link, audienceKey)
 		if linked {
 			err = d.setLink(ctx, m, link)
 		}
@@ -140,7 +140,7 @@ func (d *draft) setPlane(ctx context.Context) error {
 }
 
 func (d *draft) setDepot() error {
-	chosen, err := d.session.Dirs.Depot()
+	chosen, err := d.deps.Dirs.Depot()
 	d.settings.Depot = (*teamdir.Depot)(chosen)
 	return err
 }
@@ -149,7 +149,7 @@ func (d *draft) setDepot() error {
 // has removed the pin, it clears the pin in those entries.
 func (d *draft) setPin(host string) error {
 	name, chain, _ := strings.Cut(host, hostkey.ChainSeparator)
-	own, err := d.pins.OwnPins(hostkey.Server{Name: name, Chain: chain})
+	own, err := d.hostKeys.OwnPins(hostkey.Server{Name: name, Chain: chain})
 	if err != nil {
 		return err
 	}
@@ -157,7 +157,7 @@ func (d *draft) setPin(host string) error {
 	for _, m := range d.machines {
 		for i, pin := range m.Pins {
 			if pin.Host == name && pin.Via == chain {
-				m.Pins[i].Key = keyLine(own)
+				m.Pins[i].Key = pinnedKeyLine(own)
 			}
 		}
 	}
@@ -165,7 +165,7 @@ func (d *draft) setPin(host string) error {
 	return nil
 }
 
-func keyLine(pins []hostkey.Pin) string {
+func pinnedKeyLine(pins []hostkey.Pin) string {
 	if len(pins) == 0 {
 		return ""
 	}
@@ -175,38 +175,38 @@ func keyLine(pins []hostkey.Pin) string {
 // setLink copies the user's link, and the pins of every host on its route, into a machine's entry. If the link would
 // not work for colleagues, it prints why and leaves the entry unchanged.
 func (d *draft) setLink(ctx context.Context, m *teamdir.Machine, l localstate.Link) error {
-	s := d.session
+	deps := d.deps
 	flags, err := sshconfig.ParseFlags(l.SSHArgs)
 	if err != nil {
 		return err
 	}
 
-	route, err := localstate.SSHResolver(s.Dirs.Getenv).Chain(ctx, l.Host, flags)
+	route, err := localstate.SSHResolver(deps.Dirs.Getenv).Chain(ctx, l.Host, flags)
 	var shared *teamdir.Link
 	if err == nil {
-		shared, err = sharedLink(l, route, s.Dirs.Getenv("HOME"))
+		shared, err = sharedLink(l, route, deps.Dirs.Getenv("HOME"))
 	}
 	if ctx.Err() != nil {
 		return ctx.Err()
 	}
 	if err != nil {
-		s.Notef("fleet: not sharing the link for %s with the team: %s", m.Label(), fault.Of(err).Msg)
+		deps.Notef("fleet: not sharing the link for %s with the team: %s", m.DisplayName(), fault.Of(err).Msg)
 		return nil
 	}
 
-	if shared.Program() != "" && (m.Link == nil || m.Link.Program() != shared.Program()) {
-		s.Notef("fleet: the link shared with the team for %s includes this command, which must not contain secrets: %s", m.Label(), shared.Program())
+	if shared.LocalProgram() != "" && (m.Link == nil || m.Link.LocalProgram() != shared.LocalProgram()) {
+		deps.Notef("fleet: the link shared with the team for %s includes this command, which must not contain secrets: %s", m.DisplayName(), shared.LocalProgram())
 	}
 
 	m.Link = shared
 	m.Pins = nil
 	for _, hostKeyID := range ssh.HostKeyIDs(route) {
-		own, ownErr := d.pins.OwnPins(hostKeyID)
-		teams, teamsErr := d.pins.TeamPins(hostKeyID)
+		own, ownErr := d.hostKeys.OwnPins(hostKeyID)
+		teams, teamsErr := d.hostKeys.TeamPins(hostKeyID)
 		if err := cmp.Or(ownErr, teamsErr); err != nil {
 			return err
 		}
-		m.Pins = append(m.Pins, teamdir.Pin{Host: hostKeyID.Name, Via: hostKeyID.Chain, Key: keyLine(append(own, teams...))})
+		m.Pins = append(m.Pins, teamdir.Pin{Host: hostKeyID.Name, Via: hostKeyID.Chain, Key: pinnedKeyLine(append(own, teams...))})
 	}
 
 	return nil
@@ -230,7 +230,7 @@ func sharedLink(l localstate.Link, route *sshconfig.Chain, home string) (*teamdi
 		if hop.ProxyCommand != "" || hop.HostKeyAlias != "" {
 			return nil, fmt.Errorf("the jump host %s depends on your SSH configuration", hop.Alias)
 		}
-		jumps = append(jumps, jumpOf(hop, personal))
+		jumps = append(jumps, formatJumpHost(hop, personal))
 	}
 
 	link.Jump = strings.Join(jumps, ",")
@@ -257,10 +257,10 @@ func sharedLink(l localstate.Link, route *sshconfig.Chain, home string) (*teamdi
 	return link, link.Check()
 }
 
-// jumpOf formats a jump host for ssh -J. It omits the account name if that is the user's own, so that each colleague logs in
+// formatJumpHost formats a jump host for ssh -J. It omits the account name if that is the user's own, so that each colleague logs in
 // under their own name. The user's own names are their local account and the argument "personal": the account that they log in to
 // before sudo, or "" if the link does not use sudo.
-func jumpOf(hop *sshconfig.Config, personal string) string {
+func formatJumpHost(hop *sshconfig.Config, personal string) string {
 	address := net.JoinHostPort(hop.HostName, strconv.Itoa(hop.Port))
 	if me, err := user.Current(); hop.User == personal || (err == nil && me.Username == hop.User) {
 		return address

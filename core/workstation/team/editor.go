@@ -28,10 +28,10 @@ import (
 // Editor changes a team's directory as one of its members. The caller must close it.
 type Editor struct {
 	teamdir.Writer
-	session Session
-	outbox  teamdir.Outbox
-	// me is the member who owns the signing key, and fingerprint identifies that key.
-	me          teamdir.Person
+	deps   Deps
+	outbox teamdir.Outbox
+	// member is the member who owns the signing key, and fingerprint identifies that key.
+	member      teamdir.Person
 	fingerprint string
 	lock        *os.File
 }
@@ -42,20 +42,20 @@ const editLockTimeout = 2 * time.Minute
 
 // Edit locks and reads the team's directory for editing. It fails unless the user's key belongs to a full member and it
 // is clear which member list is current.
-func Edit(ctx context.Context, s Session) (*Editor, error) {
-	if s.BeforeEdit != nil {
-		if err := s.BeforeEdit(ctx); err != nil {
+func Edit(ctx context.Context, deps Deps) (*Editor, error) {
+	if deps.BeforeEdit != nil {
+		if err := deps.BeforeEdit(ctx); err != nil {
 			return nil, err
 		}
 	}
 
-	t, err := OpenEditor(ctx, s)
+	t, err := OpenEditor(ctx, deps)
 	if err != nil {
 		return nil, err
 	}
 
-	if err = t.checkDecided(); err == nil {
-		err = t.findMember()
+	if err = t.checkListUnambiguous(); err == nil {
+		err = t.findSigningMember()
 	}
 	if err != nil {
 		t.Close()
@@ -67,14 +67,14 @@ func Edit(ctx context.Context, s Session) (*Editor, error) {
 
 // OpenEditor locks and reads the team's directory. Unlike Edit, it does not check that the user may sign changes, and
 // so does not need the user's SSH key.
-func OpenEditor(ctx context.Context, s Session) (*Editor, error) {
-	state, err := s.Dirs.TeamState(s.Plane.Team().List.Team)
+func OpenEditor(ctx context.Context, deps Deps) (*Editor, error) {
+	state, err := deps.Dirs.TeamStateDir(deps.Plane.Team().List.Team)
 	if err != nil {
 		return nil, err
 	}
 
-	t := &Editor{session: s, outbox: outboxIn(state)}
-	t.Key = t.session.Key
+	t := &Editor{deps: deps, outbox: outboxIn(state)}
+	t.Key = t.deps.Key
 	if t.lock, err = os.OpenFile(filepath.Join(state, "edit.lock"), os.O_RDWR|os.O_CREATE, 0o600); err != nil {
 		return nil, err
 	}
@@ -90,13 +90,13 @@ func OpenEditor(ctx context.Context, s Session) (*Editor, error) {
 	return t, nil
 }
 
-// checkDecided returns an error if it is unclear which member list is current: the directory is missing the list that
+// checkListUnambiguous returns an error if it is unclear which member list is current: the directory is missing the list that
 // this workstation accepted, or a fork leaves access in doubt.
-func (t *Editor) checkDecided() error {
+func (t *Editor) checkListUnambiguous() error {
 	v := &t.Accepted.View
 	switch {
 	case v.Mode().HasChain() && (v.Behind || v.Chain.Withheld):
-		return localstate.TeamUndecided(v)
+		return localstate.TeamUndecidedError(v)
 	case v.Behind:
 		return fault.New(fault.Refused, "team_list_older", "it is missing member list %d, which this workstation has already accepted", v.List.Number).
 			WithSteps(
@@ -108,15 +108,15 @@ func (t *Editor) checkDecided() error {
 	return nil
 }
 
-func (t *Editor) findMember() error {
+func (t *Editor) findSigningMember() error {
 	v := &t.Accepted.View
-	public, err := t.session.Key.PublicKey()
+	public, err := t.deps.Key.PublicKey()
 	if err != nil {
 		return err
 	}
 
 	t.fingerprint = ssh.FingerprintSHA256(public)
-	me, key := v.Holder(t.fingerprint)
+	me, key := v.KeyHolder(t.fingerprint)
 	if key == nil || key.Limited {
 		return fault.New(fault.Refused, "not_a_member", "your key %s does not belong to a team member", t.fingerprint).
 			WithSteps(
@@ -125,15 +125,15 @@ func (t *Editor) findMember() error {
 			)
 	}
 
-	t.me = *me
+	t.member = *me
 	return nil
 }
 
 // reread reads the directory again, including anything that the editor just wrote, and updates the local links to
 // match.
 func (t *Editor) reread(ctx context.Context) (err error) {
-	dirs := t.session.Dirs
-	if t.Accepted, err = t.session.accept(ctx); err != nil {
+	dirs := t.deps.Dirs
+	if t.Accepted, err = t.deps.accept(ctx); err != nil {
 		return err
 	}
 
@@ -142,27 +142,27 @@ func (t *Editor) reread(ctx context.Context) (err error) {
 		return err
 	}
 
-	t.Computer = computer.PublicKey()
+	t.ComputerKey = computer.PublicKey()
 	if t.Accepted.View.WantsDepot() {
-		t.Writing = t.outbox.Add
+		t.BeforeWrite = t.outbox.Add
 	}
 
 	if t.TeamKeys, err = dirs.TeamKeys(&t.Accepted.View); err != nil {
 		return err
 	}
 
-	return t.session.Follow(&t.Accepted.View)
+	return t.deps.ApplyView(&t.Accepted.View)
 }
 
-// accept calls Accept for the session's team, or reuses s.LastRead if the directory is unchanged. The caller holds the
+// accept calls Accept for the plane's team, or reuses deps.LastRead if the directory is unchanged. The caller holds the
 // editor's lock.
-func (s Session) accept(ctx context.Context) (*teamdir.Accepted, error) {
-	v := s.Plane.Team()
-	lastRead := cmp.Or(s.LastRead, new(atomic.Pointer[teamdir.Accepted]))
-	if last := lastRead.Load(); last != nil && &last.View == v && v.Mode().InDepot() && v.Stamp == teamdir.Stamp(v.Dir) {
+func (deps Deps) accept(ctx context.Context) (*teamdir.Accepted, error) {
+	v := deps.Plane.Team()
+	lastRead := cmp.Or(deps.LastRead, new(atomic.Pointer[teamdir.Accepted]))
+	if last := lastRead.Load(); last != nil && &last.View == v && v.Mode().InDepot() && v.Stamp == teamdir.DirStamp(v.Dir) {
 		return last, nil
 	}
-	accepted, err := Accept(ctx, s.Dirs, v.List.Team, v.Dir, "")
+	accepted, err := Accept(ctx, deps.Dirs, v.List.Team, v.Dir, "")
 	if err == nil {
 		lastRead.Store(accepted)
 	}
@@ -171,22 +171,22 @@ func (s Session) accept(ctx context.Context) (*teamdir.Accepted, error) {
 
 // RequireAdmin returns an error unless the editor's key may sign a new member list.
 func (t *Editor) RequireAdmin() error {
-	_, key := t.Accepted.View.Holder(t.fingerprint)
+	_, key := t.Accepted.View.KeyHolder(t.fingerprint)
 	switch {
-	case !t.me.Admin:
+	case !t.member.Admin:
 		return fault.New(fault.Refused, "not_an_admin", "only a team administrator can change the member list").
 			WithSteps(remedy.Inspect("to list the administrators", "team", "status"))
-	case roleOf(t.me, *key) != RoleAdmin:
+	case roleOf(t.member, *key) != RoleAdmin:
 		return fault.New(fault.Refused, "not_an_admin",
 			"your key %s cannot change the member list because it is limited or was added with fleet team add-key", t.fingerprint).
-			WithSteps(remedy.Fix("using an administrator's key from the member list, run", "team", "add", t.me.Name, "--key", "FILE").WithPlaceholder())
+			WithSteps(remedy.Fix("using an administrator's key from the member list, run", "team", "add", t.member.Name, "--key", "FILE").WithPlaceholder())
 	}
 	return nil
 }
 
 // Close releases the directory's lock and the signing key. It is safe to call more than once.
 func (t *Editor) Close() {
-	t.session.Key.Close()
+	t.deps.Key.Close()
 	t.lock.Close()
 }
 
@@ -195,16 +195,16 @@ func (t *Editor) Close() {
 func (t *Editor) ReplaceList(ctx context.Context, list teamdir.List) error {
 	replaced, err := t.Writer.ReplaceList(list.Roster, true)
 	if err != nil {
-		return listFault(err)
+		return wrapListError(err)
 	}
-	return t.finishList(ctx, replaced, true)
+	return t.acceptWrittenList(ctx, replaced, true)
 }
 
-func listFault(err error) error {
+func wrapListError(err error) error {
 	switch {
 	case errors.Is(err, teamdir.ErrInvalidList):
 		return fault.New(fault.Refused, "team_invalid", "%w", err)
-	case errors.Is(err, teamdir.ErrOwnKey):
+	case errors.Is(err, teamdir.ErrRevokesOwnKey):
 		return fault.New(fault.Refused, wire.CodeConflict, "%w", err).
 			WithSteps(
 				remedy.Fix("ask another administrator, or sign with another of your keys: --sign-key FILE"),
@@ -214,11 +214,11 @@ func listFault(err error) error {
 	return err
 }
 
-// finishList accepts the member list that the editor just wrote, and tells the user which entries were adopted or lost
+// acceptWrittenList accepts the member list that the editor just wrote, and tells the user which entries were adopted or lost
 // their links.
-func (t *Editor) finishList(ctx context.Context, replaced teamdir.Replaced, trust bool) error {
-	if replaced.Settings && !trust { // the stolen key signed the team's settings, so sign the plane's URL from this user's login
-		if err := t.session.Plane.Changes().Note(localstate.TeamChange{Kind: localstate.ChangePlane}); err != nil {
+func (t *Editor) acceptWrittenList(ctx context.Context, replaced teamdir.ReplaceResult, trust bool) error {
+	if replaced.SettingsAffected && !trust { // the stolen key signed the team's settings, so sign the plane's URL from this user's login
+		if err := t.deps.Plane.Changes().Queue(localstate.TeamChange{Kind: localstate.ChangePlane}); err != nil {
 			return err
 		}
 	}
@@ -228,35 +228,35 @@ func (t *Editor) finishList(ctx context.Context, replaced teamdir.Replaced, trus
 		return err
 	}
 
-	if err := checkAccepted(&t.Accepted.View, replaced.List); err != nil || t.session.Quiet {
+	if err := checkListTookEffect(&t.Accepted.View, replaced.ListDigest); err != nil || t.deps.Quiet {
 		return err
 	}
 
 	if (trust || !t.Accepted.View.Mode().HasChain()) && len(replaced.Adopted) > 0 { // with --distrust and a chain, they were already listed for review
-		adopted := machineLabels(replaced.Adopted)
-		if t.session.ToDo != nil {
+		adopted := joinMachineNames(replaced.Adopted)
+		if t.deps.FollowUps != nil {
 			adopted = phrase.Count(len(replaced.Adopted), "machine", "machines")
 		}
-		t.session.Notef("you now vouch for the entries that the key signed: %s", adopted)
+		t.deps.Notef("you now vouch for the entries that the key signed: %s", adopted)
 	}
 
 	if len(replaced.Dropped) > 0 {
-		dropped := machineLabels(replaced.Dropped)
-		if t.session.ToDo != nil {
-			dropped = strings.Join(nameset.Fold(labelsOf(replaced.Dropped)), ", ")
+		dropped := joinMachineNames(replaced.Dropped)
+		if t.deps.FollowUps != nil {
+			dropped = strings.Join(nameset.Fold(machineNames(replaced.Dropped)), ", ")
 		}
-		t.session.toDo().Notef("removed the links and pins that were set with the key; add each again with fleet trust and fleet host link: %s", dropped)
+		t.deps.followUpPrinter().Notef("removed the links and pins that were set with the key; add each again with fleet trust and fleet host link: %s", dropped)
 	}
 
 	if v := &t.Accepted.View; v.Mode().HasChain() {
-		notePinsToRenew(t.session.toDo(), &before, v)
+		notePinsToRenew(t.deps.followUpPrinter(), &before, v)
 	}
 
 	return nil
 }
 
-// checkAccepted returns an error unless the member list that the editor just wrote has taken effect.
-func checkAccepted(v *teamdir.View, written teamlist.Digest) error {
+// checkListTookEffect returns an error unless the member list that the editor just wrote has taken effect.
+func checkListTookEffect(v *teamdir.View, written teamlist.Digest) error {
 	if !v.Mode().HasChain() || v.Chain.Pin == written {
 		return nil
 	}
@@ -264,12 +264,14 @@ func checkAccepted(v *teamdir.View, written teamlist.Digest) error {
 		WithSteps(remedy.Inspect("to see the conflicting files", "team", "status"))
 }
 
-func machineLabels(machines []teamdir.Machine) string { return strings.Join(labelsOf(machines), ", ") }
+func joinMachineNames(machines []teamdir.Machine) string {
+	return strings.Join(machineNames(machines), ", ")
+}
 
-func labelsOf(machines []teamdir.Machine) []string {
+func machineNames(machines []teamdir.Machine) []string {
 	names := make([]string, len(machines))
 	for i, m := range machines {
-		names[i] = m.Label()
+		names[i] = m.DisplayName()
 	}
 	return names
 }
@@ -308,12 +310,12 @@ func (t *Editor) AddLists(ctx context.Context, files []teamlist.File) error {
 	if added == 0 {
 		return err
 	}
-	return t.finishWrite(ctx, err)
+	return t.rereadAfterWrite(ctx, err)
 }
 
-// finishWrite rereads the directory after a write. It does so even if the write failed, because some files may have
+// rereadAfterWrite rereads the directory after a write. It does so even if the write failed, because some files may have
 // been written. It returns writeErr, or else the error from reading.
-func (t *Editor) finishWrite(ctx context.Context, writeErr error) error {
+func (t *Editor) rereadAfterWrite(ctx context.Context, writeErr error) error {
 	readErr := t.reread(ctx)
 	return cmp.Or(writeErr, readErr)
 }

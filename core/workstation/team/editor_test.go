@@ -23,7 +23,7 @@ func (k publicOnly) PublicKey() (ssh.PublicKey, error) {
 }
 
 func editorOf(v teamdir.View) *Editor {
-	return &Editor{Writer: teamdir.Writer{Accepted: &teamdir.Accepted{View: v}}, session: Session{Key: publicOnly{line: keyLineOf("dana", "")}}}
+	return &Editor{Writer: teamdir.Writer{Accepted: &teamdir.Accepted{View: v}}, deps: Deps{Key: publicOnly{line: keyLineOf("dana", "")}}}
 }
 
 func TestOnlyListedKeyOfAdministratorEditsList(t *testing.T) { // R46
@@ -39,7 +39,7 @@ func TestOnlyListedKeyOfAdministratorEditsList(t *testing.T) { // R46
 		"stranger":      {true, teamdir.Key{Fingerprint: fp("mo")}, "not_a_member"},
 	} {
 		editor := editorOf(teamdir.View{People: []teamdir.Person{{Name: "dana", Admin: c.admin, Keys: []teamdir.Key{c.key}}}})
-		err := editor.findMember()
+		err := editor.findSigningMember()
 		if err == nil {
 			err = editor.RequireAdmin()
 		}
@@ -56,7 +56,7 @@ func TestNoEditWhileListIsInDoubt(t *testing.T) { // R46
 		"withheld":               {Chain: &teamdir.ChainView{Withheld: true}},
 		"behind without a chain": {Behind: true},
 	} {
-		if err := editorOf(v).checkDecided(); (err == nil) != (name == "current") {
+		if err := editorOf(v).checkListUnambiguous(); (err == nil) != (name == "current") {
 			t.Errorf("%s: got %v", name, err)
 		}
 	}

@@ -14,17 +14,17 @@ import (
 )
 
 // AddOwnKey implements fleet team add-key: it adds another SSH key for the member who is signing.
-func AddOwnKey(ctx context.Context, s Session, key wire.Signer) error {
-	editor, err := Edit(ctx, s)
+func AddOwnKey(ctx context.Context, deps Deps, key wire.Signer) error {
+	editor, err := Edit(ctx, deps)
 	if err != nil {
 		return err
 	}
 	defer editor.Close()
 
 	v := &editor.Accepted.View
-	name := editor.me.Name
+	name := editor.member.Name
 	line := teamdir.KeyLine(key, name)
-	switch holder, _ := v.Holder(key.Fingerprint); {
+	switch holder, _ := v.KeyHolder(key.Fingerprint); {
 	case holder != nil && holder.Name == name:
 		return nil
 	case holder != nil:
@@ -38,18 +38,18 @@ func AddOwnKey(ctx context.Context, s Session, key wire.Signer) error {
 		return editor.ReplaceList(ctx, list)
 	}
 
-	err = editor.Add(name, teamdir.KindKey, line)
-	return editor.finishWrite(ctx, err)
+	err = editor.AddKey(name, teamdir.KindKey, line)
+	return editor.rereadAfterWrite(ctx, err)
 }
 
 // RemoveFromList writes the member list without the member or key. It does nothing if they were already removed. With
 // Distrust, in a team with a chain, it first shows what will be discarded, and stops if "agree" returns an error.
-func (r *Removal) RemoveFromList(ctx context.Context, s Session, agree func() error) error {
-	if !r.Since.IsZero() && !s.Plane.Team().Mode().HasChain() {
+func (r *Removal) RemoveFromList(ctx context.Context, deps Deps, agree func() error) error {
+	if !r.Since.IsZero() && !deps.Plane.Team().Mode().HasChain() {
 		return errSinceWithoutChain()
 	}
 
-	editor, err := Edit(ctx, s)
+	editor, err := Edit(ctx, deps)
 	if err != nil {
 		return err
 	}
@@ -63,7 +63,7 @@ func (r *Removal) RemoveFromList(ctx context.Context, s Session, agree func() er
 	switch {
 	case err != nil:
 	case len(keys) == 0 && r.Distrust:
-		s.Notef("fleet: these keys were already removed by an earlier member list, so --distrust has nothing to discard")
+		deps.Notef("fleet: these keys were already removed by an earlier member list, so --distrust has nothing to discard")
 	case len(keys) == 0:
 	case r.Distrust && editor.Accepted.View.Mode().HasChain():
 		err = r.distrust(ctx, editor, list.Roster, agree)
@@ -78,26 +78,26 @@ func (r *Removal) RemoveFromList(ctx context.Context, s Session, agree func() er
 
 	isReviewed := r.Distrust && editor.Accepted.View.Mode().HasChain() // if so, r.distrust already printed the keys
 	switch {
-	case s.Quiet:
-	case s.ToDo != nil && isReviewed:
-		s.Notef("list %d removes %s of %s", list.Number+1, phrase.Count(len(keys), "key", "keys"), r.Name)
+	case deps.Quiet:
+	case deps.FollowUps != nil && isReviewed:
+		deps.Notef("list %d removes %s of %s", list.Number+1, phrase.Count(len(keys), "key", "keys"), r.Name)
 	default:
-		s.Notef("list %d removes these keys of %s: %s", list.Number+1, r.Name, strings.Join(keys, ", "))
+		deps.Notef("list %d removes these keys of %s: %s", list.Number+1, r.Name, strings.Join(keys, ", "))
 	}
 
 	return nil
 }
 
-// Keep implements fleet team sync --keep. It records in the member list that these keys, which are not in the team, may
+// KeepOutsideKeys implements fleet team sync --keep. It records in the member list that these keys, which are not in the team, may
 // stay wherever they already have access, so that fleet stops reporting them. It grants them nothing new.
-func Keep(ctx context.Context, s Session, fingerprints []string) error {
-	if err := s.Plane.Team().Mode().RequireChain("--keep"); err != nil {
+func KeepOutsideKeys(ctx context.Context, deps Deps, fingerprints []string) error {
+	if err := deps.Plane.Team().Mode().RequireChain("--keep"); err != nil {
 		refusal := fault.Of(err)
 		refusal.Code = wire.CodeConflict // scripts expect this code from --keep
 		return refusal
 	}
 
-	editor, err := Edit(ctx, s)
+	editor, err := Edit(ctx, deps)
 	if err != nil {
 		return err
 	}
@@ -122,6 +122,6 @@ func Keep(ctx context.Context, s Session, fingerprints []string) error {
 		return err
 	}
 
-	s.Notef("list %d keeps the keys%s", list.Number+1, WithGit(s.Plane.Team(), "; commit the directory"))
+	deps.Notef("list %d keeps the keys%s", list.Number+1, TextIfGit(deps.Plane.Team(), "; commit the directory"))
 	return nil
 }

@@ -43,56 +43,56 @@ func must(t *testing.T, err error) {
 	}
 }
 
-// loggedIn returns the session of a new workstation without a team.
-func loggedIn(t *testing.T, key seededKey) Session {
+// loggedIn returns the Deps of a new workstation without a team.
+func loggedIn(t *testing.T, key seededKey) Deps {
 	env := map[string]string{"HOME": t.TempDir()}
 	dirs := localstate.DirsOf(func(name string) string { return env[name] })
 	p, err := dirs.SaveLogin(t.Context(), "https://p.example", "", "SHA256:x", wire.LoginAnswer{Token: "fs_x", Person: "dana"})
 	must(t, err)
 	follow := func(v *teamdir.View) error { return p.Membership().Apply(t.Context(), dirs, v) }
-	return Session{Printer: loggedNotes{t}, Key: key, Dirs: dirs, Plane: p, Follow: follow}
+	return Deps{Printer: loggedNotes{t}, Key: key, Dirs: dirs, Plane: p, ApplyView: follow}
 }
 
-func followTeam(t *testing.T, s Session, dir, pin string) {
-	must(t, Read(t.Context(), s.Dirs, dir, pin))
-	v, err := s.Dirs.TeamAt(dir)
+func followTeam(t *testing.T, deps Deps, dir, pin string) {
+	must(t, Read(t.Context(), deps.Dirs, dir, pin))
+	v, err := deps.Dirs.CachedTeamView(dir)
 	must(t, err)
-	must(t, s.Follow(v))
+	must(t, deps.ApplyView(v))
 }
 
-// adminSession returns the session of a new team's administrator. The team has one other member.
-func adminSession(t *testing.T, member seededKey) Session {
+// adminSession returns the Deps of a new team's administrator. The team has one other member.
+func adminSession(t *testing.T, member seededKey) Deps {
 	admin, dir := newSeededKey(1), t.TempDir()
-	s := loggedIn(t, admin)
-	computer, err := s.Dirs.DepotKey()
+	deps := loggedIn(t, admin)
+	computer, err := deps.Dirs.DepotKey()
 	must(t, err)
 	pin, err := teamdir.Create(dir, teamlist.Member{Name: "dana", Admin: true, Keys: admin.lines()}, computer.PublicKey(), "", admin)
 	must(t, err)
-	followTeam(t, s, dir, string(pin))
+	followTeam(t, deps, dir, string(pin))
 
-	editor, err := Edit(t.Context(), s)
+	editor, err := Edit(t.Context(), deps)
 	must(t, err)
 	defer editor.Close()
 
-	list := s.Plane.Team().List.Clone()
+	list := deps.Plane.Team().List.Clone()
 	list.Members = append(list.Members, teamlist.Member{Name: "mo", Keys: member.lines()})
 	must(t, editor.ReplaceList(t.Context(), list))
-	return s
+	return deps
 }
 
 func TestEveryListEditRequiresAdministrator(t *testing.T) { // R46
 	member, agree := newSeededKey(2), func() error { return nil }
-	s := adminSession(t, member)
+	deps := adminSession(t, member)
 	for _, c := range []struct {
 		key  SigningKey
 		want string
-	}{{newSeededKey(3), "not_a_member"}, {member, "not_an_admin"}, {s.Key, ""}} {
-		s.Key = c.key
+	}{{newSeededKey(3), "not_a_member"}, {member, "not_an_admin"}, {deps.Key, ""}} {
+		deps.Key = c.key
 		for verb, err := range map[string]error{
-			"sync --keep": Keep(t.Context(), s, []string{fp("kept")}),
-			"replace-key": Replacement{Member: "mo", New: signerOf("new")}.AddNewKey(t.Context(), s),
-			"restored":    ReplaceLostList(t.Context(), s, Witnesses{}),
-			"rm":          (&Removal{Name: "mo"}).RemoveFromList(t.Context(), s, agree),
+			"sync --keep": KeepOutsideKeys(t.Context(), deps, []string{fp("kept")}),
+			"replace-key": Replacement{Member: "mo", New: signerOf("new")}.AddNewKey(t.Context(), deps),
+			"restored":    ReplaceLostList(t.Context(), deps, Witnesses{}),
+			"rm":          (&Removal{Name: "mo"}).RemoveFromList(t.Context(), deps, agree),
 		} {
 			if fault.CodeOf(err) != c.want {
 				t.Errorf("%s: got %v, want code %q", verb, err, c.want)
@@ -100,7 +100,7 @@ func TestEveryListEditRequiresAdministrator(t *testing.T) { // R46
 		}
 
 		// An administrator's upgrade fails later, because the team has no settings.
-		if err := Upgrade(t.Context(), s, agree); fault.CodeOf(err) != cmp.Or(c.want, "team_invalid") {
+		if err := Upgrade(t.Context(), deps, agree); fault.CodeOf(err) != cmp.Or(c.want, "team_invalid") {
 			t.Errorf("upgrade: got %v", err)
 		}
 	}
@@ -108,23 +108,23 @@ func TestEveryListEditRequiresAdministrator(t *testing.T) { // R46
 
 func TestMemberSavesOnlySettingsThatNeedNoAdministrator(t *testing.T) { // R46
 	member := newSeededKey(2)
-	s := adminSession(t, member)
+	deps := adminSession(t, member)
 	save := func(settings teamdir.Settings) {
-		editor, err := Edit(t.Context(), s)
+		editor, err := Edit(t.Context(), deps)
 		if err != nil {
 			t.Fatal(err)
 		}
 		defer editor.Close()
 		_, err = writeDraft(editor, &draft{settings: settings})
-		if err := editor.finishWrite(t.Context(), err); err != nil {
+		if err := editor.rereadAfterWrite(t.Context(), err); err != nil {
 			t.Fatal(err)
 		}
 	}
 
 	save(teamdir.Settings{Plane: "https://p.example", Pin: "system"})
-	s.Key = member
+	deps.Key = member
 	save(teamdir.Settings{Plane: "https://other.example", Pin: "system", AuthorizedKeys: true})
-	if v := s.Plane.Team(); v.Settings.Plane != "https://p.example" || !v.Settings.AuthorizedKeys || len(v.Problems) > 0 {
+	if v := deps.Plane.Team(); v.Settings.Plane != "https://p.example" || !v.Settings.AuthorizedKeys || len(v.Problems) > 0 {
 		t.Errorf("got settings %+v, problems %q", v.Settings, v.Problems)
 	}
 }

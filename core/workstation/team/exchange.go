@@ -25,42 +25,42 @@ import (
 type mirror struct {
 	teamdir.Mirror
 	depot.BuiltIn
-	at depot.Location
+	location depot.Location
 }
 
-// openMirror prepares to sync a team's directory with the depot, but does not connect yet. If the session has no plane,
+// openMirror prepares to sync a team's directory with the depot, but does not connect yet. If deps has no plane,
 // as during a first login, the mirror starts without the team's private keys.
-func openMirror(s Session, team, dir string, at depot.Location) (*mirror, error) {
-	state, err := s.Dirs.TeamState(team)
+func openMirror(deps Deps, team, dir string, at depot.Location) (*mirror, error) {
+	state, err := deps.Dirs.TeamStateDir(team)
 	if err != nil {
 		return nil, err
 	}
 
-	m := &mirror{Mirror: teamdir.Mirror{Dir: dir, Ledger: filepath.Join(state, localstate.TeamLedgerFile), Outbox: outboxIn(state)}}
-	m.Keys = func() ([]*depot.Key, error) {
-		if s.Plane == nil {
-			return directoryKeys(s.Dirs, nil)
+	m := &mirror{Mirror: teamdir.Mirror{Dir: dir, LedgerPath: filepath.Join(state, localstate.TeamLedgerFile), Outbox: outboxIn(state)}}
+	m.PrivateKeys = func() ([]*depot.Key, error) {
+		if deps.Plane == nil {
+			return directoryKeys(deps.Dirs, nil)
 		}
-		return directoryKeys(s.Dirs, s.Plane.Team())
+		return directoryKeys(deps.Dirs, deps.Plane.Team())
 	}
 
-	if m.Invitation, err = s.Dirs.InvitationKey(team); err != nil {
+	if m.InvitationKey, err = deps.Dirs.InvitationKey(team); err != nil {
 		return nil, err
 	}
-	if m.Pass, err = s.Dirs.TeamPass(team, s.signIn(wire.NamespacePass)); err != nil {
+	if m.Pass, err = deps.Dirs.TeamPass(team, deps.signerFor(wire.NamespacePass)); err != nil {
 		return nil, err
 	}
 
-	m.at = at
-	m.Client = s.DepotClient(at)
+	m.location = at
+	m.Client = deps.DepotClient(at)
 	m.Remote = m.BuiltIn
 	return m, nil
 }
 
-func (s Session) signIn(namespace string) func(message []byte) ([]byte, error) {
+func (deps Deps) signerFor(namespace string) func(message []byte) ([]byte, error) {
 	return func(message []byte) ([]byte, error) {
-		defer s.Key.Close()
-		return s.Key.Sign(message, namespace)
+		defer deps.Key.Close()
+		return deps.Key.Sign(message, namespace)
 	}
 }
 
@@ -68,103 +68,103 @@ func outboxIn(state string) teamdir.Outbox {
 	return teamdir.Outbox(filepath.Join(state, localstate.TeamOutboxDir))
 }
 
-// Unstored returns the number of files that this workstation has written but not yet uploaded to the depot.
-func Unstored(dirs localstate.Dirs, v *teamdir.View) int {
+// CountPendingUploads returns the number of files that this workstation has written but not yet uploaded to the depot.
+func CountPendingUploads(dirs localstate.Dirs, v *teamdir.View) int {
 	if !v.Mode().InDepot() {
 		return 0
 	}
-	state, err := dirs.TeamState(v.List.Team)
+	state, err := dirs.TeamStateDir(v.List.Team)
 	if err != nil {
 		return 0 // the workstation cannot have written any
 	}
 	return outboxIn(state).Len()
 }
 
-// IsUnstoredList reports whether this workstation wrote a member list and has not uploaded it to the depot yet.
-func IsUnstoredList(dirs localstate.Dirs, list *teamlist.SignedList) bool {
-	state, err := dirs.TeamState(list.Team)
+// IsListPendingUpload reports whether this workstation wrote a member list and has not uploaded it to the depot yet.
+func IsListPendingUpload(dirs localstate.Dirs, list *teamlist.SignedList) bool {
+	state, err := dirs.TeamStateDir(list.Team)
 	return err == nil && outboxIn(state).HasList(list)
 }
 
-// Exchange syncs the team's directory with the depot in both directions. It does nothing for a team that uses git. It
+// SyncDirectory syncs the team's directory with the depot in both directions. It does nothing for a team that uses git. It
 // takes the editor's lock, so the caller must not have an Editor open.
-func Exchange(ctx context.Context, s Session) error {
-	v := s.Plane.Team()
+func SyncDirectory(ctx context.Context, deps Deps) error {
+	v := deps.Plane.Team()
 	if !v.Mode().InDepot() {
 		return nil
 	}
 
 	at := v.Settings.Depot.Location()
 	// If the user just ran fleet depot use, sync with the new depot, because the old one may no longer exist.
-	if chosen, _ := s.Dirs.Depot(); chosen != nil && chosen.Bucket == "" && s.Plane.Changes().Has(localstate.DepotChange) {
+	if chosen, _ := deps.Dirs.Depot(); chosen != nil && chosen.Bucket == "" && deps.Plane.Changes().Has(localstate.DepotChange) {
 		at = *chosen
 	}
 
-	err := ExchangeAt(ctx, s, at)
-	if now := s.Plane.Team(); now.Mode().InDepot() && *now.Settings.Depot != *v.Settings.Depot { // the exchange showed that the team has moved to another depot
-		return ExchangeAt(ctx, s, now.Settings.Depot.Location())
+	err := SyncDirectoryAt(ctx, deps, at)
+	if now := deps.Plane.Team(); now.Mode().InDepot() && *now.Settings.Depot != *v.Settings.Depot { // the exchange showed that the team has moved to another depot
+		return SyncDirectoryAt(ctx, deps, now.Settings.Depot.Location())
 	}
 
 	return err
 }
 
-// ExchangeAll is like Exchange, but compares every file instead of only the new ones. It repairs a depot that has lost
+// ResyncDirectory is like SyncDirectory, but compares every file instead of only the new ones. It repairs a depot that has lost
 // files.
-func ExchangeAll(ctx context.Context, s Session) error {
-	if !s.Plane.Membership().FollowsDepot() {
+func ResyncDirectory(ctx context.Context, deps Deps) error {
+	if !deps.Plane.Membership().SyncsThroughDepot() {
 		return nil
 	}
 
-	v := s.Plane.Team()
-	m, err := openMirror(s, v.List.Team, v.Dir, v.Settings.Depot.Location())
+	v := deps.Plane.Team()
+	m, err := openMirror(deps, v.List.Team, v.Dir, v.Settings.Depot.Location())
 	if err != nil {
 		return err
 	}
 	defer m.Close()
 
-	if err := m.queueOwnStrays(ctx, s); err != nil {
+	if err := m.queueOwnUnsentFiles(ctx, deps); err != nil {
 		return err
 	}
-	if err := m.Rewind(ctx); err != nil {
+	if err := m.ResetCursor(ctx); err != nil {
 		return err
 	}
 
-	return Exchange(ctx, s)
+	return SyncDirectory(ctx, deps)
 }
 
-// exchangeRounds limits the rounds of one exchange. It is enough to initialize a new depot, retry twice after
+// maxSyncRounds limits the rounds of one exchange. It is enough to initialize a new depot, retry twice after
 // colleagues' concurrent uploads, and read back the result.
-const exchangeRounds = 6
+const maxSyncRounds = 6
 
-// ExchangeAt is Exchange with a given depot.
-func ExchangeAt(ctx context.Context, s Session, at depot.Location) error {
-	for range exchangeRounds {
-		if again, err := exchangeOnce(ctx, s, at); !again || err != nil {
-			return exchangeFault(err)
+// SyncDirectoryAt is SyncDirectory with a given depot.
+func SyncDirectoryAt(ctx context.Context, deps Deps, at depot.Location) error {
+	for range maxSyncRounds {
+		if again, err := syncOnce(ctx, deps, at); !again || err != nil {
+			return wrapSyncError(err)
 		}
 	}
 	return fault.New(fault.Refused, "depot_refused", "the depot is not retaining the files that this workstation uploads").
 		WithSteps(remedy.Fix("to try again, run", "team", "status"))
 }
 
-// exchangeOnce fetches and uploads once. It reports whether another round is needed, usually because the depot's
+// syncOnce fetches and uploads once. It reports whether another round is needed, usually because the depot's
 // content changed.
-func exchangeOnce(ctx context.Context, s Session, at depot.Location) (again bool, err error) {
-	v := s.Plane.Team()
-	m, err := openMirror(s, v.List.Team, v.Dir, at)
+func syncOnce(ctx context.Context, deps Deps, at depot.Location) (again bool, err error) {
+	v := deps.Plane.Team()
+	m, err := openMirror(deps, v.List.Team, v.Dir, at)
 	if err != nil {
 		return false, err
 	}
 	defer m.Close()
 
-	if m.hasOnlyCheckout(s) {
+	if m.lacksDirectoryKey(deps) {
 		return false, nil
 	}
 
 	earlierPass := m.Pass.Token.Digest()
 	current, err := m.IsCurrent(ctx, v)
 	if current {
-		m.tendKeyBackup(ctx, s)
+		m.reconcileKeyBackup(ctx, deps)
 		return false, nil
 	}
 	if err == nil {
@@ -176,7 +176,7 @@ func exchangeOnce(ctx context.Context, s Session, at depot.Location) (again bool
 		return false, err
 	}
 
-	editor, openErr := OpenEditor(ctx, s)
+	editor, openErr := OpenEditor(ctx, deps)
 	if openErr != nil {
 		return false, openErr
 	}
@@ -189,60 +189,60 @@ func exchangeOnce(ctx context.Context, s Session, at depot.Location) (again bool
 		return false, err
 	}
 
-	cannotStore := !m.MayStore() && m.Outbox.Len() > 0
+	cannotStore := !m.MayUpload() && m.Outbox.Len() > 0
 	usesStoredPass := m.Pass.Token.Digest() == earlierPass
-	if cannotStore && usesStoredPass && !s.Plane.Login().HasLimitedKey() {
+	if cannotStore && usesStoredPass && !deps.Plane.Login().HasLimitedKey() {
 		return true, m.Pass.SaveToken(secret.Text{}) // the stored pass may be a limited key's, so discard it and retry
 	}
 
-	again, storeErr := m.store(ctx, editor)
+	again, storeErr := m.upload(ctx, editor)
 	if err = cmp.Or(err, storeErr); again || err != nil {
 		return again, err
 	}
 
-	if strays := len(m.Strays(editor.Accepted)); strays > 0 {
-		s.Notef("fleet: the depot is missing %s in %s; whoever signed them can upload them with: fleet team save --all",
+	if strays := len(m.UnsentFiles(editor.Accepted)); strays > 0 {
+		deps.Notef("fleet: the depot is missing %s in %s; whoever signed them can upload them with: fleet team save --all",
 			phrase.Count(strays, "file", "files"), v.Dir)
 	}
 
-	m.tendKeyBackup(ctx, s)
+	m.reconcileKeyBackup(ctx, deps)
 	return false, m.MarkSynced(ctx, &editor.Accepted.View)
 }
 
-// hasOnlyCheckout reports whether this workstation has no key that could decrypt the depot's copy, and so must rely on
+// lacksDirectoryKey reports whether this workstation has no key that could decrypt the depot's copy, and so must rely on
 // its local files. A CI job with a git checkout and no invitation is an example.
-func (m *mirror) hasOnlyCheckout(s Session) bool {
-	if m.Invitation != nil || localstate.Exists(m.Ledger) || m.Outbox.Len() > 0 {
+func (m *mirror) lacksDirectoryKey(deps Deps) bool {
+	if m.InvitationKey != nil || localstate.Exists(m.LedgerPath) || m.Outbox.Len() > 0 {
 		return false
 	}
-	computer, err := s.Dirs.DepotKey()
-	return err == nil && !slices.Contains(s.Plane.Team().Readers(), computer.PublicKey())
+	computer, err := deps.Dirs.DepotKey()
+	return err == nil && !slices.Contains(deps.Plane.Team().WorkstationAgeKeys(), computer.PublicKey())
 }
 
-// store uploads this workstation's changes after a fetch, if the depot allows it to upload. It reports whether the
+// upload uploads this workstation's changes after a fetch, if the depot allows it to upload. It reports whether the
 // depot's content has changed, through this upload or a colleague's, so that the caller must fetch again.
-func (m *mirror) store(ctx context.Context, editor *Editor) (changed bool, err error) {
-	if !m.MayStore() {
+func (m *mirror) upload(ctx context.Context, editor *Editor) (changed bool, err error) {
+	if !m.MayUpload() {
 		return false, nil
 	}
 
-	if race := m.LostRace(editor.Accepted, time.Now().UTC().Truncate(time.Millisecond)); race != nil {
-		if err := editor.repeatOnTop(ctx, race); err != nil {
+	if race := m.FindLostRace(editor.Accepted, time.Now().UTC().Truncate(time.Millisecond)); race != nil {
+		if err := editor.mergeRacedList(ctx, race); err != nil {
 			return false, err
 		}
 	}
 
-	if err := m.adoptLate(ctx, editor); err != nil {
+	if err := m.adoptLateChanges(ctx, editor); err != nil {
 		return false, err
 	}
 
-	if editor.checkDecided() == nil && editor.Accepted.Chain.Given.HasList(m.DepotList()) {
+	if editor.checkListUnambiguous() == nil && editor.Accepted.Chain.ListsToSend.HasList(m.DepotListDigest()) {
 		if err := editor.shareKeys(ctx, m.InvitedTeamKeys(editor.Accepted)); err != nil {
 			return false, err
 		}
 	}
 
-	changed, err = m.Store(ctx, editor.Accepted)
+	changed, err = m.Upload(ctx, editor.Accepted)
 	switch {
 	case errors.Is(err, teamdir.ErrFarBehind):
 		return true, m.sendLists(ctx, editor)
@@ -253,26 +253,26 @@ func (m *mirror) store(ctx context.Context, editor *Editor) (changed bool, err e
 	return changed, err
 }
 
-func (m *mirror) adoptLate(ctx context.Context, editor *Editor) error {
-	adopted, err := m.AdoptLate(editor.Writer)
+func (m *mirror) adoptLateChanges(ctx context.Context, editor *Editor) error {
+	adopted, err := m.AdoptLateChanges(editor.Writer)
 	if len(adopted) == 0 {
 		return err
 	}
-	editor.session.Notef("fleet: you also vouch for these files, which a removed key uploaded before the depot learned of its removal: %s",
+	editor.deps.Notef("fleet: you also vouch for these files, which a removed key uploaded before the depot learned of its removal: %s",
 		phrase.JoinNames(adopted))
-	return editor.finishWrite(ctx, err)
+	return editor.rereadAfterWrite(ctx, err)
 }
 
-// queueOwnStrays queues for upload the files that the user signed but that never reached the depot, for example because
+// queueOwnUnsentFiles queues for upload the files that the user signed but that never reached the depot, for example because
 // the team still used git at the time.
-func (m *mirror) queueOwnStrays(ctx context.Context, s Session) error {
-	editor, err := Edit(ctx, s)
+func (m *mirror) queueOwnUnsentFiles(ctx context.Context, deps Deps) error {
+	editor, err := Edit(ctx, deps)
 	if err != nil {
 		return err
 	}
 	defer editor.Close()
 
-	for name, f := range m.Strays(editor.Accepted) {
+	for name, f := range m.UnsentFiles(editor.Accepted) {
 		if signer, _ := f.Signer(); signer != editor.fingerprint {
 			continue
 		}
@@ -287,7 +287,7 @@ func (m *mirror) queueOwnStrays(ctx context.Context, s Session) error {
 // sendLists sends the member lists to a depot that is new or many lists behind. The depot must already accept the
 // user's key.
 func (m *mirror) sendLists(ctx context.Context, editor *Editor) error {
-	own, err := m.OwnLists(editor.Accepted)
+	own, err := m.UploadableLists(editor.Accepted)
 	if err != nil {
 		return err
 	}
@@ -303,9 +303,9 @@ func (m *mirror) sendLists(ctx context.Context, editor *Editor) error {
 		return teamdir.ErrOtherList
 	}
 
-	delivery := Delivery{List: own.FlatList(own.InitialUpdate()), InForce: own}
-	for _, text := range delivery.Texts(atDepot) {
-		if err := m.SendMemberList(ctx, text, editor.session.signIn(wire.NamespaceDepotTeam)); err != nil {
+	delivery := ListDelivery{List: own.FlatList(own.InitialUpdate()), InForce: own}
+	for _, text := range delivery.UpdateMessages(atDepot) {
+		if err := m.SendMemberList(ctx, text, editor.deps.signerFor(wire.NamespaceDepotTeam)); err != nil {
 			return err
 		}
 	}
@@ -321,40 +321,40 @@ func (t *Editor) shareKeys(ctx context.Context, further []*depot.Key) error {
 			t.TeamKeys = append(t.TeamKeys, private)
 		}
 	}
-	sealed, err := t.Seal(false)
+	sealed, err := t.ShareTeamKeys(false)
 	if sealed == 0 {
 		return err
 	}
-	return t.finishWrite(ctx, err)
+	return t.rereadAfterWrite(ctx, err)
 }
 
-// repeatOnTop merges this workstation's new member list with one that a colleague uploaded first. Machines may already
+// mergeRacedList merges this workstation's new member list with one that a colleague uploaded first. Machines may already
 // have either list, and accept only its descendants, so the merged list names both as parents.
-func (t *Editor) repeatOnTop(ctx context.Context, race *teamdir.Race) error {
+func (t *Editor) mergeRacedList(ctx context.Context, race *teamdir.ListRace) error {
 	colleague := t.Accepted.View.SignerName(race.Theirs.Signer)
-	if len(race.Contested) > 0 {
+	if len(race.ContestedMembers) > 0 {
 		return fault.New(fault.Refused, CodeForked, "%s changed the member list at the same time, and both changes affect %s",
-			colleague, strings.Join(race.Contested, ", ")).
+			colleague, strings.Join(race.ContestedMembers, ", ")).
 			WithSteps(remedy.Fix("to review and merge both changes, run", "team", "merge"))
 	}
 
-	if err := t.findMember(); err != nil {
+	if err := t.findSigningMember(); err != nil {
 		return err
 	}
 
-	replaced, err := t.Writer.Merge([]*teamlist.SignedList{race.Ours, race.Theirs}, race.Joined)
+	replaced, err := t.Writer.Merge([]*teamlist.SignedList{race.Ours, race.Theirs}, race.Merged)
 	if err != nil {
-		return listFault(err)
+		return wrapListError(err)
 	}
 
-	t.session.Notef("fleet: %s changed the member list at the same time; the next list merges both changes", colleague)
-	return t.finishList(ctx, replaced, true)
+	t.deps.Notef("fleet: %s changed the member list at the same time; the next list merges both changes", colleague)
+	return t.acceptWrittenList(ctx, replaced, true)
 }
 
 // CodeForked means that the member list has forked, and a user must merge the branches.
 const CodeForked = "team_forked"
 
-func exchangeFault(err error) error {
+func wrapSyncError(err error) error {
 	switch {
 	case errors.Is(err, teamdir.ErrNoDirectoryKey):
 		return fault.New(fault.Refused, "no_team_key", "%w", err).
@@ -370,24 +370,24 @@ func exchangeFault(err error) error {
 		return fault.New(fault.Refused, "team_list_older", "%w", err).WithSteps(remedy.Fix("an administrator can fetch and merge it with", "team", "merge"))
 	}
 
-	return localstate.DepotFault(err)
+	return localstate.WrapDepotError(err)
 }
 
 // carrierFor decides whether git or the depot will distribute a team's directory. It picks git if the user asked for
 // it, or if "at" is nil, a bucket or too old. A built-in depot that is merely unreachable is still chosen, and gets the
 // files later.
-func carrierFor(ctx context.Context, s Session, at *depot.Location) teamlist.Carrier {
-	if s.PrefersGit || at == nil || at.Bucket != "" {
+func carrierFor(ctx context.Context, deps Deps, at *depot.Location) teamlist.Carrier {
+	if deps.PrefersGit || at == nil || at.Bucket != "" {
 		return teamlist.CarrierGit
 	}
 
-	client := depot.BuiltIn{Client: s.DepotClient(*at)}
+	client := depot.BuiltIn{Client: deps.DepotClient(*at)}
 	defer client.Close()
 
 	state, err := client.TeamState(ctx, "none")
 	lacksDirectories := err == nil && !state.KeepsDirectories
 	if lacksDirectories || depot.HasStatus(err, http.StatusNotFound) {
-		s.Notef("fleet: %s, and run fleet team upgrade; until then, the team needs git", depot.ErrDirectoriesUnsupported)
+		deps.Notef("fleet: %s, and run fleet team upgrade; until then, the team needs git", depot.ErrDirectoriesUnsupported)
 		return teamlist.CarrierGit
 	}
 

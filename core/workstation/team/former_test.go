@@ -24,7 +24,7 @@ func TestMachineMayAcceptKeyUntilItReportsWithoutIt(t *testing.T) { // R46
 		names[id] = id
 	}
 
-	got := whereAccepted(former, names, reports, now)
+	got := machinesAcceptingKey(former, names, reports, now)
 	if !slices.Equal(got.Still, []string{"has-key"}) || !slices.Equal(got.Maybe, []string{"asleep", "hidden", "incomplete"}) {
 		t.Errorf("got %+v", got)
 	}

@@ -30,12 +30,12 @@ type Image struct {
 func RequireImages(p *localstate.Plane) error { return p.Team().Mode().RequireChain("a disk image") }
 
 // Images returns the team's images, the oldest first.
-func Images(ctx context.Context, s Session) ([]Image, error) {
-	if err := RequireImages(s.Plane); err != nil {
+func Images(ctx context.Context, deps Deps) ([]Image, error) {
+	if err := RequireImages(deps.Plane); err != nil {
 		return nil, err
 	}
 
-	editor, err := OpenEditor(ctx, s)
+	editor, err := OpenEditor(ctx, deps)
 	if err != nil {
 		return nil, err
 	}
@@ -44,7 +44,7 @@ func Images(ctx context.Context, s Session) ([]Image, error) {
 	var images []Image
 	for _, record := range editor.images() {
 		image := Image{Image: record}
-		if opener, fits := record.Open(editor.TeamKeys); fits {
+		if opener, fits := record.Decrypt(editor.TeamKeys); fits {
 			image.Opener = &opener
 		}
 		images = append(images, image)
@@ -59,9 +59,9 @@ func (t *Editor) images() []teamdir.Image {
 	})
 }
 
-// OpenRequest decrypts the join request of a machine that booted from one of the images, and returns it with that
+// DecryptJoinRequest decrypts the join request of a machine that booted from one of the images, and returns it with that
 // image. It returns false if no image's secret decrypts it.
-func OpenRequest(images []Image, sealed []byte) (join.Request, Image, bool) {
+func DecryptJoinRequest(images []Image, sealed []byte) (join.Request, Image, bool) {
 	for _, image := range slices.Backward(images) {
 		if image.Opener == nil {
 			continue
@@ -82,10 +82,10 @@ func HasImages(p *localstate.Plane) bool {
 	return err == nil
 }
 
-// CountWaiting returns how many machines that booted from the team's images are waiting for approval. It ignores
+// CountImageRequests returns how many machines that booted from the team's images are waiting for approval. It ignores
 // retired images, and returns 0 on any error.
-func CountWaiting(ctx context.Context, s Session, client *planeclient.Client) int {
-	if !HasImages(s.Plane) {
+func CountImageRequests(ctx context.Context, deps Deps, client *planeclient.Client) int {
+	if !HasImages(deps.Plane) {
 		return 0
 	}
 
@@ -94,14 +94,14 @@ func CountWaiting(ctx context.Context, s Session, client *planeclient.Client) in
 		return 0
 	}
 
-	images, err := Images(ctx, s)
+	images, err := Images(ctx, deps)
 	if err != nil {
 		return 0
 	}
 
 	waiting := map[join.Request]bool{} // count each request once, because anyone can replay one
 	for _, sealed := range requests.Sealed {
-		if request, image, opened := OpenRequest(images, sealed); opened && !image.Retired {
+		if request, image, opened := DecryptJoinRequest(images, sealed); opened && !image.Retired {
 			waiting[request] = true
 		}
 	}
@@ -110,19 +110,19 @@ func CountWaiting(ctx context.Context, s Session, client *planeclient.Client) in
 }
 
 // AddImage records a new image in the team's directory. The caller must have checked RequireImages.
-func AddImage(ctx context.Context, s Session, name string, key join.ImageKey) error {
+func AddImage(ctx context.Context, deps Deps, name string, key join.ImageKey) error {
 	public, err := key.Public()
 	if err != nil {
 		return err
 	}
 
-	editor, err := Edit(ctx, s)
+	editor, err := Edit(ctx, deps)
 	if err != nil {
 		return err
 	}
 	defer editor.Close()
 
-	if err := editor.AddImage(name, editor.me.Name, public, time.Now()); err != nil {
+	if err := editor.AddImage(name, editor.member.Name, public, time.Now()); err != nil {
 		return err
 	}
 
@@ -130,12 +130,12 @@ func AddImage(ctx context.Context, s Session, name string, key join.ImageKey) er
 }
 
 // RetireImages retires every image with this name, and returns how many were not already retired.
-func RetireImages(ctx context.Context, s Session, name string) (int, error) {
-	if err := RequireImages(s.Plane); err != nil {
+func RetireImages(ctx context.Context, deps Deps, name string) (int, error) {
+	if err := RequireImages(deps.Plane); err != nil {
 		return 0, err
 	}
 
-	editor, err := Edit(ctx, s)
+	editor, err := Edit(ctx, deps)
 	if err != nil {
 		return 0, err
 	}

@@ -21,8 +21,8 @@ import (
 // Invite creates an invitation for the member's keys with these fingerprints, or for all of the member's keys if none
 // is given. The result is incomplete: the caller must upload the directory, and then add the team's pin and the plane's
 // secret.
-func Invite(ctx context.Context, s Session, name string, fingerprints []string) (invited invitation.Invitation, err error) {
-	v := s.Plane.Team()
+func Invite(ctx context.Context, deps Deps, name string, fingerprints []string) (invited invitation.Invitation, err error) {
+	v := deps.Plane.Team()
 	var keys []teamdir.Key
 	for _, person := range v.People {
 		for _, key := range person.Keys {
@@ -54,7 +54,7 @@ func Invite(ctx context.Context, s Session, name string, fingerprints []string) 
 
 	invited.Key = own.Secret()
 	if v.Mode().InDepot() {
-		if err := passOnDecline(ctx, s, name); err != nil {
+		if err := publishBackupDecline(ctx, deps, name); err != nil {
 			return invited, err
 		}
 		invited.Directory = &invitation.Directory{Team: v.List.Team, Depot: v.Settings.Depot.URL, DepotPin: v.Settings.Depot.Pin}
@@ -62,16 +62,16 @@ func Invite(ctx context.Context, s Session, name string, fingerprints []string) 
 		return invited, nil
 	}
 
-	editor, err := Edit(ctx, s)
+	editor, err := Edit(ctx, deps)
 	if err != nil {
 		return invited, err
 	}
 	defer editor.Close()
-	return invited, editor.finishWrite(ctx, editor.Invite(keys, own.PublicKey(), time.Now()))
+	return invited, editor.rereadAfterWrite(ctx, editor.Invite(keys, own.PublicKey(), time.Now()))
 }
 
-// NewInviteFile returns a file name for a member's invitation that is not yet taken in the working directory.
-func NewInviteFile(member string) string {
+// UnusedInviteFileName returns a file name for a member's invitation that is not yet taken in the working directory.
+func UnusedInviteFileName(member string) string {
 	file := member + ".invite"
 	for n := 2; ; n++ {
 		if _, err := os.Lstat(file); err != nil {
@@ -83,27 +83,27 @@ func NewInviteFile(member string) string {
 
 // InviteCommand returns the command that invites a member again.
 func InviteCommand(member string) string {
-	return printable.Shell("fleet", "team", "add", member, "--invite", NewInviteFile(member))
+	return printable.Shell("fleet", "team", "add", member, "--invite", UnusedInviteFileName(member))
 }
 
 func depotLocationOf(d *invitation.Directory) depot.Location {
 	return depot.Location{URL: d.Depot, Pin: d.DepotPin}
 }
 
-// FetchInvited downloads the directory of the team that an invitation names into "dir". The caller must then verify it
-// against the invitation's pin. s.Plane may be nil.
-func FetchInvited(ctx context.Context, s Session, invited invitation.Invitation, dir string) error {
-	if err := CheckOneTeam(s.Dirs, nil, dir, invited.Directory.Team); err != nil {
+// FetchInvitedTeam downloads the directory of the team that an invitation names into "dir". The caller must then verify it
+// against the invitation's pin. deps.Plane may be nil.
+func FetchInvitedTeam(ctx context.Context, deps Deps, invited invitation.Invitation, dir string) error {
+	if err := CheckOneTeam(deps.Dirs, nil, dir, invited.Directory.Team); err != nil {
 		return err
 	}
 
-	m, err := openMirror(s, invited.Directory.Team, dir, depotLocationOf(invited.Directory))
+	m, err := openMirror(deps, invited.Directory.Team, dir, depotLocationOf(invited.Directory))
 	if err != nil {
 		return err
 	}
 	defer m.Close()
 
-	if m.Invitation, err = localstate.KeyOfInvitation(invited); err != nil {
+	if m.InvitationKey, err = localstate.KeyOfInvitation(invited); err != nil {
 		return err
 	}
 
@@ -114,59 +114,59 @@ func FetchInvited(ctx context.Context, s Session, invited invitation.Invitation,
 			WithSteps(remedy.Fix("ask an administrator to create a new one with", "team", "add", "NAME", "--key", "FILE", "--invite", "FILE").WithPlaceholder())
 	}
 
-	return exchangeFault(err)
+	return wrapSyncError(err)
 }
 
-// Redeem completes a login that used an invitation.
+// RedeemInvitation completes a login that used an invitation.
 //
-// A limited key's invitation is reusable, so Redeem just stores its age key. A full member's invitation works only
-// once. Redeem fetches the team's private keys before it marks the invitation as used at the depot, so that an
+// A limited key's invitation is reusable, so RedeemInvitation just stores its age key. A full member's invitation works only
+// once. RedeemInvitation fetches the team's private keys before it marks the invitation as used at the depot, so that an
 // interrupted login can be repeated.
-func Redeem(ctx context.Context, s Session, invited invitation.Invitation) error {
-	v := s.Plane.Team()
-	if err := s.Dirs.KeepInvitationKey(v.List.Team, invited.Key); err != nil || invited.Reusable || invited.Directory == nil {
+func RedeemInvitation(ctx context.Context, deps Deps, invited invitation.Invitation) error {
+	v := deps.Plane.Team()
+	if err := deps.Dirs.SaveInvitationKey(v.List.Team, invited.Key); err != nil || invited.Reusable || invited.Directory == nil {
 		return err
 	}
 
-	if err := replaceInvitation(ctx, s, invited); err != nil {
+	if err := replaceInvitation(ctx, deps, invited); err != nil {
 		return err
 	}
-	if err := Exchange(ctx, s); err != nil {
+	if err := SyncDirectory(ctx, deps); err != nil {
 		return err
 	}
 
-	m, err := openMirror(s, v.List.Team, v.Dir, depotLocationOf(invited.Directory))
+	m, err := openMirror(deps, v.List.Team, v.Dir, depotLocationOf(invited.Directory))
 	if err != nil {
 		return err
 	}
 	defer m.Close()
 
-	if err := m.ConsumeInvitation(ctx, depot.InvitationName(m.Invitation.PublicKey())); err != nil {
-		return exchangeFault(err)
+	if err := m.ConsumeInvitation(ctx, depot.InvitationName(m.InvitationKey.PublicKey())); err != nil {
+		return wrapSyncError(err)
 	}
 
-	return s.Dirs.KeepInvitationKey(v.List.Team, secret.Text{})
+	return deps.Dirs.SaveInvitationKey(v.List.Team, secret.Text{})
 }
 
 // replaceInvitation adds this workstation to the directory, and marks the invitation as used.
-func replaceInvitation(ctx context.Context, s Session, invited invitation.Invitation) error {
+func replaceInvitation(ctx context.Context, deps Deps, invited invitation.Invitation) error {
 	key, err := localstate.KeyOfInvitation(invited)
 	if err != nil {
 		return err
 	}
 
-	editor, err := Edit(ctx, s)
+	editor, err := Edit(ctx, deps)
 	if err != nil {
 		return err
 	}
 	defer editor.Close()
 
-	if !slices.Contains(editor.me.Readers, editor.Computer) {
-		err = editor.Add(editor.me.Name, teamdir.KindComputer, editor.Computer)
+	if !slices.Contains(editor.member.Readers, editor.ComputerKey) {
+		err = editor.AddKey(editor.member.Name, teamdir.KindComputer, editor.ComputerKey)
 	}
 	if err == nil {
 		err = editor.CloseInvitation(key.PublicKey(), time.Now())
 	}
 
-	return editor.finishWrite(ctx, err)
+	return editor.rereadAfterWrite(ctx, err)
 }

@@ -16,7 +16,7 @@ import (
 func CheckOneTeam(computer localstate.Dirs, p *localstate.Plane, dir, id string) error {
 	dirs := []string{dir}
 	if p != nil {
-		choice, err := p.Membership().Choice()
+		choice, err := p.Membership().Settings()
 		if err != nil {
 			return err
 		}
@@ -24,7 +24,7 @@ func CheckOneTeam(computer localstate.Dirs, p *localstate.Plane, dir, id string)
 	}
 
 	for _, dir := range slices.DeleteFunc(dirs, func(dir string) bool { return dir == "" }) {
-		known, err := computer.TeamAt(dir)
+		known, err := computer.CachedTeamView(dir)
 		if err != nil {
 			return err
 		}
@@ -40,10 +40,10 @@ func CheckOneTeam(computer localstate.Dirs, p *localstate.Plane, dir, id string)
 
 // EarlierChoice returns the SSH flags and link approvals that the user already set for this team, possibly under a
 // different URL of its plane.
-func EarlierChoice(dirs localstate.Dirs, v *teamdir.View) (choice localstate.TeamChoice) {
+func EarlierChoice(dirs localstate.Dirs, v *teamdir.View) (choice localstate.TeamSettings) {
 	planes, _ := dirs.PlanesOfTeam(v.Dir, v) // on an error, the user just has to choose the settings again
 	for _, p := range planes {
-		if other, err := p.Membership().Choice(); err == nil && len(other.SSHArgs)+len(other.Allowed) > 0 {
+		if other, err := p.Membership().Settings(); err == nil && len(other.SSHArgs)+len(other.Allowed) > 0 {
 			choice = other
 		}
 	}
@@ -52,13 +52,13 @@ func EarlierChoice(dirs localstate.Dirs, v *teamdir.View) (choice localstate.Tea
 
 // AddComputer adds this workstation's public age key to the team's directory, so that it can decrypt the output of
 // colleagues' orders.
-func AddComputer(ctx context.Context, s Session) error {
-	key, err := s.Dirs.DepotKey()
+func AddComputer(ctx context.Context, deps Deps) error {
+	key, err := deps.Dirs.DepotKey()
 	if err != nil {
 		return err
 	}
 
-	v := s.Plane.Team()
+	v := deps.Plane.Team()
 	has := func(person teamdir.Person) bool {
 		return slices.Contains(person.Readers, key.PublicKey()) && v.HasComputer(person.Name, key.PublicKey())
 	}
@@ -66,17 +66,17 @@ func AddComputer(ctx context.Context, s Session) error {
 		return nil
 	}
 
-	editor, err := Edit(ctx, s)
+	editor, err := Edit(ctx, deps)
 	if err != nil {
 		return err
 	}
 	defer editor.Close()
 
-	if err := editor.Add(editor.me.Name, teamdir.KindComputer, key.PublicKey()); err != nil {
+	if err := editor.AddKey(editor.member.Name, teamdir.KindComputer, key.PublicKey()); err != nil {
 		return err
 	}
 
-	s.noteToCommit("added this workstation to %s; commit the change so that it can read the output of your colleagues' orders",
-		filepath.Join(s.Plane.Team().Dir, teamdir.PeopleDir))
+	deps.remindToCommit("added this workstation to %s; commit the change so that it can read the output of your colleagues' orders",
+		filepath.Join(deps.Plane.Team().Dir, teamdir.PeopleDir))
 	return editor.reread(ctx)
 }

@@ -20,7 +20,7 @@ import (
 // A sole administrator who loses her workstation has nobody to invite her back. So the depot keeps a teamdir.KeyBackup,
 // encrypted for the SSH key that she logs in with (R46).
 //
-// The depot returns the backup with every directory response, and tendKeyBackup checks it after every sync. If it is
+// The depot returns the backup with every directory response, and reconcileKeyBackup checks it after every sync. If it is
 // missing or outdated, for example after the depot was restored, the next command replaces it.
 
 const (
@@ -34,8 +34,8 @@ const (
 	declinedMark = "declined"
 )
 
-func keepDeclined(dirs localstate.Dirs, team string, declined bool) error {
-	state, err := dirs.TeamState(team)
+func saveBackupDeclined(dirs localstate.Dirs, team string, declined bool) error {
+	state, err := dirs.TeamStateDir(team)
 	if err != nil {
 		return err
 	}
@@ -45,18 +45,18 @@ func keepDeclined(dirs localstate.Dirs, team string, declined bool) error {
 	return durable.Remove(filepath.Join(state, declinedFile))
 }
 
-// tendKeyBackup creates, updates or removes the user's key backup as needed after a successful sync. It only warns on
+// reconcileKeyBackup creates, updates or removes the user's key backup as needed after a successful sync. It only warns on
 // failure, because the running command does not depend on the backup.
-func (m *mirror) tendKeyBackup(ctx context.Context, s Session) {
-	v := s.Plane.Team()
-	if !m.MayStore() || m.Invitation != nil || m.DepotList() != v.Chain.Pin {
+func (m *mirror) reconcileKeyBackup(ctx context.Context, deps Deps) {
+	v := deps.Plane.Team()
+	if !m.MayUpload() || m.InvitationKey != nil || m.DepotListDigest() != v.Chain.Pin {
 		return
 	}
 
-	backup := teamdir.VerifyKeyBackup(m.Envelope(), v.List.Team, s.Plane.Login().Key())
+	backup := teamdir.VerifyKeyBackup(m.Envelope(), v.List.Team, deps.Plane.Login().KeyFingerprint())
 	facts := backupFacts{
-		isEligible:      CheckKeyBackup(v, s.Plane.Login().Key()) == nil,
-		declinedHere:    localstate.Exists(filepath.Join(filepath.Dir(m.Ledger), declinedFile)),
+		isEligible:      CheckKeyBackup(v, deps.Plane.Login().KeyFingerprint()) == nil,
+		declinedLocally: localstate.Exists(filepath.Join(filepath.Dir(m.LedgerPath), declinedFile)),
 		declinedAtDepot: string(m.Envelope()) == declinedMark,
 		exists:          backup != nil,
 		isCurrent:       backup != nil && backup.Key == v.Chain.Key,
@@ -64,56 +64,56 @@ func (m *mirror) tendKeyBackup(ctx context.Context, s Session) {
 
 	// Any member can write declinedMark to the depot, so tell the user once if it was not this workstation that turned
 	// the backup off.
-	seen := filepath.Join(filepath.Dir(m.Ledger), declineSeenFile)
+	seen := filepath.Join(filepath.Dir(m.LedgerPath), declineSeenFile)
 	if facts.exists {
 		os.Remove(seen)
-	} else if facts.isEligible && facts.declinedAtDepot && !facts.declinedHere && !localstate.Exists(seen) {
-		s.Notef("fleet: your key backup was turned off from another workstation; to turn it on: fleet team backup")
+	} else if facts.isEligible && facts.declinedAtDepot && !facts.declinedLocally && !localstate.Exists(seen) {
+		deps.Notef("fleet: your key backup was turned off from another workstation; to turn it on: fleet team backup")
 		durable.WriteFile(seen, nil, 0o600) // on an error, the next command just repeats the message
 	}
 
 	var err error
 	switch facts.action() {
 	case storeBackup:
-		if m.at != depotOf(v) { // the team is moving, and the printed command must name the depot that has the backup
+		if m.location != depotOf(v) { // the team is moving, and the printed command must name the depot that has the backup
 			return
 		}
-		if err = m.storeKeyBackup(ctx, s); err == nil && !facts.exists {
-			explainKeyBackup(s)
+		if err = m.storeKeyBackup(ctx, deps); err == nil && !facts.exists {
+			explainKeyBackup(deps)
 		}
 	case withdrawBackup:
-		if err = m.clearKeyBackups(ctx, s, ""); err == nil && m.at == depotOf(v) { // otherwise the team has left this depot
-			s.Notef("fleet: the depot no longer keeps a backup of the team's key for your SSH key; the other administrator can invite your next workstation")
+		if err = m.clearKeyBackups(ctx, deps, ""); err == nil && m.location == depotOf(v) { // otherwise the team has left this depot
+			deps.Notef("fleet: the depot no longer keeps a backup of the team's key for your SSH key; the other administrator can invite your next workstation")
 		}
 	case markDeclined:
-		err = m.clearKeyBackups(ctx, s, declinedMark)
+		err = m.clearKeyBackups(ctx, deps, declinedMark)
 	}
 	if err != nil && ctx.Err() == nil {
-		s.Notef("fleet: warning: cannot update your key backup in the depot: %s; see fleet help team backup", fault.Of(err).Msg)
+		deps.Notef("fleet: warning: cannot update your key backup in the depot: %s; see fleet help team backup", fault.Of(err).Msg)
 	}
 }
 
-func explainKeyBackup(s Session) {
-	at := s.Plane.Team().Settings.Depot
-	s.Notef("While you are the only administrator, the depot keeps a backup of the team's key, encrypted for your SSH key. To opt out: fleet team backup --off")
-	s.Notef("Save your private key file and this command, which sets up a new workstation:")
-	s.Notef("  %s", printable.Shell("fleet", "team", "recover", at.URL, "--pin", at.Pin))
+func explainKeyBackup(deps Deps) {
+	at := deps.Plane.Team().Settings.Depot
+	deps.Notef("While you are the only administrator, the depot keeps a backup of the team's key, encrypted for your SSH key. To opt out: fleet team backup --off")
+	deps.Notef("Save your private key file and this command, which sets up a new workstation:")
+	deps.Notef("  %s", printable.Shell("fleet", "team", "recover", at.URL, "--pin", at.Pin))
 }
 
 // storeKeyBackup uploads a backup for the user's login key, and deletes the backups for the user's removed keys.
-func (m *mirror) storeKeyBackup(ctx context.Context, s Session) error {
-	v := s.Plane.Team()
-	own := s.Plane.Login().Key()
-	teamKeys, err := s.Dirs.TeamKeys(v)
+func (m *mirror) storeKeyBackup(ctx context.Context, deps Deps) error {
+	v := deps.Plane.Team()
+	own := deps.Plane.Login().KeyFingerprint()
+	teamKeys, err := deps.Dirs.TeamKeys(v)
 	if err != nil {
 		return err
 	}
 	if !slices.ContainsFunc(teamKeys, func(key *depot.Key) bool { return key.PublicKey() == v.Chain.Key }) {
 		return errors.New("this workstation does not have the team's key")
 	}
-	defer s.Key.Close()
+	defer deps.Key.Close()
 
-	backup, err := teamdir.SignKeyBackup(v, teamKeys, s.Key)
+	backup, err := teamdir.SignKeyBackup(v, teamKeys, deps.Key)
 	if err != nil {
 		return err
 	}
@@ -126,12 +126,12 @@ func (m *mirror) storeKeyBackup(ctx context.Context, s Session) error {
 		contents[former] = nil
 	}
 
-	return m.putKeyBackups(ctx, s, contents)
+	return m.putKeyBackups(ctx, deps, contents)
 }
 
 // clearKeyBackups overwrites the backups for all of the user's keys with "mark", which is declinedMark or empty.
-func (m *mirror) clearKeyBackups(ctx context.Context, s Session, mark string) error {
-	me, _ := s.Plane.Team().Holder(s.Plane.Login().Key())
+func (m *mirror) clearKeyBackups(ctx context.Context, deps Deps, mark string) error {
+	me, _ := deps.Plane.Team().KeyHolder(deps.Plane.Login().KeyFingerprint())
 	if me == nil {
 		return errors.New("your login key is not in the team")
 	}
@@ -139,23 +139,23 @@ func (m *mirror) clearKeyBackups(ctx context.Context, s Session, mark string) er
 	for _, key := range me.Keys {
 		contents[key.Fingerprint] = []byte(mark)
 	}
-	return m.putKeyBackups(ctx, s, contents)
+	return m.putKeyBackups(ctx, deps, contents)
 }
 
 // putKeyBackups uploads the content for each key fingerprint. It then reads back the one for the login key, to verify
 // that the depot stored it.
-func (m *mirror) putKeyBackups(ctx context.Context, s Session, contents map[string][]byte) error {
-	deposit := depot.Deposit{List: string(s.Plane.Team().Chain.Pin)}
+func (m *mirror) putKeyBackups(ctx context.Context, deps Deps, contents map[string][]byte) error {
+	deposit := depot.Deposit{List: string(deps.Plane.Team().Chain.Pin)}
 	for fingerprint, content := range contents {
-		deposit.Envelopes = append(deposit.Envelopes, depot.Envelope{Invitation: teamdir.KeyBackupEnvelope(), For: fingerprint, Sealed: content})
+		deposit.Envelopes = append(deposit.Envelopes, depot.Envelope{Invitation: teamdir.KeyBackupEnvelopeName(), For: fingerprint, Sealed: content})
 	}
 
 	if err := m.AddToDirectory(ctx, deposit); err != nil {
 		return err
 	}
 
-	page, err := m.ReadDirectory(ctx, m.Cursor(), teamdir.KeyBackupEnvelope())
-	if err != nil || bytes.Equal(page.Envelope, contents[s.Plane.Login().Key()]) {
+	page, err := m.ReadDirectory(ctx, m.Cursor(), teamdir.KeyBackupEnvelopeName())
+	if err != nil || bytes.Equal(page.Envelope, contents[deps.Plane.Login().KeyFingerprint()]) {
 		return err
 	}
 
@@ -167,60 +167,60 @@ func (m *mirror) putKeyBackups(ctx context.Context, s Session, contents map[stri
 }
 
 // BackUpKey uploads a key backup now, even if the user turned backups off earlier.
-func BackUpKey(ctx context.Context, s Session) error {
-	m, err := currentMirror(ctx, s)
+func BackUpKey(ctx context.Context, deps Deps) error {
+	m, err := openSyncedMirror(ctx, deps)
 	if err != nil {
 		return err
 	}
 	defer m.Close()
 
-	v := s.Plane.Team()
-	if err := CheckKeyBackup(v, s.Plane.Login().Key()); err != nil {
+	v := deps.Plane.Team()
+	if err := CheckKeyBackup(v, deps.Plane.Login().KeyFingerprint()); err != nil {
 		return err
 	}
 
-	if err := keepDeclined(s.Dirs, v.List.Team, false); err != nil {
+	if err := saveBackupDeclined(deps.Dirs, v.List.Team, false); err != nil {
 		return err
 	}
-	if err := m.storeKeyBackup(ctx, s); err != nil {
-		return exchangeFault(err)
+	if err := m.storeKeyBackup(ctx, deps); err != nil {
+		return wrapSyncError(err)
 	}
 
-	explainKeyBackup(s)
+	explainKeyBackup(deps)
 	return nil
 }
 
 // DeclineKeyBackup turns off the user's key backup and removes it from the depot. It records the choice locally first,
 // so that a later sync does not upload a new backup.
-func DeclineKeyBackup(ctx context.Context, s Session) error {
-	v := s.Plane.Team()
-	if err := keepDeclined(s.Dirs, v.List.Team, true); err != nil || !v.Mode().InDepot() {
+func DeclineKeyBackup(ctx context.Context, deps Deps) error {
+	v := deps.Plane.Team()
+	if err := saveBackupDeclined(deps.Dirs, v.List.Team, true); err != nil || !v.Mode().InDepot() {
 		return err
 	}
-	m, err := currentMirror(ctx, s)
+	m, err := openSyncedMirror(ctx, deps)
 	if err != nil {
 		return err
 	}
 	defer m.Close()
-	return exchangeFault(m.clearKeyBackups(ctx, s, declinedMark))
+	return wrapSyncError(m.clearKeyBackups(ctx, deps, declinedMark))
 }
 
-// passOnDecline handles a user who turned the key backup off and now invites another workstation of their own. It
+// publishBackupDecline handles a user who turned the key backup off and now invites another workstation of their own. It
 // records the choice in the depot, so that the new workstation does not upload a backup.
-func passOnDecline(ctx context.Context, s Session, invited string) error {
-	v := s.Plane.Team()
-	state, err := s.Dirs.TeamState(v.List.Team)
-	if err != nil || invited != v.SignerName(s.Plane.Login().Key()) || !localstate.Exists(filepath.Join(state, declinedFile)) {
+func publishBackupDecline(ctx context.Context, deps Deps, invited string) error {
+	v := deps.Plane.Team()
+	state, err := deps.Dirs.TeamStateDir(v.List.Team)
+	if err != nil || invited != v.SignerName(deps.Plane.Login().KeyFingerprint()) || !localstate.Exists(filepath.Join(state, declinedFile)) {
 		return err
 	}
-	return DeclineKeyBackup(ctx, s)
+	return DeclineKeyBackup(ctx, deps)
 }
 
-// currentMirror syncs with the depot, and then returns a mirror that the caller must close.
-func currentMirror(ctx context.Context, s Session) (*mirror, error) {
-	if err := Exchange(ctx, s); err != nil {
+// openSyncedMirror syncs with the depot, and then returns a mirror that the caller must close.
+func openSyncedMirror(ctx context.Context, deps Deps) (*mirror, error) {
+	if err := SyncDirectory(ctx, deps); err != nil {
 		return nil, err
 	}
-	v := s.Plane.Team()
-	return openMirror(s, v.List.Team, v.Dir, depotOf(v))
+	v := deps.Plane.Team()
+	return openMirror(deps, v.List.Team, v.Dir, depotOf(v))
 }

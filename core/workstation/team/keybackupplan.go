@@ -12,7 +12,7 @@ import (
 // backupFacts holds what is needed to decide whether to upload or remove the logged-in user's key backup.
 type backupFacts struct {
 	isEligible      bool // see CheckKeyBackup
-	declinedHere    bool // on this workstation
+	declinedLocally bool // on this workstation
 	declinedAtDepot bool // on any of the user's workstations
 	exists          bool // the depot has a backup that the user has signed
 	isCurrent       bool // that backup has the team's present key
@@ -31,7 +31,7 @@ func (f backupFacts) action() backupAction {
 	switch {
 	case f.declinedAtDepot:
 		return leaveBackup
-	case f.declinedHere: // a restore of the depot may have replaced declinedMark with the old backup
+	case f.declinedLocally: // a restore of the depot may have replaced declinedMark with the old backup
 		return markDeclined
 	case !f.isEligible && f.exists: // another administrator can now invite her new workstation
 		return withdrawBackup
@@ -64,11 +64,11 @@ const CodeNoKeyBackup = "no_key_backup"
 
 // CheckKeyBackup returns an error that explains why this SSH key cannot have a key backup, or nil if it can.
 func CheckKeyBackup(v *teamdir.View, fingerprint string) error {
-	_, key := v.Holder(fingerprint)
+	_, key := v.KeyHolder(fingerprint)
 	var needs string
 	switch {
 	case !IsSoleAdmin(v, fingerprint):
-		return fault.New(fault.Refused, CodeNoKeyBackup, "a key backup is available only to a team's sole administrator").WithSteps(askForInvitation())
+		return fault.New(fault.Refused, CodeNoKeyBackup, "a key backup is available only to a team's sole administrator").WithSteps(askForInvitationStep())
 	case !v.Mode().InDepot():
 		needs = "a team whose directory is in the built-in depot"
 	case !teamdir.CanSealFor(*key):
@@ -77,16 +77,16 @@ func CheckKeyBackup(v *teamdir.View, fingerprint string) error {
 		return nil
 	}
 
-	return fault.New(fault.Refused, CodeNoKeyBackup, "a key backup requires %s", needs).WithSteps(SecondAdmin())
+	return fault.New(fault.Refused, CodeNoKeyBackup, "a key backup requires %s", needs).WithSteps(SecondAdminStep())
 }
 
-// SecondAdmin returns the hint to add a second administrator, for teams that cannot have a key backup.
-func SecondAdmin() remedy.Step {
+// SecondAdminStep returns the hint to add a second administrator, for teams that cannot have a key backup.
+func SecondAdminStep() remedy.Step {
 	return remedy.Fix("to keep access to the team if you lose this workstation, add a second administrator",
 		"team", "add", "NAME", "--key", "FILE", "--admin", "--invite", "NAME.invite").WithPlaceholder()
 }
 
-func askForInvitation() remedy.Step {
+func askForInvitationStep() remedy.Step {
 	return remedy.Fix("to invite a new workstation", "team", "add", "NAME", "--invite", "FILE").PerformedBy("another administrator").WithPlaceholder()
 }
 
@@ -101,7 +101,7 @@ func SoleAdminAdvice(v *teamdir.View, fingerprint string) string {
 		if slices.ContainsFunc(v.People, isInvitedAdmin) {
 			return fault.Of(err).Msg + "; until the other administrator has logged in, only you have the team's key"
 		}
-		return fault.Of(err).Msg + "; " + SecondAdmin().Sentence()
+		return fault.Of(err).Msg + "; " + SecondAdminStep().Sentence()
 	}
 	return ""
 }

@@ -12,7 +12,7 @@ func TestKeyBackupFollowsTeam(t *testing.T) { // R46
 		"after a removal":        {backupFacts{isEligible: true, exists: true}, storeBackup},
 		"a second administrator": {backupFacts{exists: true, isCurrent: true}, withdrawBackup},
 		"a member":               {backupFacts{}, leaveBackup},
-		"declined here":          {backupFacts{isEligible: true, declinedHere: true}, markDeclined},
+		"declined here":          {backupFacts{isEligible: true, declinedLocally: true}, markDeclined},
 		"declined elsewhere":     {backupFacts{isEligible: true, declinedAtDepot: true}, leaveBackup},
 	} {
 		if got := test.facts.action(); got != test.want {

@@ -24,7 +24,7 @@ type LabelDispute struct {
 // NewLabelDispute returns a dispute with copies of both sets of labels. It drops malformed labels from the plane's set.
 func NewLabelDispute(entry localstate.TeamEntry, atPlane map[string]string) LabelDispute {
 	d := LabelDispute{Machine: entry.ID, Name: cmp.Or(entry.Name, entry.ID), Plane: map[string]string{}, Entry: map[string]string{}}
-	maps.Copy(d.Entry, entry.GivenLabels())
+	maps.Copy(d.Entry, entry.LabelsForPlane())
 	for key, value := range atPlane {
 		if wire.CheckName(key) == nil && wire.CheckLabelValue(value) == nil { // the user may be asked to sign these
 			d.Plane[strings.Clone(key)] = strings.Clone(value)
@@ -36,11 +36,11 @@ func NewLabelDispute(entry localstate.TeamEntry, atPlane map[string]string) Labe
 // LabelDisputes returns every machine whose labels differ between the plane and the team.
 func LabelDisputes(ctx context.Context, p *localstate.Plane, client *planeclient.Client) ([]LabelDispute, error) {
 	found, err := compareMachines(ctx, p, client)
-	return found.disputes, err
+	return found.labelDisputes, err
 }
 
-// Unsigned returns the labels that exist at the plane but have no value at all in the team's entry.
-func (d LabelDispute) Unsigned() map[string]string {
+// UnsignedLabels returns the labels that exist at the plane but have no value at all in the team's entry.
+func (d LabelDispute) UnsignedLabels() map[string]string {
 	unsigned := maps.Clone(d.Plane)
 	for key := range d.Entry {
 		delete(unsigned, key)
@@ -48,14 +48,14 @@ func (d LabelDispute) Unsigned() map[string]string {
 	return unsigned
 }
 
-// AcceptPlane returns the command that resolves the dispute by signing the plane's labels for the team.
-func (d LabelDispute) AcceptPlane() string { return d.command(d.Entry, d.Plane) }
+// AcceptPlaneCommand returns the command that resolves the dispute by signing the plane's labels for the team.
+func (d LabelDispute) AcceptPlaneCommand() string { return d.labelCommand(d.Entry, d.Plane) }
 
-// AcceptEntry returns the command that resolves the dispute by setting the plane's labels to the team's.
-func (d LabelDispute) AcceptEntry() string { return d.command(d.Plane, d.Entry) }
+// AcceptEntryCommand returns the command that resolves the dispute by setting the plane's labels to the team's.
+func (d LabelDispute) AcceptEntryCommand() string { return d.labelCommand(d.Plane, d.Entry) }
 
-// ToEntry returns the request that sets the plane's labels to the team's.
-func (d LabelDispute) ToEntry() wire.LabelRequest { return labelChanges(d.Plane, d.Entry) }
+// ResetPlaneRequest returns the request that sets the plane's labels to the team's.
+func (d LabelDispute) ResetPlaneRequest() wire.LabelRequest { return labelChanges(d.Plane, d.Entry) }
 
 func labelChanges(from, to map[string]string) wire.LabelRequest {
 	changes := wire.LabelRequest{Set: map[string]string{}}
@@ -74,9 +74,9 @@ func labelChanges(from, to map[string]string) wire.LabelRequest {
 	return changes
 }
 
-// command returns the fleet label command that turns "from" into "to". It uses the machine's ID, because a compromised
+// labelCommand returns the fleet label command that turns "from" into "to". It uses the machine's ID, because a compromised
 // plane could point the name at a different machine.
-func (d LabelDispute) command(from, to map[string]string) string {
+func (d LabelDispute) labelCommand(from, to map[string]string) string {
 	var words []string
 	changes := labelChanges(from, to)
 	for key, value := range changes.Set {

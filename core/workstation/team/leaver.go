@@ -23,7 +23,7 @@ type leaverFacts struct {
 
 func leaverFactsOf(v *teamdir.View, member string, person wire.Person) leaverFacts {
 	removed := (&Removal{Name: member}).FormerKeys(v)
-	stays := func(key wire.PersonKey) bool { return !GoesWith(v, key, removed...) }
+	stays := func(key wire.PersonKey) bool { return !IsRevokedWith(v, key, removed...) }
 	isKept := func(key wire.PersonKey) bool { return slices.Contains(v.List.Kept, key.Fingerprint) }
 
 	return leaverFacts{
@@ -32,7 +32,7 @@ func leaverFactsOf(v *teamdir.View, member string, person wire.Person) leaverFac
 		locked:        person.Locked,
 		hasNoKey:      len(person.Keys) == 0,
 		hasOnlyTokens: hasOnlyTokens(person),
-		hasMemberKey:  len(membersAt(v, person)) > 0,
+		hasMemberKey:  len(membersOfPlaneUser(v, person)) > 0,
 		hasRemovedKey: ownsKey(person, member, removed),
 		hasKeptKey:    slices.ContainsFunc(person.Keys, isKept),
 		losesAllKeys:  !slices.ContainsFunc(person.Keys, stays),
@@ -64,12 +64,12 @@ func MayBeLeaver(v *teamdir.View, member string, person wire.Person) bool {
 	return facts.sameName || facts.hasRemovedKey || facts.hasOnlyTokens
 }
 
-// GoesWith reports whether a login key at the plane must be revoked when the keys in "removed" leave the team. That is
+// IsRevokedWith reports whether a login key at the plane must be revoked when the keys in "removed" leave the team. That is
 // so if it is a removed key itself. It is also so if a removed key was used to add it, unless it is in the member list
 // or an administrator chose to keep it.
-func GoesWith(v *teamdir.View, key wire.PersonKey, removed ...string) bool {
+func IsRevokedWith(v *teamdir.View, key wire.PersonKey, removed ...string) bool {
 	isRemoved := func(fingerprint string) bool { return slices.Contains(removed, fingerprint) }
-	member, _ := v.Holder(key.Fingerprint)
+	member, _ := v.KeyHolder(key.Fingerprint)
 	switch {
 	case isRemoved(key.Fingerprint):
 		return true

@@ -8,9 +8,9 @@ import (
 )
 
 // UnconfirmedLinks returns the team's machines whose links this workstation does not use yet, because the user has not
-// approved what they would run (see teamdir.Link.Choices).
+// approved what they would run (see teamdir.Link.PartsToApprove).
 func UnconfirmedLinks(dirs localstate.Dirs, p *localstate.Plane) ([]teamdir.Machine, error) {
-	choice, err := p.Membership().Choice()
+	choice, err := p.Membership().Settings()
 	if err != nil {
 		return nil, err
 	}

@@ -18,12 +18,12 @@ const MutualRemovalAdvice = "if this workstation accepted an attacker's member l
 // Merge merges the branches of a forked member list, and reports whether there was a fork. It prints the result first,
 // and stops if "agree" returns an error. "mutual" tells "agree" that two administrators removed each other, and that
 // the merge overrules one of them.
-func Merge(ctx context.Context, s Session, agree func(mutual bool) error) (merged bool, err error) {
-	if err := s.Plane.Team().Mode().RequireChain("a merge"); err != nil {
+func Merge(ctx context.Context, deps Deps, agree func(mutual bool) error) (merged bool, err error) {
+	if err := deps.Plane.Team().Mode().RequireChain("a merge"); err != nil {
 		return false, err
 	}
 
-	editor, err := OpenEditor(ctx, s)
+	editor, err := OpenEditor(ctx, deps)
 	if err != nil {
 		return false, err
 	}
@@ -34,14 +34,14 @@ func Merge(ctx context.Context, s Session, agree func(mutual bool) error) (merge
 		return false, nil
 	}
 	if v.Behind {
-		return false, localstate.TeamUndecided(v)
+		return false, localstate.TeamUndecidedError(v)
 	}
 
-	if err := editor.findMember(); err != nil {
+	if err := editor.findSigningMember(); err != nil {
 		return false, err
 	}
 
-	sides, roster := editor.Accepted.Merged(time.Now().UTC().Truncate(time.Millisecond))
+	sides, roster := editor.Accepted.PreviewMerge(time.Now().UTC().Truncate(time.Millisecond))
 	if i := slices.IndexFunc(sides, func(s *teamlist.SignedList) bool { return !s.IsAdmin(editor.fingerprint) }); i >= 0 {
 		return false, fault.New(fault.Refused, "not_an_admin", "your key does not belong to an administrator in the member list %s", sides[i].Digest).
 			WithSteps(
@@ -52,28 +52,28 @@ func Merge(ctx context.Context, s Session, agree func(mutual bool) error) (merge
 	}
 
 	for _, side := range sides {
-		s.Notef("compared with list %d by %s (%s):", side.Number, v.SignerName(side.Signer), side.Digest.Short())
-		for _, line := range differences(&side.Roster, &roster) {
-			s.Notef("  %s", line)
+		deps.Notef("compared with list %d by %s (%s):", side.Number, v.SignerName(side.Signer), side.Digest.Short())
+		for _, line := range describeKeyChanges(&side.Roster, &roster) {
+			deps.Notef("  %s", line)
 		}
 	}
 
 	mutual := v.MutualRemovals()
-	noteAll(s, "The merge overrules one side of a mutual removal; "+MutualRemovalAdvice+":", mutual)
+	printSection(deps, "The merge overrules one side of a mutual removal; "+MutualRemovalAdvice+":", mutual)
 	if err := agree(len(mutual) > 0); err != nil {
 		return false, err
 	}
 
 	replaced, err := editor.Writer.Merge(sides, roster)
 	if err != nil {
-		return false, listFault(err)
+		return false, wrapListError(err)
 	}
 
-	return true, editor.finishList(ctx, replaced, true)
+	return true, editor.acceptWrittenList(ctx, replaced, true)
 }
 
-// differences describes how the keys of "next" differ from those of "was".
-func differences(was, next *teamlist.Roster) (lines []string) {
+// describeKeyChanges describes how the keys of "next" differ from those of "was".
+func describeKeyChanges(was, next *teamlist.Roster) (lines []string) {
 	before := was.Keys()
 	after := next.Keys()
 	for _, key := range before {

@@ -18,22 +18,22 @@ import (
 // A machine's name can decide which releases and secrets it gets. So names must be unique in a team, and a name that
 // came from the machine or the plane is marked as unconfirmed until a user confirms it (R48).
 
-// offerName proposes a name for an entry that has none. The name in the link came from the plane, so it is normally
+// proposeName proposes a name for an entry that has none. The name in the link came from the plane, so it is normally
 // marked as unconfirmed, unless it matches the SSH host that the user typed.
-func (d *draft) offerName(m *teamdir.Machine, link localstate.Link, audienceKey localstate.AudienceKey) {
+func (d *draft) proposeName(m *teamdir.Machine, link localstate.Link, audienceKey localstate.AudienceKey) {
 	v := d.plane.Team()
 	switch {
 	case m.Name != "": // the entry keeps its name
 	case audienceKey.Name != "": // the user has named the machine when admitting it
-		d.given[m.ID] = audienceKey.Name
+		d.userNames[m.ID] = audienceKey.Name
 	case !v.Mode().HasChain(): // such a team cannot mark a name as unconfirmed
-		d.given[m.ID] = link.Name
+		d.userNames[m.ID] = link.Name
 	case v.Settings == nil: // the team is being created, so trust the names that its founder already uses
-		d.given[m.ID] = link.Name
+		d.userNames[m.ID] = link.Name
 	case isNameOfHost(link.Name, link.Host): // the name comes from the SSH host that the user typed
-		d.given[m.ID] = link.Name
+		d.userNames[m.ID] = link.Name
 	default: // the machine may have chosen the name
-		d.claimed[m.ID] = link.Name
+		d.unconfirmedNames[m.ID] = link.Name
 	}
 }
 
@@ -54,37 +54,37 @@ func (d *draft) resolveNames() {
 	d.dropContestedNames()
 	holders := map[string]string{}
 	for id, m := range d.machines {
-		name, isOffered := d.given[id]
+		name, isOffered := d.userNames[id]
 		keepsName := !isOffered || name == m.Name
 		if keepsName && !m.Deleted {
 			holders[m.Name] = id
 		}
 	}
 
-	for _, id := range slices.Sorted(maps.Keys(d.given)) {
+	for _, id := range slices.Sorted(maps.Keys(d.userNames)) {
 		m := d.machines[id]
-		delete(d.claimed, id)
-		isNamed := d.takeName(m, d.given[id], holders)
+		delete(d.unconfirmedNames, id)
+		isNamed := d.trySetName(m, d.userNames[id], holders)
 		hadOwnName := m.Labels[naming.UnconfirmedLabel] == naming.SelfChosenName
-		if isNamed && hadOwnName && d.confirmed[id] {
+		if isNamed && hadOwnName && d.isNameConfirmed[id] {
 			setLabel(m, localstate.TeamChange{Name: naming.UnconfirmedLabel})
 		}
 	}
 
 	var unconfirmed []string
-	for _, id := range slices.Sorted(maps.Keys(d.claimed)) {
+	for _, id := range slices.Sorted(maps.Keys(d.unconfirmedNames)) {
 		m := d.machines[id]
 		// naming.UnconfirmedLabel marks either a whole machine or only its name as unconfirmed. Do not overwrite the
 		// first kind with the second, or a user who confirms the name would unknowingly confirm the machine too.
 		_, isUnconfirmed := m.Labels[naming.UnconfirmedLabel]
-		if !isUnconfirmed && d.takeName(m, d.claimed[id], holders) {
+		if !isUnconfirmed && d.trySetName(m, d.unconfirmedNames[id], holders) {
 			setLabel(m, localstate.TeamChange{Name: naming.UnconfirmedLabel, Value: naming.SelfChosenName, On: true})
 			unconfirmed = append(unconfirmed, m.Name)
 		}
 	}
 
 	if len(unconfirmed) > 0 {
-		d.session.Notef("%s", OwnNamesAdvice(unconfirmed))
+		d.deps.Notef("%s", ConfirmNamesAdvice(unconfirmed))
 	}
 }
 
@@ -92,36 +92,36 @@ func (d *draft) resolveNames() {
 // the name, so it drops the proposals, except where the user has just typed the name for that machine.
 func (d *draft) dropContestedNames() {
 	offers := map[string]int{}
-	for id, name := range d.given {
+	for id, name := range d.userNames {
 		if name != "" && !d.machines[id].Deleted {
 			offers[name]++
 		}
 	}
 
-	for _, id := range slices.Sorted(maps.Keys(d.given)) {
-		if name := d.given[id]; offers[name] > 1 && !d.confirmed[id] {
-			d.session.Notef("fleet: %s has no name in the team, because several machines are named %s; to give it one, run: fleet rename %[1]s NAME", id, name)
-			delete(d.given, id)
-			delete(d.claimed, id)
+	for _, id := range slices.Sorted(maps.Keys(d.userNames)) {
+		if name := d.userNames[id]; offers[name] > 1 && !d.isNameConfirmed[id] {
+			d.deps.Notef("fleet: %s has no name in the team, because several machines are named %s; to give it one, run: fleet rename %[1]s NAME", id, name)
+			delete(d.userNames, id)
+			delete(d.unconfirmedNames, id)
 		}
 	}
 }
 
-// OwnNamesAdvice tells the user how to confirm names that machines chose for themselves.
-func OwnNamesAdvice(names []string) string {
+// ConfirmNamesAdvice tells the user how to confirm names that machines chose for themselves.
+func ConfirmNamesAdvice(names []string) string {
 	return fmt.Sprintf(
 		"until you confirm the name that a machine gave itself, it gets no secrets, and releases ignore the name; to confirm it, run: fleet label %s %s-",
 		printable.Shell(nameset.Fold(names)...), naming.UnconfirmedLabel)
 }
 
-// takeName sets an entry's name, and reports whether it could. "holders" maps the names in use to machine IDs. An
+// trySetName sets an entry's name, and reports whether it could. "holders" maps the names in use to machine IDs. An
 // invalid name is skipped rather than an error, so that it cannot block the other pending changes.
-func (d *draft) takeName(m *teamdir.Machine, name string, holders map[string]string) bool {
+func (d *draft) trySetName(m *teamdir.Machine, name string, holders map[string]string) bool {
 	if m.Deleted || wire.CheckName(name) != nil {
 		return false
 	}
 	if holder := holders[name]; holder != "" && name != m.Name {
-		d.session.Notef("fleet: %s has no name in the team, because %s is named %s; to give it one, run: fleet rename %[1]s NAME", m.ID, holder, name)
+		d.deps.Notef("fleet: %s has no name in the team, because %s is named %s; to give it one, run: fleet rename %[1]s NAME", m.ID, holder, name)
 		m.Name = ""
 		return false
 	}

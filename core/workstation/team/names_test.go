@@ -26,9 +26,9 @@ type silence struct{}
 func (silence) Notef(string, ...any) {}
 
 func TestNamesStayUniqueAndClaimsAreMarked(t *testing.T) { // R48
-	d := &draft{session: Session{Printer: silence{}}, machines: map[string]*teamdir.Machine{},
-		given:   map[string]string{"old": "aside", "new": "db", "second": "web"},
-		claimed: map[string]string{"impostor": "web", "rival": "db", "unnamed": "kiosk-9"}}
+	d := &draft{deps: Deps{Printer: silence{}}, machines: map[string]*teamdir.Machine{},
+		userNames:        map[string]string{"old": "aside", "new": "db", "second": "web"},
+		unconfirmedNames: map[string]string{"impostor": "web", "rival": "db", "unnamed": "kiosk-9"}}
 	for id, name := range map[string]string{"first": "web", "old": "db", "new": "", "second": "", "impostor": "", "rival": "", "unnamed": ""} {
 		d.machines[id] = &teamdir.Machine{ID: id, Name: name}
 	}
@@ -43,9 +43,9 @@ func TestNamesStayUniqueAndClaimsAreMarked(t *testing.T) { // R48
 }
 
 func TestNameThatIsOfferedTwiceGoesToNeither(t *testing.T) { // R48
-	d := &draft{session: Session{Printer: silence{}}, machines: map[string]*teamdir.Machine{},
-		given: map[string]string{"a": "web", "b": "web", "c": "db", "typed": "db"}, confirmed: map[string]bool{"typed": true}}
-	for id := range d.given {
+	d := &draft{deps: Deps{Printer: silence{}}, machines: map[string]*teamdir.Machine{},
+		userNames: map[string]string{"a": "web", "b": "web", "c": "db", "typed": "db"}, isNameConfirmed: map[string]bool{"typed": true}}
+	for id := range d.userNames {
 		d.machines[id] = &teamdir.Machine{ID: id}
 	}
 	d.resolveNames()
@@ -77,13 +77,13 @@ func TestNewNameOfEntry(t *testing.T) { // R48
 			m.Labels = map[string]string{naming.UnconfirmedLabel: test.mark}
 		}
 
-		d := &draft{session: Session{Printer: silence{}}, confirmed: map[string]bool{"m": test.how == "typed"}}
+		d := &draft{deps: Deps{Printer: silence{}}, isNameConfirmed: map[string]bool{"m": test.how == "typed"}}
 		d.machines = map[string]*teamdir.Machine{"m": m, "w": {ID: "w", Name: "web"}, "x": {Name: "gone", Deleted: true}, "y": {Deleted: true}}
 		if test.how == "claimed" {
-			d.claimed = map[string]string{"m": test.offered}
+			d.unconfirmedNames = map[string]string{"m": test.offered}
 		} else {
-			d.given = map[string]string{"m": test.offered, "w": "web", "y": test.offered}
-			d.confirmed["w"] = true
+			d.userNames = map[string]string{"m": test.offered, "w": "web", "y": test.offered}
+			d.isNameConfirmed["w"] = true
 		}
 
 		d.resolveNames()

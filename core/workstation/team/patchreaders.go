@@ -24,7 +24,7 @@ func PatchReaders(dirs localstate.Dirs, v *teamdir.View, release string, now tim
 		return nil, nil
 	}
 
-	state, err := dirs.TeamState(v.List.Team)
+	state, err := dirs.TeamStateDir(v.List.Team)
 	if err != nil {
 		return nil, err
 	}
@@ -40,7 +40,7 @@ func PatchReaders(dirs localstate.Dirs, v *teamdir.View, release string, now tim
 	}
 
 	for _, job := range jobs {
-		if reader := accepted.JobReader(job.Fingerprint, now); reader != "" {
+		if reader := accepted.JobAgeKey(job.Fingerprint, now); reader != "" {
 			readers = append(readers, reader)
 		}
 	}

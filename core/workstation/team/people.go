@@ -24,9 +24,9 @@ func SignersOf(member teamdir.Person) (keys []wire.Signer) {
 	return keys
 }
 
-// loginOf returns a member's role at the plane, and the keys that may log in. The plane has one role per user, so if
+// planeLoginOf returns a member's role at the plane, and the keys that may log in. The plane has one role per user, so if
 // the member has a full key, their limited keys are left out: they would get the full key's role.
-func loginOf(member teamdir.Person) (role string, keys []wire.Signer) {
+func planeLoginOf(member teamdir.Person) (role string, keys []wire.Signer) {
 	all := SignersOf(member)
 	switch full := signerfile.OfKind(all, wire.SignerFull); {
 	case len(full) == 0:
@@ -61,8 +61,8 @@ func fingerprintsOf(member teamdir.Person) (all []string) {
 	return all
 }
 
-// membersAt returns the names of the team members whose keys a plane user owns.
-func membersAt(v *teamdir.View, person wire.Person) (names []string) {
+// membersOfPlaneUser returns the names of the team members whose keys a plane user owns.
+func membersOfPlaneUser(v *teamdir.View, person wire.Person) (names []string) {
 	for _, member := range v.People {
 		if ownsKey(person, member.Name, fingerprintsOf(member)) {
 			names = append(names, member.Name)
@@ -71,8 +71,8 @@ func membersAt(v *teamdir.View, person wire.Person) (names []string) {
 	return names
 }
 
-// personOf returns the plane user who owns one of the member's keys, or nil.
-func personOf(member teamdir.Person, persons []wire.Person) *wire.Person {
+// planeUserOf returns the plane user who owns one of the member's keys, or nil.
+func planeUserOf(member teamdir.Person, persons []wire.Person) *wire.Person {
 	for i, person := range persons {
 		if ownsKey(person, member.Name, fingerprintsOf(member)) {
 			return &persons[i]
@@ -81,10 +81,10 @@ func personOf(member teamdir.Person, persons []wire.Person) *wire.Person {
 	return nil
 }
 
-// unknownKey returns the fingerprint of a login key of the plane user that may belong to someone other than the member,
+// findForeignKey returns the fingerprint of a login key of the plane user that may belong to someone other than the member,
 // or "" if there is none. "own" holds the member's keys. A key that was added with one of those also counts as the
 // member's.
-func unknownKey(person wire.Person, own []string) string {
+func findForeignKey(person wire.Person, own []string) string {
 	isOwn := func(fingerprint string) bool { return slices.Contains(own, fingerprint) }
 	for _, key := range person.Keys {
 		if !isOwn(key.Fingerprint) && !slices.ContainsFunc(key.AddedWith, isOwn) {
@@ -94,54 +94,54 @@ func unknownKey(person wire.Person, own []string) string {
 	return ""
 }
 
-// Grant is the set of changes that brings a member's login at the plane in line with the member list.
-type Grant struct {
-	Person  string // the name at the plane
-	Request wire.AccessRequest
-	Limits  bool // the user becomes limited, and so loses all tokens
+// LoginGrant is the set of changes that brings a member's login at the plane in line with the member list.
+type LoginGrant struct {
+	Person         string // the name at the plane
+	Request        wire.AccessRequest
+	BecomesLimited bool // the user becomes limited, and so loses all tokens
 	// Drop lists keys to remove from the plane user before Request is applied. Unlock is true for a member who was
 	// removed and has been added again, and whose user is still locked.
-	Unlock bool
-	Drop   []string
+	Unlock     bool
+	KeysToDrop []string
 }
 
 // PlanGrant decides which role and keys a member gets at the plane. An owner normally stays an owner even if the member
 // list gives a lower role; "demote" overrides that.
-func PlanGrant(v *teamdir.View, machines []teamdir.Machine, name string, persons []wire.Person, demote bool) (Grant, error) {
+func PlanGrant(v *teamdir.View, machines []teamdir.Machine, name string, persons []wire.Person, demote bool) (LoginGrant, error) {
 	i := slices.IndexFunc(v.People, func(p teamdir.Person) bool { return p.Name == name })
 	if i < 0 {
-		return Grant{}, noMember(name)
+		return LoginGrant{}, errNoMember(name)
 	}
 
 	member := v.People[i]
-	role, keys := loginOf(member)
-	g := Grant{Person: name, Request: wire.AccessRequest{Role: role}}
+	role, keys := planeLoginOf(member)
+	g := LoginGrant{Person: name, Request: wire.AccessRequest{Role: role}}
 	for _, key := range keys {
-		if _, listed := v.Holder(key.Fingerprint); listed.AddedWith == "" { // fleet team add-key already registered the other keys with the plane
+		if _, listed := v.KeyHolder(key.Fingerprint); listed.AddedWith == "" { // fleet team add-key already registered the other keys with the plane
 			g.Request.Keys = append(g.Request.Keys, accessKeyOf(key, machines))
 		}
 	}
 
 	own := slices.Concat(fingerprintsOf(member), (&Removal{Name: name}).FormerKeys(v))
-	person := personOf(member, persons)
+	person := planeUserOf(member, persons)
 	if person == nil {
 		i := slices.IndexFunc(persons, func(p wire.Person) bool { return p.Name == name })
 		if i < 0 {
 			return g, nil
 		}
 		person = &persons[i]
-		if unknownKey(*person, own) != "" || hasOnlyTokens(*person) { // this may be someone else with the same name
-			return g, errNamesake(name, role)
+		if findForeignKey(*person, own) != "" || hasOnlyTokens(*person) { // this may be someone else with the same name
+			return g, errNameTaken(name, role)
 		}
 	}
 
 	g.Person = person.Name
-	g.Limits = role == wire.RoleLimited && person.Role != role
+	g.BecomesLimited = role == wire.RoleLimited && person.Role != role
 	if staysOwner(*person, role, demote) {
 		g.Request.Role = wire.RoleOwner
 	}
 
-	if err := g.checkRole(v, name, *person, own); err != nil {
+	if err := g.checkNotShared(v, name, *person, own); err != nil {
 		return g, err
 	}
 
@@ -166,7 +166,7 @@ func staysOwner(person wire.Person, listedRole string, demote bool) bool {
 // matched to a member by key.
 func hasOnlyTokens(person wire.Person) bool { return len(person.Keys) == 0 && len(person.Tokens) > 0 }
 
-func errNamesake(name, role string) error {
+func errNameTaken(name, role string) error {
 	steps := []remedy.Step{remedy.Remove("before you choose another name", "team", "rm", name).
 		Destroying("that member's access")}
 	if role != wire.RoleLimited { // a limited key would get that user's role
@@ -198,15 +198,15 @@ func accessKeyOf(key wire.Signer, machines []teamdir.Machine) wire.AccessKey {
 	return access
 }
 
-// checkRole returns an error if the plane user may be shared with someone other than this member, whose access the
+// checkNotShared returns an error if the plane user may be shared with someone other than this member, whose access the
 // grant would change too.
-func (g *Grant) checkRole(v *teamdir.View, name string, person wire.Person, own []string) error {
-	others := slices.DeleteFunc(membersAt(v, person), func(member string) bool { return member == name })
-	switch unknown := unknownKey(person, own); {
+func (g *LoginGrant) checkNotShared(v *teamdir.View, name string, person wire.Person, own []string) error {
+	others := slices.DeleteFunc(membersOfPlaneUser(v, person), func(member string) bool { return member == name })
+	switch unknown := findForeignKey(person, own); {
 	case len(others) > 0:
 		return fault.New(fault.Refused, wire.CodeConflict, "%s and %s both log in to the plane as %s", name, others[0], person.Name).
 			WithSteps(remedy.Inspect("remove one user's keys with fleet person key rm; to list them, run", "person", "key", "ls", person.Name))
-	case unknown != "" && g.Limits:
+	case unknown != "" && g.BecomesLimited:
 		return fault.New(fault.Refused, wire.CodeConflict, "%s's key belongs to plane user %s, who also has key %s", name, person.Name, unknown).
 			WithSteps(remedy.Inspect("remove one of the two with fleet person key rm; to list them, run", "person", "key", "ls", person.Name))
 	case unknown != "" && wire.Outranks(g.Request.Role, person.Role):
@@ -217,21 +217,21 @@ func (g *Grant) checkRole(v *teamdir.View, name string, person wire.Person, own 
 	return nil
 }
 
-// planDrops sets g.Drop and g.Unlock. It unlocks a user only if the lock came from an earlier removal from the team,
+// planDrops sets g.KeysToDrop and g.Unlock. It unlocks a user only if the lock came from an earlier removal from the team,
 // and not if an owner locked the user for another reason.
-func (g *Grant) planDrops(v *teamdir.View, person wire.Person) error {
+func (g *LoginGrant) planDrops(v *teamdir.View, person wire.Person) error {
 	hasFullRole := g.Request.Role != wire.RoleLimited
 	for _, key := range person.Keys {
-		_, listed := v.Holder(key.Fingerprint)
+		_, listed := v.KeyHolder(key.Fingerprint)
 		isLimited := listed != nil && listed.Limited
 		hasReturned := slices.Contains(v.List.Returned, key.Fingerprint)
 		switch {
 		case isLimited && hasFullRole: // the limited key would log in with the full role
-			g.Drop = append(g.Drop, key.Fingerprint)
+			g.KeysToDrop = append(g.KeysToDrop, key.Fingerprint)
 		case !person.Locked:
 			continue
 		case listed == nil: // unlocking must not revive a key that the team does not have
-			g.Drop = append(g.Drop, key.Fingerprint)
+			g.KeysToDrop = append(g.KeysToDrop, key.Fingerprint)
 		case !hasReturned: // the team has never removed this key, so an owner has locked the user on purpose
 			return errLocked(person.Name)
 		}

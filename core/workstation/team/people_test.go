@@ -39,14 +39,14 @@ func TestGrantAtPlane(t *testing.T) { // R46
 	} {
 		g, err := PlanGrant(office(), nil, test.member, []wire.Person{account(test.atPlane)}, test.demote)
 		got := g.Person + " " + g.Request.Role
-		if g.Limits {
+		if g.BecomesLimited {
 			got += " limits"
 		}
 		if g.Unlock {
 			got += " unlock"
 		}
 
-		got += strings.Repeat(" drop", len(g.Drop))
+		got += strings.Repeat(" drop", len(g.KeysToDrop))
 		if fault.CodeOf(err) == wire.CodeConflict {
 			got = "refused"
 		}

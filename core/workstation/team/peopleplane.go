@@ -12,8 +12,8 @@ import (
 	"fleet.example/fleet/core/workstation/teamdir"
 )
 
-func (g Grant) apply(ctx context.Context, out Printer, client *planeclient.Client) error {
-	for _, fingerprint := range g.Drop {
+func (g LoginGrant) apply(ctx context.Context, out Printer, client *planeclient.Client) error {
+	for _, fingerprint := range g.KeysToDrop {
 		if _, err := client.RemoveKey(ctx, g.Person, fingerprint); err != nil {
 			return err
 		}
@@ -24,7 +24,7 @@ func (g Grant) apply(ctx context.Context, out Printer, client *planeclient.Clien
 		return err
 	}
 
-	noteAll(out, "the plane revoked these keys and tokens of "+g.Person+":", slices.Concat(g.Drop, did.RemovedKeys, did.RevokedTokens))
+	printSection(out, "the plane revoked these keys and tokens of "+g.Person+":", slices.Concat(g.KeysToDrop, did.RemovedKeys, did.RevokedTokens))
 	if g.Unlock {
 		_, err = client.UnlockPerson(ctx, g.Person)
 	}
@@ -32,41 +32,41 @@ func (g Grant) apply(ctx context.Context, out Printer, client *planeclient.Clien
 	return err
 }
 
-func planGrant(s Session, name string, persons []wire.Person, demote bool) (Grant, error) {
-	machines, err := s.Dirs.TeamMachines(s.Plane.Team())
+func planGrant(deps Deps, name string, persons []wire.Person, demote bool) (LoginGrant, error) {
+	machines, err := deps.Dirs.TeamMachines(deps.Plane.Team())
 	if err != nil {
-		return Grant{}, err
+		return LoginGrant{}, err
 	}
-	return PlanGrant(s.Plane.Team(), machines, name, persons, demote)
+	return PlanGrant(deps.Plane.Team(), machines, name, persons, demote)
 }
 
-func takesAccess(ctx context.Context, client *planeclient.Client) (bool, error) {
+func supportsAccessRequests(ctx context.Context, client *planeclient.Client) (bool, error) {
 	version, err := client.Version(ctx)
 	return slices.Contains(version.Features, wire.FeatureAccess), err
 }
 
-// GiveAccess lets a member's keys log in to the plane. Normally it registers the keys directly and returns an empty secret. If
+// GrantPlaneAccess lets a member's keys log in to the plane. Normally it registers the keys directly and returns an empty secret. If
 // the plane is too old for that, or the team is not upgraded, a full member gets a plane invitation to redeem instead.
 //
 // A member with only limited keys never gets a plane invitation, because it cannot carry the keys' limits. Such keys are
-// registered directly in any team, and GiveAccess fails if the plane is too old.
-func GiveAccess(ctx context.Context, s Session, client *planeclient.Client, name string) (planeInvitation secret.Text, err error) {
+// registered directly in any team, and GrantPlaneAccess fails if the plane is too old.
+func GrantPlaneAccess(ctx context.Context, deps Deps, client *planeclient.Client, name string) (planeInvitation secret.Text, err error) {
 	persons, err := client.Persons(ctx)
 	if err != nil {
 		return secret.Text{}, err
 	}
 
-	g, err := planGrant(s, name, persons.Persons, false)
+	g, err := planGrant(deps, name, persons.Persons, false)
 	if err != nil {
 		return secret.Text{}, err
 	}
 
 	limited := g.Request.Role == wire.RoleLimited
-	switch direct, err := takesAccess(ctx, client); {
+	switch direct, err := supportsAccessRequests(ctx, client); {
 	case err != nil:
 		return secret.Text{}, err
-	case direct && (s.Plane.Team().Mode().IsUpgraded() || limited):
-		return secret.Text{}, g.apply(ctx, s, client)
+	case direct && (deps.Plane.Team().Mode().IsUpgraded() || limited):
+		return secret.Text{}, g.apply(ctx, deps, client)
 	case limited:
 		return secret.Text{}, tooold.Plane("to let a limited key log in")
 	case g.Unlock:
@@ -79,30 +79,32 @@ func GiveAccess(ctx context.Context, s Session, client *planeclient.Client, name
 
 // HasLogin reports whether a user of the plane, locked or not, owns one of a member's keys.
 func HasLogin(v *teamdir.View, persons []wire.Person, member string) bool {
-	return slices.ContainsFunc(persons, func(p wire.Person) bool { return slices.Contains(membersAt(v, p), member) })
+	return slices.ContainsFunc(persons, func(p wire.Person) bool { return slices.Contains(membersOfPlaneUser(v, p), member) })
 }
 
-// UpdateAccess updates a member's role and keys at the plane to match the member list. It does nothing if the member
+// UpdatePlaneAccess updates a member's role and keys at the plane to match the member list. It does nothing if the member
 // has no login. Set "demote" if the command removed the member's administrator role or limited a full key.
-func UpdateAccess(ctx context.Context, s Session, client *planeclient.Client, name string, demote bool) error {
+func UpdatePlaneAccess(ctx context.Context, deps Deps, client *planeclient.Client, name string, demote bool) error {
 	persons, err := client.Persons(ctx)
-	logsIn := func(p wire.Person) bool { return !p.Locked && slices.Contains(membersAt(s.Plane.Team(), p), name) }
+	logsIn := func(p wire.Person) bool {
+		return !p.Locked && slices.Contains(membersOfPlaneUser(deps.Plane.Team(), p), name)
+	}
 	if err != nil || !slices.ContainsFunc(persons.Persons, logsIn) {
 		return err
 	}
 
-	g, err := planGrant(s, name, persons.Persons, demote)
-	if g.Limits && !demote { // someone may have given this limited key a wider login on purpose
-		s.Notef("fleet: warning: %s's key is limited, but its login on the plane is not; to limit that too, add --invite %s", name, NewInviteFile(name))
+	g, err := planGrant(deps, name, persons.Persons, demote)
+	if g.BecomesLimited && !demote { // someone may have given this limited key a wider login on purpose
+		deps.Notef("fleet: warning: %s's key is limited, but its login on the plane is not; to limit that too, add --invite %s", name, UnusedInviteFileName(name))
 		return nil
 	}
 	if err != nil || g.Unlock {
 		return err
 	}
 
-	if direct, err := takesAccess(ctx, client); !direct {
+	if direct, err := supportsAccessRequests(ctx, client); !direct {
 		return cmp.Or[error](err, tooold.Plane("for roles that follow the team's member list"))
 	}
 
-	return g.apply(ctx, s, client)
+	return g.apply(ctx, deps, client)
 }

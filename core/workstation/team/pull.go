@@ -11,46 +11,46 @@ import (
 	"fleet.example/fleet/core/workstation/teamdir"
 )
 
-// Pull downloads colleagues' changes into the directory of v, which must be in the depot. Unlike Exchange, it uploads
-// and accepts nothing: the next reader of the directory verifies the new files. It does not use s.Plane.
+// Pull downloads colleagues' changes into the directory of v, which must be in the depot. Unlike SyncDirectory, it uploads
+// and accepts nothing: the next reader of the directory verifies the new files. It does not use deps.Plane.
 //
-// If the depot has changes, Pull calls isBehind before it downloads them.
-func Pull(ctx context.Context, s Session, v *teamdir.View, isBehind func()) error {
+// If the depot has changes, Pull calls onBehind before it downloads them.
+func Pull(ctx context.Context, deps Deps, v *teamdir.View, onBehind func()) error {
 	began := time.Now()
-	m, err := openMirror(s, v.List.Team, v.Dir, v.Settings.Depot.Location())
+	m, err := openMirror(deps, v.List.Team, v.Dir, v.Settings.Depot.Location())
 	if err != nil {
 		return err
 	}
 	defer m.Close()
 
-	if !localstate.Exists(m.Ledger) { // this workstation works from a checkout
+	if !localstate.Exists(m.LedgerPath) { // this workstation works from a checkout
 		return nil
 	}
 
-	m.Keys = func() ([]*depot.Key, error) { return directoryKeys(s.Dirs, v) }
+	m.PrivateKeys = func() ([]*depot.Key, error) { return directoryKeys(deps.Dirs, v) }
 	behind, err := m.IsBehind(ctx)
 	if err == nil && behind {
-		isBehind()
+		onBehind()
 		err = m.Fetch(ctx)
 	}
 	if err != nil {
-		return exchangeFault(err)
+		return wrapSyncError(err)
 	}
 
-	s.Dirs.NameCheck(v).Pass(began)
+	deps.Dirs.NameCheck(v).RecordSuccess(began)
 	return nil
 }
 
-// isOnlyPulled reports whether the directory has downloaded files that no Exchange has handled yet.
-func isOnlyPulled(dirs localstate.Dirs, v *teamdir.View) bool {
-	state, err := dirs.TeamState(v.List.Team)
-	m := teamdir.Mirror{Ledger: filepath.Join(state, localstate.TeamLedgerFile)}
+// hasUnsyncedDownloads reports whether the directory has downloaded files that no SyncDirectory has handled yet.
+func hasUnsyncedDownloads(dirs localstate.Dirs, v *teamdir.View) bool {
+	state, err := dirs.TeamStateDir(v.List.Team)
+	m := teamdir.Mirror{LedgerPath: filepath.Join(state, localstate.TeamLedgerFile)}
 	return err == nil && v.Mode().InDepot() && m.HasFetchedSinceSync()
 }
 
-// keepLinks gives the machines back the links that they had before, with their pins, and reports whether any differed.
+// restorePreviousLinks gives the machines back the links that they had before, with their pins, and reports whether any differed.
 // Nobody asks for a Pull, so it must not take a working route from a job: the new one may need approval or another login.
-func keepLinks(machines, before []teamdir.Machine) (kept bool) {
+func restorePreviousLinks(machines, before []teamdir.Machine) (kept bool) {
 	byID := map[string]teamdir.Machine{}
 	for _, m := range before {
 		byID[m.ID] = m

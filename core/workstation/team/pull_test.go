@@ -24,7 +24,7 @@ func TestPullKeepsLinks(t *testing.T) { // R56
 		"deleted":              {linked, deleted, deleted},
 	} {
 		got := []teamdir.Machine{c.pulled}
-		kept := keepLinks(got, []teamdir.Machine{c.before})
+		kept := restorePreviousLinks(got, []teamdir.Machine{c.before})
 		if !reflect.DeepEqual(got[0], c.want) || kept == reflect.DeepEqual(c.pulled, c.want) {
 			t.Errorf("%s: got %+v and %v, want %+v", name, got[0], kept, c.want)
 		}

@@ -59,7 +59,7 @@ func TestOnlyEntrysOwnKeyIsReadmitted(t *testing.T) { // R57
 		{"namesake", func(r *Readmitter) { r.Entries = append(r.Entries, teamdir.Machine{ID: otherID, Name: "kiosk"}) }, "2 machines"},
 		{"deleted", func(r *Readmitter) { r.Entries[0].Deleted = true }, "was deleted"},
 		{"unsaved deletion", func(r *Readmitter) {
-			r.Unsaved = []localstate.TeamChange{{Kind: localstate.ChangeDeleted, Subject: id}}
+			r.UnsavedChanges = []localstate.TeamChange{{Kind: localstate.ChangeDeleted, Subject: id}}
 		}, "unsaved"},
 		{"replaced", func(r *Readmitter) { r.Entries[0].Labels[naming.ReplacedLabel] = "spare" }, "was replaced"},
 		{"half replaced", func(r *Readmitter) { r.Entries[0].Name = naming.ReplacedPrefix(id) + "kiosk" }, "was replaced"},
@@ -91,9 +91,9 @@ func TestOnlyEntrysOwnKeyIsReadmitted(t *testing.T) { // R57
 			}
 
 			var got wire.AdmitRequest
-			entry, err := r.Entry(word)
+			entry, err := r.FindEntry(word)
 			if err == nil {
-				got, err = r.Request(entry)
+				got, err = r.AdmitRequest(entry)
 			}
 
 			switch {
@@ -143,7 +143,7 @@ func TestForgottenMachines(t *testing.T) { // R57
 				rows[id] = *c.row
 			}
 			r := Readmitter{PlaneURL: url, Entries: []teamdir.Machine{c.entry}, Requests: []wire.Readmission{request}, Now: now}
-			if got := len(r.Forgotten(rows)) == 1; got != c.want {
+			if got := len(r.ForgottenMachines(rows)) == 1; got != c.want {
 				t.Errorf("forgotten: got %v, want %v", got, c.want)
 			}
 		})

@@ -21,33 +21,33 @@ import (
 )
 
 // Recovery restores access to a team on a new workstation, using the key backup in the depot. Call FindBackup, Fetch
-// and Join in that order; each is safe to repeat. Only Join needs s.Plane.
+// and Join in that order; each is safe to repeat. Only Join needs deps.Plane.
 type Recovery struct {
-	at       depot.Location
+	location depot.Location
 	backup   *teamdir.KeyBackup
 	teamKeys []*depot.Key
 }
 
-// FindBackup looks in the depot for a key backup that belongs to the session's SSH key. "id" selects a team if there
+// FindBackup looks in the depot for a key backup that belongs to the user's SSH key. "id" selects a team if there
 // are several, and can be empty.
-func FindBackup(ctx context.Context, s Session, at depot.Location, id string) (*Recovery, error) {
-	public, err := s.Key.PublicKey()
+func FindBackup(ctx context.Context, deps Deps, at depot.Location, id string) (*Recovery, error) {
+	public, err := deps.Key.PublicKey()
 	if err != nil {
 		return nil, err
 	}
 
 	own := ssh.FingerprintSHA256(public)
-	client := depot.BuiltIn{Client: s.DepotClient(at)}
-	sign := s.signIn(wire.NamespacePass)
+	client := depot.BuiltIn{Client: deps.DepotClient(at)}
+	sign := deps.signerFor(wire.NamespacePass)
 
 	teams := []string{id}
 	if id == "" {
 		if teams, err = client.AdministeredTeams(ctx, sign); err != nil {
-			return nil, localstate.DepotFault(fmt.Errorf("cannot find the team for the key %s: %w", own, err))
+			return nil, localstate.WrapDepotError(fmt.Errorf("cannot find the team for the key %s: %w", own, err))
 		}
 	}
 
-	r := &Recovery{at: at}
+	r := &Recovery{location: at}
 	var found []string
 	for _, team := range teams {
 		if !teamlist.IsTeamID(team) {
@@ -55,9 +55,9 @@ func FindBackup(ctx context.Context, s Session, at depot.Location, id string) (*
 		}
 
 		client.Pass = &depot.Pass{Team: team, Sign: sign, SaveToken: func(secret.Text) error { return nil }}
-		page, err := client.ReadDirectory(ctx, "", teamdir.KeyBackupEnvelope())
+		page, err := client.ReadDirectory(ctx, "", teamdir.KeyBackupEnvelopeName())
 		if err != nil {
-			return nil, localstate.DepotFault(err)
+			return nil, localstate.WrapDepotError(err)
 		}
 
 		if backup := teamdir.VerifyKeyBackup(page.Envelope, team, own); backup != nil {
@@ -79,36 +79,36 @@ func FindBackup(ctx context.Context, s Session, at depot.Location, id string) (*
 func errNoBackup(problem string) error {
 	return fault.New(fault.NotFound, CodeNoKeyBackup, "%s", problem).WithSteps(
 		remedy.Fix("if you previously logged in with another key, specify its file with --key"),
-		askForInvitation(),
+		askForInvitationStep(),
 		remedy.Fix("otherwise, restore the team's directory and ~/.local/state/fleet from a backup of your previous workstation"))
 }
 
 // Fetch decrypts the backup, gets the team's directory, and verifies it with the backup's pin.
-func (r *Recovery) Fetch(ctx context.Context, s Session, identity age.Identity) (_ *teamdir.View, err error) {
-	if r.teamKeys, err = r.backup.Open(identity); err != nil {
+func (r *Recovery) Fetch(ctx context.Context, deps Deps, identity age.Identity) (_ *teamdir.View, err error) {
+	if r.teamKeys, err = r.backup.Decrypt(identity); err != nil {
 		return nil, fmt.Errorf("cannot decrypt the key backup: %w", err)
 	}
 
-	dir, err := s.Dirs.TeamCopy(r.backup.Team)
+	dir, err := deps.Dirs.TeamCopyDir(r.backup.Team)
 	if err != nil {
 		return nil, err
 	}
 
-	m, err := openMirror(s, r.backup.Team, dir, r.at)
+	m, err := openMirror(deps, r.backup.Team, dir, r.location)
 	if err != nil {
 		return nil, err
 	}
 	defer m.Close()
 
-	m.Keys = func() ([]*depot.Key, error) { return r.teamKeys, nil }
+	m.PrivateKeys = func() ([]*depot.Key, error) { return r.teamKeys, nil }
 	switch err := m.Fetch(ctx); {
 	case errors.Is(err, teamdir.ErrNoDirectoryKey):
 		return nil, errNoBackup("the key backup predates the team's most recent key removal")
 	case err != nil:
-		return nil, exchangeFault(err)
+		return nil, wrapSyncError(err)
 	}
 
-	accepted, err := Accept(ctx, s.Dirs, r.backup.Team, dir, string(r.backup.Pin))
+	accepted, err := Accept(ctx, deps.Dirs, r.backup.Team, dir, string(r.backup.Pin))
 	if err != nil {
 		return nil, err
 	}
@@ -118,12 +118,12 @@ func (r *Recovery) Fetch(ctx context.Context, s Session, identity age.Identity) 
 
 // Join adds this workstation to the team's directory, and encrypts the team's private keys for it. The caller must then
 // upload the directory.
-func (r *Recovery) Join(ctx context.Context, s Session) error {
-	s.BeforeEdit = nil // recovery must work even if the newest member list was lost with the old workstation
-	if err := AddComputer(ctx, s); err != nil {
+func (r *Recovery) Join(ctx context.Context, deps Deps) error {
+	deps.BeforeEdit = nil // recovery must work even if the newest member list was lost with the old workstation
+	if err := AddComputer(ctx, deps); err != nil {
 		return err
 	}
-	editor, err := Edit(ctx, s)
+	editor, err := Edit(ctx, deps)
 	if err != nil {
 		return err
 	}

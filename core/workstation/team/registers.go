@@ -14,7 +14,7 @@ import (
 // ReadAccessRecords fetches the plane's users and tokens, and the machines' signers. On an error, it also returns the parts
 // that it could read.
 func ReadAccessRecords(ctx context.Context, client *planeclient.Client, machines []teamdir.Machine) (r AccessRecords, err error) {
-	if r.Older, err = AgentsWithout(ctx, client, wire.FeatureAccess); err != nil {
+	if r.OldAgentNames, err = AgentsWithout(ctx, client, wire.FeatureAccess); err != nil {
 		return r, err
 	}
 
@@ -28,7 +28,7 @@ func ReadAccessRecords(ctx context.Context, client *planeclient.Client, machines
 	signers, signersErr := client.Signers(ctx, ids)
 	persons, personsErr := client.Persons(ctx)
 	tokens, tokensErr := client.Tokens(ctx)
-	return AccessRecords{persons, tokens.Tokens, signers, r.Older}, cmp.Or(signersErr, personsErr, tokensErr)
+	return AccessRecords{persons, tokens.Tokens, signers, r.OldAgentNames}, cmp.Or(signersErr, personsErr, tokensErr)
 }
 
 // AgentsWithout returns the names of the machines whose agents lack a feature, by ID.

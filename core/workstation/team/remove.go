@@ -33,14 +33,14 @@ func (r *Removal) NextList(v *teamdir.View, now time.Time) (list teamdir.List, k
 		return list, nil, fault.New(fault.NotFound, wire.CodeNotFound, "%s has no key %s", r.Name, r.Fingerprint).
 			WithSteps(remedy.Inspect("to list the keys", "team", "status"))
 	default:
-		return list, nil, noMember(r.Name)
+		return list, nil, errNoMember(r.Name)
 	}
 
 	list = v.List.Clone()
 	member := list.Member(r.Name)
 	list.Returned = slices.DeleteFunc(list.Returned, func(fingerprint string) bool { return slices.Contains(keys, fingerprint) })
 	for _, fingerprint := range keys {
-		member.Keys = slices.DeleteFunc(member.Keys, isLineOf(fingerprint))
+		member.Keys = slices.DeleteFunc(member.Keys, matchesKeyLine(fingerprint))
 		list.Former = append(list.Former, teamlist.FormerKey{Name: r.Name, Fingerprint: fingerprint, At: now.UTC().Truncate(time.Millisecond)})
 	}
 

@@ -70,7 +70,7 @@ func TestKeyAtPlaneGoesWithFormerKey(t *testing.T) { // R49
 		"a key that a list kept": {wire.PersonKey{Fingerprint: "kept", AddedWith: []string{"ira"}}, false},
 		"an unrelated key":       {wire.PersonKey{Fingerprint: "new"}, false},
 	} {
-		if got := GoesWith(smallTeam(), test.key, "ira"); got != test.goes {
+		if got := IsRevokedWith(smallTeam(), test.key, "ira"); got != test.goes {
 			t.Errorf("%s: got %t", name, got)
 		}
 	}
@@ -78,7 +78,7 @@ func TestKeyAtPlaneGoesWithFormerKey(t *testing.T) { // R49
 
 func TestListThatIsNotAcceptedIsAnError(t *testing.T) { // R46
 	v := &teamdir.View{Chain: &teamdir.ChainView{Pin: "earlier"}}
-	if err := checkAccepted(v, "written"); fault.CodeOf(err) != "team_invalid" {
+	if err := checkListTookEffect(v, "written"); fault.CodeOf(err) != "team_invalid" {
 		t.Errorf("got %v", err)
 	}
 }

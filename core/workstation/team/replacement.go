@@ -25,8 +25,8 @@ type Replacement struct {
 // interrupted run already removed the old key.
 func PlanReplacement(v *teamdir.View, old string, next wire.Signer) (Replacement, error) {
 	r := Replacement{Old: old, New: next}
-	member, key := v.Holder(old)
-	holder, nextKey := v.Holder(next.Fingerprint)
+	member, key := v.KeyHolder(old)
+	holder, nextKey := v.KeyHolder(next.Fingerprint)
 	if holder != nil && len((&Removal{Name: holder.Name, Fingerprint: old}).FormerKeys(v)) > 0 && !nextKey.Limited {
 		r.Member = holder.Name
 		return r, nil
@@ -66,8 +66,8 @@ func removeKeyStep(text, member, fingerprint string) remedy.Step {
 }
 
 // CheckPlane returns an error unless the plane will let the caller add the new key and remove the old key.
-func (r Replacement) CheckPlane(ctx context.Context, s Session, client *planeclient.Client) error {
-	direct, err := takesAccess(ctx, client)
+func (r Replacement) CheckPlane(ctx context.Context, deps Deps, client *planeclient.Client) error {
+	direct, err := supportsAccessRequests(ctx, client)
 	if err != nil {
 		return err
 	}
@@ -80,7 +80,7 @@ func (r Replacement) CheckPlane(ctx context.Context, s Session, client *planecli
 		return err
 	}
 
-	grant, err := planGrant(s, r.Member, persons.Persons, false)
+	grant, err := planGrant(deps, r.Member, persons.Persons, false)
 	if err != nil {
 		return err
 	}
@@ -89,10 +89,10 @@ func (r Replacement) CheckPlane(ctx context.Context, s Session, client *planecli
 		if person.Name != grant.Person && hasKey(person, r.New.Fingerprint) {
 			return fault.New(fault.Refused, wire.CodeConflict, "the new key already belongs to plane user %s", person.Name)
 		}
-		if person.Name != s.Plane.Login().Person() {
+		if person.Name != deps.Plane.Login().Person() {
 			continue
 		}
-		if err := checkMayChangeKeys(person, s.Plane.Login().Key(), r.New.Fingerprint); err != nil {
+		if err := checkMayChangeKeys(person, deps.Plane.Login().KeyFingerprint(), r.New.Fingerprint); err != nil {
 			return err
 		}
 	}
@@ -120,8 +120,8 @@ func checkMayChangeKeys(caller wire.Person, signers ...string) error {
 }
 
 // AddNewKey writes the member list that adds the new key. It does nothing if the key is already there.
-func (r Replacement) AddNewKey(ctx context.Context, s Session) error {
-	editor, err := Edit(ctx, s)
+func (r Replacement) AddNewKey(ctx context.Context, deps Deps) error {
+	editor, err := Edit(ctx, deps)
 	if err != nil {
 		return err
 	}
@@ -137,7 +137,7 @@ func (r Replacement) AddNewKey(ctx context.Context, s Session) error {
 		return err
 	}
 
-	if _, err := CheckSize(editor.Accepted.Chain.Given.SizeWith(list.Roster), &v.List.Roster, &list.Roster); err != nil {
+	if _, err := CheckSize(editor.Accepted.Chain.ListsToSend.SizeWith(list.Roster), &v.List.Roster, &list.Roster); err != nil {
 		return err
 	}
 

@@ -15,76 +15,76 @@ import (
 	"fleet.example/fleet/core/workstation/teamdir"
 )
 
-// Leftovers lists what CatchUp could not repair from the team's directory, and the user must review.
-type Leftovers struct {
-	// Forgotten holds the machines that were admitted or joined after the backup was made.
-	Forgotten []teamdir.Machine
-	// Images names the images that were built after the backup, whose join tokens the restored plane does not know.
-	Images []string
-	// Unlisted holds the plane's logins and tokens that are outside the member list. They may have been revoked after
+// RestoreLeftovers lists what RepairRestoredPlane could not repair from the team's directory, and the user must review.
+type RestoreLeftovers struct {
+	// ForgottenMachines holds the machines that were admitted or joined after the backup was made.
+	ForgottenMachines []teamdir.Machine
+	// ForgottenImages names the images that were built after the backup, whose join tokens the restored plane does not know.
+	ForgottenImages []string
+	// UnlistedAccess holds the plane's logins and tokens that are outside the member list. They may have been revoked after
 	// the backup, and the team has no record of that.
-	Unlisted []Access
-	// NoLogin has the members who cannot log in.
-	NoLogin []string
-	// Owners names the plane's owners who are not team administrators. They may have become owners only by using the
+	UnlistedAccess []Access
+	// MembersWithoutLogin has the members who cannot log in.
+	MembersWithoutLogin []string
+	// NonAdminOwners names the plane's owners who are not team administrators. They may have become owners only by using the
 	// restored server's invitation.
-	Owners []string
+	NonAdminOwners []string
 }
 
-// Restored describes the backup from which a server was restored.
-type Restored struct {
+// RestoreInfo describes the backup from which a server was restored.
+type RestoreInfo struct {
 	BackupAt time.Time
-	// Saved lists the member list digests and key fingerprints that the backup contained (depot.RestoreState.Saved). If
+	// ListsAndKeysInBackup lists the member list digests and key fingerprints that the backup contained (depot.RestoreState.Saved). If
 	// it is empty, every key in the team is treated as added after the backup.
-	Saved []string
-	// IsOpen is true if the restored plane is already back in use. Users may have changed it since, so CatchUp then
+	ListsAndKeysInBackup []string
+	// PlaneInUse is true if the restored plane is already back in use. Users may have changed it since, so RepairRestoredPlane then
 	// revokes access but does not restore any.
-	IsOpen bool
-	Self   string // the member running CatchUp, who is never demoted because CatchUp needs an owner
+	PlaneInUse    bool
+	CurrentMember string // the member running RepairRestoredPlane, who is never demoted because RepairRestoredPlane needs an owner
 }
 
-// catchUp is one run of CatchUp.
-type catchUp struct {
-	Session
+// planeRepair is one run of RepairRestoredPlane.
+type planeRepair struct {
+	Deps
 	client   *planeclient.Client
 	accepted *teamdir.Accepted
 	entries  []teamdir.Machine
-	Restored
-	left Leftovers
+	RestoreInfo
+	leftovers RestoreLeftovers
 }
 
-// CatchUp updates a plane that was restored from a backup, by replaying what the team has signed: removed and added
+// RepairRestoredPlane updates a plane that was restored from a backup, by replaying what the team has signed: removed and added
 // members, deleted machines, names, labels and retired images.
 //
 // It only changes the plane and signs nothing, so the outdated backup cannot overwrite the team's state. It is safe to
 // run again.
-func CatchUp(ctx context.Context, s Session, client *planeclient.Client, from Restored) (Leftovers, error) {
-	editor, err := OpenEditor(ctx, s)
+func RepairRestoredPlane(ctx context.Context, deps Deps, client *planeclient.Client, from RestoreInfo) (RestoreLeftovers, error) {
+	editor, err := OpenEditor(ctx, deps)
 	if err != nil {
-		return Leftovers{}, err
+		return RestoreLeftovers{}, err
 	}
 
-	u := &catchUp{Session: s, client: client, accepted: editor.Accepted, Restored: from}
-	err = editor.checkDecided()
+	u := &planeRepair{Deps: deps, client: client, accepted: editor.Accepted, RestoreInfo: from}
+	err = editor.checkListUnambiguous()
 	editor.Close()
 	if err != nil {
-		return Leftovers{}, err
+		return RestoreLeftovers{}, err
 	}
 
-	if u.entries, err = s.Dirs.TeamMachines(s.Plane.Team()); err != nil {
-		return Leftovers{}, err
+	if u.entries, err = deps.Dirs.TeamMachines(deps.Plane.Team()); err != nil {
+		return RestoreLeftovers{}, err
 	}
 
-	for _, step := range []func(context.Context) error{u.removals, u.members, u.machines, u.images, u.unlisted} {
+	for _, step := range []func(context.Context) error{u.replayRemovals, u.repairLogins, u.repairMachines, u.reconcileImages, u.findUnlistedAccess} {
 		if err := step(ctx); err != nil {
-			return Leftovers{}, err
+			return RestoreLeftovers{}, err
 		}
 	}
 
-	return u.left, nil
+	return u.leftovers, nil
 }
 
-func (u *catchUp) readAccessRecords(ctx context.Context) (AccessRecords, error) {
+func (u *planeRepair) readAccessRecords(ctx context.Context) (AccessRecords, error) {
 	persons, err := u.client.Persons(ctx)
 	if err != nil {
 		return AccessRecords{}, err
@@ -93,7 +93,7 @@ func (u *catchUp) readAccessRecords(ctx context.Context) (AccessRecords, error) 
 	return AccessRecords{Persons: persons, Tokens: tokens.Tokens}, err
 }
 
-func (u *catchUp) removals(ctx context.Context) error {
+func (u *planeRepair) replayRemovals(ctx context.Context) error {
 	r, err := u.readAccessRecords(ctx)
 	if err != nil {
 		return err
@@ -110,7 +110,7 @@ func (u *catchUp) removals(ctx context.Context) error {
 //
 // The keys go last, so that an interrupted run can be repeated. planRevocations revokes all of a user's tokens when it finds
 // that the user has a removed key. If the keys went first, a second run would find none, and leave the tokens working.
-func (u *catchUp) revoke(ctx context.Context, person string, e revocations) error {
+func (u *planeRepair) revoke(ctx context.Context, person string, e revocations) error {
 	if e.lock {
 		if _, err := u.client.LockPerson(ctx, person); err != nil {
 			return err
@@ -135,19 +135,19 @@ func (u *catchUp) revoke(ctx context.Context, person string, e revocations) erro
 	return nil
 }
 
-func (u *catchUp) members(ctx context.Context) error {
-	inForce, err := u.Plane.Lists().InForce()
+func (u *planeRepair) repairLogins(ctx context.Context) error {
+	inForce, err := u.Plane.MemberLists().InForce()
 	if inForce == nil {
 		return err
 	}
 
 	lists := inForce.Lists()
-	saved := slices.IndexFunc(lists, func(l *teamlist.SignedList) bool { return slices.Contains(u.Saved, string(l.Digest)) })
+	saved := slices.IndexFunc(lists, func(l *teamlist.SignedList) bool { return slices.Contains(u.ListsAndKeysInBackup, string(l.Digest)) })
 	since := lists[max(saved, 0):]
 	for _, member := range u.Plane.Team().People {
-		err := u.member(ctx, member, history{
+		err := u.repairLogin(ctx, member, memberHistory{
 			changed:  saved < 0 || hasChanged(member.Name, since),
-			demoted:  member.Name != u.Self && wasDemoted(member, since),
+			demoted:  member.Name != u.CurrentMember && wasDemoted(member, since),
 			promoted: saved >= 0 && wasPromoted(member, since),
 		})
 		if fault.CodeOf(err) == wire.CodeConflict { // a user must resolve the conflict, so warn and continue
@@ -160,36 +160,36 @@ func (u *catchUp) members(ctx context.Context) error {
 	return nil
 }
 
-// member repairs one member's login.
-func (u *catchUp) member(ctx context.Context, member teamdir.Person, h history) error {
+// repairLogin repairs one member's login.
+func (u *planeRepair) repairLogin(ctx context.Context, member teamdir.Person, h memberHistory) error {
 	persons, err := u.client.Persons(ctx)
 	if err != nil {
 		return err
 	}
 
-	person := personOf(member, persons.Persons)
+	person := planeUserOf(member, persons.Persons)
 	hasNamesake := slices.ContainsFunc(persons.Persons, func(p wire.Person) bool { return p.Name == member.Name })
 	wasLetIn := hasNamesake || len(member.Readers) > 0 || slices.ContainsFunc(fingerprintsOf(member), u.accepted.WasInvited)
-	facts := loginFacts{history: h, person: person, wasLetIn: wasLetIn, isOpen: u.IsOpen}
-	switch facts.repair() {
+	facts := loginFacts{memberHistory: h, person: person, wasGivenLogin: wasLetIn, planeInUse: u.PlaneInUse}
+	switch facts.chooseRepair() {
 	case reportNoLogin:
-		u.left.NoLogin = append(u.left.NoLogin, member.Name)
+		u.leftovers.MembersWithoutLogin = append(u.leftovers.MembersWithoutLogin, member.Name)
 		return nil
 	case leaveLogin:
 		return nil
 	case addOwnKeys:
-		return u.addedKeys(ctx, member, person.Name)
+		return u.registerAddedKeys(ctx, member, person.Name)
 	}
 
 	grant, err := PlanGrant(u.Plane.Team(), u.entries, member.Name, persons.Persons, h.demoted)
 	if err != nil {
 		return err
 	}
-	if grant.Limits && !h.demoted { // an owner may have given this limited key a wider login on purpose
+	if grant.BecomesLimited && !h.demoted { // an owner may have given this limited key a wider login on purpose
 		return nil
 	}
 	if person != nil {
-		grant.Request = narrowed(grant.Request, *person, h.promoted, u.isNewKey)
+		grant.Request = narrowAccessRequest(grant.Request, *person, h.promoted, u.isNewKey)
 	}
 
 	if len(grant.Request.Keys) == 0 {
@@ -200,18 +200,18 @@ func (u *catchUp) member(ctx context.Context, member teamdir.Person, h history) 
 	}
 
 	u.Notef("%s logs in as %s, with %s from the member list", member.Name, grant.Request.Role, phrase.Count(len(grant.Request.Keys), "key", "keys"))
-	return u.addedKeys(ctx, member, grant.Person)
+	return u.registerAddedKeys(ctx, member, grant.Person)
 }
 
-// isNewKey reports whether CatchUp may add a member's key to the plane, because the key joined the team after the
+// isNewKey reports whether RepairRestoredPlane may add a member's key to the plane, because the key joined the team after the
 // backup. If an older key is missing from the plane, someone removed it deliberately. The same may be true of any key
 // once the plane is back in use, so it then returns false.
-func (u *catchUp) isNewKey(fingerprint string) bool {
-	return !u.IsOpen && !slices.Contains(u.Saved, fingerprint)
+func (u *planeRepair) isNewKey(fingerprint string) bool {
+	return !u.PlaneInUse && !slices.Contains(u.ListsAndKeysInBackup, fingerprint)
 }
 
-// addedKeys registers at the plane the keys that the member added with fleet team add-key after the backup.
-func (u *catchUp) addedKeys(ctx context.Context, member teamdir.Person, name string) error {
+// registerAddedKeys registers at the plane the keys that the member added with fleet team add-key after the backup.
+func (u *planeRepair) registerAddedKeys(ctx context.Context, member teamdir.Person, name string) error {
 	person, err := u.client.Person(ctx, name)
 	if err != nil {
 		return err
@@ -234,7 +234,7 @@ func (u *catchUp) addedKeys(ctx context.Context, member teamdir.Person, name str
 	return nil
 }
 
-func (u *catchUp) machines(ctx context.Context) error {
+func (u *planeRepair) repairMachines(ctx context.Context) error {
 	list, err := u.client.Machines(ctx, wire.MachineFilter{})
 	if err != nil {
 		return err
@@ -249,23 +249,23 @@ func (u *catchUp) machines(ctx context.Context) error {
 		row, known := rows[entry.ID]
 		joinedAfterBackup := row.Admission != nil && entry.AudienceKey != ""
 		if !entry.Deleted && (!known || joinedAfterBackup) {
-			u.left.Forgotten = append(u.left.Forgotten, entry)
+			u.leftovers.ForgottenMachines = append(u.leftovers.ForgottenMachines, entry)
 		}
 
-		mayChange := !u.IsOpen || entry.Deleted // once the plane is back in use, do not overwrite newer names and labels
+		mayChange := !u.PlaneInUse || entry.Deleted // once the plane is back in use, do not overwrite newer names and labels
 		if !known || !mayChange {
 			continue
 		}
 
-		if err := u.machine(ctx, entry, row); err != nil {
-			return fmt.Errorf("cannot bring %s up to date: %w", entry.Label(), err)
+		if err := u.repairMachine(ctx, entry, row); err != nil {
+			return fmt.Errorf("cannot bring %s up to date: %w", entry.DisplayName(), err)
 		}
 	}
 
 	return nil
 }
 
-func (u *catchUp) machine(ctx context.Context, entry teamdir.Machine, row wire.Machine) error {
+func (u *planeRepair) repairMachine(ctx context.Context, entry teamdir.Machine, row wire.Machine) error {
 	was := phrase.MachineName(row.Name, row.ID)
 	if entry.Deleted {
 		if _, err := u.client.Delete(ctx, entry.ID); err != nil {
@@ -286,7 +286,7 @@ func (u *catchUp) machine(ctx context.Context, entry teamdir.Machine, row wire.M
 		return nil
 	}
 
-	change := planLabels(entry, row.Labels, u.accepted.HasDecidedLabel)
+	change := planLabels(entry, row.Labels, u.accepted.HasSignedLabelChange)
 	if len(change.Set)+len(change.Remove) == 0 {
 		return nil
 	}
@@ -295,11 +295,11 @@ func (u *catchUp) machine(ctx context.Context, entry teamdir.Machine, row wire.M
 		return err
 	}
 
-	u.Notef("gave %s the team's labels", entry.Label())
+	u.Notef("gave %s the team's labels", entry.DisplayName())
 	return nil
 }
 
-func (u *catchUp) images(ctx context.Context) error {
+func (u *planeRepair) reconcileImages(ctx context.Context) error {
 	tokens, err := u.client.JoinTokens(ctx)
 	if err != nil || u.accepted.Chain == nil {
 		return err
@@ -319,32 +319,32 @@ func (u *catchUp) images(ctx context.Context) error {
 	for _, image := range images {
 		hasToken := slices.ContainsFunc(tokens.Images, func(t wire.ImageToken) bool { return t.Key == string(image.Key) })
 		if !image.Retired && !hasToken && image.Made.Unix() >= u.BackupAt.Unix() {
-			u.left.Images = append(u.left.Images, image.Name)
+			u.leftovers.ForgottenImages = append(u.leftovers.ForgottenImages, image.Name)
 		}
 	}
 
-	slices.Sort(u.left.Images)
-	u.left.Images = slices.Compact(u.left.Images)
+	slices.Sort(u.leftovers.ForgottenImages)
+	u.leftovers.ForgottenImages = slices.Compact(u.leftovers.ForgottenImages)
 	return nil
 }
 
-func (u *catchUp) unlisted(ctx context.Context) error {
+func (u *planeRepair) findUnlistedAccess(ctx context.Context) error {
 	r, err := u.readAccessRecords(ctx)
-	u.left.Unlisted = unlistedAtPlane(u.Plane.Team(), r, time.Now())
+	u.leftovers.UnlistedAccess = unlistedAtPlane(u.Plane.Team(), r, time.Now())
 	for _, member := range u.Plane.Team().People {
-		if p := personOf(member, r.Persons.Persons); p != nil && p.Role == wire.RoleOwner && !p.Locked && !member.Admin {
-			u.left.Owners = append(u.left.Owners, p.Name)
+		if p := planeUserOf(member, r.Persons.Persons); p != nil && p.Role == wire.RoleOwner && !p.Locked && !member.Admin {
+			u.leftovers.NonAdminOwners = append(u.leftovers.NonAdminOwners, p.Name)
 		}
 	}
 	return err
 }
 
 // deletedAmong returns the IDs among "ids" that the team has deleted.
-func deletedAmong(s Session, ids []string) (deleted []string, err error) {
+func deletedAmong(deps Deps, ids []string) (deleted []string, err error) {
 	if len(ids) == 0 {
 		return nil, nil
 	}
-	entries, err := s.Dirs.TeamMachines(s.Plane.Team())
+	entries, err := deps.Dirs.TeamMachines(deps.Plane.Team())
 	for _, entry := range entries {
 		if entry.Deleted && slices.Contains(ids, entry.ID) {
 			deleted = append(deleted, entry.ID)

@@ -36,7 +36,7 @@ func planRevocations(v *teamdir.View, person wire.Person, tokens []wire.Token) (
 	}
 
 	for _, key := range person.Keys {
-		if GoesWith(v, key, former...) {
+		if IsRevokedWith(v, key, former...) {
 			e.keys = append(e.keys, key.Fingerprint)
 		}
 	}
@@ -53,10 +53,10 @@ func planRevocations(v *teamdir.View, person wire.Person, tokens []wire.Token) (
 	return e
 }
 
-// history summarizes how a member's entry in the member list has changed since the backup.
-type history struct{ changed, demoted, promoted bool }
+// memberHistory summarizes how a member's entry in the member list has changed since the backup.
+type memberHistory struct{ changed, demoted, promoted bool }
 
-// wasPromoted reports whether the member is an administrator now, but was not in one of "lists". Only then does CatchUp
+// wasPromoted reports whether the member is an administrator now, but was not in one of "lists". Only then does RepairRestoredPlane
 // raise the member's role at the plane. Otherwise the lower role may be an owner's deliberate choice.
 func wasPromoted(member teamdir.Person, lists []*teamlist.SignedList) bool {
 	return member.Admin && slices.ContainsFunc(lists, func(l *teamlist.SignedList) bool {
@@ -65,10 +65,10 @@ func wasPromoted(member teamdir.Person, lists []*teamlist.SignedList) bool {
 	})
 }
 
-// wasDemoted reports whether one of "lists" gave the member a higher role than they have now. Only then does CatchUp
+// wasDemoted reports whether one of "lists" gave the member a higher role than they have now. Only then does RepairRestoredPlane
 // lower the member's role at the plane. Otherwise the higher role may be an owner's deliberate choice.
 func wasDemoted(member teamdir.Person, lists []*teamlist.SignedList) bool {
-	role, _ := loginOf(member)
+	role, _ := planeLoginOf(member)
 	for _, list := range lists {
 		earlier := list.Member(member.Name)
 		if earlier != nil && earlier.Admin && !member.Admin {
@@ -86,7 +86,7 @@ func wasDemoted(member teamdir.Person, lists []*teamlist.SignedList) bool {
 // planLabels returns the request that sets a machine's labels at the plane to those in its entry. It removes a label
 // from the plane only if a member signed its removal.
 func planLabels(entry teamdir.Machine, atPlane map[string]string, isDecided func(machine, key string) bool) wire.LabelRequest {
-	change := labelChanges(atPlane, localstate.TeamEntry{Labels: entry.Labels}.GivenLabels())
+	change := labelChanges(atPlane, localstate.TeamEntry{Labels: entry.Labels}.LabelsForPlane())
 	change.Remove = slices.DeleteFunc(change.Remove, func(key string) bool { return !isDecided(entry.ID, key) })
 	slices.Sort(change.Remove)
 	return change
@@ -103,10 +103,10 @@ func hasKey(person wire.Person, fingerprint string) bool {
 	return slices.ContainsFunc(person.Keys, func(k wire.PersonKey) bool { return k.Fingerprint == fingerprint })
 }
 
-// narrowed removes from an access request whatever would undo a decision that an owner made at the plane before the
+// narrowAccessRequest removes from an access request whatever would undo a decision that an owner made at the plane before the
 // backup. If the owner lowered the member's role, the role stays low. If the owner removed one of the member's keys,
 // the key is not added again.
-func narrowed(r wire.AccessRequest, person wire.Person, promoted bool, isNew func(fingerprint string) bool) wire.AccessRequest {
+func narrowAccessRequest(r wire.AccessRequest, person wire.Person, promoted bool, isNew func(fingerprint string) bool) wire.AccessRequest {
 	switch {
 	case promoted: // the list has raised the role since the backup
 	case person.Role == wire.RoleLimited: // the member list set that role, so there is no owner's decision to preserve
@@ -122,13 +122,13 @@ func narrowed(r wire.AccessRequest, person wire.Person, promoted bool, isNew fun
 
 // loginFacts describe a member's login at a restored plane.
 type loginFacts struct {
-	history
-	person   *wire.Person // nil if the backup has no login for the member
-	wasLetIn bool         // the team's directory or the plane shows that the member was given a login
-	isOpen   bool         // see Restored.IsOpen
+	memberHistory
+	person        *wire.Person // nil if the backup has no login for the member
+	wasGivenLogin bool         // the team's directory or the plane shows that the member was given a login
+	planeInUse    bool         // see RestoreInfo.PlaneInUse
 }
 
-// loginRepair says what CatchUp does about a member's login at a restored plane.
+// loginRepair says what RepairRestoredPlane does about a member's login at a restored plane.
 type loginRepair int
 
 const (
@@ -138,16 +138,16 @@ const (
 	followList
 )
 
-func (f loginFacts) repair() loginRepair {
+func (f loginFacts) chooseRepair() loginRepair {
 	if f.person == nil {
-		return f.repairMissing()
+		return f.repairForMissingLogin()
 	}
 
 	canNarrow := f.demoted || f.person.Role == wire.RoleLimited
 	switch {
-	case f.isOpen && f.person.Locked: // an owner may have locked the user since the restore
+	case f.planeInUse && f.person.Locked: // an owner may have locked the user since the restore
 		return leaveLogin
-	case f.isOpen && !canNarrow: // once the plane is back in use, only reduce rights
+	case f.planeInUse && !canNarrow: // once the plane is back in use, only reduce rights
 		return leaveLogin
 	case !f.changed: // an owner may have narrowed the login before the backup
 		return addOwnKeys
@@ -156,11 +156,11 @@ func (f loginFacts) repair() loginRepair {
 	return followList
 }
 
-func (f loginFacts) repairMissing() loginRepair {
+func (f loginFacts) repairForMissingLogin() loginRepair {
 	switch {
-	case !f.wasLetIn: // the member was added without --invite
+	case !f.wasGivenLogin: // the member was added without --invite
 		return reportNoLogin
-	case !f.changed, f.isOpen: // an owner may have removed the login, before the backup or since the restore
+	case !f.changed, f.planeInUse: // an owner may have removed the login, before the backup or since the restore
 		return reportNoLogin
 	}
 	return followList

@@ -101,7 +101,7 @@ func TestRestoreKeepsWhatOwnerHasNarrowed(t *testing.T) { // R54
 		for _, word := range []string{"mo", "new", "removed"} {
 			request.Keys = append(request.Keys, wire.AccessKey{PublicKey: keyLineOf(word, "")})
 		}
-		got := narrowed(request, account("mo "+test.atPlane+" mo"), test.promoted, func(key string) bool { return key == fp("new") })
+		got := narrowAccessRequest(request, account("mo "+test.atPlane+" mo"), test.promoted, func(key string) bool { return key == fp("new") })
 		if got.Role != test.want || len(got.Keys) != 2 {
 			t.Errorf("%+v: got %+v", test, got)
 		}
@@ -109,8 +109,8 @@ func TestRestoreKeepsWhatOwnerHasNarrowed(t *testing.T) { // R54
 }
 
 func TestLoginAtRestoredPlane(t *testing.T) { // R54
-	changed := history{changed: true}
-	demoted := history{changed: true, demoted: true}
+	changed := memberHistory{changed: true}
+	demoted := memberHistory{changed: true, demoted: true}
 	mo := new(account("mo operator"))
 
 	locked := new(account("mo operator locked"))
@@ -118,18 +118,18 @@ func TestLoginAtRestoredPlane(t *testing.T) { // R54
 		facts loginFacts
 		want  loginRepair
 	}{
-		"invited since the backup":  {loginFacts{history: changed, wasLetIn: true}, followList},
-		"never invited":             {loginFacts{history: changed}, reportNoLogin},
-		"removed before the backup": {loginFacts{wasLetIn: true}, reportNoLogin},
+		"invited since the backup":  {loginFacts{memberHistory: changed, wasGivenLogin: true}, followList},
+		"never invited":             {loginFacts{memberHistory: changed}, reportNoLogin},
+		"removed before the backup": {loginFacts{wasGivenLogin: true}, reportNoLogin},
 		"unchanged":                 {loginFacts{person: mo}, addOwnKeys},
-		"has returned":              {loginFacts{history: changed, person: locked}, followList},
-		"open, missing":             {loginFacts{history: changed, wasLetIn: true, isOpen: true}, reportNoLogin},
-		"open, changed":             {loginFacts{history: changed, person: mo, isOpen: true}, leaveLogin},
-		"open, demoted":             {loginFacts{history: demoted, person: mo, isOpen: true}, followList},
-		"open, locked":              {loginFacts{history: demoted, person: locked, isOpen: true}, leaveLogin},
-		"open, limited":             {loginFacts{history: changed, person: new(account("stu limited")), isOpen: true}, followList},
+		"has returned":              {loginFacts{memberHistory: changed, person: locked}, followList},
+		"open, missing":             {loginFacts{memberHistory: changed, wasGivenLogin: true, planeInUse: true}, reportNoLogin},
+		"open, changed":             {loginFacts{memberHistory: changed, person: mo, planeInUse: true}, leaveLogin},
+		"open, demoted":             {loginFacts{memberHistory: demoted, person: mo, planeInUse: true}, followList},
+		"open, locked":              {loginFacts{memberHistory: demoted, person: locked, planeInUse: true}, leaveLogin},
+		"open, limited":             {loginFacts{memberHistory: changed, person: new(account("stu limited")), planeInUse: true}, followList},
 	} {
-		if got := test.facts.repair(); got != test.want {
+		if got := test.facts.chooseRepair(); got != test.want {
 			t.Errorf("%s: got %d", name, got)
 		}
 	}

@@ -27,7 +27,7 @@ func TestLostListTakesOnlyTheDroppedKeys(t *testing.T) { // R54
 	}
 
 	members := []teamdir.Person{member("dana", "d"), member("ira", "i1", "i2"), member("mo", "m1", "m2")}
-	got := Witnesses{Dropped: []string{"i1", "i2", "m2"}}.Removals(members)
+	got := Witnesses{DroppedKeys: []string{"i1", "i2", "m2"}}.Removals(members)
 	if want := []Removal{{Name: "ira"}, {Name: "mo", Fingerprint: "m2"}}; !reflect.DeepEqual(got, want) {
 		t.Errorf("got %+v, want %+v", got, want)
 	}
@@ -57,7 +57,7 @@ func TestComparisonWithMachinesNeedsAnAnswer(t *testing.T) { // R54
 	check(err)
 	defer client.Close()
 
-	if got, err := AskWitnesses(t.Context(), Session{Plane: plane}, client, wire.RestoreState{}); err == nil {
+	if got, err := AskWitnesses(t.Context(), Deps{Plane: plane}, client, wire.RestoreState{}); err == nil {
 		t.Errorf("want an error, got %+v", got)
 	}
 }
@@ -74,15 +74,15 @@ func TestOnlyMachinesWithTheSameListOutvoteARemoval(t *testing.T) { // R54
 		compared []witness
 		want     Witnesses
 	}{
-		"no complete report":   {nil, Witnesses{Unproven: key}},
+		"no complete report":   {nil, Witnesses{InconclusiveKeys: key}},
 		"accepted":             {[]witness{has}, Witnesses{}},
 		"added after the fork": {[]witness{{report: lacks("6").report, newerKeys: key}}, Witnesses{}},
-		"a tie":                {[]witness{has, lacks("6")}, Witnesses{Dropped: key}},
-		"one faulty machine":   {[]witness{has, has, lacks("6")}, Witnesses{Unproven: key}},
-		"a later list":         {[]witness{has, has, lacks("7")}, Witnesses{Dropped: key}},
+		"a tie":                {[]witness{has, lacks("6")}, Witnesses{DroppedKeys: key}},
+		"one faulty machine":   {[]witness{has, has, lacks("6")}, Witnesses{InconclusiveKeys: key}},
+		"a later list":         {[]witness{has, has, lacks("7")}, Witnesses{DroppedKeys: key}},
 	} {
 		var got Witnesses
-		got.judge(wire.Signer{Fingerprint: "key"}, test.compared)
+		got.classifyKey(wire.Signer{Fingerprint: "key"}, test.compared)
 		if !reflect.DeepEqual(got, test.want) {
 			t.Errorf("%s: got %+v", name, got)
 		}

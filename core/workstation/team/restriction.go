@@ -8,9 +8,9 @@ import (
 	"fleet.example/fleet/core/workstation/teamdir"
 )
 
-// NewlyConfined returns the fingerprints of a member's keys that can run anything now, but not under the next member
+// NewlyRestrictedKeys returns the fingerprints of a member's keys that can run anything now, but not under the next member
 // list. That includes the keys that they added, which lose all access.
-func NewlyConfined(v *teamdir.View, member string, next *teamlist.Roster) (keys []string) {
+func NewlyRestrictedKeys(v *teamdir.View, member string, next *teamlist.Roster) (keys []string) {
 	i := slices.IndexFunc(v.People, func(p teamdir.Person) bool { return p.Name == member })
 	if i < 0 {
 		return nil
@@ -31,7 +31,7 @@ func NewlyConfined(v *teamdir.View, member string, next *teamlist.Roster) (keys 
 // LoginsOf returns the names of a member's users at the plane.
 func LoginsOf(v *teamdir.View, persons []wire.Person, member string) (names []string) {
 	for _, person := range persons {
-		if slices.Contains(membersAt(v, person), member) {
+		if slices.Contains(membersOfPlaneUser(v, person), member) {
 			names = append(names, person.Name)
 		}
 	}
@@ -45,8 +45,8 @@ type RestrictedKey struct {
 	Machines    []string `json:"machines"`
 }
 
-// openRestrictions returns the restrictions that machines have not applied, according to their last reports.
-func (c confirmations) openRestrictions() (open []RestrictedKey) {
+// unappliedRestrictions returns the restrictions that machines have not applied, according to their last reports.
+func (c signerAudit) unappliedRestrictions() (open []RestrictedKey) {
 	if c.inForce == nil {
 		return nil
 	}
@@ -55,19 +55,19 @@ func (c confirmations) openRestrictions() (open []RestrictedKey) {
 		if !key.HasAllowlist() {
 			continue
 		}
-		if machines := c.whereUnconfined(key); len(machines) > 0 {
+		if machines := c.machinesMissingRestriction(key); len(machines) > 0 {
 			open = append(open, RestrictedKey{Person: key.Comment, Fingerprint: key.Fingerprint, Machines: machines})
 		}
 	}
 	return open
 }
 
-// whereUnconfined returns the machines that have not received a key's restriction. It ignores wider rights from fleet
+// machinesMissingRestriction returns the machines that have not received a key's restriction. It ignores wider rights from fleet
 // signers add, which are deliberate.
-func (c confirmations) whereUnconfined(key teamlist.Key) (machines []string) {
+func (c signerAudit) machinesMissingRestriction(key teamlist.Key) (machines []string) {
 	predates := map[reportedKey]bool{}
-	for id, name := range c.names {
-		report := c.reports[id]
+	for id, name := range c.machineNames {
+		report := c.reportsByMachine[id]
 		i := slices.IndexFunc(report.Signers, func(s wire.ReportedSigner) bool { return s.Fingerprint == key.Fingerprint })
 		if i < 0 {
 			continue
@@ -96,7 +96,7 @@ type reportedKey struct {
 }
 
 // predatesRestriction reports whether the key could once run anything, and the reported member list does not confine it.
-func (c confirmations) predatesRestriction(reported reportedKey, key teamlist.Key) bool {
+func (c signerAudit) predatesRestriction(reported reportedKey, key teamlist.Key) bool {
 	if list := c.inForce.List(reported.list); list != nil {
 		if listed, _ := teamlist.FindKey(list.Keys(), key.Fingerprint); listed.Limits != nil {
 			return !listed.HasAllowlist() // a key with only --until is reported as limited, but runs anything

@@ -29,7 +29,7 @@ func TestNewlyConfinedKeys(t *testing.T) { // R49
 			key := signerOf(tt.key)
 			key.Limits = tt.limits
 			next, err := Addition{Name: tt.member}.NextList(office(), []wire.Signer{key})
-			if got := NewlyConfined(office(), tt.member, &next.Roster); err != nil || !slices.Equal(got, tt.want) {
+			if got := NewlyRestrictedKeys(office(), tt.member, &next.Roster); err != nil || !slices.Equal(got, tt.want) {
 				t.Errorf("got %v (%v), want %v", got, err, tt.want)
 			}
 		})
@@ -65,8 +65,8 @@ func TestOpenRestrictions(t *testing.T) { // R49
 	} {
 		t.Run(tt.name, func(t *testing.T) {
 			report := wire.MachineSigners{Team: tt.list, Signers: []wire.ReportedSigner{{Fingerprint: fp(tt.key), Kind: tt.kind}}}
-			c := confirmations{inForce: inForce, names: map[string]string{"m": "m"}, reports: map[string]wire.MachineSigners{"m": report}}
-			if got := c.openRestrictions(); len(got) != tt.want {
+			c := signerAudit{inForce: inForce, machineNames: map[string]string{"m": "m"}, reportsByMachine: map[string]wire.MachineSigners{"m": report}}
+			if got := c.unappliedRestrictions(); len(got) != tt.want {
 				t.Errorf("got %v, want %d keys", got, tt.want)
 			}
 		})

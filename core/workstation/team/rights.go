@@ -36,27 +36,27 @@ func roleOf(member teamdir.Person, key teamdir.Key) string {
 	return RoleMember
 }
 
-// A Gain is one way in which a change to the member list gives a member more rights. Its text completes the sentence
+// A RightsGain is one way in which a change to the member list gives a member more rights. Its text completes the sentence
 // "This lets NAME …".
-type Gain string
+type RightsGain string
 
 // The gains. The package's documentation has the rule for each.
 const (
-	GainAdmin       Gain = "add and remove members"
-	GainMember      Gain = "read and change everything that the team shares"
-	GainAnything    Gain = "run anything"
-	GainWork        Gain = "run, fetch or publish something new"
-	GainPatches     Gain = "read the files that others publish in its releases"
-	GainAllMachines Gain = "work on all machines"
-	GainMachines    Gain = "work on more machines"
-	GainNoExpiry    Gain = "keep access with no expiry date"
-	GainTime        Gain = "keep access longer"
+	GainAdmin       RightsGain = "add and remove members"
+	GainMember      RightsGain = "read and change everything that the team shares"
+	GainAnything    RightsGain = "run anything"
+	GainWork        RightsGain = "run, fetch or publish something new"
+	GainPatches     RightsGain = "read the files that others publish in its releases"
+	GainAllMachines RightsGain = "work on all machines"
+	GainMachines    RightsGain = "work on more machines"
+	GainNoExpiry    RightsGain = "keep access with no expiry date"
+	GainTime        RightsGain = "keep access longer"
 )
 
 // DropsLimit reports whether the gain removes a limit altogether. This can happen by accident, when an administrator
 // re-adds a key and forgets a flag such as --until.
-func (g Gain) DropsLimit() bool {
-	return slices.Contains([]Gain{GainMember, GainAnything, GainAllMachines, GainNoExpiry}, g)
+func (g RightsGain) DropsLimit() bool {
+	return slices.Contains([]RightsGain{GainMember, GainAnything, GainAllMachines, GainNoExpiry}, g)
 }
 
 // RightsChange has the keys of one member before and after a change of the list.
@@ -74,7 +74,7 @@ func ListedKeys(roster *teamlist.Roster, member string) []teamlist.Key {
 
 // Gains returns what the member may do only after the change. It returns nothing for a new member, who had no limits
 // that a forgotten flag could drop.
-func (c RightsChange) Gains() (gains []Gain) {
+func (c RightsChange) Gains() (gains []RightsGain) {
 	if len(c.Before) == 0 {
 		return nil
 	}
@@ -91,15 +91,15 @@ func (c RightsChange) Gains() (gains []Gain) {
 // gainsOf returns what one key gains. An existing key is compared only with its own earlier rights, because it may be
 // stored somewhere less safe than the member's other keys. A new key is compared with the member's most similar
 // existing key.
-func (c RightsChange) gainsOf(key teamlist.Key) []Gain {
+func (c RightsChange) gainsOf(key teamlist.Key) []RightsGain {
 	if earlier, listed := teamlist.FindKey(c.Before, key.Fingerprint); listed {
 		return gainsOver(earlier, key)
 	}
-	var comparisons [][]Gain
+	var comparisons [][]RightsGain
 	for _, earlier := range c.Before {
 		comparisons = append(comparisons, gainsOver(earlier, key))
 	}
-	return slices.MinFunc(comparisons, func(a, b []Gain) int { return cmp.Compare(len(a), len(b)) })
+	return slices.MinFunc(comparisons, func(a, b []RightsGain) int { return cmp.Compare(len(a), len(b)) })
 }
 
 // LimitsFullKey reports whether the change turns a full key into a limited one.
@@ -115,18 +115,18 @@ func isFull(key wire.Signer) bool { return key.Kind() == wire.SignerFull }
 // limitsOf returns empty limits for a key that has none.
 func limitsOf(key wire.Signer) wire.SignerLimits { return *cmp.Or(key.Limits, &wire.SignerLimits{}) }
 
-func gainsOver(before, after teamlist.Key) []Gain {
-	gains := []Gain{
+func gainsOver(before, after teamlist.Key) []RightsGain {
+	gains := []RightsGain{
 		workGain(before.Signer, after.Signer),
 		patchGain(before.Signer, after.Signer),
 		machineGain(before.Signer, after.Signer),
 		timeGain(before.ExpiresAt(), after.ExpiresAt()),
 		roleGain(before, after),
 	}
-	return slices.DeleteFunc(gains, func(gain Gain) bool { return gain == "" })
+	return slices.DeleteFunc(gains, func(gain RightsGain) bool { return gain == "" })
 }
 
-func roleGain(before, after teamlist.Key) Gain {
+func roleGain(before, after teamlist.Key) RightsGain {
 	switch {
 	case after.Admin && !before.Admin:
 		return GainAdmin
@@ -136,7 +136,7 @@ func roleGain(before, after teamlist.Key) Gain {
 	return ""
 }
 
-func workGain(before, after wire.Signer) Gain {
+func workGain(before, after wire.Signer) RightsGain {
 	switch {
 	case !before.HasAllowlist(): // the key could already run anything
 		return ""
@@ -148,7 +148,7 @@ func workGain(before, after wire.Signer) Gain {
 	return ""
 }
 
-func patchGain(before, after wire.Signer) Gain {
+func patchGain(before, after wire.Signer) RightsGain {
 	couldRead := isFull(before) || signerfile.AllowsPatches(before)
 	if !couldRead && signerfile.AllowsPatches(after) {
 		return GainPatches
@@ -181,7 +181,7 @@ func allowedWork(limits *wire.SignerLimits) (work []string) {
 	return work
 }
 
-func machineGain(before, after wire.Signer) Gain {
+func machineGain(before, after wire.Signer) RightsGain {
 	was := limitsOf(before).OnMachines
 	now := limitsOf(after).OnMachines
 	switch {
@@ -199,7 +199,7 @@ func machineGain(before, after wire.Signer) Gain {
 }
 
 // timeGain returns the gain from changing a key's expiry time, or "". The zero time means "never expires".
-func timeGain(before, after time.Time) Gain {
+func timeGain(before, after time.Time) RightsGain {
 	switch {
 	case before.IsZero():
 		return ""

@@ -26,23 +26,23 @@ func TestGainsOfMember(t *testing.T) { // R46
 	admin := teamlist.Key{Admin: true}
 	for name, test := range map[string]struct {
 		before, after teamlist.Key
-		want          []Gain
+		want          []RightsGain
 	}{
 		"same limits":          {student, student, nil},
 		"same role":            {admin, admin, nil},
 		"narrowed":             {admin, student, nil},
 		"narrowed to a viewer": {student, limitedTo(limits{ViewOnly: true, Until: june}), nil},
-		"promoted":             {member, admin, []Gain{GainAdmin}},
-		"no flags":             {student, member, []Gain{GainAnything, GainAllMachines, GainNoExpiry, GainMember}},
-		"only --until":         {student, limitedTo(limits{Until: july}), []Gain{GainAnything, GainAllMachines, GainTime}},
-		"without --on":         {student, limitedTo(limits{Commands: id, Until: june}), []Gain{GainAllMachines}},
-		"without --until":      {student, limitedTo(limits{Commands: id, OnMachines: []string{"a"}}), []Gain{GainNoExpiry}},
-		"another machine":      {student, limitedTo(limits{Commands: id, OnMachines: []string{"b"}, Until: june}), []Gain{GainMachines}},
-		"a command":            {job, student, []Gain{GainWork}},
-		"another script":       {job, limitedTo(limits{Scripts: script("2")}), []Gain{GainWork}},
-		"files":                {job, limitedTo(limits{Scripts: script("1"), AllowFiles: true}), []Gain{GainWork}},
-		"a release":            {job, limitedTo(limits{Scripts: script("1"), Releases: []string{"till"}}), []Gain{GainWork}},
-		"a directory":          {job, limitedTo(limits{FetchDirs: []string{"/srv"}}), []Gain{GainWork}},
+		"promoted":             {member, admin, []RightsGain{GainAdmin}},
+		"no flags":             {student, member, []RightsGain{GainAnything, GainAllMachines, GainNoExpiry, GainMember}},
+		"only --until":         {student, limitedTo(limits{Until: july}), []RightsGain{GainAnything, GainAllMachines, GainTime}},
+		"without --on":         {student, limitedTo(limits{Commands: id, Until: june}), []RightsGain{GainAllMachines}},
+		"without --until":      {student, limitedTo(limits{Commands: id, OnMachines: []string{"a"}}), []RightsGain{GainNoExpiry}},
+		"another machine":      {student, limitedTo(limits{Commands: id, OnMachines: []string{"b"}, Until: june}), []RightsGain{GainMachines}},
+		"a command":            {job, student, []RightsGain{GainWork}},
+		"another script":       {job, limitedTo(limits{Scripts: script("2")}), []RightsGain{GainWork}},
+		"files":                {job, limitedTo(limits{Scripts: script("1"), AllowFiles: true}), []RightsGain{GainWork}},
+		"a release":            {job, limitedTo(limits{Scripts: script("1"), Releases: []string{"till"}}), []RightsGain{GainWork}},
+		"a directory":          {job, limitedTo(limits{FetchDirs: []string{"/srv"}}), []RightsGain{GainWork}},
 	} {
 		change := RightsChange{Before: []teamlist.Key{test.before}, After: []teamlist.Key{test.after}}
 		if got := change.Gains(); !slices.Equal(got, test.want) {

@@ -11,81 +11,81 @@ import (
 	"fleet.example/fleet/core/workstation/teamdir"
 )
 
-// Restore writes back the accepted files that someone deleted, reverted or overwrote in the team's directory.
-func Restore(ctx context.Context, s Session) error {
+// RestoreFiles writes back the accepted files that someone deleted, reverted or overwrote in the team's directory.
+func RestoreFiles(ctx context.Context, deps Deps) error {
 	open := Edit
-	if s.Plane.Team().Mode().HasChain() { // this workstation has the signed originals, so no signing key is needed
+	if deps.Plane.Team().Mode().HasChain() { // this workstation has the signed originals, so no signing key is needed
 		open = OpenEditor
 	}
 
-	editor, err := open(ctx, s)
+	editor, err := open(ctx, deps)
 	if err != nil {
 		return err
 	}
 	defer editor.Close()
 
-	restored, err := editor.Restore()
-	if restored > 0 && !s.Quiet {
-		s.Notef("restored %s in %s%s", phrase.Count(restored, "file", "files"), s.Plane.Team().Dir,
-			WithGit(s.Plane.Team(), "; commit the change to share it with your team"))
+	restored, err := editor.RestoreMissing()
+	if restored > 0 && !deps.Quiet {
+		deps.Notef("restored %s in %s%s", phrase.Count(restored, "file", "files"), deps.Plane.Team().Dir,
+			TextIfGit(deps.Plane.Team(), "; commit the change to share it with your team"))
 	}
 
-	return editor.finishWrite(ctx, err)
+	return editor.rereadAfterWrite(ctx, err)
 }
 
-// ShareKey encrypts the team's private keys for the member workstations that do not have them yet. With "again", it
+// ShareTeamKeys encrypts the team's private keys for the member workstations that do not have them yet. With "again", it
 // does so for every workstation.
-func ShareKey(ctx context.Context, s Session, again bool) error {
-	if !s.Plane.Team().Mode().HasChain() {
+func ShareTeamKeys(ctx context.Context, deps Deps, again bool) error {
+	if !deps.Plane.Team().Mode().HasChain() {
 		return nil
 	}
 
-	editor, err := OpenEditor(ctx, s)
+	editor, err := OpenEditor(ctx, deps)
 	if err != nil {
 		return err
 	}
 	defer editor.Close()
 
-	if editor.checkDecided() != nil { // the member list is in doubt, and a workstation in it may have been removed
+	if editor.checkListUnambiguous() != nil { // the member list is in doubt, and a workstation in it may have been removed
 		return nil
 	}
 
-	sealed, err := editor.Seal(again)
+	sealed, err := editor.ShareTeamKeys(again)
 	if sealed == 0 {
 		return err
 	}
 
-	s.noteToCommit("encrypted the team's key for its workstations in %s; commit the change to share it with your team", s.Plane.Team().Dir)
-	return editor.finishWrite(ctx, err)
+	deps.remindToCommit("encrypted the team's key for its workstations in %s; commit the change to share it with your team", deps.Plane.Team().Dir)
+	return editor.rereadAfterWrite(ctx, err)
 }
 
-// NoteEverything queues, for Save, all the links, keys and settings that this workstation has and the team does not.
-func NoteEverything(p *localstate.Plane) error {
+// QueueAllLocalState queues, for Save, all the links, keys and settings that this workstation has and the team does not.
+func QueueAllLocalState(p *localstate.Plane) error {
 	var changes []localstate.TeamChange
 	if p.Team().Settings == nil {
 		changes = append(changes, localstate.TeamChange{Kind: localstate.ChangePlane}, localstate.DepotChange)
 	}
-	unshared, err := p.Changes().Unshared()
+	unshared, err := p.Changes().MissingFromTeam()
 	if err != nil {
 		return err
 	}
-	return p.Changes().Note(append(changes, unshared...)...)
+	return p.Changes().Queue(append(changes, unshared...)...)
 }
 
 // Save signs this workstation's pending changes (localstate.Changes), and writes them to the team's directory.
-func Save(ctx context.Context, s Session) error {
-	changes, err := s.Plane.Changes().All()
+func Save(ctx context.Context, deps Deps) error {
+	changes, err := deps.Plane.Changes().All()
 	if err != nil || len(changes) == 0 {
 		return err
 	}
 
-	editor, err := Edit(ctx, s)
+	editor, err := Edit(ctx, deps)
 	if err != nil {
 		return err
 	}
 	defer editor.Close()
 
-	draft, err := newDraft(s, editor.Accepted)
+	draft, err := newDraft(deps, editor.Accepted)
 	if err != nil {
 		return err
 	}
@@ -98,25 +98,25 @@ func Save(ctx context.Context, s Session) error {
 
 	draft.resolveNames()
 	written, writeErr := writeDraft(editor, draft)
-	if err := editor.finishWrite(ctx, writeErr); err != nil {
+	if err := editor.rereadAfterWrite(ctx, writeErr); err != nil {
 		return err
 	}
 	if written > 0 {
-		s.noteToCommit("changed %s in %s; commit the change to share it with your team", phrase.Count(written, "entry", "entries"), s.Plane.Team().Dir)
+		deps.remindToCommit("changed %s in %s; commit the change to share it with your team", phrase.Count(written, "entry", "entries"), deps.Plane.Team().Dir)
 	}
 
 	editor.Close()
-	if err := s.Plane.Changes().Drop(changes...); err != nil {
+	if err := deps.Plane.Changes().Remove(changes...); err != nil {
 		return err
 	}
 
-	return ShareKey(ctx, s, false)
+	return ShareTeamKeys(ctx, deps, false)
 }
 
 // writeDraft writes the entries that differ from the accepted ones, and returns their number.
 func writeDraft(editor *Editor, draft *draft) (written int, err error) {
 	if editor.Accepted.NeedsAdmin(draft.settings) && editor.RequireAdmin() != nil {
-		editor.session.Notef("fleet: only an administrator can change the team's plane or depot, so the team's settings are unchanged")
+		editor.deps.Notef("fleet: only an administrator can change the team's plane or depot, so the team's settings are unchanged")
 		kept := cmp.Or(editor.Accepted.View.Settings, &teamdir.Settings{})
 		logins := draft.settings.AuthorizedKeys
 		draft.settings = *kept
@@ -128,5 +128,5 @@ func writeDraft(editor *Editor, draft *draft) (written int, err error) {
 		machines = append(machines, *draft.machines[id])
 	}
 
-	return editor.Change(draft.settings, machines)
+	return editor.WriteChanges(draft.settings, machines)
 }

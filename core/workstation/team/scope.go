@@ -14,15 +14,15 @@ import (
 	"fleet.example/fleet/core/workstation/teamdir"
 )
 
-// Scope is the parsed value of --on: machine names or a label selector. It matches against the team's signed entries,
+// MachineScope is the parsed value of --on: machine names or a label selector. It matches against the team's signed entries,
 // never against the plane's names and labels.
-type Scope struct {
+type MachineScope struct {
 	Names    []string // names, IDs and patterns
 	Selector string
 }
 
 // ParseScope reads the values of a flag such as --on.
-func ParseScope(flag string, values []string) (s Scope, err error) {
+func ParseScope(flag string, values []string) (s MachineScope, err error) {
 	var selectors []string
 	for _, value := range values {
 		if strings.ContainsAny(value, "=(") || strings.HasPrefix(value, "!") {
@@ -50,9 +50,9 @@ func ParseScope(flag string, values []string) (s Scope, err error) {
 	return s, nil
 }
 
-// Choose returns the matching machines, sorted by name. A name that a machine chose for itself does not match until a
+// Match returns the matching machines, sorted by name. A name that a machine chose for itself does not match until a
 // user confirms it.
-func (s Scope) Choose(machines []teamdir.Machine) (chosen []teamdir.Machine, err error) {
+func (s MachineScope) Match(machines []teamdir.Machine) (chosen []teamdir.Machine, err error) {
 	match, err := lookup.MatchLabels(s.Selector)
 	if err != nil {
 		return nil, fault.Usagef("--on: %w", err)
@@ -70,24 +70,24 @@ func (s Scope) Choose(machines []teamdir.Machine) (chosen []teamdir.Machine, err
 		}
 	}
 
-	slices.SortFunc(chosen, func(a, b teamdir.Machine) int { return nameset.Compare(a.Label(), b.Label()) })
+	slices.SortFunc(chosen, func(a, b teamdir.Machine) int { return nameset.Compare(a.DisplayName(), b.DisplayName()) })
 	return chosen, nil
 }
 
-// Limit restricts keys to the machines that match the scope now, and also returns those machines.
+// RestrictKeys restricts keys to the machines that match the scope now, and also returns those machines.
 //
 // The limit identifies each machine by a hash of its audience (wire.MachineTag) rather than by name, because the depot
 // can read the member list. A machine that has not joined has no known audience, and is left out.
-func (s Scope) Limit(keys []wire.Signer, machines []teamdir.Machine) (limited []wire.Signer, chosen []teamdir.Machine, err error) {
+func (s MachineScope) RestrictKeys(keys []wire.Signer, machines []teamdir.Machine) (limited []wire.Signer, chosen []teamdir.Machine, err error) {
 	if slices.ContainsFunc(keys, func(key wire.Signer) bool { return !key.HasAllowlist() || key.IsViewOnly() }) {
 		return nil, nil, fault.Usagef("--on needs --allow, --allow-script or --allow-fetch")
 	}
-	if chosen, err = s.Choose(machines); err != nil {
+	if chosen, err = s.Match(machines); err != nil {
 		return nil, nil, err
 	}
 
 	for _, word := range s.Names {
-		if found, _ := (Scope{Names: []string{word}}).Choose(chosen); len(found) == 0 { // only a selector can cause an error
+		if found, _ := (MachineScope{Names: []string{word}}).Match(chosen); len(found) == 0 { // only a selector can cause an error
 			return nil, nil, errNoMachine(word)
 		}
 	}

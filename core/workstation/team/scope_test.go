@@ -22,14 +22,14 @@ func TestScopeChoosesMachines(t *testing.T) { // R46
 		if err != nil {
 			t.Fatal(err)
 		}
-		_, chosen, err := scope.Limit([]wire.Signer{job}, machines)
-		if got := strings.ReplaceAll(machineLabels(chosen), ",", ""); got != want || (err != nil) != (want == "") {
+		_, chosen, err := scope.RestrictKeys([]wire.Signer{job}, machines)
+		if got := strings.ReplaceAll(joinMachineNames(chosen), ",", ""); got != want || (err != nil) != (want == "") {
 			t.Errorf("--on %s: got %q and %v", on, got, err)
 		}
 	}
 
 	for _, key := range []wire.Signer{{}, limitedTo(wire.SignerLimits{ViewOnly: true}).Signer} {
-		if _, _, err := (Scope{Selector: "site=moor"}).Limit([]wire.Signer{key}, machines); err == nil {
+		if _, _, err := (MachineScope{Selector: "site=moor"}).RestrictKeys([]wire.Signer{key}, machines); err == nil {
 			t.Errorf("--on is accepted for %+v", key)
 		}
 	}

@@ -21,23 +21,23 @@ type SigningKey interface {
 	Close()
 }
 
-// Session holds what the functions in this package need from the running command: the plane, local state, the user's
+// Deps holds what the functions in this package need from the running command: the plane, local state, the user's
 // signing key and a Printer.
-type Session struct {
+type Deps struct {
 	Printer
 	Quiet bool // only warnings are printed
-	// ToDo, if set, receives the follow-up tasks that a new member list leaves for the user, so that the command can
+	// FollowUps, if set, receives the follow-up tasks that a new member list leaves for the user, so that the command can
 	// print them together. Setting it also shortens messages that list many machines.
-	ToDo  Printer
-	Dirs  localstate.Dirs
-	Plane *localstate.Plane
-	Key   SigningKey
+	FollowUps Printer
+	Dirs      localstate.Dirs
+	Plane     *localstate.Plane
+	Key       SigningKey
 	// DepotClient returns the command's client for a built-in depot.
 	DepotClient func(depot.Location) *depot.Client
-	// Follow updates Plane's links and keys from a newly accepted view. Choose does the same, and also edits the user's
+	// ApplyView updates Plane's links and keys from a newly accepted view. UpdateChoice does the same, and also edits the user's
 	// stored settings for the team.
-	Follow func(*teamdir.View) error
-	Choose func(v *teamdir.View, change func(*localstate.TeamChoice)) error
+	ApplyView    func(*teamdir.View) error
+	UpdateChoice func(v *teamdir.View, change func(*localstate.TeamSettings)) error
 	// BeforeEdit, if not nil, is called at the start of Edit. It returns an error if this workstation must not sign
 	// anything, for example because it has missed a member list.
 	BeforeEdit func(context.Context) error
@@ -49,23 +49,23 @@ type Session struct {
 	NoKeyBackup bool
 }
 
-// toDo returns the printer for what the user must still do.
-func (s Session) toDo() Printer {
-	if s.ToDo != nil {
-		return s.ToDo
+// followUpPrinter returns the printer for what the user must still do.
+func (deps Deps) followUpPrinter() Printer {
+	if deps.FollowUps != nil {
+		return deps.FollowUps
 	}
-	return s.Printer
+	return deps.Printer
 }
 
-// noteToCommit prints a reminder to commit files, if the team shares its directory through git.
-func (s Session) noteToCommit(format string, args ...any) {
-	if !s.Quiet && !s.Plane.Team().Mode().InDepot() {
-		s.Notef(format, args...)
+// remindToCommit prints a reminder to commit files, if the team shares its directory through git.
+func (deps Deps) remindToCommit(format string, args ...any) {
+	if !deps.Quiet && !deps.Plane.Team().Mode().InDepot() {
+		deps.Notef(format, args...)
 	}
 }
 
-// WithGit returns text if the team shares its directory through git, and "" if it uses the depot.
-func WithGit(v *teamdir.View, text string) string {
+// TextIfGit returns text if the team shares its directory through git, and "" if it uses the depot.
+func TextIfGit(v *teamdir.View, text string) string {
 	if v.Mode().InDepot() {
 		return ""
 	}

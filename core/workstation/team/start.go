@@ -14,67 +14,67 @@ import (
 	"fleet.example/fleet/core/workstation/teamdir"
 )
 
-// Start creates a team in a directory, with the user as its administrator. It adds the machines and settings that this
+// Init creates a team in a directory, with the user as its administrator. It adds the machines and settings that this
 // workstation already knows.
-func Start(ctx context.Context, s Session, dir string) error {
-	if err := checkNewTeam(s, dir); err != nil {
+func Init(ctx context.Context, deps Deps, dir string) error {
+	if err := checkNewTeam(deps, dir); err != nil {
 		return err
 	}
-	pin, err := createList(ctx, s, dir)
+	pin, err := writeFirstList(ctx, deps, dir)
 	if err != nil {
 		return err
 	}
-	return finishStart(ctx, s, dir, string(pin))
+	return finishInit(ctx, deps, dir, string(pin))
 }
 
-// StartOrResume is like Start, but is safe to repeat: it finishes an interrupted Start, and accepts a team that is
+// InitOrResume is like Init, but is safe to repeat: it finishes an interrupted Init, and accepts a team that is
 // already complete.
-func StartOrResume(ctx context.Context, s Session, dir string) error {
-	choice, err := s.Plane.Membership().Choice()
+func InitOrResume(ctx context.Context, deps Deps, dir string) error {
+	choice, err := deps.Plane.Membership().Settings()
 	if err != nil {
 		return err
 	}
-	begun, err := teamdir.Read(dir, &teamdir.Accepted{View: teamdir.View{Anchor: s.Plane.Login().Key()}})
+	begun, err := teamdir.Read(dir, &teamdir.Accepted{View: teamdir.View{Anchor: deps.Plane.Login().KeyFingerprint()}})
 	isOwnAndEmpty := err == nil && begun.View.List.Number == 1 && begun.View.Settings == nil
 	wasInterrupted := choice.Dir == "" && isOwnAndEmpty
 	if choice.Dir != dir && !wasInterrupted {
-		return Start(ctx, s, dir)
+		return Init(ctx, deps, dir)
 	}
-	return finishStart(ctx, s, dir, s.Plane.Login().Key())
+	return finishInit(ctx, deps, dir, deps.Plane.Login().KeyFingerprint())
 }
 
-// finishStart selects the new team for this plane, and saves this workstation's machines and settings to its directory.
+// finishInit selects the new team for this plane, and saves this workstation's machines and settings to its directory.
 // See Accept for "pin".
-func finishStart(ctx context.Context, s Session, dir, pin string) error {
-	if err := Read(ctx, s.Dirs, dir, pin); err != nil {
+func finishInit(ctx context.Context, deps Deps, dir, pin string) error {
+	if err := Read(ctx, deps.Dirs, dir, pin); err != nil {
 		return err
 	}
 
-	v, err := s.Dirs.TeamAt(dir)
+	v, err := deps.Dirs.CachedTeamView(dir)
 	if err != nil {
 		return err
 	}
 
-	if s.NoKeyBackup {
-		if err := keepDeclined(s.Dirs, v.List.Team, true); err != nil {
+	if deps.NoKeyBackup {
+		if err := saveBackupDeclined(deps.Dirs, v.List.Team, true); err != nil {
 			return err
 		}
 	}
 
-	if err := s.Choose(v, func(choice *localstate.TeamChoice) { choice.Dir = dir }); err != nil {
+	if err := deps.UpdateChoice(v, func(choice *localstate.TeamSettings) { choice.Dir = dir }); err != nil {
 		return err
 	}
 
 	if v.Settings == nil && v.WantsDepot() {
-		if err := queueFirstFiles(ctx, s); err != nil {
+		if err := queueFirstFiles(ctx, deps); err != nil {
 			return err
 		}
 	}
 
-	if err := NoteEverything(s.Plane); err != nil {
+	if err := QueueAllLocalState(deps.Plane); err != nil {
 		return err
 	}
-	if err := Save(ctx, s); err != nil {
+	if err := Save(ctx, deps); err != nil {
 		return fault.Of(err).WithSteps(remedy.Fix("the team was created, but its directory is incomplete; to finish it, run", "team", "save"))
 	}
 
@@ -82,8 +82,8 @@ func finishStart(ctx context.Context, s Session, dir, pin string) error {
 }
 
 // queueFirstFiles queues the files that teamdir.Create wrote for upload to the depot.
-func queueFirstFiles(ctx context.Context, s Session) error {
-	editor, err := OpenEditor(ctx, s)
+func queueFirstFiles(ctx context.Context, deps Deps) error {
+	editor, err := OpenEditor(ctx, deps)
 	if err != nil {
 		return err
 	}
@@ -91,23 +91,23 @@ func queueFirstFiles(ctx context.Context, s Session) error {
 	return editor.outbox.AddAccepted(editor.Accepted)
 }
 
-func checkNewTeam(s Session, dir string) error {
-	if wire.CheckName(s.Plane.Login().Person()) != nil {
-		return fault.New(fault.NeedPerson, wire.CodeLoginRequired, "only a logged-in user can create a team").WithSteps(remedy.Fix("", "login", s.Plane.URL()))
+func checkNewTeam(deps Deps, dir string) error {
+	if wire.CheckName(deps.Plane.Login().Person()) != nil {
+		return fault.New(fault.NeedPerson, wire.CodeLoginRequired, "only a logged-in user can create a team").WithSteps(remedy.Fix("", "login", deps.Plane.URL()))
 	}
 	if _, err := teamdir.Identify(dir, ""); !errors.Is(err, teamdir.ErrNoTeam) {
-		if IsOfOtherPlane(s.Dirs, s.Plane, dir) {
+		if BelongsToOtherPlane(deps.Dirs, deps.Plane, dir) {
 			return fault.New(fault.Refused, "exists", "%s already contains a team for another plane", dir).
-				WithSteps(remedy.Fix("each plane needs its own directory", "team", "init", s.Plane.TeamDirBeside(dir), "--plane", s.Plane.URL()))
+				WithSteps(remedy.Fix("each plane needs its own directory", "team", "init", deps.Plane.AlternateTeamDir(dir), "--plane", deps.Plane.URL()))
 		}
 		return fault.New(fault.Refused, "exists", "%s already contains a team", dir).WithSteps(remedy.Fix("to join it, run", "team", "use", dir))
 	}
-	return CheckOneTeam(s.Dirs, s.Plane, dir, "")
+	return CheckOneTeam(deps.Dirs, deps.Plane, dir, "")
 }
 
-// createList writes the team's first member list, and returns its pin.
-func createList(ctx context.Context, s Session, dir string) (teamlist.Digest, error) {
-	key := s.Key
+// writeFirstList writes the team's first member list, and returns its pin.
+func writeFirstList(ctx context.Context, deps Deps, dir string) (teamlist.Digest, error) {
+	key := deps.Key
 	defer key.Close()
 
 	public, err := key.PublicKey()
@@ -116,18 +116,18 @@ func createList(ctx context.Context, s Session, dir string) (teamlist.Digest, er
 	}
 
 	signer := signerfile.FullSigner(public)
-	admin := teamlist.Member{Name: s.Plane.Login().Person(), Admin: true, Keys: []string{teamdir.KeyLine(signer, s.Plane.Login().Person())}}
-	computer, err := s.Dirs.DepotKey()
+	admin := teamlist.Member{Name: deps.Plane.Login().Person(), Admin: true, Keys: []string{teamdir.KeyLine(signer, deps.Plane.Login().Person())}}
+	computer, err := deps.Dirs.DepotKey()
 	if err != nil {
 		return "", err
 	}
 
-	chosen, err := s.Dirs.Depot()
+	chosen, err := deps.Dirs.Depot()
 	if err != nil {
 		return "", err
 	}
 
-	pin, err := teamdir.Create(dir, admin, computer.PublicKey(), carrierFor(ctx, s, chosen), key)
+	pin, err := teamdir.Create(dir, admin, computer.PublicKey(), carrierFor(ctx, deps, chosen), key)
 	if err != nil {
 		return "", fmt.Errorf("cannot create the team's directory: %w", err)
 	}
@@ -135,9 +135,9 @@ func createList(ctx context.Context, s Session, dir string) (teamlist.Digest, er
 	return pin, nil
 }
 
-// IsOfOtherPlane reports whether this workstation uses the team in "dir" with a plane other than p.
-func IsOfOtherPlane(dirs localstate.Dirs, p *localstate.Plane, dir string) bool {
-	own, ownErr := p.Membership().Choice()
+// BelongsToOtherPlane reports whether this workstation uses the team in "dir" with a plane other than p.
+func BelongsToOtherPlane(dirs localstate.Dirs, p *localstate.Plane, dir string) bool {
+	own, ownErr := p.Membership().Settings()
 	users, usersErr := dirs.PlanesOfTeam(dir, nil)
 	return ownErr == nil && usersErr == nil && own.Dir != dir && len(users) > 0
 }

@@ -18,8 +18,8 @@ import (
 //
 // It first prints the members and entries that the administrator is about to sign, and stops if "agree" returns an
 // error. If the team is already upgraded, it only finishes any interrupted cleanup.
-func Upgrade(ctx context.Context, s Session, agree func() error) error {
-	editor, err := Edit(ctx, s)
+func Upgrade(ctx context.Context, deps Deps, agree func() error) error {
+	editor, err := Edit(ctx, deps)
 	if err != nil {
 		return err
 	}
@@ -33,16 +33,16 @@ func Upgrade(ctx context.Context, s Session, agree func() error) error {
 	if v.Settings == nil {
 		return fault.New(fault.Refused, "team_invalid", "the team's directory does not specify a plane").WithSteps(remedy.Fix("", "team", "save", "--all"))
 	}
-	if s.PrefersGit && v.Mode().InDepot() {
+	if deps.PrefersGit && v.Mode().InDepot() {
 		return fault.New(fault.Refused, wire.CodeConflict, "the team's directory is already stored in the depot, and --git cannot undo that")
 	}
 
-	carrier := carrierFor(ctx, s, (*depot.Location)(v.Settings.Depot))
+	carrier := carrierFor(ctx, deps, (*depot.Location)(v.Settings.Depot))
 	movesToDepot := carrier == teamlist.CarrierDepot && !v.Mode().InDepot()
 	if movesToDepot || !v.Mode().IsUpgraded() {
-		showTakenOver(s, editor.Accepted)
+		printAdopted(deps, editor.Accepted)
 		if carrier == teamlist.CarrierDepot {
-			s.Notef("After the upgrade, the directory is stored in the depot, and the team no longer needs git.")
+			deps.Notef("After the upgrade, the directory is stored in the depot, and the team no longer needs git.")
 		}
 		if err := agree(); err != nil {
 			return err
@@ -52,15 +52,15 @@ func Upgrade(ctx context.Context, s Session, agree func() error) error {
 		}
 	}
 
-	err = errors.Join(teamdir.RemoveUnchained(v.Dir), teamdir.Fence(v.Dir))
-	return editor.finishWrite(ctx, err)
+	err = errors.Join(teamdir.RemoveUnchained(v.Dir), teamdir.FenceOffOldVersions(v.Dir))
+	return editor.rereadAfterWrite(ctx, err)
 }
 
 // upgradeTo writes the member list that upgrades the team. It queues the existing files for upload first, so that an
 // interruption cannot leave an upgraded team with files that never reach the depot.
 func (t *Editor) upgradeTo(carrier teamlist.Carrier) error {
 	if carrier == teamlist.CarrierDepot {
-		t.Writing = t.outbox.Add
+		t.BeforeWrite = t.outbox.Add
 	}
 	if carrier == teamlist.CarrierDepot && t.Accepted.View.Mode().HasChain() {
 		if err := t.outbox.AddAccepted(t.Accepted); err != nil {
@@ -70,7 +70,7 @@ func (t *Editor) upgradeTo(carrier teamlist.Carrier) error {
 	return t.Writer.Upgrade(carrier)
 }
 
-func showTakenOver(s Printer, a *teamdir.Accepted) {
+func printAdopted(s Printer, a *teamdir.Accepted) {
 	v := &a.View
 	s.Notef("The upgrade adopts member list %d, and you vouch for all of the following:", v.List.Number)
 	for _, key := range v.List.Keys() {
@@ -90,12 +90,12 @@ func showTakenOver(s Printer, a *teamdir.Accepted) {
 		s.Notef("  the depot %s (%s)", depot.URL, cmp.Or(depot.Bucket, depot.Pin))
 	}
 
-	for _, m := range a.Live() {
+	for _, m := range a.LiveMachines() {
 		route := "no link"
 		if m.Link != nil {
 			route = m.Link.Account + "@" + m.Link.Host
 		}
-		s.Notef("  the machine %s (%s), signed by %s", m.Label(), route, v.SignerName(a.Machines[m.ID].Signer))
+		s.Notef("  the machine %s (%s), signed by %s", m.DisplayName(), route, v.SignerName(a.Machines[m.ID].Signer))
 	}
 
 	for _, problem := range v.Problems {

@@ -16,9 +16,9 @@ import (
 const (
 	// ArrivalsLifetime is how long Arrivals keeps the record of a file after the file was replaced or dropped.
 	ArrivalsLifetime = 90 * 24 * time.Hour
-	// maxReplaced limits the total size, in bytes, of the replaced files that Arrivals keeps. At the limit it keeps the
+	// maxReplacedBytes limits the total size, in bytes, of the replaced files that Arrivals keeps. At the limit it keeps the
 	// oldest ones, so that an attacker cannot push out the files from before a theft by writing many new ones.
-	maxReplaced = 64 << 20
+	maxReplacedBytes = 64 << 20
 )
 
 // Arrivals records when this workstation accepted each file of the team's directory.
@@ -84,7 +84,7 @@ func (r *Arrivals) prune(now time.Time) {
 		case now.Sub(known.Until) > ArrivalsLifetime:
 			delete(r.Files, digest)
 			r.Since = slices.MaxFunc([]time.Time{r.Since, known.Until}, time.Time.Compare)
-		case total+len(known.File) > maxReplaced:
+		case total+len(known.File) > maxReplacedBytes:
 			known.File = nil
 			r.Files[digest] = known
 		default:
@@ -93,15 +93,15 @@ func (r *Arrivals) prune(now time.Time) {
 	}
 }
 
-// isAfter reports whether a file arrived after t. A file with no record counts as having arrived after t.
-func (r *Arrivals) isAfter(digest teamlist.Digest, t time.Time) bool {
+// arrivedAfter reports whether a file arrived after t. A file with no record counts as having arrived after t.
+func (r *Arrivals) arrivedAfter(digest teamlist.Digest, t time.Time) bool {
 	known, has := r.Files[digest]
 	return !has || known.At.After(t)
 }
 
-// inForceAt returns the files that were in effect at t, by name. If neither the record nor the accepted state still
+// filesInForceAt returns the files that were in effect at t, by name. If neither the record nor the accepted state still
 // holds a file's content, it reads the file from the team's directory.
-func (r *Arrivals) inForceAt(a *Accepted, t time.Time) (map[string]teamlist.File, error) {
+func (r *Arrivals) filesInForceAt(a *Accepted, t time.Time) (map[string]teamlist.File, error) {
 	if t.Before(r.Since) {
 		return nil, fmt.Errorf("this workstation's history of the team's files only goes back to %s", printable.Time(r.Since.Add(time.Second)))
 	}
@@ -122,7 +122,7 @@ func (r *Arrivals) inForceAt(a *Accepted, t time.Time) (map[string]teamlist.File
 			f = current[digest]
 		}
 		if f == nil {
-			f, _ = readFile(a.View.Dir, known.Name, maxChange) // a read error fails the digest check below
+			f, _ = readFile(a.View.Dir, known.Name, maxChangeBytes) // a read error fails the digest check below
 		}
 		if f.Digest() != digest {
 			return nil, fmt.Errorf("%s was in effect at that time, but is missing", known.Name)
@@ -134,9 +134,9 @@ func (r *Arrivals) inForceAt(a *Accepted, t time.Time) (map[string]teamlist.File
 	return files, nil
 }
 
-// withFiles builds the state that a workstation would have if it had accepted exactly these files. Pass the result to
+// stateFromFiles builds the state that a workstation would have if it had accepted exactly these files. Pass the result to
 // Read as "previous".
-func withFiles(v View, files map[string]teamlist.File) *Accepted {
+func stateFromFiles(v View, files map[string]teamlist.File) *Accepted {
 	chain := &AcceptedChain{Files: files, Changes: map[string]acceptedChange{}}
 	for name, f := range files {
 		if sub := filepath.Dir(name); sub == ListsDir || sub == PeopleDir {
@@ -151,10 +151,10 @@ func withFiles(v View, files map[string]teamlist.File) *Accepted {
 
 // StateAt returns the machines and settings as they were at t. "a" is the current state.
 func (r *Arrivals) StateAt(a *Accepted, t time.Time) (*Accepted, error) {
-	files, err := r.inForceAt(a, t)
+	files, err := r.filesInForceAt(a, t)
 	if err != nil {
 		return nil, err
 	}
 	const noCheckout = os.DevNull
-	return Read(noCheckout, withFiles(View{Chain: &ChainView{Pin: a.View.Chain.Identity}}, files))
+	return Read(noCheckout, stateFromFiles(View{Chain: &ChainView{Pin: a.View.Chain.Identity}}, files))
 }

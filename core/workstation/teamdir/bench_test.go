@@ -12,12 +12,12 @@ func BenchmarkReadAfterPull(b *testing.B) {
 	w := dana.writer()
 	for i := range 1000 {
 		letters := strings.Map(func(digit rune) rune { return digit - '0' + 'a' }, fmt.Sprintf("%025d", i))
-		_, err := w.Change(w.Accepted.settings(), []Machine{machine("m_"+letters+"a", "host.example")})
+		_, err := w.WriteChanges(w.Accepted.settings(), []Machine{machine("m_"+letters+"a", "host.example")})
 		must(b, err)
 	}
 
 	pin := string(dana.read().Chain.Pin)
-	for name, previous := range map[string]*Accepted{"new computer": Unconfirmed(pin), "known computer": dana.accepted} {
+	for name, previous := range map[string]*Accepted{"new computer": InitialState(pin), "known computer": dana.accepted} {
 		b.Run(name, func(b *testing.B) {
 			for b.Loop() {
 				got, err := Read(dana.dir, previous)

@@ -29,38 +29,38 @@ type AcceptedChain struct {
 
 	// The remaining fields are not stored. Read computes them.
 
-	// Given holds the member lists that this workstation sends to machines and the depot (see givenList). It is nil if
+	// ListsToSend holds the member lists that this workstation sends to machines and the depot (see chooseListToSend). It is nil if
 	// ChainView.Withheld is true.
-	Given *teamlist.InForce `json:"-"`
+	ListsToSend *teamlist.InForce `json:"-"`
 	// Images holds the team's disk images, including retired ones.
 	Images map[machinekey.Public]Image `json:"-"`
 
-	chain   *teamlist.Chain
-	inForce *teamlist.InForce
-	parts   map[part]acceptedChange
+	chain        *teamlist.Chain
+	inForce      *teamlist.InForce
+	changeByPart map[partID]acceptedChange
 }
 
-// named is a list of files with their names.
-type named struct {
+// namedFiles is a list of files with their names.
+type namedFiles struct {
 	names []string
 	files []teamlist.File
 }
 
-func (n *named) add(name string, f teamlist.File) {
+func (n *namedFiles) add(name string, f teamlist.File) {
 	n.names = append(n.names, name)
 	n.files = append(n.files, f)
 }
 
-// readAll reads the files in a subdirectory whose names pass "wanted". It returns those that have a valid signature and
+// readSignedFiles reads the files in a subdirectory whose names pass "wanted". It returns those that have a valid signature and
 // fit the memory budget, and reports the others as problems. It skips duplicates silently.
-func (r *reader) readAll(sub string, wanted func(name string) bool, budget *budget) (all named) {
-	for _, f := range r.acceptedBefore(sub).files {
+func (r *dirReader) readSignedFiles(sub string, wanted func(name string) bool, budget *budget) (all namedFiles) {
+	for _, f := range r.previouslyAccepted(sub).files {
 		budget.accepted[f.Digest()] = f
 	}
 
-	found, err := names(r.dir, sub)
+	found, err := listFileNames(r.dir, sub)
 	if err != nil {
-		r.refuse(sub, err)
+		r.reportProblem(sub, err)
 	}
 
 	for _, name := range found {
@@ -75,12 +75,12 @@ func (r *reader) readAll(sub string, wanted func(name string) bool, budget *budg
 			signer, err = f.Signer()
 		}
 		if err == nil {
-			err = budget.take(f, signer)
+			err = budget.charge(f, signer)
 		}
 		if err == nil {
 			all.add(name, f)
-		} else if err != errCopy {
-			r.refuse(name, err)
+		} else if err != errDuplicate {
+			r.reportProblem(name, err)
 		}
 	}
 
@@ -89,8 +89,8 @@ func (r *reader) readAll(sub string, wanted func(name string) bool, budget *budg
 
 func isListName(name string) bool { return strings.Contains(name, "-") }
 
-// acceptedBefore returns the files of a subdirectory that the workstation has accepted before.
-func (r *reader) acceptedBefore(sub string) (all named) {
+// previouslyAccepted returns the files of a subdirectory that the workstation has accepted before.
+func (r *dirReader) previouslyAccepted(sub string) (all namedFiles) {
 	if was := r.previous.Chain; was != nil {
 		for _, name := range slices.Sorted(maps.Keys(was.Files)) {
 			if filepath.Dir(name) == sub {
@@ -101,9 +101,9 @@ func (r *reader) acceptedBefore(sub string) (all named) {
 	return all
 }
 
-// keep records that a file is in effect. If the directory no longer contains the file, that is, its digest is not in
-// "present", keep also marks it as lost so that Writer.Restore can write it back.
-func (r *reader) keep(name string, f teamlist.File, present map[teamlist.Digest]bool) {
+// markAccepted records that a file is in effect. If the directory no longer contains the file, that is, its digest is not in
+// "present", markAccepted also marks it as lost so that Writer.RestoreMissing can write it back.
+func (r *dirReader) markAccepted(name string, f teamlist.File, present map[teamlist.Digest]bool) {
 	r.next.Chain.Files[name] = f
 	if !present[f.Digest()] {
 		r.next.Lost[name] = true
@@ -144,28 +144,28 @@ func chainOf(identity teamlist.Digest, lists []teamlist.File) (*teamlist.Chain, 
 	return nil, nil
 }
 
-// chainStart returns the member list that this workstation already trusts, from which it verifies later lists. That is
+// trustedStartList returns the member list that this workstation already trusts, from which it verifies later lists. That is
 // the list it accepted last, the list that the user pinned, or the first list of an upgraded team. It returns nil if
 // there is none.
-func (r *reader) chainStart(lists []teamlist.File) *teamlist.SignedList {
+func (r *dirReader) trustedStartList(lists []teamlist.File) *teamlist.SignedList {
 	was := &r.previous.View
 	switch {
 	case was.Mode().HasChain():
-		return pinnedList(r.acceptedBefore(ListsDir).files, string(was.Chain.Pin))
+		return pinnedList(r.previouslyAccepted(ListsDir).files, string(was.Chain.Pin))
 	case was.ListDigest == "" || teamlist.Digest(was.Anchor).Valid():
 		return pinnedList(lists, was.Anchor)
 	}
-	return r.upgradeOf(lists)
+	return r.findUpgradeList(lists)
 }
 
-// ErrOtherSide means that the member list has forked, and the user's pin is on a different branch from the list that
+// ErrOtherBranch means that the member list has forked, and the user's pin is on a different branch from the list that
 // this workstation accepted.
-var ErrOtherSide = errors.New("the pin is on a different branch of the forked member list")
+var ErrOtherBranch = errors.New("the pin is on a different branch of the forked member list")
 
 // readChain reads a directory whose lists form a chain.
-func (r *reader) readChain(start *teamlist.SignedList, lists named) error {
+func (r *dirReader) readChain(start *teamlist.SignedList, lists namedFiles) error {
 	v := &r.next.View
-	chain, _ := chainOf(start.TeamDigest(), r.acceptedBefore(ListsDir).files)
+	chain, _ := chainOf(start.TeamDigest(), r.previouslyAccepted(ListsDir).files)
 	if chain == nil {
 		chain, _ = chainOf(start.TeamDigest(), lists.files)
 	}
@@ -175,7 +175,7 @@ func (r *reader) readChain(start *teamlist.SignedList, lists named) error {
 
 	for i, err := range chain.Add(lists.files) {
 		if err != nil {
-			r.refuse(lists.names[i], err)
+			r.reportProblem(lists.names[i], err)
 		}
 	}
 
@@ -186,7 +186,7 @@ func (r *reader) readChain(start *teamlist.SignedList, lists named) error {
 		case chain.Follows(pin, start.Digest):
 			start = chain.List(pin)
 		case !chain.Follows(start.Digest, pin):
-			return ErrOtherSide
+			return ErrOtherBranch
 		}
 	}
 
@@ -198,11 +198,11 @@ func (r *reader) readChain(start *teamlist.SignedList, lists named) error {
 	v.Behind = checkout == nil || checkout.List(head.Digest) == nil
 	switch {
 	case checkout == nil:
-		r.refuse(ListsDir, errors.New("it is missing; if you moved the directory, run fleet team use with its new path"))
+		r.reportProblem(ListsDir, errors.New("it is missing; if you moved the directory, run fleet team use with its new path"))
 	case v.Behind:
-		r.refuse(ListsDir, fmt.Errorf("it is missing member list %d, which this workstation has already accepted", head.Number))
+		r.reportProblem(ListsDir, fmt.Errorf("it is missing member list %d, which this workstation has already accepted", head.Number))
 	case len(v.Chain.Sides) > 0:
-		r.refuse(ListsDir, errors.New(forkProblem))
+		r.reportProblem(ListsDir, errors.New(forkProblem))
 	}
 
 	present := map[teamlist.Digest]bool{}
@@ -211,23 +211,23 @@ func (r *reader) readChain(start *teamlist.SignedList, lists named) error {
 	}
 
 	for _, s := range chain.Between("", head.Digest) {
-		r.keep(chainListFile(s), s.File, present)
+		r.markAccepted(chainListFile(s), s.File, present)
 	}
 
 	additions := r.readAdditions(head)
 	v.noteMutualRemovals(chain, head)
-	if given := givenList(chain, checkout, head); given != nil {
-		r.next.Chain.Given, _ = chain.InForceAt(given, additions)
+	if given := chooseListToSend(chain, checkout, head); given != nil {
+		r.next.Chain.ListsToSend, _ = chain.InForceAt(given, additions)
 	}
 
-	v.Chain.Withheld = r.next.Chain.Given == nil
+	v.Chain.Withheld = r.next.Chain.ListsToSend == nil
 	r.readChanges()
 	if lost := len(r.next.Lost); lost > 0 && !v.Behind {
-		r.refuse(slices.Min(slices.Collect(maps.Keys(r.next.Lost))),
+		r.reportProblem(slices.Min(slices.Collect(maps.Keys(r.next.Lost))),
 			fmt.Errorf("it is missing, although this workstation accepted it earlier (%d missing in total)", lost))
 	}
 
-	r.findUnsealed()
+	r.findComputersWithoutKey()
 	return nil
 }
 
@@ -250,18 +250,18 @@ func (v *View) setList(head *teamlist.SignedList, chain *teamlist.Chain) {
 	v.Chain = &ChainView{Identity: head.TeamDigest(), Pin: head.Digest, Key: head.Key, Carrier: head.Carrier}
 	for _, s := range chain.Heads() {
 		if s.Digest != head.Digest {
-			v.Chain.Sides = append(v.Chain.Sides, Side{Pin: s.Digest, Number: s.Number, Signer: s.Signer})
+			v.Chain.Sides = append(v.Chain.Sides, Branch{Pin: s.Digest, Number: s.Number, Signer: s.Signer})
 		}
 	}
 }
 
-// givenList chooses the member list that this workstation sends to machines. "head" is the list that it has accepted,
+// chooseListToSend chooses the member list that this workstation sends to machines. "head" is the list that it has accepted,
 // and "checkout" holds the lists that are in the directory now.
 //
 // Normally the answer is head. But the directory may have lost head, or contain a fork, and machines must not get a
-// right that the directory does not grant (invariant 4). givenList then returns a list that is safe either way, or nil
+// right that the directory does not grant (invariant 4). chooseListToSend then returns a list that is safe either way, or nil
 // if there is none.
-func givenList(chain, checkout *teamlist.Chain, head *teamlist.SignedList) *teamlist.SignedList {
+func chooseListToSend(chain, checkout *teamlist.Chain, head *teamlist.SignedList) *teamlist.SignedList {
 	if checkout == nil {
 		return nil
 	}
@@ -278,7 +278,7 @@ func givenList(chain, checkout *teamlist.Chain, head *teamlist.SignedList) *team
 		return nil
 	}
 
-	sides = withoutVoid(chain, head, sides)
+	sides = dropRevokedBranches(chain, head, sides)
 	switch {
 	case !slices.ContainsFunc(sides, func(s *teamlist.SignedList) bool { return s.Digest == head.Digest }):
 		return nil // head is not the tip of any branch
@@ -293,16 +293,16 @@ func givenList(chain, checkout *teamlist.Chain, head *teamlist.SignedList) *team
 	return head
 }
 
-// withoutVoid drops the branches of a fork that were written by keys that "head" has removed, or by administrators whom
+// dropRevokedBranches drops the branches of a fork that were written by keys that "head" has removed, or by administrators whom
 // those keys appointed.
-func withoutVoid(chain *teamlist.Chain, head *teamlist.SignedList, sides []*teamlist.SignedList) []*teamlist.SignedList {
+func dropRevokedBranches(chain *teamlist.Chain, head *teamlist.SignedList, sides []*teamlist.SignedList) []*teamlist.SignedList {
 	return slices.DeleteFunc(slices.Clone(sides), func(s *teamlist.SignedList) bool { return chain.IsVoidSide(head, s) })
 }
 
 // readAdditions reads the keys and workstations that members added for themselves, and fills in View.People. It returns
 // the addition files that it found in the directory.
-func (r *reader) readAdditions(head *teamlist.SignedList) []teamlist.File {
-	found := r.readAll(PeopleDir, func(string) bool { return true }, newBudget(additionsBudget, &head.Roster, hasFullKey(&head.Roster)))
+func (r *dirReader) readAdditions(head *teamlist.SignedList) []teamlist.File {
+	found := r.readSignedFiles(PeopleDir, func(string) bool { return true }, newBudget(additionsBudget, &head.Roster, hasFullKey(&head.Roster)))
 	chain := r.next.Chain.chain
 	inCheckout, failures := chain.InForceAt(head, found.files)
 
@@ -310,15 +310,15 @@ func (r *reader) readAdditions(head *teamlist.SignedList) []teamlist.File {
 	for i, err := range failures {
 		present[found.files[i].Digest()] = present[found.files[i].Digest()] || err == nil
 		if err != nil && !errors.Is(err, teamlist.ErrAdditionRevoked) {
-			r.refuse(found.names[i], err)
+			r.reportProblem(found.names[i], err)
 		}
 	}
 
-	inForce, _ := chain.InForceAt(head, slices.Concat(found.files, r.acceptedBefore(PeopleDir).files))
+	inForce, _ := chain.InForceAt(head, slices.Concat(found.files, r.previouslyAccepted(PeopleDir).files))
 	r.next.Chain.inForce = inForce
 	for _, a := range inForce.Added {
 		if signer, _ := teamlist.FindKey(inForce.Keys, a.Signer); a.File != nil {
-			r.keep(additionFile(signer.Comment, a.File), a.File, present)
+			r.markAccepted(additionFile(signer.Comment, a.File), a.File, present)
 		}
 	}
 
@@ -364,8 +364,8 @@ func peopleOf(inForce, inCheckout *teamlist.InForce) (people []Person) {
 
 // identifyChain describes the member list that the pin identifies. If the pin matches none, it describes the latest
 // list of the first team that it finds in the directory.
-func identifyChain(dir, pin string) (Origin, bool) {
-	r := &reader{dir: dir, previous: &Accepted{}, next: &Accepted{}}
+func identifyChain(dir, pin string) (ClaimedTeam, bool) {
+	r := &dirReader{dir: dir, previous: &Accepted{}, next: &Accepted{}}
 	lists := r.readChainLists(&View{Anchor: pin}).files
 	s := pinnedList(lists, pin)
 	for i := 0; s == nil && i < len(lists); i++ {
@@ -375,9 +375,9 @@ func identifyChain(dir, pin string) (Origin, bool) {
 	}
 
 	if s == nil {
-		return Origin{}, false
+		return ClaimedTeam{}, false
 	}
 
 	signer, _ := teamlist.FindKey(s.Keys(), s.Signer)
-	return Origin{Team: s.Team, Admin: signer.Comment, Fingerprint: s.Signer, Pin: s.Digest}, true
+	return ClaimedTeam{Team: s.Team, Admin: signer.Comment, Fingerprint: s.Signer, Pin: s.Digest}, true
 }

@@ -39,7 +39,7 @@ func TestIndependentChangesOfOneMachineMerge(t *testing.T) {
 func TestOneSignatureCoversManyEntries(t *testing.T) {
 	dana, _, _ := newTeam(t)
 	dana.touches = 0
-	n, err := dana.writer().Change(Settings{Plane: "https://new.example"}, []Machine{machine(web, "a.example"), machine(db, "b.example")})
+	n, err := dana.writer().WriteChanges(Settings{Plane: "https://new.example"}, []Machine{machine(web, "a.example"), machine(db, "b.example")})
 	dana.wantProblem("")
 	if n != 3 || err != nil || dana.touches != 1 || dana.accepted.Machines[db].Value.Link.Host != "b.example" {
 		t.Errorf("%d entries with %d signatures: %v", n, dana.touches, err)
@@ -48,7 +48,7 @@ func TestOneSignatureCoversManyEntries(t *testing.T) {
 
 func TestMemberChangesNeitherPlaneNorDepot(t *testing.T) { // R46
 	dana, _, mo := newTeam(t)
-	_, err := mo.writer().Change(Settings{Plane: "https://evil.example"}, []Machine{machine(db, "db.example")})
+	_, err := mo.writer().WriteChanges(Settings{Plane: "https://evil.example"}, []Machine{machine(db, "db.example")})
 	must(t, err)
 	dana.pull(mo)
 	dana.wantProblem("only an administrator")
@@ -85,7 +85,7 @@ func TestPusherChangesNothingInChain(t *testing.T) { // R46
 			c.clone("stranger").pushTo(c, func(s *computer) { s.edit(web, func(m *Machine) { m.Link.Host = "evil.example" }) })
 		}, "is not authorized to sign"},
 		"adds a key": {func(c *computer) {
-			c.clone("stranger").pushTo(c, func(s *computer) { must(s.t, s.writer().Add("mo", KindKey, s.line())) })
+			c.clone("stranger").pushTo(c, func(s *computer) { must(s.t, s.writer().AddKey("mo", KindKey, s.line())) })
 		}, "is not allowed to add keys"},
 		"adds another team with the same people": {func(c *computer) {
 			other, _, _ := newTeam(c.t)
@@ -108,7 +108,7 @@ func TestPusherChangesNothingInChain(t *testing.T) { // R46
 				t.Errorf("the computer has accepted a change: %+v", after.View)
 			}
 
-			_, err := dana.writer().Restore()
+			_, err := dana.writer().RestoreMissing()
 			must(t, err)
 			if got := dana.clone("new").accepted.Machines; !reflect.DeepEqual(before.Machines, got) {
 				t.Errorf("after a restore, a new computer has %+v", got)
@@ -122,7 +122,7 @@ func TestDeepKeyCostsLittleMemory(t *testing.T) {
 	dana, _, mo := newTeam(t)
 	released := newFixture(t)
 	for _, signer := range []person{newPerson(t, "stranger"), mo.person} {
-		f, err := teamlist.Sign(deep, ownKey{signer})
+		f, err := teamlist.Sign(deep, memoryKey{signer})
 		must(t, err)
 		for _, name := range []string{personFile("mo"), machineFile(db), listFile(3), listFile(3) + "-x"} {
 			must(t, errors.Join(writeFile(dana.dir, name, f), writeFile(released.dir, name, f)))
@@ -247,11 +247,11 @@ func TestFormerAdministratorCannotJoinSides(t *testing.T) { // R46
 	}
 
 	ada.accepted.View.Anchor = string(pin)
-	if _, err := Read(ada.dir, ada.accepted); !errors.Is(err, ErrOtherSide) {
+	if _, err := Read(ada.dir, ada.accepted); !errors.Is(err, ErrOtherBranch) {
 		t.Errorf("with the pin of the other side: %v", err)
 	}
 
-	if _, err := Read(ada.snapshot(), Unconfirmed("sha256:"+strings.Repeat("0", 64))); !errors.Is(err, ErrNotConfirmed) {
+	if _, err := Read(ada.snapshot(), InitialState("sha256:"+strings.Repeat("0", 64))); !errors.Is(err, ErrNotConfirmed) {
 		t.Errorf("with an unknown pin: %v", err)
 	}
 }
@@ -291,7 +291,7 @@ func TestCheckoutWithoutAcceptedListGivesNoRightThatItLacks(t *testing.T) { // R
 	t.Run("rejected addition", func(t *testing.T) {
 		dana, _, mo := newTeam(t)
 		main := dana.snapshot()
-		must(t, mo.writer().Add("mo", KindKey, eve.line()))
+		must(t, mo.writer().AddKey("mo", KindKey, eve.line()))
 		dana.pull(mo)
 		dana.checkOut(main)
 		if _, given := dana.gives(eve); given {
@@ -325,17 +325,17 @@ func TestTeamKeyReachesOnlyFullMembers(t *testing.T) { // R46
 	job := newPerson(t, "job")
 	dana.editList(true, func(r *teamlist.Roster) { adding(job, false)(r); limiting(job, "deploy")(r) })
 	ci := dana.clone("job")
-	must(t, ci.writer().Add("job", KindComputer, ci.own.PublicKey()))
+	must(t, ci.writer().AddKey("job", KindComputer, ci.own.PublicKey()))
 	dana.pull(ci)
 	dana.editList(true, removing(mo.person))
 
 	laptop := dana.clone("ada")
-	must(t, laptop.writer().Add("ada", KindComputer, laptop.own.PublicKey()))
+	must(t, laptop.writer().AddKey("ada", KindComputer, laptop.own.PublicKey()))
 	if v := ada.pull(laptop); !slices.Equal(v.Chain.Unsealed, []string{laptop.own.PublicKey()}) {
 		t.Errorf("want the new laptop, got %v", v.Chain.Unsealed)
 	}
 
-	_, err := ada.writer().Seal(false)
+	_, err := ada.writer().ShareTeamKeys(false)
 	must(t, err)
 	for c, want := range map[*computer]int{dana: 2, laptop: 2, mo: 1, ci: 0} {
 		c.pull(ada)
@@ -350,9 +350,9 @@ func TestUpgradeKeepsEntriesAndOrigins(t *testing.T) {
 	dana := newComputer(t, "dana")
 	mo := newComputer(t, "mo")
 	laptop := newPerson(t, "laptop")
-	must(t, f.as(f.mo).Add("mo", KindKey, laptop.line()))
+	must(t, f.as(f.mo).AddKey("mo", KindKey, laptop.line()))
 	f.read()
-	must(t, f.as(laptop).Add("mo", KindComputer, mo.own.PublicKey()))
+	must(t, f.as(laptop).AddKey("mo", KindComputer, mo.own.PublicKey()))
 	f.read()
 	dana.dir = f.dir
 	dana.accepted = f.accepted
@@ -388,7 +388,7 @@ func TestUpgradeFromOlderListUndoesNoRemoval(t *testing.T) { // R46
 	must(t, os.RemoveAll(f.dir))
 	copyFiles(t, f.dir, stale.dir)
 	f.wantProblem("an upgrade that this workstation cannot verify")
-	if holder, _ := f.accepted.View.Holder(f.mo.fingerprint()); holder != nil {
+	if holder, _ := f.accepted.View.KeyHolder(f.mo.fingerprint()); holder != nil {
 		t.Error("the removed member is back")
 	}
 }
@@ -402,7 +402,7 @@ func TestLinkWithUnusualDirNeedsConfirmation(t *testing.T) { // R46
 		Manager:    "systemd",
 	}
 
-	if got := usual.Choices(); got != "" {
+	if got := usual.PartsToApprove(); got != "" {
 		t.Errorf("the usual link chooses %s", got)
 	}
 
@@ -415,7 +415,7 @@ func TestLinkWithUnusualDirNeedsConfirmation(t *testing.T) { // R46
 	} {
 		link := usual
 		change(&link)
-		if link.Choices() == "" {
+		if link.PartsToApprove() == "" {
 			t.Errorf("%+v needs no confirmation", link)
 		}
 	}
@@ -429,7 +429,7 @@ func FuzzReadChain(f *testing.F) {
 	}
 
 	f.Fuzz(func(t *testing.T, text []byte) {
-		signed, err := teamlist.Sign(text, ownKey{dana.Signer})
+		signed, err := teamlist.Sign(text, memoryKey{dana.Signer})
 		must(t, err)
 		dir := t.TempDir()
 		copyFiles(t, dir, dana.dir)

@@ -32,11 +32,11 @@ type computer struct {
 
 func (c *computer) Sign(message []byte, namespace string) ([]byte, error) {
 	c.touches++
-	return ownKey{c.Signer}.Sign(message, namespace)
+	return memoryKey{c.Signer}.Sign(message, namespace)
 }
 
 type keyOfComputer struct {
-	ownKey
+	memoryKey
 	c *computer
 }
 
@@ -70,9 +70,9 @@ func (c *computer) read() *View {
 
 func (c *computer) writer() Writer {
 	c.read()
-	w := Writer{Accepted: c.accepted, Key: keyOfComputer{ownKey{c.Signer}, c}, Computer: c.own.PublicKey(), TeamKeys: c.teamKeys}
+	w := Writer{Accepted: c.accepted, Key: keyOfComputer{memoryKey{c.Signer}, c}, ComputerKey: c.own.PublicKey(), TeamKeys: c.teamKeys}
 	if c.mirror != nil {
-		w.Writing = c.mirror.Outbox.Add
+		w.BeforeWrite = c.mirror.Outbox.Add
 	}
 	return w
 }
@@ -117,7 +117,7 @@ func (c *computer) snapshot() string {
 // clone returns the new computer of a person, with the pin of c's list.
 func (c *computer) clone(name string) *computer {
 	other := newComputer(c.t, name)
-	other.accepted = Unconfirmed(string(c.read().Chain.Pin))
+	other.accepted = InitialState(string(c.read().Chain.Pin))
 	other.pull(c)
 	return other
 }
@@ -159,21 +159,21 @@ func (c *computer) edit(id string, edit func(*Machine)) {
 	must(c.t, json.Unmarshal(text, &m))
 	m.ID = id
 	edit(&m)
-	_, err := w.Change(w.Accepted.settings(), []Machine{m})
+	_, err := w.WriteChanges(w.Accepted.settings(), []Machine{m})
 	must(c.t, err)
 	c.read()
 }
 
 func (c *computer) setPlane(url string) {
 	c.t.Helper()
-	_, err := c.writer().Change(Settings{Plane: url, Pin: "system"}, nil)
+	_, err := c.writer().WriteChanges(Settings{Plane: url, Pin: "system"}, nil)
 	must(c.t, err)
 }
 
 func (c *computer) merge() {
 	c.t.Helper()
 	w := c.writer()
-	_, err := w.Merge(w.Accepted.Merged(time.Unix(1, 0).UTC()))
+	_, err := w.Merge(w.Accepted.PreviewMerge(time.Unix(1, 0).UTC()))
 	must(c.t, err)
 	c.read()
 }
@@ -184,7 +184,7 @@ func (c *computer) gives(p person) (teamlist.Key, bool) {
 	if c.read().Chain.Withheld {
 		c.t.Fatal("the computer gives no list")
 	}
-	return teamlist.FindKey(c.accepted.Chain.Given.Keys, p.fingerprint())
+	return teamlist.FindKey(c.accepted.Chain.ListsToSend.Keys, p.fingerprint())
 }
 
 func (c *computer) wantProblem(words string) {
@@ -199,9 +199,9 @@ func newTeam(t testing.TB) (dana, ada, mo *computer) {
 	dana = newComputer(t, "dana")
 	admin := dana.member()
 	admin.Admin = true
-	pin, err := Create(dana.dir, admin, dana.own.PublicKey(), teamlist.CarrierGit, ownKey{dana.Signer})
+	pin, err := Create(dana.dir, admin, dana.own.PublicKey(), teamlist.CarrierGit, memoryKey{dana.Signer})
 	must(t, err)
-	dana.accepted = Unconfirmed(string(pin))
+	dana.accepted = InitialState(string(pin))
 	dana.setPlane("https://plane.example")
 	dana.editList(true, func(r *teamlist.Roster) {
 		adding(newPerson(t, "ada"), true)(r)
@@ -212,11 +212,11 @@ func newTeam(t testing.TB) (dana, ada, mo *computer) {
 	mo = dana.clone("mo")
 	mo.edit(web, func(m *Machine) { *m = machine(web, "web.example") })
 	for _, c := range []*computer{ada, mo} {
-		must(t, c.writer().Add(c.name, KindComputer, c.own.PublicKey()))
+		must(t, c.writer().AddKey(c.name, KindComputer, c.own.PublicKey()))
 		dana.pull(c)
 	}
 
-	_, err = dana.writer().Seal(false)
+	_, err = dana.writer().ShareTeamKeys(false)
 	must(t, err)
 	for _, c := range []*computer{dana, ada, mo} {
 		c.pull(dana)

@@ -29,7 +29,7 @@ fleet only adds files, so a merge has no conflicts.
 // administrator's workstation. Create returns the pin of the first member list.
 func Create(dir string, admin teamlist.Member, computer string, carrier teamlist.Carrier, key teamlist.SigningKey) (teamlist.Digest, error) {
 	list := teamlist.List{Team: rand.Text(), Number: 1, Carrier: carrier, Roster: teamlist.Roster{Members: []teamlist.Member{admin}}}
-	keys, err := renewKeys(&list)
+	keys, err := generateListKeys(&list)
 	if err != nil {
 		return "", err
 	}
@@ -57,7 +57,7 @@ func Create(dir string, admin teamlist.Member, computer string, carrier teamlist
 		return "", err
 	}
 
-	to := target{dir: dir}
+	to := dirWriter{dir: dir}
 	if err := to.sealKeys(keys, []string{computer}); err != nil {
 		return "", err
 	}
@@ -66,19 +66,19 @@ func Create(dir string, admin teamlist.Member, computer string, carrier teamlist
 		return "", err
 	}
 
-	return first.Digest, writeNotice(dir)
+	return first.Digest, writeUpgradeNotice(dir)
 }
 
 // Upgrade writes the member list that marks the team as upgraded. That list names the carrier, which distributes the
-// directory: git or the depot. The caller must then run RemoveUnchained and Fence.
+// directory: git or the depot. The caller must then run RemoveUnchained and FenceOffOldVersions.
 func (w Writer) Upgrade(carrier teamlist.Carrier) error {
 	if !w.Accepted.View.Mode().HasChain() {
-		return w.beginChain(carrier)
+		return w.convertToChain(carrier)
 	}
 
 	head := w.Accepted.Chain.inForce.Head
 	list := teamlist.List{Carrier: carrier, Roster: head.Roster}
-	keys, err := renewKeys(&list)
+	keys, err := generateListKeys(&list)
 	if err != nil {
 		return err
 	}
@@ -88,17 +88,17 @@ func (w Writer) Upgrade(carrier teamlist.Carrier) error {
 		return err
 	}
 
-	if err := w.target().sealKeys(keys, append(w.Accepted.View.Readers(), w.Computer)); err != nil {
+	if err := w.dirWriter().sealKeys(keys, append(w.Accepted.View.WorkstationAgeKeys(), w.ComputerKey)); err != nil {
 		return err
 	}
 
-	return w.target().writeList(next)
+	return w.dirWriter().writeList(next)
 }
 
-// beginChain converts a team from the old format, whose member lists form no chain (see Mode). The chain's first list
+// convertToChain converts a team from the old format, whose member lists form no chain (see Mode). The chain's first list
 // copies the members and everything that they added, and the writer re-signs the settings and all machines. The old
 // files stay until the caller runs RemoveUnchained.
-func (w Writer) beginChain(carrier teamlist.Carrier) error {
+func (w Writer) convertToChain(carrier teamlist.Carrier) error {
 	was := w.Accepted
 	list := teamlist.List{
 		Team:     was.View.List.Team,
@@ -108,7 +108,7 @@ func (w Writer) beginChain(carrier teamlist.Carrier) error {
 		Roster:   was.View.List.Roster,
 	}
 
-	keys, err := renewKeys(&list)
+	keys, err := generateListKeys(&list)
 	if err != nil {
 		return err
 	}
@@ -124,21 +124,21 @@ func (w Writer) beginChain(carrier teamlist.Carrier) error {
 
 	all := change{Header: Header{Kind: kindChange, Team: string(first.Digest), List: first.Number, Number: 1}}
 	if was.Settings != nil {
-		all.Settings = new(settingsChangeOf(Settings{}, was.Settings.Value))
+		all.Settings = new(diffSettings(Settings{}, was.Settings.Value))
 	}
 
-	for _, m := range was.All() {
-		all.Machines = append(all.Machines, changeOf(Machine{}, m))
+	for _, m := range was.AllMachines() {
+		all.Machines = append(all.Machines, diffMachine(Machine{}, m))
 	}
 
 	if err := w.writeChange(all); err != nil {
 		return err
 	}
-	if err := w.target().sealKeys(keys, append(was.View.Readers(), w.Computer)); err != nil {
+	if err := w.dirWriter().sealKeys(keys, append(was.View.WorkstationAgeKeys(), w.ComputerKey)); err != nil {
 		return err
 	}
 
-	return w.target().writeList(first)
+	return w.dirWriter().writeList(first)
 }
 
 // RemoveUnchained deletes the old-format files after an upgrade, and leaves a notice that tells users of an older fleet
@@ -146,17 +146,17 @@ func (w Writer) beginChain(carrier teamlist.Carrier) error {
 func RemoveUnchained(dir string) error {
 	released := []string{SettingsFile}
 	for _, sub := range []string{ListsDir, PeopleDir, MachinesDir} {
-		if err := checkSubdirectory(filepath.Join(dir, sub)); err != nil {
+		if err := ensureSubdirectory(filepath.Join(dir, sub)); err != nil {
 			return err
 		}
 
-		found, err := names(dir, sub)
+		found, err := listFileNames(dir, sub)
 		if err != nil {
 			return err
 		}
 
 		for _, name := range found {
-			if name = filepath.Join(sub, name); isReleased(dir, name) {
+			if name = filepath.Join(sub, name); isOldFormat(dir, name) {
 				released = append(released, name)
 			}
 		}
@@ -172,26 +172,26 @@ func RemoveUnchained(dir string) error {
 		return err
 	}
 
-	return writeNotice(dir)
+	return writeUpgradeNotice(dir)
 }
 
-// isReleased reports whether a file is in the old format, which teams used before member lists formed a chain.
-func isReleased(dir, name string) bool {
-	f, _ := readFile(dir, name, maxFile)
+// isOldFormat reports whether a file is in the old format, which teams used before member lists formed a chain.
+func isOldFormat(dir, name string) bool {
+	f, _ := readFile(dir, name, maxFileBytes)
 	return slices.ContainsFunc([]string{KindList, KindMachine, KindKey, KindComputer}, func(kind string) bool {
 		start := fmt.Sprintf("kind = %q\n", kind)
 		return len(f) > len(start) && string(f[:len(start)]) == start
 	})
 }
 
-// notice is a message for users of a fleet that is too old to read the directory. writeNotice puts it in a member
+// upgradeNotice is a message for users of a fleet that is too old to read the directory. writeUpgradeNotice puts it in a member
 // list's "kind" field, because the old program quotes an unknown kind in its error.
-const notice = "that needs a newer fleet; update fleet on this computer"
+const upgradeNotice = "that needs a newer fleet; update fleet on this computer"
 
-// writeNotice writes a dummy member list containing the notice, under the file name that an older fleet reads first.
-// That program checks that the list is signed by one of its own administrators, so writeNotice invents an administrator
+// writeUpgradeNotice writes a dummy member list containing the notice, under the file name that an older fleet reads first.
+// That program checks that the list is signed by one of its own administrators, so writeUpgradeNotice invents an administrator
 // with a throwaway key.
-func writeNotice(dir string) error {
+func writeUpgradeNotice(dir string) error {
 	_, private, err := ed25519.GenerateKey(nil)
 	if err != nil {
 		return err
@@ -201,26 +201,26 @@ func writeNotice(dir string) error {
 		return err
 	}
 	nobody := teamlist.Member{Name: "nobody", Admin: true, Keys: []string{signerfile.FullSigner(signer.PublicKey()).Key}}
-	list := List{Header: Header{Kind: notice, Number: 1}, Roster: teamlist.Roster{Members: []teamlist.Member{nobody}}}
-	return write(Writer{Accepted: &Accepted{View: View{Dir: dir}}, Key: ownKey{signer}}, listFile(1), list)
+	list := List{Header: Header{Kind: upgradeNotice, Number: 1}, Roster: teamlist.Roster{Members: []teamlist.Member{nobody}}}
+	return signAndWrite(Writer{Accepted: &Accepted{View: View{Dir: dir}}, Key: memoryKey{signer}}, listFile(1), list)
 }
 
-// ownKey signs with a private key in memory.
-type ownKey struct{ signer ssh.Signer }
+// memoryKey signs with a private key in memory.
+type memoryKey struct{ signer ssh.Signer }
 
-func (k ownKey) PublicKey() (ssh.PublicKey, error) { return k.signer.PublicKey(), nil }
+func (k memoryKey) PublicKey() (ssh.PublicKey, error) { return k.signer.PublicKey(), nil }
 
-func (k ownKey) Sign(message []byte, namespace string) ([]byte, error) {
+func (k memoryKey) Sign(message []byte, namespace string) ([]byte, error) {
 	return artifact.Sign(message, k.signer, namespace)
 }
 
-// upgradeOf handles a workstation that accepted a team in the old format, which an administrator has since upgraded. It
+// findUpgradeList handles a workstation that accepted a team in the old format, which an administrator has since upgraded. It
 // returns the first member list of the new chain, provided that an administrator in the accepted list signed it. It
 // returns nil if there is no such list, or if there are several, in which case the user must choose one with a pin.
-func (r *reader) upgradeOf(lists []teamlist.File) (first *teamlist.SignedList) {
+func (r *dirReader) findUpgradeList(lists []teamlist.File) (first *teamlist.SignedList) {
 	was := &r.previous.View
 	for _, f := range lists {
-		if signer, err := f.Signer(); err != nil || adminWith(&was.List, signer) == "" {
+		if signer, err := f.Signer(); err != nil || adminNameOf(&was.List, signer) == "" {
 			continue
 		}
 

@@ -51,7 +51,7 @@ func startDepot(c *computer) *honestDepot {
 		s.Close()
 	})
 
-	given := c.accepted.Chain.Given
+	given := c.accepted.Chain.ListsToSend
 	must(t, d.as(c).SendMemberList(t.Context(), given.FlatList(given.InitialUpdate()).Format(), c.signIn(wire.NamespaceDepotTeam)))
 	return d
 }
@@ -103,8 +103,8 @@ func (r dishonestRemote) AddToDirectory(_ context.Context, deposit depot.Deposit
 
 func (c *computer) use(d testDepot) {
 	state := c.t.TempDir()
-	c.mirror = &Mirror{Dir: c.dir, Ledger: filepath.Join(state, "ledger"), Outbox: Outbox(filepath.Join(state, "outbox")), Remote: d.remoteFor(c),
-		Keys: func() ([]*depot.Key, error) { return append([]*depot.Key{c.own}, c.teamKeys...), nil }}
+	c.mirror = &Mirror{Dir: c.dir, LedgerPath: filepath.Join(state, "ledger"), Outbox: Outbox(filepath.Join(state, "outbox")), Remote: d.remoteFor(c),
+		PrivateKeys: func() ([]*depot.Key, error) { return append([]*depot.Key{c.own}, c.teamKeys...), nil }}
 }
 
 // exchange does what a command does, except for joining forks.
@@ -113,7 +113,7 @@ func (c *computer) exchange() error {
 		return err
 	}
 	c.read()
-	_, err := c.mirror.Store(c.t.Context(), c.accepted)
+	_, err := c.mirror.Upload(c.t.Context(), c.accepted)
 	return err
 }
 
@@ -132,10 +132,10 @@ func (c *computer) moveTo(d testDepot, others ...*computer) {
 
 // hasText reports whether a change in the computer's directory has a text, also one that the computer refuses.
 func (c *computer) hasText(text string) bool {
-	found, err := names(c.dir, MachinesDir)
+	found, err := listFileNames(c.dir, MachinesDir)
 	must(c.t, err)
 	return slices.ContainsFunc(found, func(name string) bool {
-		f, _ := readFile(c.dir, filepath.Join(MachinesDir, name), maxChange)
+		f, _ := readFile(c.dir, filepath.Join(MachinesDir, name), maxChangeBytes)
 		return strings.Contains(string(f), text)
 	})
 }
@@ -147,11 +147,11 @@ func (c *computer) invite(d testDepot, name string) *computer {
 	invited := newComputer(c.t, name)
 	key, err := depot.NewKey()
 	must(c.t, err)
-	_, listed := c.read().Holder(invited.fingerprint())
+	_, listed := c.read().KeyHolder(invited.fingerprint())
 	must(c.t, c.writer().Invite([]Key{*listed}, key.PublicKey(), time.Now()))
 	must(c.t, c.exchange())
-	invited.accepted = Unconfirmed(c.accepted.View.ListDigest)
+	invited.accepted = InitialState(c.accepted.View.ListDigest)
 	invited.use(d)
-	invited.mirror.Invitation = key
+	invited.mirror.InvitationKey = key
 	return invited
 }

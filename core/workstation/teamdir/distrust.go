@@ -11,38 +11,38 @@ import (
 	"fleet.example/fleet/core/protocol/wire"
 )
 
-// Distrust is the plan for fleet team rm --distrust, which removes keys that may have been stolen. It says which of the
+// DistrustPlan is the plan for fleet team rm --distrust, which removes keys that may have been stolen. It says which of the
 // changes signed by those keys the team keeps, and which it discards.
-type Distrust struct {
+type DistrustPlan struct {
 	Roster teamlist.Roster
-	// Lists holds the member list changes that the stolen keys signed and that the plan keeps.
-	Lists []ListChange
+	// KeptListChanges holds the member list changes that the stolen keys signed and that the plan keeps.
+	KeptListChanges []ListChange
 	// Adopted and Dropped describe, for the user, the changes that the stolen keys signed or adopted. The plan keeps
 	// those in Adopted, and discards those in Dropped.
 	Adopted, Dropped []string
-	// ChoseDepot is true if a stolen key signed or adopted the team's depot setting, so the depot may be the attacker's. The
+	// DepotSuspect is true if a stolen key signed or adopted the team's depot setting, so the depot may be the attacker's. The
 	// caller must decide whether to keep it. Only PlanDistrust sets this: PlanDistrustSince knows the time of the theft, and
 	// discards what the stolen keys signed after it.
-	ChoseDepot bool
+	DepotSuspect bool
 
-	keys    []string
-	adopts  []teamlist.Digest        // changes from before the theft, signed by keys that the attacker later removed
-	without *Accepted                // the state without the dropped changes; nil if only links are dropped
-	earlier map[string]teamlist.File // the files that were in effect at the time of the theft
+	stolenKeys     []string
+	changesToAdopt []teamlist.Digest        // changes from before the theft, signed by keys that the attacker later removed
+	cleanState     *Accepted                // the state without the dropped changes; nil if only links are dropped
+	filesAtTheft   map[string]teamlist.File // the files that were in effect at the time of the theft
 }
 
-// ListChange pairs a member list (Next) with its predecessor (Was). For a merge, Was is the first of the merged lists.
-type ListChange struct{ Was, Next *teamlist.SignedList }
+// ListChange pairs a member list (Next) with its predecessor (Previous). For a merge, Previous is the first of the merged lists.
+type ListChange struct{ Previous, Next *teamlist.SignedList }
 
 // PlanDistrust plans the removal of stolen keys when the time of the theft is unknown. It discards the SSH links and
 // host key pins that those keys signed, and keeps their other changes. "roster" is the team without the keys.
-func (a *Accepted) PlanDistrust(roster teamlist.Roster) *Distrust {
-	d := &Distrust{Roster: roster, keys: a.revokedKeys(&roster)}
-	var adopted, dropped []part
-	for _, p := range a.partsWhere(d.vouchesFor) {
+func (a *Accepted) PlanDistrust(roster teamlist.Roster) *DistrustPlan {
+	d := &DistrustPlan{Roster: roster, stolenKeys: a.revokedKeys(&roster)}
+	var adopted, dropped []partID
+	for _, p := range a.partsWhere(d.reliesOnStolenKey) {
 		switch p.name {
 		case partDepot:
-			d.ChoseDepot = true
+			d.DepotSuspect = true
 		case partLink:
 			dropped = append(dropped, p)
 		default:
@@ -50,9 +50,9 @@ func (a *Accepted) PlanDistrust(roster teamlist.Roster) *Distrust {
 		}
 	}
 
-	d.Adopted = a.describe(adopted)
-	d.Dropped = a.describe(dropped)
-	d.Lists = a.listsWhere(func(s *teamlist.SignedList) bool { return slices.Contains(d.keys, s.Signer) })
+	d.Adopted = a.describeParts(adopted)
+	d.Dropped = a.describeParts(dropped)
+	d.KeptListChanges = a.listChangesWhere(func(s *teamlist.SignedList) bool { return slices.Contains(d.stolenKeys, s.Signer) })
 	return d
 }
 
@@ -63,20 +63,20 @@ func (a *Accepted) PlanDistrust(roster teamlist.Roster) *Distrust {
 // Undoing a change to the member list normally brings back the keys that it removed. But an attacker may have used
 // stolen key A to add key B, and then removed A, and A must not come back. So a key stays removed if it belongs to the
 // member who is being removed, or if it added a stolen key after "since".
-func (a *Accepted) PlanDistrustSince(roster teamlist.Roster, arrivals *Arrivals, since, now time.Time) (d *Distrust, err error) {
-	d = &Distrust{}
-	if d.earlier, err = arrivals.inForceAt(a, since); err != nil {
+func (a *Accepted) PlanDistrustSince(roster teamlist.Roster, arrivals *Arrivals, since, now time.Time) (d *DistrustPlan, err error) {
+	d = &DistrustPlan{}
+	if d.filesAtTheft, err = arrivals.filesInForceAt(a, since); err != nil {
 		return nil, err
 	}
 
 	head := a.Chain.inForce.Head
-	isLate := func(s *teamlist.SignedList) bool { return arrivals.isAfter(s.Digest, since) }
+	isLate := func(s *teamlist.SignedList) bool { return arrivals.arrivedAfter(s.Digest, since) }
 	var hidden []string // stolen keys that are already gone from the member list
 	isStolen := func(key string) bool {
 		return (roster.IsFormer(key) && !head.IsFormer(key)) || slices.Contains(hidden, key)
 	}
 
-	late := a.listsWhere(isLate)
+	late := a.listChangesWhere(isLate)
 	for found := -1; found != len(hidden); {
 		found = len(hidden)
 		d.Roster = a.Chain.chain.UndoSuspectLists(head.Roster, a.Chain.inForce.Lists(), func(s *teamlist.SignedList) bool { return isStolen(s.Signer) && isLate(s) })
@@ -85,7 +85,7 @@ func (a *Accepted) PlanDistrustSince(roster teamlist.Roster, arrivals *Arrivals,
 			returns := slices.Contains(d.Roster.Returned, key)
 			ownerLeaves := head.Member(former.Name) != nil && roster.Member(former.Name) == nil
 			signedLate := slices.ContainsFunc(late, func(c ListChange) bool { return c.Next.Signer == key })
-			addedStolen := slices.ContainsFunc(late, func(c ListChange) bool { return c.Next.Signer == key && c.adds(isStolen) })
+			addedStolen := slices.ContainsFunc(late, func(c ListChange) bool { return c.Next.Signer == key && c.addsKey(isStolen) })
 			leavesWithOwner := ownerLeaves && (returns || signedLate)
 			wasReplacedByThief := returns && addedStolen
 			if !isStolen(key) && (leavesWithOwner || wasReplacedByThief) {
@@ -101,26 +101,26 @@ func (a *Accepted) PlanDistrustSince(roster teamlist.Roster, arrivals *Arrivals,
 	}
 
 	d.Roster.PrepareToReplace(&head.Roster, now)
-	d.Lists = a.listsWhere(func(s *teamlist.SignedList) bool { return isStolen(s.Signer) && !isLate(s) })
+	d.KeptListChanges = a.listChangesWhere(func(s *teamlist.SignedList) bool { return isStolen(s.Signer) && !isLate(s) })
 
-	d.keys = append(a.revokedKeys(&d.Roster), hidden...)
+	d.stolenKeys = append(a.revokedKeys(&d.Roster), hidden...)
 	isDropped := func(c acceptedChange) bool {
-		return slices.Contains(d.keys, c.Signer) && arrivals.isAfter(c.Digest, since)
+		return slices.Contains(d.stolenKeys, c.Signer) && arrivals.arrivedAfter(c.Digest, since)
 	}
-	for _, c := range a.Chain.parts { // the attacker may have signed with a new key, then removed it and adopted its changes
-		if d.vouchesFor(c) && d.Roster.IsFormer(c.Signer) && !slices.Contains(d.keys, c.Signer) {
-			d.keys = append(d.keys, c.Signer)
+	for _, c := range a.Chain.changeByPart { // the attacker may have signed with a new key, then removed it and adopted its changes
+		if d.reliesOnStolenKey(c) && d.Roster.IsFormer(c.Signer) && !slices.Contains(d.stolenKeys, c.Signer) {
+			d.stolenKeys = append(d.stolenKeys, c.Signer)
 		}
 	}
 
 	files := maps.Clone(a.Chain.Files)
-	maps.Copy(files, d.earlier)
-	if d.without, err = readWithout(a.View.Dir, withFiles(a.View, files), isDropped); err != nil {
+	maps.Copy(files, d.filesAtTheft)
+	if d.cleanState, err = readWithout(a.View.Dir, stateFromFiles(a.View, files), isDropped); err != nil {
 		return nil, err
 	}
 
-	d.Dropped = a.describe(a.partsWhere(isDropped))
-	d.Adopted = d.without.describe(d.without.partsWhere(d.vouchesFor))
+	d.Dropped = a.describeParts(a.partsWhere(isDropped))
+	d.Adopted = d.cleanState.describeParts(d.cleanState.partsWhere(d.reliesOnStolenKey))
 	if len(hidden) == 0 {
 		return d, nil
 	}
@@ -130,33 +130,35 @@ func (a *Accepted) PlanDistrustSince(roster teamlist.Roster, arrivals *Arrivals,
 		return nil, err
 	}
 
-	d.adoptEarlier(before, hidden)
+	d.adoptPreTheftChanges(before, hidden)
 	return d, nil
 }
 
-// adoptEarlier keeps the changes that "keys" signed or adopted before the theft. The attacker has since removed these
+// adoptPreTheftChanges keeps the changes that "keys" signed or adopted before the theft. The attacker has since removed these
 // keys from the member list, so their changes are valid only because the attacker adopted them. The plan discards
 // everything that the attacker signed, so it must adopt those changes itself.
-func (d *Distrust) adoptEarlier(before *Accepted, keys []string) {
-	parts := before.partsWhere(func(c acceptedChange) bool { return slices.Contains(keys, c.by) })
+func (d *DistrustPlan) adoptPreTheftChanges(before *Accepted, keys []string) {
+	parts := before.partsWhere(func(c acceptedChange) bool { return slices.Contains(keys, c.authorizedBy) })
 	for _, p := range parts {
-		d.adopts = append(d.adopts, before.Chain.parts[p].Digest)
+		d.changesToAdopt = append(d.changesToAdopt, before.Chain.changeByPart[p].Digest)
 	}
-	slices.Sort(d.adopts)
-	d.adopts = slices.Compact(d.adopts)
-	d.Adopted = append(d.Adopted, before.describe(parts)...)
+	slices.Sort(d.changesToAdopt)
+	d.changesToAdopt = slices.Compact(d.changesToAdopt)
+	d.Adopted = append(d.Adopted, before.describeParts(parts)...)
 }
 
-// adds reports whether the change adds a key for which "matches" returns true.
-func (c ListChange) adds(matches func(fingerprint string) bool) bool {
-	before := c.Was.Keys()
+// addsKey reports whether the change adds a key for which "matches" returns true.
+func (c ListChange) addsKey(matches func(fingerprint string) bool) bool {
+	before := c.Previous.Keys()
 	return slices.ContainsFunc(c.Next.Keys(), func(key teamlist.Key) bool {
 		_, known := teamlist.FindKey(before, key.Fingerprint)
 		return !known && matches(key.Fingerprint)
 	})
 }
 
-func (d *Distrust) vouchesFor(c acceptedChange) bool { return slices.Contains(d.keys, c.by) }
+func (d *DistrustPlan) reliesOnStolenKey(c acceptedChange) bool {
+	return slices.Contains(d.stolenKeys, c.authorizedBy)
+}
 
 // revokedKeys returns the full keys that lose the right to sign changes when "next" becomes the member list. That
 // includes keys that were added with one of them.
@@ -172,44 +174,44 @@ func (a *Accepted) revokedKeys(next *teamlist.Roster) (keys []string) {
 	return keys
 }
 
-func (a *Accepted) listsWhere(matches func(*teamlist.SignedList) bool) (changes []ListChange) {
+func (a *Accepted) listChangesWhere(matches func(*teamlist.SignedList) bool) (changes []ListChange) {
 	for _, s := range a.Chain.inForce.Lists() {
 		if len(s.Previous) > 0 && matches(s) {
-			changes = append(changes, ListChange{Was: a.Chain.chain.List(s.Previous[0]), Next: s})
+			changes = append(changes, ListChange{Previous: a.Chain.chain.List(s.Previous[0]), Next: s})
 		}
 	}
 	return changes
 }
 
-// Distrust carries out a plan. It writes the member list last, so that the user can repeat an interrupted command (see
+// ApplyDistrust carries out a plan. It writes the member list last, so that the user can repeat an interrupted command (see
 // ReplaceList).
-func (w Writer) Distrust(d *Distrust) (Replaced, error) {
+func (w Writer) ApplyDistrust(d *DistrustPlan) (ReplaceResult, error) {
 	if err := w.checkRoster(&d.Roster); err != nil {
-		return Replaced{}, err
+		return ReplaceResult{}, err
 	}
 
-	w.Accepted = cmp.Or(d.without, w.Accepted)
+	w.Accepted = cmp.Or(d.cleanState, w.Accepted)
 	v := &w.Accepted.View
-	for name, f := range d.earlier {
-		if present, _ := readFile(v.Dir, name, maxChange); filepath.Dir(name) == PeopleDir || slices.Equal(present, f) {
+	for name, f := range d.filesAtTheft {
+		if present, _ := readFile(v.Dir, name, maxChangeBytes); filepath.Dir(name) == PeopleDir || slices.Equal(present, f) {
 			continue
 		}
 		if err := writeFile(v.Dir, name, f); err != nil { // restore an older file that the attacker deleted
-			return Replaced{}, err
+			return ReplaceResult{}, err
 		}
 	}
 
 	header := Header{Kind: kindChange, Team: string(v.Chain.Identity), List: v.List.Number + 1, Number: 1}
-	if len(d.keys) > 0 {
-		if err := w.writeChange(change{Header: header, Adopts: d.adopts, Distrusts: d.keys}); err != nil {
-			return Replaced{}, err
+	if len(d.stolenKeys) > 0 {
+		if err := w.writeChange(change{Header: header, Adopts: d.changesToAdopt, Distrusts: d.stolenKeys}); err != nil {
+			return ReplaceResult{}, err
 		}
 	}
 
-	if d.without == nil {
+	if d.cleanState == nil {
 		return w.ReplaceList(d.Roster, false)
 	}
 
 	replaced, err := w.ReplaceList(d.Roster, true)
-	return Replaced{List: replaced.List}, err
+	return ReplaceResult{ListDigest: replaced.ListDigest}, err
 }

@@ -17,8 +17,8 @@ import (
 
 const (
 	kindChange = "change"
-	// maxChange is the maximum size of a change, in bytes. It is enough for about 20,000 machines.
-	maxChange = 16 << 20
+	// maxChangeBytes is the maximum size of a change, in bytes. It is enough for about 20,000 machines.
+	maxChangeBytes = 16 << 20
 )
 
 // change is a signed file that updates the team's settings or any number of machines.
@@ -69,9 +69,9 @@ const (
 	partDistrusted = "distrusted" // marks an SSH key as stolen
 )
 
-// part identifies one value that a change can set, such as one machine's name. Despite its name, "machine" can also
+// partID identifies one value that a change can set, such as one machine's name. "subject" holds a machine's ID. It can also
 // hold an image's key or an SSH key's fingerprint. It is empty for the team's settings.
-type part struct{ machine, name string }
+type partID struct{ subject, name string }
 
 // needsAdmin reports whether only an administrator may sign the change. That is so if it sets the plane or depot,
 // distrusts a key, or invites a limited key.
@@ -132,8 +132,8 @@ func (m *Machine) copyLabel(from *Machine, name string) {
 	}
 }
 
-// changeOf returns the change that turns "was" into "next". Its Parts field is empty if they are equal.
-func changeOf(was, next Machine) machineChange {
+// diffMachine returns the change that turns "was" into "next". Its Parts field is empty if they are equal.
+func diffMachine(was, next Machine) machineChange {
 	all := []string{partName, partLink, partKey, partAddress, partDeleted}
 	if next.Deleted {
 		all = []string{partDeleted, partLabel + naming.ReplacedLabel}
@@ -160,7 +160,7 @@ func changeOf(was, next Machine) machineChange {
 	return c
 }
 
-func settingsChangeOf(was, next Settings) (c settingsChange) {
+func diffSettings(was, next Settings) (c settingsChange) {
 	for _, name := range []string{partPlane, partDepot, partLogins} {
 		var before, after Settings
 		before.copyPart(&was, name)
@@ -208,26 +208,26 @@ func (c *change) check(identity teamlist.Digest) error {
 	return checkSettings(&s)
 }
 
-// acceptedChange is a change file with a valid signature. countedChanges decides whether the signer is authorized.
+// acceptedChange is a change file with a valid signature. authorizedChanges decides whether the signer is authorized.
 type acceptedChange struct {
 	Digest teamlist.Digest `json:"digest"`
 	Signer string          `json:"signer"` // a fingerprint
 	Value  change          `json:"value"`
 
-	name string
-	file teamlist.File
-	by   string // the key that makes it valid: its signer, or the administrator who adopted it
+	name         string
+	file         teamlist.File
+	authorizedBy string // the key that makes it valid: its signer, or the administrator who adopted it
 
-	wasAccepted bool // an earlier Read accepted it
-	lapsed      bool // its signer is no longer authorized, so only its removals apply (see removals.go)
+	wasAccepted  bool // an earlier Read accepted it
+	signerLapsed bool // its signer is no longer authorized, so only its removals apply (see removals.go)
 }
 
-func inSequence(a, b acceptedChange) int {
+func compareChanges(a, b acceptedChange) int {
 	return cmp.Or(cmp.Compare(a.Value.List, b.Value.List), cmp.Compare(a.Value.Number, b.Value.Number), cmp.Compare(a.Digest, b.Digest))
 }
 
 // readChanges applies all valid changes in order, to compute the team's settings, machines and images.
-func (r *reader) readChanges() {
+func (r *dirReader) readChanges() {
 	chain := r.next.Chain
 	chain.Superseded = map[string]bool{}
 	was := r.previous.Chain
@@ -237,25 +237,25 @@ func (r *reader) readChanges() {
 	}
 
 	signed, present := r.signedChanges()
-	if r.skips != nil {
-		signed = slices.DeleteFunc(signed, r.skips)
+	if r.shouldSkip != nil {
+		signed = slices.DeleteFunc(signed, r.shouldSkip)
 	}
 
-	counted := r.countedChanges(signed)
+	counted := r.authorizedChanges(signed)
 	counted = append(counted, r.lapsedChanges(signed, counted)...)
-	slices.SortFunc(counted, inSequence)
-	chain.parts = map[part]acceptedChange{}
+	slices.SortFunc(counted, compareChanges)
+	chain.changeByPart = map[partID]acceptedChange{}
 	chain.Images = map[machinekey.Public]Image{}
 
 	for _, c := range counted {
-		if c.lapsed {
-			c.Value = c.Value.removals()
+		if c.signerLapsed {
+			c.Value = c.Value.onlyRemovals()
 		}
 		r.applyChange(c)
 		r.applyImages(c)
 	}
 
-	r.noteLapsed()
+	r.reportLapsed()
 	for id, m := range r.next.Machines {
 		if m.Value.Deleted {
 			m.Value = m.Value.AsDeleted()
@@ -270,13 +270,13 @@ func (r *reader) readChanges() {
 	}
 
 	inForce := map[teamlist.Digest]bool{}
-	for _, c := range chain.parts {
+	for _, c := range chain.changeByPart {
 		inForce[c.Digest] = true
 	}
 
 	chain.Changes = map[string]acceptedChange{}
 	for _, c := range counted {
-		if !inForce[c.Digest] && c.lapsed { // not superseded for good, because an administrator may still adopt it
+		if !inForce[c.Digest] && c.signerLapsed { // not superseded for good, because an administrator may still adopt it
 			continue
 		}
 		if !inForce[c.Digest] && len(c.Value.Adopts) == 0 {
@@ -284,7 +284,7 @@ func (r *reader) readChanges() {
 			continue
 		}
 		chain.Changes[c.name] = c
-		r.keep(c.name, c.file, present)
+		r.markAccepted(c.name, c.file, present)
 	}
 }
 
@@ -295,7 +295,7 @@ func sameKeys(a, b []Person) bool {
 // signedChanges returns the changes that were accepted earlier, plus the new files in the directory that a current or
 // former member signed. It does not parse the new files. "present" holds the digests of the changes that are in the
 // directory now.
-func (r *reader) signedChanges() (signed []acceptedChange, present map[teamlist.Digest]bool) {
+func (r *dirReader) signedChanges() (signed []acceptedChange, present map[teamlist.Digest]bool) {
 	known := map[teamlist.Digest]teamlist.File{}
 	if was := r.previous.Chain; was != nil {
 		for name, c := range was.Changes {
@@ -311,11 +311,11 @@ func (r *reader) signedChanges() (signed []acceptedChange, present map[teamlist.
 	}
 
 	present = map[teamlist.Digest]bool{}
-	budget := newBudget(changesBudget, &r.next.View.List.Roster, r.counts)
+	budget := newBudget(changesBudget, &r.next.View.List.Roster, r.maySign)
 	for _, sub := range []string{SettingsDir, MachinesDir, ImagesDir} {
-		found, err := names(r.dir, sub)
+		found, err := listFileNames(r.dir, sub)
 		if err != nil {
-			r.refuse(sub, err)
+			r.reportProblem(sub, err)
 		}
 
 		for _, name := range found {
@@ -324,26 +324,26 @@ func (r *reader) signedChanges() (signed []acceptedChange, present map[teamlist.
 				continue
 			}
 
-			f, err := readFile(r.dir, name, maxChange)
+			f, err := readFile(r.dir, name, maxChangeBytes)
 			c := acceptedChange{name: name, file: f, Digest: f.Digest()}
 			if err == nil && !slices.Equal(known[c.Digest], f) {
 				c.Signer, err = f.Signer()
 			}
-			if err == nil && r.hasCounted(c.Signer) {
-				err = budget.take(f, c.Signer)
+			if err == nil && r.isOrWasMemberKey(c.Signer) {
+				err = budget.charge(f, c.Signer)
 			}
 
 			switch {
-			case err == errCopy:
+			case err == errDuplicate:
 			case err != nil:
-				r.refuse(name, err)
+				r.reportProblem(name, err)
 			case c.Signer == "":
 				present[c.Digest] = true
-			case r.hasCounted(c.Signer):
+			case r.isOrWasMemberKey(c.Signer):
 				present[c.Digest] = true
 				signed = append(signed, c)
 			default:
-				r.refuse(name, fmt.Errorf("its signer %s is not authorized to sign it", c.Signer))
+				r.reportProblem(name, fmt.Errorf("its signer %s is not authorized to sign it", c.Signer))
 			}
 		}
 	}
@@ -351,15 +351,15 @@ func (r *reader) signedChanges() (signed []acceptedChange, present map[teamlist.
 	return signed, present
 }
 
-// hasCounted reports whether a key is or was in the team.
-func (r *reader) hasCounted(fingerprint string) bool {
-	_, key := r.next.View.Holder(fingerprint)
+// isOrWasMemberKey reports whether a key is or was in the team.
+func (r *dirReader) isOrWasMemberKey(fingerprint string) bool {
+	_, key := r.next.View.KeyHolder(fingerprint)
 	return key != nil || r.next.View.List.IsFormer(fingerprint)
 }
 
-// countedChanges parses and returns the valid changes: those that a current full key signed, or that an administrator
+// authorizedChanges parses and returns the valid changes: those that a current full key signed, or that an administrator
 // adopted (invariant 2).
-func (r *reader) countedChanges(signed []acceptedChange) (counted []acceptedChange) {
+func (r *dirReader) authorizedChanges(signed []acceptedChange) (counted []acceptedChange) {
 	head := r.next.Chain.inForce.Head
 	adopters := map[teamlist.Digest]string{}
 	for i := range signed {
@@ -371,16 +371,16 @@ func (r *reader) countedChanges(signed []acceptedChange) (counted []acceptedChan
 	}
 
 	for _, c := range signed {
-		c.by = c.Signer
+		c.authorizedBy = c.Signer
 		if adopter := adopters[c.Digest]; adopter != "" && !head.IsAdmin(c.Signer) {
-			c.by = adopter
+			c.authorizedBy = adopter
 		}
 		switch {
-		case !r.counts(c.by) || !r.parseChange(&c):
-		case head.IsAdmin(c.by) || !c.Value.needsAdmin():
+		case !r.maySign(c.authorizedBy) || !r.parseChange(&c):
+		case head.IsAdmin(c.authorizedBy) || !c.Value.needsAdmin():
 			counted = append(counted, c)
 		case c.Value.List == head.Number: // do not report older changes, whose signer may have been an administrator then
-			r.refuse(c.name, errors.New("only an administrator can change the plane or depot, or invite a limited key"))
+			r.reportProblem(c.name, errors.New("only an administrator can change the plane or depot, or invite a limited key"))
 		}
 	}
 
@@ -389,14 +389,14 @@ func (r *reader) countedChanges(signed []acceptedChange) (counted []acceptedChan
 
 // parseChange parses a change if necessary, and reports whether it is well formed and was signed under a member list
 // that this workstation has. It reports a bad file as a problem only on the first call.
-func (r *reader) parseChange(c *acceptedChange) bool {
+func (r *dirReader) parseChange(c *acceptedChange) bool {
 	if c.file == nil {
 		return false
 	}
 
 	var err error
 	if c.Value.Kind == "" { // an empty Kind means that the file has not been parsed yet
-		if err = decode(c.file.Text(), &c.Value); err == nil {
+		if err = decodeTOML(c.file.Text(), &c.Value); err == nil {
 			err = c.Value.check(r.next.View.Chain.Identity)
 		}
 	}
@@ -404,44 +404,44 @@ func (r *reader) parseChange(c *acceptedChange) bool {
 		err = fmt.Errorf("it was signed under member list %d, which is missing", c.Value.List)
 	}
 	if err != nil {
-		r.refuse(c.name, err)
+		r.reportProblem(c.name, err)
 		c.file = nil
 	}
 
 	return err == nil
 }
 
-func (r *reader) applyChange(c acceptedChange) {
+func (r *dirReader) applyChange(c acceptedChange) {
 	chain := r.next.Chain
 	if chain.Latest.Before(c.Value.Header) {
 		chain.Latest = c.Value.Header
 	}
 
 	for _, key := range c.Value.Distrusts {
-		chain.parts[part{key, partDistrusted}] = c
+		chain.changeByPart[partID{key, partDistrusted}] = c
 	}
 
 	for _, invitation := range c.Value.Invitations {
-		chain.parts[part{invitation.For, partInvitation}] = c
+		chain.changeByPart[partID{invitation.For, partInvitation}] = c
 	}
 
 	if s := c.Value.Settings; s != nil {
 		r.next.Settings = cmp.Or(r.next.Settings, &Signed[Settings]{})
 		for _, name := range s.Parts {
 			r.next.Settings.Value.copyPart(&s.Settings, name)
-			chain.parts[part{"", name}] = c
+			chain.changeByPart[partID{"", name}] = c
 		}
 	}
 
 	for _, changed := range c.Value.Machines {
 		m := r.next.Machines[changed.ID]
 		m.Value.ID = changed.ID
-		m.Signer = cmp.Or(c.by, m.Signer)
+		m.Signer = cmp.Or(c.authorizedBy, m.Signer)
 
 		for _, name := range changed.Parts {
 			if name != partDeleted || changed.Deleted { // a deletion is final, because the plane never reuses an ID
 				m.Value.copyPart(&changed.Machine, name)
-				chain.parts[part{changed.ID, name}] = c
+				chain.changeByPart[partID{changed.ID, name}] = c
 			}
 		}
 

@@ -27,27 +27,27 @@ func fencedName(name string) string {
 	return name + fencedSuffix
 }
 
-// fenced returns the name and content under which an upgraded team stores a file. It changes only member lists, so that
+// fenceFile returns the name and content under which an upgraded team stores a file. It changes only member lists, so that
 // an older fleet cannot read them.
-func fenced(name string, f teamlist.File) (string, []byte) {
+func fenceFile(name string, f teamlist.File) (string, []byte) {
 	if filepath.Dir(name) == ListsDir {
 		f = bytes.Replace(f, []byte(signatureBegins), []byte(fencedSignature), 1)
 	}
 	return fencedName(name), f
 }
 
-// unfenced restores the standard first line of a signature that fenced replaced.
-func unfenced(content []byte) teamlist.File {
+// unfenceFile restores the standard first line of a signature that fenced replaced.
+func unfenceFile(content []byte) teamlist.File {
 	if !bytes.Contains(content, []byte(fencedSignature)) {
 		return content
 	}
 	return bytes.Replace(content, []byte(fencedSignature), []byte(signatureBegins), 1)
 }
 
-// Fence rewrites the member lists from before an upgrade so that an older fleet cannot read them. Otherwise that fleet
+// FenceOffOldVersions rewrites the member lists from before an upgrade so that an older fleet cannot read them. Otherwise that fleet
 // would keep using the outdated lists. It is safe to run again.
-func Fence(dir string) error {
-	found, err := names(dir, ListsDir)
+func FenceOffOldVersions(dir string) error {
+	found, err := listFileNames(dir, ListsDir)
 	for _, name := range found {
 		if !isListName(name) || strings.HasSuffix(name, fencedSuffix) {
 			continue
@@ -59,7 +59,7 @@ func Fence(dir string) error {
 			continue // an older fleet cannot read it either
 		}
 
-		if err := (target{dir: dir, upgraded: true}).write(name, f); err != nil {
+		if err := (dirWriter{dir: dir, upgraded: true}).write(name, f); err != nil {
 			return err
 		}
 		if err := durable.Remove(filepath.Join(dir, name)); err != nil {

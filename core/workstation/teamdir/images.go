@@ -40,9 +40,9 @@ func (i *Image) check() error {
 	return nil
 }
 
-// Open decrypts the image's secret with the team's private keys, and returns what is needed to read the join requests
+// Decrypt decrypts the image's secret with the team's private keys, and returns what is needed to read the join requests
 // of machines that boot from the image. It returns false if none of the keys works.
-func (i *Image) Open(teamKeys []*depot.Key) (join.Image, bool) {
+func (i *Image) Decrypt(teamKeys []*depot.Key) (join.Image, bool) {
 	sealed, _ := base64.StdEncoding.DecodeString(i.Sealed) // a damaged value fails to decrypt below
 	for _, private := range teamKeys {
 		if seal, err := private.Open(sealed); err == nil {
@@ -52,14 +52,14 @@ func (i *Image) Open(teamKeys []*depot.Key) (join.Image, bool) {
 	return join.Image{}, false
 }
 
-func (r *reader) applyImages(c acceptedChange) {
+func (r *dirReader) applyImages(c acceptedChange) {
 	chain := r.next.Chain
 	for _, image := range c.Value.Images {
 		name := partImage
 		if image.Retired {
 			name = partRetired
 		}
-		chain.parts[part{string(image.Key), name}] = c
+		chain.changeByPart[partID{string(image.Key), name}] = c
 		image.Retired = image.Retired || chain.Images[image.Key].Retired
 		chain.Images[image.Key] = image
 	}

@@ -54,7 +54,7 @@ func (w Writer) Invite(keys []Key, reader string, now time.Time) error {
 // too, but is not trusted.
 func (w Writer) CloseInvitation(reader string, now time.Time) error {
 	c := change{Header: w.nextHeader()}
-	for _, i := range w.Accepted.openInvitations(now) {
+	for _, i := range w.Accepted.validInvitations(now) {
 		if i.Reader == reader {
 			i.Until = time.Unix(1, 0).UTC()
 			c.Invitations = append(c.Invitations, i)
@@ -66,22 +66,22 @@ func (w Writer) CloseInvitation(reader string, now time.Time) error {
 	return w.writeChange(c)
 }
 
-// openInvitations returns the invitations that are still valid. An invitation for a full key becomes invalid when the
+// validInvitations returns the invitations that are still valid. An invitation for a full key becomes invalid when the
 // member who created it leaves, because that member may have kept a copy of the file.
-func (a *Accepted) openInvitations(now time.Time) (open []Invitation) {
+func (a *Accepted) validInvitations(now time.Time) (open []Invitation) {
 	isFull := func(fingerprint string) bool {
-		_, key := a.View.Holder(fingerprint)
+		_, key := a.View.KeyHolder(fingerprint)
 		return key != nil && !key.Limited
 	}
 
-	for p, c := range a.Chain.parts {
+	for p, c := range a.Chain.changeByPart {
 		if p.name != partInvitation {
 			continue
 		}
 
-		i := c.Value.Invitations[slices.IndexFunc(c.Value.Invitations, func(i Invitation) bool { return i.For == p.machine })]
-		person, key := a.View.Holder(i.For)
-		author, _ := a.View.Holder(c.Signer)
+		i := c.Value.Invitations[slices.IndexFunc(c.Value.Invitations, func(i Invitation) bool { return i.For == p.subject })]
+		person, key := a.View.KeyHolder(i.For)
+		author, _ := a.View.KeyHolder(c.Signer)
 		mayInvite := isFull(c.Signer) && (author.Admin || author == person)
 		isOpenForJob := key != nil && key.Limited && i.isReusable()
 
@@ -94,9 +94,9 @@ func (a *Accepted) openInvitations(now time.Time) (open []Invitation) {
 	return open
 }
 
-// JobReader returns the public age key of a limited key's current invitation, or "" if none is recorded.
-func (a *Accepted) JobReader(fingerprint string, now time.Time) string {
-	for _, i := range a.openInvitations(now) {
+// JobAgeKey returns the public age key of a limited key's current invitation, or "" if none is recorded.
+func (a *Accepted) JobAgeKey(fingerprint string, now time.Time) string {
+	for _, i := range a.validInvitations(now) {
 		if i.For == fingerprint && i.isReusable() {
 			return i.Reader
 		}
@@ -104,13 +104,13 @@ func (a *Accepted) JobReader(fingerprint string, now time.Time) string {
 	return ""
 }
 
-// envelopes returns, for each valid invitation, the private keys that its holder needs, encrypted for the invitation's
+// invitationEnvelopes returns, for each valid invitation, the private keys that its holder needs, encrypted for the invitation's
 // age key. Full keys get the team's keys, and limited keys get only the directory's keys.
 //
 // It skips the invitations in "served", for which the depot already has an envelope. It returns nothing if this
 // workstation does not have the team's current key.
-func (a *Accepted) envelopes(ring *keyRing, served []string, now time.Time) (envelopes []depot.Envelope, _ error) {
-	for _, i := range a.openInvitations(now) {
+func (a *Accepted) invitationEnvelopes(ring *keyRing, served []string, now time.Time) (envelopes []depot.Envelope, _ error) {
+	for _, i := range a.validInvitations(now) {
 		name := depot.InvitationName(i.Reader)
 		if slices.Contains(served, name) || ring.find(a.View.Chain.Key) == nil {
 			continue
@@ -137,6 +137,6 @@ func (a *Accepted) envelopes(ring *keyRing, served []string, now time.Time) (env
 
 // WasInvited reports whether the directory records an invitation for a key, including a used or expired one.
 func (a *Accepted) WasInvited(fingerprint string) bool {
-	_, found := a.Chain.parts[part{fingerprint, partInvitation}]
+	_, found := a.Chain.changeByPart[partID{fingerprint, partInvitation}]
 	return found
 }

@@ -27,9 +27,9 @@ type KeyBackup struct {
 
 const kindKeyBackup = "key-backup"
 
-// KeyBackupEnvelope returns the name under which the depot stores a key backup. The depot treats a backup like an
+// KeyBackupEnvelopeName returns the name under which the depot stores a key backup. The depot treats a backup like an
 // invitation's depot.Envelope.
-func KeyBackupEnvelope() string { return depot.InvitationName(kindKeyBackup) }
+func KeyBackupEnvelopeName() string { return depot.InvitationName(kindKeyBackup) }
 
 // CanSealFor reports whether age can encrypt for an SSH key. It can for Ed25519, and for RSA with 2,048 bits or more.
 func CanSealFor(key Key) bool {
@@ -75,7 +75,7 @@ func SignKeyBackup(v *View, teamKeys []*depot.Key, key teamlist.SigningKey) (tea
 // VerifyKeyBackup parses a key backup. It returns nil unless the backup belongs to this team and was signed by the key
 // with this fingerprint.
 func VerifyKeyBackup(f teamlist.File, team, fingerprint string) *KeyBackup {
-	if len(f) > maxEnvelope {
+	if len(f) > maxEnvelopeBytes {
 		return nil
 	}
 	if signer, err := f.Signer(); err != nil || signer != fingerprint {
@@ -88,8 +88,8 @@ func VerifyKeyBackup(f teamlist.File, team, fingerprint string) *KeyBackup {
 	return &backup
 }
 
-// Open decrypts the team's private keys.
-func (b *KeyBackup) Open(identity age.Identity) ([]*depot.Key, error) {
+// Decrypt decrypts the team's private keys.
+func (b *KeyBackup) Decrypt(identity age.Identity) ([]*depot.Key, error) {
 	r, err := age.Decrypt(bytes.NewReader(b.Sealed), identity)
 	if err != nil {
 		return nil, err

@@ -18,7 +18,7 @@ func FuzzOnlyOwnKeyBackupCounts(f *testing.F) { // R46
 			f.Fatal(err)
 		}
 		v := &View{List: List{Header: Header{Team: team}}, Chain: &ChainView{Pin: teamlist.Digest(fmt.Sprint(team, seed))}}
-		file, err := SignKeyBackup(v, nil, ownKey{signer})
+		file, err := SignKeyBackup(v, nil, memoryKey{signer})
 		if err != nil {
 			f.Fatal(err)
 		}

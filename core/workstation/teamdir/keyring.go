@@ -14,69 +14,69 @@ import (
 // many, and the ring decrypts them only on demand. It checks each private key against the public key, so the encrypted
 // files need not be trusted.
 type keyRing struct {
-	dir    string
-	known  map[string]*depot.Key  // by tag
-	sealed map[string][]sealedKey // by the tag of the key inside
+	dir            string
+	decryptedByTag map[string]*depot.Key  // by tag
+	sealedByTag    map[string][]sealedKey // by the tag of the key inside
 }
 
 type sealedKey struct {
-	name, reader string // reader is the tag of the key that can decrypt it
-	content      []byte // nil means that it must be read from the directory
+	name, recipientTag string // reader is the tag of the key that can decrypt it
+	content            []byte // nil means that it must be read from the directory
 }
 
 func newKeyRing(dir string, known []*depot.Key) *keyRing {
-	r := &keyRing{dir: dir, known: map[string]*depot.Key{}, sealed: map[string][]sealedKey{}}
+	r := &keyRing{dir: dir, decryptedByTag: map[string]*depot.Key{}, sealedByTag: map[string][]sealedKey{}}
 	for _, key := range known {
-		r.known[tag(key.PublicKey())] = key
+		r.decryptedByTag[keyTag(key.PublicKey())] = key
 	}
-	found, _ := names(dir, KeysDir) // on an error, find returns nil for these keys
+	found, _ := listFileNames(dir, KeysDir) // on an error, find returns nil for these keys
 	for _, name := range found {
-		r.offer(filepath.Join(KeysDir, name), nil)
+		r.addSealed(filepath.Join(KeysDir, name), nil)
 	}
 	return r
 }
 
-func (r *keyRing) offer(name string, content []byte) {
+func (r *keyRing) addSealed(name string, content []byte) {
 	if words := strings.Split(filepath.Base(name), "-"); len(words) == 3 && len(content) <= maxSealedKey {
-		r.sealed[words[0]] = append(r.sealed[words[0]], sealedKey{name, words[1], content})
+		r.sealedByTag[words[0]] = append(r.sealedByTag[words[0]], sealedKey{name, words[1], content})
 	}
 }
 
 // find returns the private key for a public key, or nil.
 func (r *keyRing) find(public string) *depot.Key {
-	for _, sealed := range r.sealed[tag(public)] {
-		r.open(sealed.reader) // the directory's key is encrypted for the team's key, so decrypt that first
+	for _, sealed := range r.sealedByTag[keyTag(public)] {
+		r.tryDecrypt(sealed.recipientTag) // the directory's key is encrypted for the team's key, so decrypt that first
 	}
-	r.open(tag(public))
-	if key := r.known[tag(public)]; key != nil && key.PublicKey() == public {
+	r.tryDecrypt(keyTag(public))
+	if key := r.decryptedByTag[keyTag(public)]; key != nil && key.PublicKey() == public {
 		return key
 	}
 	return nil
 }
 
-// open tries to decrypt the private key with the tag "wanted", using the keys that the ring already knows. It tries
+// tryDecrypt tries to decrypt the private key with the tag "wanted", using the keys that the ring already knows. It tries
 // each encrypted copy at most once.
-func (r *keyRing) open(wanted string) {
+func (r *keyRing) tryDecrypt(wanted string) {
 	var untried []sealedKey
-	for _, sealed := range r.sealed[wanted] {
-		reader := r.known[sealed.reader]
+	for _, sealed := range r.sealedByTag[wanted] {
+		reader := r.decryptedByTag[sealed.recipientTag]
 		if reader == nil {
 			untried = append(untried, sealed)
 			continue
 		}
 
-		if r.known[wanted] != nil {
+		if r.decryptedByTag[wanted] != nil {
 			break
 		}
 		if sealed.content == nil {
 			sealed.content, _ = readFile(r.dir, sealed.name, maxSealedKey) // an unreadable file fails to decrypt below
 		}
-		if key := openSealedKey(sealed.content, reader); key != nil && tag(key.PublicKey()) == wanted {
-			r.known[wanted] = key
+		if key := openSealedKey(sealed.content, reader); key != nil && keyTag(key.PublicKey()) == wanted {
+			r.decryptedByTag[wanted] = key
 		}
 	}
 
-	r.sealed[wanted] = untried
+	r.sealedByTag[wanted] = untried
 }
 
 // findAll returns the private keys that the ring has for these public keys, without duplicates.
@@ -96,12 +96,12 @@ func formatKeys(keys []*depot.Key) (text []byte) {
 	return text
 }
 
-// maxEnvelope limits the size, in bytes, of the private keys in an invitation's envelope or a key backup.
-const maxEnvelope = 1 << 20
+// maxEnvelopeBytes limits the size, in bytes, of the private keys in an invitation's envelope or a key backup.
+const maxEnvelopeBytes = 1 << 20
 
 // parseKeys parses the output of formatKeys, and skips anything that is not a private key.
 func parseKeys(text []byte) (keys []*depot.Key) {
-	for line := range strings.FieldsSeq(string(text[:min(len(text), maxEnvelope)])) {
+	for line := range strings.FieldsSeq(string(text[:min(len(text), maxEnvelopeBytes)])) {
 		if key, err := depot.ParseKey(secret.FromString(line)); err == nil {
 			keys = append(keys, key)
 		}

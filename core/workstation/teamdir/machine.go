@@ -68,8 +68,8 @@ type Link struct {
 	Manager    string `toml:"service_manager" json:"service_manager"`
 }
 
-// Sudo reports whether each user logs in to their own account on the host, and then reaches Account through sudo.
-func (l *Link) Sudo() bool { return strings.HasPrefix(l.Manager, sshlink.SudoMark) }
+// UsesSudo reports whether each user logs in to their own account on the host, and then reaches Account through sudo.
+func (l *Link) UsesSudo() bool { return strings.HasPrefix(l.Manager, sshlink.SudoMark) }
 
 // Pin is the host key of an SSH server.
 type Pin struct {
@@ -82,10 +82,10 @@ func (l *Link) transport() sshconfig.Transport {
 	return sshconfig.Transport{Name: l.Transport, Options: l.TransportOptions}
 }
 
-// Program describes what the link would run on a user's workstation: its ProxyCommand, or its transport plugin with all
+// LocalProgram describes what the link would run on a user's workstation: its ProxyCommand, or its transport plugin with all
 // options. It is empty if the link runs nothing. Users approve this text, so two valid links produce the same text only
 // if they run the same thing.
-func (l *Link) Program() string {
+func (l *Link) LocalProgram() string {
 	if l.Transport == "" {
 		return l.ProxyCommand
 	}
@@ -116,16 +116,16 @@ func (l *Link) Destination() (string, sshconfig.Flags) {
 		flags.Port = 0
 	}
 
-	if l.Sudo() {
+	if l.UsesSudo() {
 		return host, flags
 	}
 
 	return l.Account + "@" + host, flags
 }
 
-// isWord reports whether text is safe to use unquoted in a shell. This matters because ssh substitutes host and account
+// isShellSafe reports whether text is safe to use unquoted in a shell. This matters because ssh substitutes host and account
 // names into the user's own ProxyCommand without quoting them.
-func isWord(text string) bool {
+func isShellSafe(text string) bool {
 	matches, _ := regexp.MatchString(`^[\w\[][\w.:@\[\]-]*$`, text)
 	return matches
 }
@@ -141,7 +141,7 @@ func (l *Link) Check() error {
 	}
 
 	for _, word := range words {
-		if !isWord(word) {
+		if !isShellSafe(word) {
 			return fmt.Errorf("%q is not a plain name", word)
 		}
 	}
@@ -195,8 +195,8 @@ func (m *Machine) Check() error {
 	return m.Link.Check()
 }
 
-// Label returns the machine's name, or its ID if it has none.
-func (m *Machine) Label() string {
+// DisplayName returns the machine's name, or its ID if it has none.
+func (m *Machine) DisplayName() string {
 	if m.Name == "" {
 		return m.ID
 	}

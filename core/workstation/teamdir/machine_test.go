@@ -42,12 +42,12 @@ func TestEntryCannotCarryOptionsOrPaths(t *testing.T) { // R46
 func TestFilesStayInsideDirectory(t *testing.T) { // R46
 	f := teamlist.File("text")
 	for prefix, want := range map[string]bool{MachinesDir + "/a": true, MachinesDir + "/a/../../a": false, MachinesDir + "/.a": false, "../a": false} {
-		if got := isOwnName(prefix+uniqueName("", f), f); got != want {
+		if got := isValidNameFor(prefix+uniqueName("", f), f); got != want {
 			t.Errorf("isOwnName(%s): got %t, want %t", prefix, got, want)
 		}
 	}
 
-	if isOwnName(MachinesDir+"/a"+uniqueName("", f), teamlist.File("other")) {
+	if isValidNameFor(MachinesDir+"/a"+uniqueName("", f), teamlist.File("other")) {
 		t.Error("a file can take the name of another")
 	}
 

@@ -27,16 +27,16 @@ type Remote interface {
 //
 // A Mirror is not safe for concurrent use, but several processes can each have their own.
 type Mirror struct {
-	Dir    string
-	Ledger string // the path of the private file that stores the ledger
-	Outbox Outbox
-	Remote Remote
-	// Keys returns this workstation's private age key and the team's private keys that it holds. Invitation is the age
+	Dir        string
+	LedgerPath string // the path of the private file that stores the ledger
+	Outbox     Outbox
+	Remote     Remote
+	// PrivateKeys returns this workstation's private age key and the team's private keys that it holds. InvitationKey is the age
 	// key from an invitation file, or nil.
-	Keys       func() ([]*depot.Key, error)
-	Invitation *depot.Key
+	PrivateKeys   func() ([]*depot.Key, error)
+	InvitationKey *depot.Key
 
-	last depot.DirectoryPage // the depot's last response, without its packs
+	lastResponse depot.DirectoryPage // the depot's last response, without its packs
 }
 
 // ledger is this workstation's record of which files the depot has. If it is lost, the next fetch downloads everything
@@ -47,7 +47,7 @@ type ledger struct {
 	// that the depot has since lost.
 	Files   map[string]string `json:"files"`
 	Lacking map[string]bool   `json:"lacking"`
-	// SealedFor records, for each fetched change, the tag of the key that it was first encrypted for. selectFiles uses
+	// SealedFor records, for each fetched change, the tag of the key that it was first encrypted for. selectUploads uses
 	// it to avoid uploading the change again under an older key.
 	SealedFor map[string]string `json:"sealed_for"`
 	// Bytes is the size of all fetched files.
@@ -56,7 +56,7 @@ type ledger struct {
 	// those packs again once it has the private key.
 	Skipped map[string]bool `json:"skipped"`
 	// Late names the files that were fetched while this workstation still had files to upload. If one of those uploads
-	// removes a member, that member may have signed some of the fetched files in the meantime (see AdoptLate).
+	// removes a member, that member may have signed some of the fetched files in the meantime (see AdoptLateChanges).
 	Late []string `json:"late,omitempty"`
 	// Settled is the directory's Stamp from the last time that it was in sync with the depot.
 	Settled string `json:"settled"`
@@ -68,7 +68,7 @@ const ledgerLockTimeout = 2 * time.Minute
 
 // withLedger loads the ledger and calls "run" while holding its lock. "run" must save any changes itself.
 func (m *Mirror) withLedger(ctx context.Context, run func(*ledger) error) error {
-	lock, err := os.OpenFile(m.Ledger+".lock", os.O_RDWR|os.O_CREATE, 0o600)
+	lock, err := os.OpenFile(m.LedgerPath+".lock", os.O_RDWR|os.O_CREATE, 0o600)
 	if err != nil {
 		return err
 	}
@@ -81,7 +81,7 @@ func (m *Mirror) withLedger(ctx context.Context, run func(*ledger) error) error 
 
 func (m *Mirror) readLedger() *ledger {
 	l := new(ledger)
-	err := durable.ReadJSON(m.Ledger, l)
+	err := durable.ReadJSON(m.LedgerPath, l)
 	incomplete := l.Files == nil || l.Lacking == nil || l.Skipped == nil || l.SealedFor == nil
 	if err != nil || incomplete {
 		return &ledger{Files: map[string]string{}, Lacking: map[string]bool{}, Skipped: map[string]bool{}, SealedFor: map[string]string{}}
@@ -89,45 +89,45 @@ func (m *Mirror) readLedger() *ledger {
 	return l
 }
 
-func (m *Mirror) save(l *ledger) error {
+func (m *Mirror) saveLedger(l *ledger) error {
 	text, err := json.Marshal(l)
 	if err != nil {
 		return err
 	}
-	return durable.WriteIfChanged(m.Ledger, text, 0o600)
+	return durable.WriteIfChanged(m.LedgerPath, text, 0o600)
 }
 
 // recordedFile reads a file from the directory. It returns nil if the file is missing or does not match its digest in
 // the ledger.
 func (m *Mirror) recordedFile(l *ledger, name string) teamlist.File {
-	f, err := readFile(m.Dir, fencedName(name), maxChange)
+	f, err := readFile(m.Dir, fencedName(name), maxChangeBytes)
 	if err != nil || digestOf(f) != l.Files[name] {
 		return nil
 	}
 	return f
 }
 
-// DepotList returns the digest of the depot's current member list, as of its last response.
-func (m *Mirror) DepotList() teamlist.Digest { return teamlist.Digest(m.last.List) }
+// DepotListDigest returns the digest of the depot's current member list, as of its last response.
+func (m *Mirror) DepotListDigest() teamlist.Digest { return teamlist.Digest(m.lastResponse.List) }
 
 // Cursor returns how far this workstation has read in the depot's sequence of uploads.
 func (m *Mirror) Cursor() string { return m.readLedger().Cursor }
 
-// Envelope returns the encrypted keys from the depot's last response: those for m.Invitation, or the user's key backup
-// if m.Invitation is nil.
-func (m *Mirror) Envelope() []byte { return m.last.Envelope }
+// Envelope returns the encrypted keys from the depot's last response: those for m.InvitationKey, or the user's key backup
+// if m.InvitationKey is nil.
+func (m *Mirror) Envelope() []byte { return m.lastResponse.Envelope }
 
-// MayStore reports whether the depot's last response allowed this workstation to upload files.
-func (m *Mirror) MayStore() bool { return m.last.MayStore }
+// MayUpload reports whether the depot's last response allowed this workstation to upload files.
+func (m *Mirror) MayUpload() bool { return m.lastResponse.MayStore }
 
 func (m *Mirror) readPage(ctx context.Context, after string) (packs []json.RawMessage, err error) {
-	invitation := KeyBackupEnvelope()
-	if m.Invitation != nil {
-		invitation = depot.InvitationName(m.Invitation.PublicKey())
+	invitation := KeyBackupEnvelopeName()
+	if m.InvitationKey != nil {
+		invitation = depot.InvitationName(m.InvitationKey.PublicKey())
 	}
-	m.last, err = m.Remote.ReadDirectory(ctx, after, invitation)
-	packs = m.last.Packs
-	m.last.Packs = nil
+	m.lastResponse, err = m.Remote.ReadDirectory(ctx, after, invitation)
+	packs = m.lastResponse.Packs
+	m.lastResponse.Packs = nil
 	return packs, err
 }
 
@@ -139,7 +139,7 @@ func (m *Mirror) IsCurrent(ctx context.Context, v *View) (bool, error) {
 		return false, nil
 	}
 	packs, err := m.readPage(ctx, l.Cursor)
-	return err == nil && len(packs) == 0 && !m.last.Restarted && m.DepotList() == v.Chain.Pin, err
+	return err == nil && len(packs) == 0 && !m.lastResponse.Restarted && m.DepotListDigest() == v.Chain.Pin, err
 }
 
 // IsBehind reports whether Fetch would download anything. It is as cheap as IsCurrent.
@@ -155,7 +155,7 @@ func (m *Mirror) MarkSynced(ctx context.Context, v *View) error {
 		if m.Outbox.Len() == 0 {
 			l.Late = nil
 		}
-		return m.save(l)
+		return m.saveLedger(l)
 	})
 }
 
@@ -165,12 +165,12 @@ func (m *Mirror) HasFetchedSinceSync() bool {
 	return l.Cursor != "" && l.Settled == ""
 }
 
-// Rewind makes the next Fetch download everything again, which reveals any files that the depot has lost.
-func (m *Mirror) Rewind(ctx context.Context) error {
+// ResetCursor makes the next Fetch download everything again, which reveals any files that the depot has lost.
+func (m *Mirror) ResetCursor(ctx context.Context) error {
 	return m.withLedger(ctx, func(l *ledger) error {
 		l.Cursor = ""
 		l.Settled = ""
-		return m.save(l)
+		return m.saveLedger(l)
 	})
 }
 
@@ -215,11 +215,11 @@ func (m *Mirror) fetch(ctx context.Context, l *ledger) (*keyRing, error) {
 
 	for _, pack := range packs {
 		for name, sealed := range pack.SealedKeys {
-			ring.offer(name, sealed)
+			ring.addSealed(name, sealed)
 		}
 	}
 
-	if m.last.Key != "" && ring.find(m.last.Key) == nil {
+	if m.lastResponse.Key != "" && ring.find(m.lastResponse.Key) == nil {
 		return nil, ErrNoDirectoryKey
 	}
 
@@ -228,12 +228,12 @@ func (m *Mirror) fetch(ctx context.Context, l *ledger) (*keyRing, error) {
 		l.unpack(pack, ring, files)
 	}
 
-	if err := m.take(l, files); err != nil {
+	if err := m.writeFetchedFiles(l, files); err != nil {
 		return nil, err
 	}
 
 	l.Settled = ""
-	return ring, m.save(l)
+	return ring, m.saveLedger(l)
 }
 
 // download returns all packs (uploads) after the ledger's cursor. It collects them all before any is decrypted, because
@@ -246,7 +246,7 @@ func (m *Mirror) download(ctx context.Context, l *ledger) (packs []depot.Pack, _
 			return nil, err
 		}
 
-		if m.last.Restarted || l.Cursor == "" {
+		if m.lastResponse.Restarted || l.Cursor == "" {
 			clear(l.Skipped)
 			for name := range l.Files {
 				l.Lacking[name] = true
@@ -257,39 +257,39 @@ func (m *Mirror) download(ctx context.Context, l *ledger) (packs []depot.Pack, _
 		for _, text := range texts {
 			total += depot.QuotaCost(int64(len(text)))
 			var pack depot.Pack
-			if total <= depot.MaxDirectoryBytes && json.Unmarshal(text, &pack) == nil && len(pack.Key) <= maxWord {
+			if total <= depot.MaxDirectoryBytes && json.Unmarshal(text, &pack) == nil && len(pack.Key) <= maxCursorOrKeyLen {
 				packs = append(packs, pack)
 			}
 		}
 
-		if m.last.More { // charge a full page, so that endless tiny pages also reach the limit
+		if m.lastResponse.More { // charge a full page, so that endless tiny pages also reach the limit
 			total = max(total, before+depot.PageBytes)
 		}
-		if total > depot.MaxDirectoryBytes || len(m.last.Cursor) > maxWord {
+		if total > depot.MaxDirectoryBytes || len(m.lastResponse.Cursor) > maxCursorOrKeyLen {
 			return nil, errDirectoryTooLarge
 		}
 
-		l.Cursor = m.last.Cursor
-		if !m.last.More {
+		l.Cursor = m.lastResponse.Cursor
+		if !m.lastResponse.More {
 			return packs, nil
 		}
 	}
 }
 
-// maxWord is the maximum length of a cursor or a public key.
-const maxWord = 100
+// maxCursorOrKeyLen is the maximum length of a cursor or a public key.
+const maxCursorOrKeyLen = 100
 
 func (m *Mirror) keyRing() (*keyRing, error) {
-	keys, err := m.Keys()
+	keys, err := m.PrivateKeys()
 	return newKeyRing(m.Dir, slices.Concat(keys, m.invitedKeys())), err
 }
 
-// invitedKeys decrypts the private keys that the depot's last response held for m.Invitation.
+// invitedKeys decrypts the private keys that the depot's last response held for m.InvitationKey.
 func (m *Mirror) invitedKeys() []*depot.Key {
-	if m.Invitation == nil {
+	if m.InvitationKey == nil {
 		return nil
 	}
-	text, _ := m.Invitation.Open(m.last.Envelope) // a missing envelope has no keys
+	text, _ := m.InvitationKey.Open(m.lastResponse.Envelope) // a missing envelope has no keys
 	return parseKeys(text)
 }
 
@@ -307,7 +307,7 @@ func (m *Mirror) InvitedTeamKeys(a *Accepted) []*depot.Key {
 func (l *ledger) unpack(pack depot.Pack, ring *keyRing, into map[string]teamlist.File) {
 	add := func(files map[string][]byte, subs ...string) {
 		for name, f := range files {
-			if isOwnName(name, f) && slices.Contains(subs, filepath.Dir(name)) && into[name] == nil && slices.Equal(plainText(f), f) {
+			if isValidNameFor(name, f) && slices.Contains(subs, filepath.Dir(name)) && into[name] == nil && slices.Equal(normalizeText(f), f) {
 				into[name] = f
 			}
 		}
@@ -333,14 +333,14 @@ func (l *ledger) unpack(pack depot.Pack, ring *keyRing, into map[string]teamlist
 
 	for name := range changes {
 		if into[name] != nil && l.SealedFor[name] == "" {
-			l.SealedFor[name] = tag(pack.Key)
+			l.SealedFor[name] = keyTag(pack.Key)
 		}
 	}
 }
 
-// take writes fetched files into the directory. It writes member lists last, so that a concurrent command never sees a
+// writeFetchedFiles writes fetched files into the directory. It writes member lists last, so that a concurrent command never sees a
 // new list without the changes that accompany it.
-func (m *Mirror) take(l *ledger, files map[string]teamlist.File) error {
+func (m *Mirror) writeFetchedFiles(l *ledger, files map[string]teamlist.File) error {
 	var others, lists []string
 	ownChangeWaits := m.Outbox.Len() > 0
 	if !ownChangeWaits {
@@ -375,7 +375,7 @@ func (m *Mirror) take(l *ledger, files map[string]teamlist.File) error {
 	}
 
 	for _, name := range append(others, lists...) {
-		if err := m.writeFetched(fenced(name, files[name])); err != nil {
+		if err := m.writeFetched(fenceFile(name, files[name])); err != nil {
 			return err
 		}
 	}
@@ -387,7 +387,7 @@ func (m *Mirror) take(l *ledger, files map[string]teamlist.File) error {
 // again.
 func (m *Mirror) writeFetched(name string, content []byte) error {
 	path := filepath.Join(m.Dir, name)
-	if err := errors.Join(os.MkdirAll(m.Dir, 0o755), checkSubdirectory(filepath.Dir(path))); err != nil {
+	if err := errors.Join(os.MkdirAll(m.Dir, 0o755), ensureSubdirectory(filepath.Dir(path))); err != nil {
 		return err
 	}
 

@@ -60,7 +60,7 @@ func TestDepotTakesOnlyWhatContinuesItsList(t *testing.T) { // R46
 	dana.editList(true, adding(newPerson(t, "ira"), false))
 	must(t, dana.exchange())
 	for _, c := range []*computer{ada, mo} {
-		if _, err := c.mirror.Store(t.Context(), c.accepted); !depot.HasStatus(err, http.StatusConflict) {
+		if _, err := c.mirror.Upload(t.Context(), c.accepted); !depot.HasStatus(err, http.StatusConflict) {
 			t.Errorf("%s without the depot's list: %v", c.name, err)
 		}
 	}
@@ -70,17 +70,17 @@ func TestDepotTakesOnlyWhatContinuesItsList(t *testing.T) { // R46
 		t.Errorf("the later administrator: %v", err)
 	}
 
-	if race := ada.mirror.LostRace(ada.accepted, time.Now()); race == nil || len(race.Contested) > 0 || len(race.Joined.Members) != 5 {
+	if race := ada.mirror.FindLostRace(ada.accepted, time.Now()); race == nil || len(race.ContestedMembers) > 0 || len(race.Merged.Members) != 5 {
 		t.Errorf("got the race %+v", race)
 	}
 
 	ada.editList(true, limiting(dana.person, "true"))
-	if race := ada.mirror.LostRace(ada.accepted, time.Now()); !slices.Equal(race.Contested, []string{"dana"}) {
-		t.Errorf("after a change of the other signer, the contested members are %v", race.Contested)
+	if race := ada.mirror.FindLostRace(ada.accepted, time.Now()); !slices.Equal(race.ContestedMembers, []string{"dana"}) {
+		t.Errorf("after a change of the other signer, the contested members are %v", race.ContestedMembers)
 	}
 
 	ada.editList(true, removing(dana.person))
-	if race := ada.mirror.LostRace(ada.accepted, time.Now()); len(race.Contested) > 0 || race.Joined.Member("ira") != nil {
+	if race := ada.mirror.FindLostRace(ada.accepted, time.Now()); len(race.ContestedMembers) > 0 || race.Merged.Member("ira") != nil {
 		t.Errorf("after the removal of the other signer: %+v", race)
 	}
 }
@@ -92,7 +92,7 @@ func TestRemovalAdoptsWhatDepotTookBefore(t *testing.T) { // R46
 	mo.edit(web, renaming("last-change"))
 	must(t, mo.exchange())
 	must(t, dana.mirror.Fetch(t.Context()))
-	_, err := dana.mirror.AdoptLate(dana.writer())
+	_, err := dana.mirror.AdoptLateChanges(dana.writer())
 	must(t, errors.Join(err, dana.exchange(), ada.exchange()))
 	if name := ada.accepted.Machines[web].Value.Name; name != "last-change" {
 		t.Errorf("the machine has the name %q", name)
@@ -106,12 +106,12 @@ func TestOnlyRightfulAndUnusedInvitationsGetKeys(t *testing.T) { // R46
 	}
 
 	w := mo.writer()
-	if open := w.Accepted.openInvitations(time.Now()); len(open) != 1 || open[0].For != mo.fingerprint() {
+	if open := w.Accepted.validInvitations(time.Now()); len(open) != 1 || open[0].For != mo.fingerprint() {
 		t.Errorf("a member has opened %+v", open)
 	}
 
 	must(t, w.CloseInvitation(mo.own.PublicKey(), time.Now()))
-	if open := mo.writer().Accepted.openInvitations(time.Now()); len(open) > 0 {
+	if open := mo.writer().Accepted.validInvitations(time.Now()); len(open) > 0 {
 		t.Errorf("after its use, %+v is open", open)
 	}
 }
@@ -189,7 +189,7 @@ func TestInvitationOfPersonEndsAndThatOfJobLasts(t *testing.T) { // R46
 	must(t, os.RemoveAll(job.dir))
 	must(t, job.mirror.Fetch(t.Context()))
 	job.wantProblem("")
-	if len(job.accepted.Live()) != 1 || len(job.mirror.InvitedTeamKeys(job.accepted)) > 0 {
+	if len(job.accepted.LiveMachines()) != 1 || len(job.mirror.InvitedTeamKeys(job.accepted)) > 0 {
 		t.Error("the job must have the machine, and no key of the team")
 	}
 
@@ -228,7 +228,7 @@ func TestRepeatedFetchLeavesLedgerAlone(t *testing.T) { // R56
 
 	fetch := func() os.FileInfo {
 		must(t, ada.mirror.Fetch(t.Context()))
-		info, err := os.Stat(ada.mirror.Ledger)
+		info, err := os.Stat(ada.mirror.LedgerPath)
 		must(t, err)
 		return info
 	}

@@ -8,43 +8,43 @@ import (
 	"fleet.example/fleet/core/protocol/teamlist"
 )
 
-// Race describes two administrators changing the member list at the same time. Theirs reached the depot first, and Ours
+// ListRace describes two administrators changing the member list at the same time. Theirs reached the depot first, and Ours
 // is still in this workstation's outbox.
-type Race struct {
+type ListRace struct {
 	Ours, Theirs *teamlist.SignedList
-	// Contested names the members whom both changes affect. If there are any, fleet does not merge the two lists
+	// ContestedMembers names the members whom both changes affect. If there are any, fleet does not merge the two lists
 	// automatically.
-	Contested []string
-	Joined    teamlist.Roster
+	ContestedMembers []string
+	Merged           teamlist.Roster
 }
 
-// LostRace returns the Race if this workstation's newest member list is still in the outbox, and the depot has
+// FindLostRace returns the ListRace if this workstation's newest member list is still in the outbox, and the depot has
 // meanwhile accepted a different list that forks from it. Otherwise it returns nil.
-func (m *Mirror) LostRace(a *Accepted, now time.Time) *Race {
+func (m *Mirror) FindLostRace(a *Accepted, now time.Time) *ListRace {
 	chain := a.Chain.chain
 	ours := a.Chain.inForce.Head
-	theirs := chain.List(m.DepotList())
+	theirs := chain.List(m.DepotListDigest())
 	if !m.Outbox.HasList(ours) || theirs == nil || chain.Follows(ours.Digest, theirs.Digest) || chain.Follows(theirs.Digest, ours.Digest) {
 		return nil
 	}
 
-	race := &Race{Ours: ours, Theirs: theirs, Contested: chain.ContestedMembers(ours, theirs), Joined: chain.Merge(ours, []*teamlist.SignedList{ours, theirs}, now)}
+	race := &ListRace{Ours: ours, Theirs: theirs, ContestedMembers: chain.ContestedMembers(ours, theirs), Merged: chain.Merge(ours, []*teamlist.SignedList{ours, theirs}, now)}
 	if chain.IsVoidSide(ours, theirs) && chain.CommonAncestor(ours, theirs).
 		IsSubsetOf(&theirs.Roster) { // a key that we removed wrote their list, and it revokes nothing, so merging is safe
-		race.Contested = nil
+		race.ContestedMembers = nil
 	}
 
 	return race
 }
 
-// AdoptLate adopts changes that a removed member uploaded just before the depot learned of the removal.
+// AdoptLateChanges adopts changes that a removed member uploaded just before the depot learned of the removal.
 //
 // For example, Ira adds a machine while this workstation's list that removes her is still in the outbox. Her change was
-// legitimate, and may hold the only copy of that machine's encryption key. AdoptLate returns the names of the adopted
+// legitimate, and may hold the only copy of that machine's encryption key. AdoptLateChanges returns the names of the adopted
 // files. It adopts nothing from a distrusted key.
-func (m *Mirror) AdoptLate(w Writer) (adopted []string, _ error) {
+func (m *Mirror) AdoptLateChanges(w Writer) (adopted []string, _ error) {
 	a := w.Accepted
-	before := a.Chain.inForce.List(m.DepotList())
+	before := a.Chain.inForce.List(m.DepotListDigest())
 	if before == nil || !m.Outbox.HasList(a.Chain.inForce.Head) {
 		return nil, nil
 	}
@@ -55,7 +55,7 @@ func (m *Mirror) AdoptLate(w Writer) (adopted []string, _ error) {
 	for _, name := range slices.Sorted(slices.Values(l.Late)) {
 		f := m.recordedFile(l, name)
 		signer, _ := f.Signer() // an unsigned file fails the wasFull check below
-		_, isDistrusted := a.Chain.parts[part{signer, partDistrusted}]
+		_, isDistrusted := a.Chain.changeByPart[partID{signer, partDistrusted}]
 		sub := filepath.Dir(name)
 		isMachineOrImage := sub == MachinesDir || sub == ImagesDir
 		if !isMachineOrImage || !wasFull(signer) || !a.View.List.IsFormer(signer) || isDistrusted {
@@ -63,7 +63,7 @@ func (m *Mirror) AdoptLate(w Writer) (adopted []string, _ error) {
 		}
 
 		var c change
-		if decode(f.Text(), &c) == nil && c.List <= before.Number && !c.needsAdmin() {
+		if decodeTOML(f.Text(), &c) == nil && c.List <= before.Number && !c.needsAdmin() {
 			adoption.Adopts = append(adoption.Adopts, f.Digest())
 			adopted = append(adopted, name)
 		}

@@ -14,30 +14,30 @@ import (
 	"fleet.example/fleet/core/protocol/teamlist"
 )
 
-// Errors of Mirror.Store.
+// Errors of Mirror.Upload.
 var (
 	ErrOtherList   = errors.New("the depot has a member list that this workstation has not accepted")
 	ErrForeignList = errors.New("the directory contains a member list that came from neither this workstation nor the depot")
 	// ErrFarBehind means that the depot's member list is outdated, and the missing files do not fit into one upload.
-	// The caller must first send it Mirror.OwnLists separately.
+	// The caller must first send it Mirror.UploadableLists separately.
 	ErrFarBehind = errors.New("the depot is missing many of the team's member lists")
 )
 
 // packBytes is the size, in bytes, at which divide starts a new pack (upload).
 const packBytes = 4 << 20
 
-// OwnLists returns the member lists and additions that this workstation may upload: the newest list that it wrote or
+// UploadableLists returns the member lists and additions that this workstation may upload: the newest list that it wrote or
 // fetched itself, and all earlier lists. A list that reached the directory some other way, such as a git branch, is not
 // uploaded (invariant 9). "a" must come from Read.
-func (m *Mirror) OwnLists(a *Accepted) (*teamlist.InForce, error) {
+func (m *Mirror) UploadableLists(a *Accepted) (*teamlist.InForce, error) {
 	waiting, err := m.Outbox.files()
 	if err != nil {
 		return nil, err
 	}
-	return m.ownLists(a, m.readLedger(), waiting)
+	return m.uploadableLists(a, m.readLedger(), waiting)
 }
 
-func (m *Mirror) ownLists(a *Accepted, l *ledger, waiting map[string]teamlist.File) (*teamlist.InForce, error) {
+func (m *Mirror) uploadableLists(a *Accepted, l *ledger, waiting map[string]teamlist.File) (*teamlist.InForce, error) {
 	isOwn := func(name string) bool { return waiting[name] != nil || l.Files[name] != "" }
 	var additions []teamlist.File
 	for name, f := range a.Chain.Files {
@@ -47,7 +47,7 @@ func (m *Mirror) ownLists(a *Accepted, l *ledger, waiting map[string]teamlist.Fi
 	}
 
 	for _, list := range slices.Backward(a.Chain.inForce.Lists()) {
-		if list.Carrier == teamlist.CarrierDepot && (isOwn(chainListFile(list)) || list.Digest == m.DepotList()) {
+		if list.Carrier == teamlist.CarrierDepot && (isOwn(chainListFile(list)) || list.Digest == m.DepotListDigest()) {
 			own, _ := a.Chain.chain.InForceAt(list, additions)
 			return own, nil
 		}
@@ -56,10 +56,10 @@ func (m *Mirror) ownLists(a *Accepted, l *ledger, waiting map[string]teamlist.Fi
 	return nil, ErrOtherList
 }
 
-// Store uploads the files in the outbox, any files that the depot has lost, and the encrypted keys for invitations that
+// Upload uploads the files in the outbox, any files that the depot has lost, and the encrypted keys for invitations that
 // the depot is missing. It reports whether it sent anything. Call Fetch and then Read first, and pass Read's result as
 // "a".
-func (m *Mirror) Store(ctx context.Context, a *Accepted) (sent bool, err error) {
+func (m *Mirror) Upload(ctx context.Context, a *Accepted) (sent bool, err error) {
 	err = m.withLedger(ctx, func(l *ledger) error {
 		deposits, planErr := m.planDeposits(a, l)
 		for _, d := range deposits {
@@ -80,7 +80,7 @@ type plannedDeposit struct {
 	envelopes []depot.Envelope
 }
 
-// planDeposits decides what Store uploads.
+// planDeposits decides what Upload uploads.
 //
 // If the depot has a member list that this workstation has not accepted, it returns ErrOtherList, but still plans to
 // upload the files in people/. They include this workstation's public key, without which no colleague could encrypt the
@@ -91,24 +91,24 @@ func (m *Mirror) planDeposits(a *Accepted, l *ledger) ([]plannedDeposit, error) 
 		return nil, err
 	}
 
-	own, err := m.ownLists(a, l, files)
-	if err != nil || !own.HasList(m.DepotList()) {
+	own, err := m.uploadableLists(a, l, files)
+	if err != nil || !own.HasList(m.DepotListDigest()) {
 		maps.DeleteFunc(files, func(name string, _ teamlist.File) bool { return filepath.Dir(name) != PeopleDir })
-		return divide(nil, files), ErrOtherList
+		return splitIntoDeposits(nil, files), ErrOtherList
 	}
 
 	if own.Head.Digest != a.View.Chain.Pin {
 		return nil, ErrForeignList
 	}
 
-	m.selectFiles(l, own, files)
-	deposits := divide(own.Head, files)
-	if len(deposits) > 1 && own.Head.Digest != m.DepotList() {
+	m.selectUploads(l, own, files)
+	deposits := splitIntoDeposits(own.Head, files)
+	if len(deposits) > 1 && own.Head.Digest != m.DepotListDigest() {
 		return nil, ErrFarBehind
 	}
 
-	served := m.last.Served
-	if m.last.Key != own.Head.DirectoryKey {
+	served := m.lastResponse.Served
+	if m.lastResponse.Key != own.Head.DirectoryKey {
 		served = nil
 	}
 
@@ -117,7 +117,7 @@ func (m *Mirror) planDeposits(a *Accepted, l *ledger) ([]plannedDeposit, error) 
 		return nil, err
 	}
 
-	envelopes, err := a.envelopes(ring, served, time.Now())
+	envelopes, err := a.invitationEnvelopes(ring, served, time.Now())
 	if len(deposits) == 0 && len(envelopes) > 0 {
 		deposits = []plannedDeposit{{list: own.Head}}
 	}
@@ -128,15 +128,15 @@ func (m *Mirror) planDeposits(a *Accepted, l *ledger) ([]plannedDeposit, error) 
 	return deposits, err
 }
 
-// selectFiles edits "files", which starts as the outbox's content, into the set to upload. It adds what the depot is
+// selectUploads edits "files", which starts as the outbox's content, into the set to upload. It adds what the depot is
 // missing, and drops what the depot already has.
-func (m *Mirror) selectFiles(l *ledger, own *teamlist.InForce, files map[string]teamlist.File) {
+func (m *Mirror) selectUploads(l *ledger, own *teamlist.InForce, files map[string]teamlist.File) {
 	// Upload a lost change again only if it arrived under a key that we know to be current or older. A dishonest depot
 	// could send us a newer change while hiding the member list that removed someone. Re-encrypting that change with
 	// our outdated key would reveal it to the removed member.
 	isEarlierKey := map[string]bool{"": true}
 	for _, list := range own.Lists() {
-		isEarlierKey[tag(list.DirectoryKey)] = true
+		isEarlierKey[keyTag(list.DirectoryKey)] = true
 	}
 
 	for name := range l.Lacking {
@@ -159,14 +159,14 @@ func (m *Mirror) selectFiles(l *ledger, own *teamlist.InForce, files map[string]
 		}
 	}
 
-	for _, f := range own.UpdateSince(m.DepotList()).Lists {
+	for _, f := range own.UpdateSince(m.DepotListDigest()).Lists {
 		files[chainListFile(own.List(f.Digest()))] = f
 	}
 }
 
-// divide splits files into uploads of about packBytes each. Member lists go last, so that no workstation fetches a list
+// splitIntoDeposits splits files into uploads of about packBytes each. Member lists go last, so that no workstation fetches a list
 // before the changes that accompany it.
-func divide(list *teamlist.SignedList, files map[string]teamlist.File) (deposits []plannedDeposit) {
+func splitIntoDeposits(list *teamlist.SignedList, files map[string]teamlist.File) (deposits []plannedDeposit) {
 	size := packBytes
 	sorted := slices.Sorted(maps.Keys(files))
 	for _, sub := range []string{KeysDir, SettingsDir, MachinesDir, ImagesDir, PeopleDir, ListsDir} {
@@ -201,12 +201,12 @@ func (m *Mirror) send(ctx context.Context, l *ledger, planned plannedDeposit) er
 		delete(l.Lacking, name)
 	}
 
-	if err := m.save(l); err != nil {
+	if err := m.saveLedger(l); err != nil {
 		return err
 	}
 
 	for name := range planned.files {
-		os.Remove(m.Outbox.path(name)) // on an error, selectFiles removes it later
+		os.Remove(m.Outbox.path(name)) // on an error, selectUploads removes it later
 	}
 
 	return nil
@@ -247,13 +247,13 @@ func (p plannedDeposit) seal() (depot.Deposit, error) {
 	return deposit, err
 }
 
-// Strays returns the files that this workstation has accepted, but that are neither in the depot nor in the outbox.
-func (m *Mirror) Strays(a *Accepted) map[string]teamlist.File {
+// UnsentFiles returns the files that this workstation has accepted, but that are neither in the depot nor in the outbox.
+func (m *Mirror) UnsentFiles(a *Accepted) map[string]teamlist.File {
 	l := m.readLedger()
 	strays := maps.Clone(a.Chain.Files)
 	maps.DeleteFunc(strays, func(name string, f teamlist.File) bool {
 		_, err := os.Lstat(m.Outbox.path(name))
-		return l.Files[name] != "" || err == nil || !isOwnName(name, f)
+		return l.Files[name] != "" || err == nil || !isValidNameFor(name, f)
 	})
 	return strays
 }

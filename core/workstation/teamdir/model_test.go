@@ -85,7 +85,7 @@ func (m *model) sync(c *computer) {
 		return
 	}
 
-	u := c.accepted.Chain.Given.UpdateSince("")
+	u := c.accepted.Chain.ListsToSend.UpdateSince("")
 	m.updates = append(m.updates, u)
 	for i := range m.machines {
 		if m.random.IntN(3) == 0 {
@@ -93,7 +93,7 @@ func (m *model) sync(c *computer) {
 		}
 		m.deliver(i, u)
 		if _, isSigner := m.signer(i, c.person); isSigner && m.random.IntN(2) == 0 {
-			_ = m.syncMachine(i, c.accepted.Chain.Given) // the machine can refuse the list
+			_ = m.syncMachine(i, c.accepted.Chain.ListsToSend) // the machine can refuse the list
 		}
 	}
 }
@@ -112,7 +112,7 @@ func (m *model) honestStep() {
 	case 2, 3:
 		c = pick(m, m.honest)
 		m.pull(c)
-		_, err := c.writer().Restore()
+		_, err := c.writer().RestoreMissing()
 		must(m.t, err)
 		m.mergeIfPossible(c)
 		m.push(c)
@@ -152,12 +152,12 @@ func (m *model) herStep() {
 	her := m.her
 	switch m.random.IntN(6) {
 	case 0:
-		her.accepted = Unconfirmed(string(her.accepted.View.Chain.Identity))
+		her.accepted = InitialState(string(her.accepted.View.Chain.Identity))
 		her.checkOut(pick(m, m.old))
 	case 1:
 		key := m.newPerson()
 		m.herKeys = append(m.herKeys, key)
-		must(m.t, her.writer().Add(her.name, KindKey, key.line()))
+		must(m.t, her.writer().AddKey(her.name, KindKey, key.line()))
 		m.sync(her)
 	case 2:
 		her.read()
@@ -201,7 +201,7 @@ const afterRemoval = "after-removal"
 // useDepot moves the team to a depot, while her computer has all keys.
 func (m *model) useDepot(isHonest bool) {
 	dana := m.honest[0]
-	must(m.t, m.her.writer().Add(m.her.name, KindComputer, m.her.own.PublicKey()))
+	must(m.t, m.her.writer().AddKey(m.her.name, KindComputer, m.her.own.PublicKey()))
 	dana.pull(m.her)
 	dishonest := new(dishonestDepot)
 	m.depot = dishonest
@@ -236,7 +236,7 @@ func (m *model) checkDepot() {
 	}
 
 	for _, c := range m.honest {
-		if !lies && (herErr == nil || !c.hasText(afterRemoval) || c.accepted.View.Chain.Pin != c.mirror.DepotList()) {
+		if !lies && (herErr == nil || !c.hasText(afterRemoval) || c.accepted.View.Chain.Pin != c.mirror.DepotListDigest()) {
 			m.t.Errorf("%s does not have what the depot has, or she still reads there (%v)", c.name, herErr)
 		}
 	}
@@ -272,7 +272,7 @@ func playModel(t *testing.T, carrier string, seed uint64, sheIsAdmin bool) (done
 	m.push(dana)
 	for i := range m.confirmed {
 		m.machines = append(m.machines, t.TempDir())
-		must(t, m.syncMachine(i, dana.accepted.Chain.Given))
+		must(t, m.syncMachine(i, dana.accepted.Chain.ListsToSend))
 	}
 
 	for step := range 50 {

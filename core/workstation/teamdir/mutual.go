@@ -12,15 +12,15 @@ import (
 // If two administrators remove each other, the member list forks, and each workstation follows the branch that it saw
 // first. That branch may be an attacker's, so fleet reports the conflict for a user to resolve.
 
-// mutualRemoval is the prefix that marks a mutual removal in View.Problems. A separate field would be cleaner, but
+// mutualRemovalPrefix is the prefix that marks a mutual removal in View.Problems. A separate field would be cleaner, but
 // older versions of fleet reject unknown fields in the stored View.
-const mutualRemoval = ListsDir + ": mutual removal: "
+const mutualRemovalPrefix = ListsDir + ": mutual removal: "
 
 // MutualRemovals describes each case in which two administrators removed or demoted each other on different branches of
 // a fork.
 func (v *View) MutualRemovals() (found []string) {
 	for _, problem := range v.Problems {
-		if text, is := strings.CutPrefix(problem, mutualRemoval); is {
+		if text, is := strings.CutPrefix(problem, mutualRemovalPrefix); is {
 			found = append(found, text)
 		}
 	}
@@ -44,7 +44,7 @@ func (v *View) noteMutualRemovals(chain *teamlist.Chain, head *teamlist.SignedLi
 
 		text := fmt.Sprintf("this workstation follows a member list signed by %s, who was removed or demoted on the branch of %s",
 			v.SignerName(ours[followed].Signer), v.SignerName(theirs[ignored].Signer))
-		v.Problems = slices.Insert(v.Problems, 0, mutualRemoval+printable.Line(text))
+		v.Problems = slices.Insert(v.Problems, 0, mutualRemovalPrefix+printable.Line(text))
 	}
 
 	v.Problems = v.Problems[:min(len(v.Problems), maxProblems)]

@@ -16,20 +16,20 @@ type Outbox string
 
 // fileLimits has the maximum size of a file in each subdirectory, in bytes.
 var fileLimits = map[string]int{ListsDir: teamlist.MaxFile, PeopleDir: teamlist.MaxFile, KeysDir: maxSealedKey,
-	SettingsDir: maxChange, MachinesDir: maxChange, ImagesDir: maxChange}
+	SettingsDir: maxChangeBytes, MachinesDir: maxChangeBytes, ImagesDir: maxChangeBytes}
 
-// isOwnName reports whether "name" is a valid name for the file f: it is inside a known subdirectory, and ends with the
+// isValidNameFor reports whether "name" is a valid name for the file f: it is inside a known subdirectory, and ends with the
 // digest of f. It also checks the size of f.
-func isOwnName(name string, f teamlist.File) bool {
+func isValidNameFor(name string, f teamlist.File) bool {
 	sub, base, _ := strings.Cut(name, "/")
 	prefix, fits := strings.CutSuffix(base, uniqueName("", f))
 	validSize := len(f) > 0 && len(f) <= fileLimits[sub]
 	return fits && validSize && wire.CheckName(prefix) == nil && prefix[0] != '.'
 }
 
-// Add queues a file for upload. It is meant to be assigned to Writer.Writing.
+// Add queues a file for upload. It is meant to be assigned to Writer.BeforeWrite.
 func (o Outbox) Add(name string, f teamlist.File) error {
-	if !isOwnName(name, f) { // someone has renamed it
+	if !isValidNameFor(name, f) { // someone has renamed it
 		name = filepath.Join(filepath.Dir(name), uniqueName("file", f))
 	}
 	if err := os.MkdirAll(string(o), 0o700); err != nil {
@@ -51,10 +51,10 @@ func (o Outbox) AddAccepted(a *Accepted) error {
 		}
 	}
 
-	teamKeys, err := names(a.View.Dir, KeysDir)
+	teamKeys, err := listFileNames(a.View.Dir, KeysDir)
 	for _, name := range teamKeys {
 		name = filepath.Join(KeysDir, name)
-		if f, _ := readFile(a.View.Dir, name, maxSealedKey); isOwnName(name, f) && err == nil {
+		if f, _ := readFile(a.View.Dir, name, maxSealedKey); isValidNameFor(name, f) && err == nil {
 			err = o.Add(name, f)
 		}
 	}
@@ -72,15 +72,15 @@ func (o Outbox) has(name string) bool {
 
 // Len returns the number of files waiting to be uploaded.
 func (o Outbox) Len() int {
-	found, _ := names(string(o), "") // Outbox.files reports the error later
+	found, _ := listFileNames(string(o), "") // Outbox.files reports the error later
 	return len(found)
 }
 
 func (o Outbox) files() (map[string]teamlist.File, error) {
-	found, err := names(string(o), "")
+	found, err := listFileNames(string(o), "")
 	files := map[string]teamlist.File{}
 	for _, base := range found {
-		f, err := readFile(string(o), base, maxChange)
+		f, err := readFile(string(o), base, maxChangeBytes)
 		if err != nil {
 			return nil, err
 		}
@@ -89,16 +89,16 @@ func (o Outbox) files() (map[string]teamlist.File, error) {
 	return files, err
 }
 
-// Deliverable returns the member lists and added keys that may be sent to machines (invariant 11). It holds back those
+// DeliverableLists returns the member lists and added keys that may be sent to machines (invariant 11). It holds back those
 // that are still waiting to be uploaded, because colleagues cannot fetch them yet. A list that revokes a right is never
 // held back, nor are the lists before it.
-func (o Outbox) Deliverable(inForce *teamlist.InForce) *teamlist.InForce {
+func (o Outbox) DeliverableLists(inForce *teamlist.InForce) *teamlist.InForce {
 	if o.Len() == 0 {
 		return inForce
 	}
 
 	head := inForce.Head
-	for o.HasList(head) && onlyAdds(inForce, head) {
+	for o.HasList(head) && onlyAddsRights(inForce, head) {
 		head = inForce.List(head.Previous[0])
 	}
 
@@ -113,9 +113,9 @@ func (o Outbox) Deliverable(inForce *teamlist.InForce) *teamlist.InForce {
 	return inForce.AtList(head, stored)
 }
 
-// onlyAdds reports whether a member list keeps every right that its predecessor granted. It returns false for a team's
+// onlyAddsRights reports whether a member list keeps every right that its predecessor granted. It returns false for a team's
 // first list and for a merge.
-func onlyAdds(inForce *teamlist.InForce, list *teamlist.SignedList) bool {
+func onlyAddsRights(inForce *teamlist.InForce, list *teamlist.SignedList) bool {
 	if len(list.Previous) != 1 {
 		return false
 	}

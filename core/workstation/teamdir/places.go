@@ -6,14 +6,14 @@ import (
 	"strings"
 )
 
-// Choices describes the parts of a link that a user must approve before fleet uses it, or returns "" if there are none.
+// PartsToApprove describes the parts of a link that a user must approve before fleet uses it, or returns "" if there are none.
 //
 // A colleague writes the link, and could abuse it to run code in two ways. Its ProxyCommand or transport runs on the
 // user's workstation. And an unusual agent directory decides which agentd binary fleet runs on the host, with the
 // user's SSH key.
-func (l *Link) Choices() string {
+func (l *Link) PartsToApprove() string {
 	var choices []string
-	if program := l.Program(); program != "" {
+	if program := l.LocalProgram(); program != "" {
 		choices = append(choices, program)
 	}
 	if !l.hasUsualDirs() {

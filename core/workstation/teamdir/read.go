@@ -38,19 +38,19 @@ type Accepted struct {
 	Chain *AcceptedChain `json:"chain,omitempty"`
 }
 
-// Unconfirmed returns the initial state of a workstation that has accepted nothing yet. "admin" is what it trusts: a
+// InitialState returns the initial state of a workstation that has accepted nothing yet. "admin" is what it trusts: a
 // member list's pin, or an administrator's fingerprint.
-func Unconfirmed(admin string) *Accepted { return &Accepted{View: View{Anchor: admin}} }
+func InitialState(admin string) *Accepted { return &Accepted{View: View{Anchor: admin}} }
 
 // maxProblems limits the length of View.Problems.
 const maxProblems = 100
 
-// reader is one pass over a directory.
-type reader struct {
-	dir      string
-	previous *Accepted
-	next     *Accepted
-	skips    func(acceptedChange) bool // the changes to treat as absent; can be nil
+// dirReader is one pass over a directory.
+type dirReader struct {
+	dir        string
+	previous   *Accepted
+	next       *Accepted
+	shouldSkip func(acceptedChange) bool // the changes to treat as absent; can be nil
 }
 
 // Read verifies a team's directory against the previously accepted state, and returns the new state. It does not modify
@@ -59,14 +59,14 @@ func Read(dir string, previous *Accepted) (*Accepted, error) { return readWithou
 
 func readWithout(dir string, previous *Accepted, skips func(acceptedChange) bool) (*Accepted, error) {
 	was := previous.View
-	view := View{Dir: dir, Stamp: Stamp(dir), Anchor: was.Anchor, List: was.List, ListDigest: was.ListDigest, ListSigner: was.ListSigner}
+	view := View{Dir: dir, Stamp: DirStamp(dir), Anchor: was.Anchor, List: was.List, ListDigest: was.ListDigest, ListSigner: was.ListSigner}
 	next := &Accepted{View: view, Machines: map[string]Signed[Machine]{}, Latest: map[string]Header{},
 		Lost: map[string]bool{}, LinkSigners: map[string]string{}}
-	r := &reader{dir: dir, previous: previous, next: next, skips: skips}
+	r := &dirReader{dir: dir, previous: previous, next: next, shouldSkip: skips}
 	lists := r.readChainLists(&was)
 
 	var err error
-	if start := r.chainStart(lists.files); start != nil {
+	if start := r.trustedStartList(lists.files); start != nil {
 		err = r.readChain(start, lists)
 	} else {
 		err = r.readUnchained(len(lists.files) > 0)
@@ -98,16 +98,16 @@ func ProblemHint(problem string) string {
 	return ""
 }
 
-func (r *reader) refuse(name string, why error) {
+func (r *dirReader) reportProblem(name string, why error) {
 	v := &r.next.View
 	if len(v.Problems) < maxProblems {
 		v.Problems = append(v.Problems, printable.Line(fmt.Sprintf("%s: %s", name, why)))
 	}
 }
 
-// counts reports whether a key may sign changes, that is, whether it is a full key of a current member (invariant 2).
-func (r *reader) counts(fingerprint string) bool {
-	_, key := r.next.View.Holder(fingerprint)
+// maySign reports whether a key may sign changes, that is, whether it is a full key of a current member (invariant 2).
+func (r *dirReader) maySign(fingerprint string) bool {
+	_, key := r.next.View.KeyHolder(fingerprint)
 	return key != nil && !key.Limited
 }
 
@@ -138,13 +138,13 @@ func checkMachine(m *Machine, id string) error {
 	return m.Check()
 }
 
-// Live returns the machines that are not deleted, sorted by ID.
-func (a *Accepted) Live() []Machine {
-	return slices.DeleteFunc(a.All(), func(m Machine) bool { return m.Deleted })
+// LiveMachines returns the machines that are not deleted, sorted by ID.
+func (a *Accepted) LiveMachines() []Machine {
+	return slices.DeleteFunc(a.AllMachines(), func(m Machine) bool { return m.Deleted })
 }
 
-// All returns the machines, sorted by ID.
-func (a *Accepted) All() []Machine {
+// AllMachines returns the machines, sorted by ID.
+func (a *Accepted) AllMachines() []Machine {
 	var all []Machine
 	for _, id := range slices.Sorted(maps.Keys(a.Machines)) {
 		all = append(all, a.Machines[id].Value)
@@ -152,8 +152,8 @@ func (a *Accepted) All() []Machine {
 	return all
 }
 
-// Origin says which team a directory claims to belong to. It is unverified.
-type Origin struct {
+// ClaimedTeam says which team a directory claims to belong to. It is unverified.
+type ClaimedTeam struct {
 	Team        string          // the team's ID
 	Admin       string          // the name of the administrator who has signed the list
 	Fingerprint string          // of that administrator's key
@@ -168,20 +168,20 @@ var ErrNotConfirmed = errors.New("it does not match any member list")
 
 // Identify reports which team a directory claims to belong to, without trusting it. If the directory contains several
 // teams, "pin" (a pin or a fingerprint) selects one.
-func Identify(dir, pin string) (Origin, error) {
+func Identify(dir, pin string) (ClaimedTeam, error) {
 	first, err := readList(dir, nil)
 	if err == nil && !teamlist.Digest(pin).Valid() {
-		return Origin{Team: first.Team, Admin: adminWith(&first.List, first.signer), Fingerprint: first.signer}, nil
+		return ClaimedTeam{Team: first.Team, Admin: adminNameOf(&first.List, first.signer), Fingerprint: first.signer}, nil
 	}
 
 	switch origin, found := identifyChain(dir, pin); {
 	case found:
 		return origin, nil
 	case err == nil:
-		return Origin{Team: first.Team}, nil
+		return ClaimedTeam{Team: first.Team}, nil
 	case errors.Is(err, fs.ErrNotExist):
-		return Origin{}, ErrNoTeam
+		return ClaimedTeam{}, ErrNoTeam
 	}
 
-	return Origin{}, fmt.Errorf("%s: %w", listFile(1), err)
+	return ClaimedTeam{}, fmt.Errorf("%s: %w", listFile(1), err)
 }

@@ -25,7 +25,7 @@ func TestUnchainedListMustFollowItsPredecessor(t *testing.T) { // R46
 		next.Previous = previous.digest
 		edit(&previous.List, &next)
 		dir := t.TempDir()
-		must(t, write(Writer{Accepted: &Accepted{View: View{Dir: dir}}, Key: ownKey{dana}}, listFile(2), next))
+		must(t, signAndWrite(Writer{Accepted: &Accepted{View: View{Dir: dir}}, Key: memoryKey{dana}}, listFile(2), next))
 		if _, err := readList(dir, previous); (err == nil) != (name == "valid") {
 			t.Errorf("%s: got %v", name, err)
 		}
@@ -40,15 +40,15 @@ func TestInvitationEndsAfterAWeekOrWithEitherKey(t *testing.T) { // R46
 
 	accepted := ada.writer().Accepted
 	for age, want := range map[time.Duration]int{week - time.Second: 1, week: 0} {
-		if open := accepted.openInvitations(now.Add(age)); len(open) != want {
+		if open := accepted.validInvitations(now.Add(age)); len(open) != want {
 			t.Errorf("after %v: got %d open invitations", age, len(open))
 		}
 	}
 
 	for _, c := range []*computer{ada, mo} {
-		_, key := accepted.View.Holder(c.fingerprint())
+		_, key := accepted.View.KeyHolder(c.fingerprint())
 		key.Limited = true
-		if len(accepted.openInvitations(now)) > 0 {
+		if len(accepted.validInvitations(now)) > 0 {
 			t.Errorf("the invitation is open although %s is limited", c.name)
 		}
 		key.Limited = false

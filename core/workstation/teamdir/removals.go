@@ -29,8 +29,8 @@ func (m *machineChange) isRemoval(name string) bool {
 	return name == partDeleted && m.Deleted
 }
 
-// removals returns a copy of the change that keeps only its retired images, deleted machines and removed labels.
-func (c change) removals() change {
+// onlyRemovals returns a copy of the change that keeps only its retired images, deleted machines and removed labels.
+func (c change) onlyRemovals() change {
 	kept := change{Header: c.Header}
 	kept.Images = slices.DeleteFunc(slices.Clone(c.Images), func(i Image) bool { return !i.Retired })
 	for _, m := range c.Machines {
@@ -44,7 +44,7 @@ func (c change) removals() change {
 
 // lapsedChanges returns the changes that this workstation accepted earlier, but whose signer is no longer authorized
 // and that nobody adopted. It leaves out changes by distrusted keys.
-func (r *reader) lapsedChanges(signed, counted []acceptedChange) (lapsed []acceptedChange) {
+func (r *dirReader) lapsedChanges(signed, counted []acceptedChange) (lapsed []acceptedChange) {
 	counts := map[teamlist.Digest]bool{}
 	var distrusted []string
 	for _, c := range counted {
@@ -54,7 +54,7 @@ func (r *reader) lapsedChanges(signed, counted []acceptedChange) (lapsed []accep
 
 	for _, c := range signed {
 		if c.wasAccepted && !counts[c.Digest] && !slices.Contains(distrusted, c.Signer) && r.parseChange(&c) {
-			c.lapsed = true
+			c.signerLapsed = true
 			lapsed = append(lapsed, c)
 		}
 	}
@@ -64,20 +64,20 @@ func (r *reader) lapsedChanges(signed, counted []acceptedChange) (lapsed []accep
 
 // lapsedParts returns the removals that only this workstation still applies, because their signer left the team and
 // nobody adopted them.
-func (a *Accepted) lapsedParts() []part {
-	return a.partsWhere(func(c acceptedChange) bool { return c.lapsed })
+func (a *Accepted) lapsedParts() []partID {
+	return a.partsWhere(func(c acceptedChange) bool { return c.signerLapsed })
 }
 
-func (r *reader) noteLapsed() {
+func (r *dirReader) reportLapsed() {
 	for _, p := range r.next.lapsedParts() {
-		why := fmt.Errorf("%s (%s)", lapsedProblem, r.next.describe([]part{p})[0])
-		r.refuse(r.next.Chain.parts[p].name, why)
+		why := fmt.Errorf("%s (%s)", lapsedProblem, r.next.describeParts([]partID{p})[0])
+		r.reportProblem(r.next.Chain.changeByPart[p].name, why)
 	}
 }
 
 // LapsedRemovals describes the deletions, retirements and label removals that this workstation still applies although
 // their signer has left the team. RepeatRemovals signs them again.
-func (a *Accepted) LapsedRemovals() []string { return a.describe(a.lapsedParts()) }
+func (a *Accepted) LapsedRemovals() []string { return a.describeParts(a.lapsedParts()) }
 
 // RepeatRemovals signs the removals that LapsedRemovals describes with the writer's key, so that the whole team applies
 // them.
@@ -90,41 +90,41 @@ func (w Writer) RepeatRemovals() error {
 	c := change{Header: w.nextHeader()}
 	for _, p := range parts {
 		if p.name == partRetired {
-			c.Images = append(c.Images, w.Accepted.Chain.Images[machinekey.Public(p.machine)])
+			c.Images = append(c.Images, w.Accepted.Chain.Images[machinekey.Public(p.subject)])
 			continue
 		}
-		c.Machines = append(c.Machines, machineChange{Parts: []string{p.name}, Machine: Machine{ID: p.machine, Deleted: p.name == partDeleted}})
+		c.Machines = append(c.Machines, machineChange{Parts: []string{p.name}, Machine: Machine{ID: p.subject, Deleted: p.name == partDeleted}})
 	}
 
 	return w.writeChange(c)
 }
 
 // partsWhere returns, sorted, the parts whose current value comes from a change for which "matches" returns true.
-func (a *Accepted) partsWhere(matches func(acceptedChange) bool) (parts []part) {
-	for p, c := range a.Chain.parts {
+func (a *Accepted) partsWhere(matches func(acceptedChange) bool) (parts []partID) {
+	for p, c := range a.Chain.changeByPart {
 		if p.name != partDistrusted && matches(c) {
 			parts = append(parts, p)
 		}
 	}
-	slices.SortFunc(parts, func(a, b part) int { return cmp.Or(cmp.Compare(a.machine, b.machine), cmp.Compare(a.name, b.name)) })
+	slices.SortFunc(parts, func(a, b partID) int { return cmp.Or(cmp.Compare(a.subject, b.subject), cmp.Compare(a.name, b.name)) })
 	return parts
 }
 
-// describe formats sorted parts for the user, with one line per machine, image or member, such as "machine web:
+// describeParts formats sorted parts for the user, with one line per machine, image or member, such as "machine web:
 // address, label env".
-func (a *Accepted) describe(parts []part) (lines []string) {
+func (a *Accepted) describeParts(parts []partID) (lines []string) {
 	for i, p := range parts {
-		switch m := a.Machines[p.machine].Value; {
-		case i > 0 && parts[i-1].machine == p.machine:
+		switch m := a.Machines[p.subject].Value; {
+		case i > 0 && parts[i-1].subject == p.subject:
 			lines[len(lines)-1] += ", " + p.name
-		case p.machine == "":
+		case p.subject == "":
 			lines = append(lines, "settings: "+p.name)
 		case p.name == partInvitation:
-			lines = append(lines, "member "+a.View.SignerName(p.machine)+": "+p.name)
+			lines = append(lines, "member "+a.View.SignerName(p.subject)+": "+p.name)
 		case m.ID == "":
-			lines = append(lines, "image "+a.Chain.Images[machinekey.Public(p.machine)].Name+": "+p.name)
+			lines = append(lines, "image "+a.Chain.Images[machinekey.Public(p.subject)].Name+": "+p.name)
 		default:
-			lines = append(lines, "machine "+m.Label()+": "+p.name)
+			lines = append(lines, "machine "+m.DisplayName()+": "+p.name)
 		}
 	}
 
@@ -132,9 +132,9 @@ func (a *Accepted) describe(parts []part) (lines []string) {
 	return lines
 }
 
-// FoldMachines shortens the lines of Distrust.Dropped or Distrust.Adopted by merging machines with the same changes
+// FoldMachineLines shortens the lines of DistrustPlan.Dropped or DistrustPlan.Adopted by merging machines with the same changes
 // into one line, such as "machine web[1-9]: address".
-func FoldMachines(lines []string) (folded []string) {
+func FoldMachineLines(lines []string) (folded []string) {
 	names := map[string][]string{} // by changes
 	for _, line := range lines {
 		subject, changes, _ := strings.Cut(line, ": ")
@@ -153,8 +153,8 @@ func FoldMachines(lines []string) (folded []string) {
 	return folded
 }
 
-// HasDecidedLabel reports whether a member has set or removed a label of a machine.
-func (a *Accepted) HasDecidedLabel(machine, key string) bool {
-	_, found := a.Chain.parts[part{machine, partLabel + key}]
+// HasSignedLabelChange reports whether a member has set or removed a label of a machine.
+func (a *Accepted) HasSignedLabelChange(machine, key string) bool {
+	_, found := a.Chain.changeByPart[partID{machine, partLabel + key}]
 	return found
 }

@@ -14,18 +14,18 @@ import (
 	"fleet.example/fleet/core/protocol/wire"
 )
 
-// Replaced reports what happened to the entries signed by the keys that a new member list removed or limited.
-type Replaced struct {
+// ReplaceResult reports what happened to the entries signed by the keys that a new member list removed or limited.
+type ReplaceResult struct {
 	Adopted []Machine // the writer adopted these, so they stay valid
 	Dropped []Machine // these have lost their link and their pins
-	// Settings is true if one of those keys had signed the team's settings.
-	Settings bool
-	// List is the digest of the new list, in a team with a chain.
-	List teamlist.Digest
+	// SettingsAffected is true if one of those keys had signed the team's settings.
+	SettingsAffected bool
+	// ListDigest is the digest of the new list, in a team with a chain.
+	ListDigest teamlist.Digest
 }
 
-// ErrOwnKey means that a new member list would remove or limit the key that is signing it.
-var ErrOwnKey = errors.New("you cannot remove or limit the key that you sign with")
+// ErrRevokesOwnKey means that a new member list would remove or limit the key that is signing it.
+var ErrRevokesOwnKey = errors.New("you cannot remove or limit the key that you sign with")
 
 // ErrInvalidList wraps the reason why a proposed member list is invalid.
 var ErrInvalidList = errors.New("cannot change the member list")
@@ -38,29 +38,29 @@ var ErrInvalidList = errors.New("cannot change the member list")
 //
 // The list is written last. No workstation accepts the other new files until it exists, so an interrupted call is safe
 // to repeat.
-func (w Writer) ReplaceList(roster teamlist.Roster, trust bool) (Replaced, error) {
+func (w Writer) ReplaceList(roster teamlist.Roster, trust bool) (ReplaceResult, error) {
 	if !w.Accepted.View.Mode().HasChain() {
 		return w.replaceUnchainedList(roster, trust)
 	}
-	return w.followLists(roster, trust, w.Accepted.Chain.inForce.Head)
+	return w.writeSuccessorList(roster, trust, w.Accepted.Chain.inForce.Head)
 }
 
-// Merged returns the newest member list on each branch of a fork, and the members that merging them would produce.
-func (a *Accepted) Merged(now time.Time) (sides []*teamlist.SignedList, roster teamlist.Roster) {
+// PreviewMerge returns the newest member list on each branch of a fork, and the members that merging them would produce.
+func (a *Accepted) PreviewMerge(now time.Time) (sides []*teamlist.SignedList, roster teamlist.Roster) {
 	sides = a.Chain.chain.Heads()
 	head := a.Chain.inForce.Head
-	if others := withoutVoid(a.Chain.chain, head, sides); len(others) > 1 { // ignore branches by removed keys, which would block the merge
+	if others := dropRevokedBranches(a.Chain.chain, head, sides); len(others) > 1 { // ignore branches by removed keys, which would block the merge
 		sides = others
 	}
 	return sides, a.Chain.chain.Merge(head, sides, now)
 }
 
 // Merge writes the member list that merges the branches of a fork.
-func (w Writer) Merge(sides []*teamlist.SignedList, roster teamlist.Roster) (Replaced, error) {
-	return w.followLists(roster, true, sides...)
+func (w Writer) Merge(sides []*teamlist.SignedList, roster teamlist.Roster) (ReplaceResult, error) {
+	return w.writeSuccessorList(roster, true, sides...)
 }
 
-func (w Writer) followLists(roster teamlist.Roster, trust bool, previous ...*teamlist.SignedList) (replaced Replaced, err error) {
+func (w Writer) writeSuccessorList(roster teamlist.Roster, trust bool, previous ...*teamlist.SignedList) (replaced ReplaceResult, err error) {
 	was := w.Accepted.Chain
 	dir := w.Accepted.View.Dir
 	if err := w.checkRoster(&roster); err != nil {
@@ -75,7 +75,7 @@ func (w Writer) followLists(roster teamlist.Roster, trust bool, previous ...*tea
 
 	var keys listKeys
 	if len(previous) > 1 || revokesFullKey(was.inForce, &roster) {
-		if keys, err = renewKeys(&list); err != nil {
+		if keys, err = generateListKeys(&list); err != nil {
 			return replaced, err
 		}
 	}
@@ -89,15 +89,15 @@ func (w Writer) followLists(roster teamlist.Roster, trust bool, previous ...*tea
 		return replaced, err
 	}
 
-	r := &reader{
+	r := &dirReader{
 		dir:      dir,
 		previous: w.Accepted,
 		next:     &Accepted{Chain: &AcceptedChain{Files: map[string]teamlist.File{}, chain: was.chain}, Lost: map[string]bool{}},
 	}
 
 	r.readAdditions(head)
-	adoption, replaced := w.adoption(r, trust)
-	replaced.List = head.Digest
+	adoption, replaced := w.planAdoption(r, trust)
+	replaced.ListDigest = head.Digest
 	if len(adoption.Adopts) > 0 {
 		adoption.Header = Header{Kind: kindChange, Team: string(head.TeamDigest()), List: head.Number, Number: 1}
 		if err := w.writeChange(adoption); err != nil {
@@ -105,11 +105,11 @@ func (w Writer) followLists(roster teamlist.Roster, trust bool, previous ...*tea
 		}
 	}
 
-	if err := w.target().sealKeys(keys, append(r.next.View.Readers(), w.Computer)); err != nil {
+	if err := w.dirWriter().sealKeys(keys, append(r.next.View.WorkstationAgeKeys(), w.ComputerKey)); err != nil {
 		return replaced, err
 	}
 
-	return replaced, w.target().writeList(head)
+	return replaced, w.dirWriter().writeList(head)
 }
 
 func (w Writer) checkRoster(roster *teamlist.Roster) error {
@@ -121,7 +121,7 @@ func (w Writer) checkRoster(roster *teamlist.Roster) error {
 		return err
 	}
 	if own, _ := teamlist.FindKey(roster.Keys(), ssh.FingerprintSHA256(public)); own.Key == "" || own.Kind() != wire.SignerFull {
-		return ErrOwnKey
+		return ErrRevokesOwnKey
 	}
 	return nil
 }
@@ -139,26 +139,26 @@ func revokesFullKey(was *teamlist.InForce, next *teamlist.Roster) bool {
 	return slices.ContainsFunc(next.Former, func(f teamlist.FormerKey) bool { return !was.Head.IsFormer(f.Fingerprint) })
 }
 
-// adoption returns a change that adopts the entries whose signers lose their authority under the new member list.
+// planAdoption returns a change that adopts the entries whose signers lose their authority under the new member list.
 // "next" is a reader that has loaded that list.
-func (w Writer) adoption(next *reader, trust bool) (c change, replaced Replaced) {
+func (w Writer) planAdoption(next *dirReader, trust bool) (c change, replaced ReplaceResult) {
 	head := next.next.Chain.inForce.Head
 	adopted := map[string]bool{}
 	dropped := map[string]bool{}
-	for p, winner := range w.Accepted.Chain.parts {
-		signerMayStillSign := winner.by == winner.Signer && next.counts(winner.by) && !winner.Value.needsAdmin()
-		stays := head.IsAdmin(winner.by) || signerMayStillSign
-		if stays || winner.lapsed {
+	for p, winner := range w.Accepted.Chain.changeByPart {
+		signerMayStillSign := winner.authorizedBy == winner.Signer && next.maySign(winner.authorizedBy) && !winner.Value.needsAdmin()
+		stays := head.IsAdmin(winner.authorizedBy) || signerMayStillSign
+		if stays || winner.signerLapsed {
 			continue
 		}
 
 		c.Adopts = append(c.Adopts, winner.Digest)
-		switch m := w.Accepted.Machines[p.machine].Value; {
+		switch m := w.Accepted.Machines[p.subject].Value; {
 		case p.name == partImage, p.name == partRetired: // keep images: devices may already be shipped with them, and each still needs approval to join
 		case p.name == partDistrusted, p.name == partInvitation:
-		case p.machine == "":
-			replaced.Settings = true
-		case !trust && p.name == partLink && m.Link != nil && !next.counts(winner.Signer):
+		case p.subject == "":
+			replaced.SettingsAffected = true
+		case !trust && p.name == partLink && m.Link != nil && !next.maySign(winner.Signer):
 			dropped[m.ID] = true
 		case !m.Deleted:
 			adopted[m.ID] = true

@@ -21,15 +21,15 @@ const (
 	// size, and unknown keys share another.
 	listsBudget     = teamlist.MaxTeamBytes + 4<<20
 	additionsBudget = 4 << 20
-	changesBudget   = 4 * maxChange
+	changesBudget   = 4 * maxChangeBytes
 
 	// maxSignature limits everything in a file after the signed text. The signature does not cover that part, so anyone
 	// could pad it. The limit is ample for the largest RSA key.
 	maxSignature = 16 << 10
 )
 
-// errCopy means that another file has the same text and the same signer.
-var errCopy = errors.New("it is a copy")
+// errDuplicate means that another file has the same text and the same signer.
+var errDuplicate = errors.New("it is a copy")
 
 type signedText struct {
 	digest teamlist.Digest
@@ -42,18 +42,18 @@ type signedText struct {
 // There are three shared pools: for full keys, for removed and limited keys, and for unknown keys. Each key in the
 // member list also has a private share, which it uses once its pool is empty.
 type budget struct {
-	isMember func(fingerprint string) bool
+	isFullKey func(fingerprint string) bool
 	// The remaining budgets, in bytes.
-	shares                           map[string]int // by fingerprint
-	members, former, unknownKeysLeft int
+	reservedByKey                                 map[string]int // by fingerprint
+	fullKeysLeft, formerKeysLeft, unknownKeysLeft int
 
 	accepted map[teamlist.Digest]teamlist.File // already in memory, so they are not charged
-	has      map[signedText]bool
+	seen     map[signedText]bool
 }
 
 func newBudget(others int, roster *teamlist.Roster, isMember func(fingerprint string) bool) *budget {
-	b := &budget{isMember: isMember, shares: map[string]int{}, members: membersBudget, former: others, unknownKeysLeft: others,
-		accepted: map[teamlist.Digest]teamlist.File{}, has: map[signedText]bool{}}
+	b := &budget{isFullKey: isMember, reservedByKey: map[string]int{}, fullKeysLeft: membersBudget, formerKeysLeft: others, unknownKeysLeft: others,
+		accepted: map[teamlist.Digest]teamlist.File{}, seen: map[signedText]bool{}}
 	var full []teamlist.Key
 
 	var rest []string
@@ -70,7 +70,7 @@ func newBudget(others int, roster *teamlist.Roster, isMember func(fingerprint st
 	}
 
 	for _, key := range rest {
-		b.shares[key] = reservedBudget / len(rest)
+		b.reservedByKey[key] = reservedBudget / len(rest)
 	}
 
 	for _, key := range full {
@@ -78,39 +78,39 @@ func newBudget(others int, roster *teamlist.Roster, isMember func(fingerprint st
 		if key.Admin { // an administrator must always have space for one more member list
 			share = max(share, teamlist.MaxFile)
 		}
-		b.shares[key.Fingerprint] = share
+		b.reservedByKey[key.Fingerprint] = share
 	}
 
 	return b
 }
 
-// take charges a verified file to its signer's budget. It returns an error if the file does not fit or is a duplicate,
+// charge charges a verified file to its signer's budget. It returns an error if the file does not fit or is a duplicate,
 // and the caller must then drop it.
-func (b *budget) take(f teamlist.File, signer string) error {
-	share, isNamed := b.shares[signer]
+func (b *budget) charge(f teamlist.File, signer string) error {
+	share, isNamed := b.reservedByKey[signer]
 	common := &b.unknownKeysLeft
-	if b.isMember(signer) {
-		common = &b.members
+	if b.isFullKey(signer) {
+		common = &b.fullKeysLeft
 	} else if isNamed {
-		common = &b.former
+		common = &b.formerKeysLeft
 	}
 
 	text := signedText{f.Digest(), signer}
 	switch {
 	case len(f)-len(f.Text()) > maxSignature:
 		return errors.New("its signature is too long")
-	case b.has[text]:
-		return errCopy
+	case b.seen[text]:
+		return errDuplicate
 	case slices.Equal(b.accepted[text.digest], f):
 	case len(f) <= *common:
 		*common -= len(f)
 	case len(f) <= share:
-		b.shares[signer] -= len(f)
+		b.reservedByKey[signer] -= len(f)
 	default:
 		return errors.New("it and the related files together exceed the size limit")
 	}
 
-	b.has[text] = true
+	b.seen[text] = true
 	return nil
 }
 
@@ -125,7 +125,7 @@ func hasFullKey(roster *teamlist.Roster) func(fingerprint string) bool {
 
 // readChainLists reads the member lists in the directory. Members' files get a larger memory budget, so it needs to
 // know the members first. It takes them from the accepted list, or from the pinned list on a new workstation.
-func (r *reader) readChainLists(was *View) named {
+func (r *dirReader) readChainLists(was *View) namedFiles {
 	roster := &was.List.Roster
 	if was.ListDigest == "" {
 		roster = r.pinnedRoster(teamlist.Digest(was.Anchor))
@@ -134,13 +134,13 @@ func (r *reader) readChainLists(was *View) named {
 	isMember := func(fingerprint string) bool {
 		return isFull(fingerprint) || (was.ListDigest == "" && fingerprint == was.Anchor)
 	}
-	return r.readAll(ListsDir, isListName, newBudget(listsBudget, roster, isMember))
+	return r.readSignedFiles(ListsDir, isListName, newBudget(listsBudget, roster, isMember))
 }
 
 // pinnedRoster returns the members of the list with this digest, or an empty roster. It reads one file at a time,
 // because no memory budget applies yet.
-func (r *reader) pinnedRoster(pin teamlist.Digest) *teamlist.Roster {
-	found, _ := names(r.dir, ListsDir) // readAll reports the errors
+func (r *dirReader) pinnedRoster(pin teamlist.Digest) *teamlist.Roster {
+	found, _ := listFileNames(r.dir, ListsDir) // readSignedFiles reports the errors
 	for _, name := range slices.Backward(found) {
 		f, _ := readFile(r.dir, filepath.Join(ListsDir, name), teamlist.MaxFile)
 		if f.Digest() != pin {

@@ -13,7 +13,7 @@ import (
 
 func TestPushedFilesHaveLimitedTotal(t *testing.T) { // R46
 	dana, ada, mo := newTeam(t)
-	stranger := ownKey{newPerson(t, "stranger")}
+	stranger := memoryKey{newPerson(t, "stranger")}
 	filler := strings.Repeat("x", 240<<10) + "\n"
 
 	genuine := dana.accepted.Chain.inForce.Head.File
@@ -35,7 +35,7 @@ func TestPushedFilesHaveLimitedTotal(t *testing.T) { // R46
 				must(t, os.WriteFile(filepath.Join(dir, ListsDir, fmt.Sprint("0000-", i)), test.file(i), 0o644))
 			}
 
-			r := &reader{dir: dir, previous: &Accepted{}, next: &Accepted{}}
+			r := &dirReader{dir: dir, previous: &Accepted{}, next: &Accepted{}}
 			lists := r.readChainLists(&View{Anchor: string(mo.accepted.View.Chain.Pin)}).files
 			if held := len(slices.Concat(lists...)); held > test.budget+2*maxSignature {
 				t.Errorf("the reader holds %d bytes", held)
@@ -62,19 +62,19 @@ func TestExhaustedBudgetBlocksNoRemoval(t *testing.T) { // R46
 		"accepted lists of a key without room": {before, []string{mo.fingerprint(), dana.fingerprint()}},
 	} {
 		budget := newBudget(0, roster, hasFullKey(roster))
-		budget.members = 0
+		budget.fullKeysLeft = 0
 		for _, key := range test.usedUp {
-			budget.shares[key] = 0
+			budget.reservedByKey[key] = 0
 		}
 
-		r := &reader{dir: ada.dir, previous: test.previous, next: &Accepted{}}
-		if lists := r.readAll(ListsDir, isListName, budget); len(lists.files) != 4 {
+		r := &dirReader{dir: ada.dir, previous: test.previous, next: &Accepted{}}
+		if lists := r.readSignedFiles(ListsDir, isListName, budget); len(lists.files) != 4 {
 			t.Errorf("%s: got only %q", name, lists.names)
 		}
 
-		again, err := teamlist.Sign(before.Chain.inForce.Head.File.Text(), ownKey{mo.Signer})
+		again, err := teamlist.Sign(before.Chain.inForce.Head.File.Text(), memoryKey{mo.Signer})
 		must(t, err)
-		if budget.take(again, mo.fingerprint()) == nil {
+		if budget.charge(again, mo.fingerprint()) == nil {
 			t.Errorf("%s: a key has exceeded its share", name)
 		}
 	}

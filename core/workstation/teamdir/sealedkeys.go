@@ -23,13 +23,13 @@ import (
 
 const maxSealedKey = 4 << 10 // bytes
 
-// tag returns the short hash that represents a public age key in file names.
-func tag(public string) string { return digestOf([]byte(public))[:12] }
+// keyTag returns the short hash that represents a public age key in file names.
+func keyTag(public string) string { return digestOf([]byte(public))[:12] }
 
 // sealedKeyFiles returns the files in keys/, grouped by the KEY-WORKSTATION prefix of their names.
 func sealedKeyFiles(dir string) map[string][]string {
 	files := map[string][]string{}
-	found, _ := names(dir, KeysDir) // on an error the keys count as missing, and fleet reports that
+	found, _ := listFileNames(dir, KeysDir) // on an error the keys count as missing, and fleet reports that
 	for _, name := range found {
 		if i := strings.LastIndex(name, "-"); i >= 0 {
 			files[name[:i]] = append(files[name[:i]], filepath.Join(KeysDir, name))
@@ -38,11 +38,11 @@ func sealedKeyFiles(dir string) map[string][]string {
 	return files
 }
 
-func (r *reader) findUnsealed() {
+func (r *dirReader) findComputersWithoutKey() {
 	v := &r.next.View
 	sealed := sealedKeyFiles(r.dir)
-	for _, computer := range v.Readers() {
-		if len(sealed[tag(v.Chain.Key)+"-"+tag(computer)]) == 0 {
+	for _, computer := range v.WorkstationAgeKeys() {
+		if len(sealed[keyTag(v.Chain.Key)+"-"+keyTag(computer)]) == 0 {
 			v.Chain.Unsealed = append(v.Chain.Unsealed, computer)
 		}
 	}
@@ -53,7 +53,7 @@ func (r *reader) findUnsealed() {
 func (a *Accepted) OpenTeamKeys(computer *depot.Key, known []*depot.Key) []*depot.Key {
 	sealed := sealedKeyFiles(a.View.Dir)
 	for _, list := range a.Chain.inForce.Lists() {
-		for _, name := range sealed[tag(list.Key)+"-"+tag(computer.PublicKey())] {
+		for _, name := range sealed[keyTag(list.Key)+"-"+keyTag(computer.PublicKey())] {
 			if slices.ContainsFunc(known, func(k *depot.Key) bool { return k.PublicKey() == list.Key }) {
 				break
 			}
@@ -88,20 +88,20 @@ func openSealedKey(f []byte, computer *depot.Key) *depot.Key {
 	return private
 }
 
-// Seal encrypts the writer's copies of the team's private keys for each member workstation that does not have them yet,
+// ShareTeamKeys encrypts the writer's copies of the team's private keys for each member workstation that does not have them yet,
 // and returns the number of files written. With "again", it writes them for every workstation, in case the existing
 // files are damaged.
-func (w Writer) Seal(again bool) (int, error) {
-	return w.target().sealForReaders(w.TeamKeys, w.Accepted.View.Readers(), again)
+func (w Writer) ShareTeamKeys(again bool) (int, error) {
+	return w.dirWriter().sealForReaders(w.TeamKeys, w.Accepted.View.WorkstationAgeKeys(), again)
 }
 
 // listKeys holds the private keys generated for a new member list. "directory" encrypts the team's files in the depot,
 // and is nil if the team uses git.
 type listKeys struct{ team, directory *depot.Key }
 
-// renewKeys generates new age keys for a member list. It puts the public keys in the list, and returns the private
+// generateListKeys generates new age keys for a member list. It puts the public keys in the list, and returns the private
 // keys.
-func renewKeys(list *teamlist.List) (keys listKeys, err error) {
+func generateListKeys(list *teamlist.List) (keys listKeys, err error) {
 	if keys.team, err = depot.NewKey(); err != nil {
 		return keys, err
 	}
@@ -122,7 +122,7 @@ func renewKeys(list *teamlist.List) (keys listKeys, err error) {
 
 // sealKeys writes the new private keys to keys/. It encrypts the team's key for each workstation, and the directory's
 // key for the team's key.
-func (t target) sealKeys(keys listKeys, computers []string) (err error) {
+func (t dirWriter) sealKeys(keys listKeys, computers []string) (err error) {
 	if keys.team != nil {
 		_, err = t.sealForReaders([]*depot.Key{keys.team}, computers, false)
 	}
@@ -132,11 +132,11 @@ func (t target) sealKeys(keys listKeys, computers []string) (err error) {
 	return err
 }
 
-func (t target) sealForReaders(teamKeys []*depot.Key, computers []string, again bool) (written int, err error) {
+func (t dirWriter) sealForReaders(teamKeys []*depot.Key, computers []string, again bool) (written int, err error) {
 	sealed := sealedKeyFiles(t.dir)
 	for _, private := range teamKeys {
 		for _, computer := range slices.Compact(slices.Sorted(slices.Values(computers))) {
-			prefix := tag(private.PublicKey()) + "-" + tag(computer)
+			prefix := keyTag(private.PublicKey()) + "-" + keyTag(computer)
 			if len(sealed[prefix]) > 0 && !again {
 				continue
 			}

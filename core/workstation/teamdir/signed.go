@@ -25,9 +25,9 @@ import (
 )
 
 const (
-	maxFile   = 256 << 10 // bytes
-	maxFiles  = 200_000   // in one subdirectory
-	maxNumber = 1 << 40
+	maxFileBytes = 256 << 10 // bytes
+	maxFiles     = 200_000   // in one subdirectory
+	maxNumber    = 1 << 40
 
 	signatureBegins = "-----BEGIN SSH SIGNATURE-----\n"
 	signatureEnds   = "-----END SSH SIGNATURE-----\n"
@@ -45,38 +45,38 @@ type Signed[T document] struct {
 	Digest string `json:"digest"` // of the text and its signature
 }
 
-// block is a text and its signature.
-type block struct{ text, signature []byte }
+// signedBlock is a text and its signature.
+type signedBlock struct{ text, signature []byte }
 
-func (b block) digest() string { return digestOf(bytes.Join([][]byte{b.text, b.signature}, nil)) }
+func (b signedBlock) digest() string { return digestOf(bytes.Join([][]byte{b.text, b.signature}, nil)) }
 
 func digestOf(b []byte) string {
 	sum := sha256.Sum256(b)
 	return hex.EncodeToString(sum[:])
 }
 
-// split divides a file's content, as returned by readFile, into signed blocks.
-func split(rest []byte) ([]block, error) {
-	var blocks []block
+// splitBlocks divides a file's content, as returned by readFile, into signed blocks.
+func splitBlocks(rest []byte) ([]signedBlock, error) {
+	var blocks []signedBlock
 	for len(rest) > 0 {
 		text, after, begins := bytes.Cut(rest, []byte(signatureBegins))
 		signature, after, ends := bytes.Cut(after, []byte(signatureEnds))
 		if !begins || !ends {
 			return nil, errors.New("it has no signature")
 		}
-		blocks = append(blocks, block{text, []byte(signatureBegins + string(signature) + signatureEnds)})
+		blocks = append(blocks, signedBlock{text, []byte(signatureBegins + string(signature) + signatureEnds)})
 		rest = bytes.TrimLeft(after, "\n")
 	}
 	return blocks, nil
 }
 
-func (b block) signer() (string, error) {
+func (b signedBlock) signer() (string, error) {
 	return teamlist.File(slices.Concat(b.text, b.signature)).Signer()
 }
 
-// open verifies a block's signature and then decodes the text. It decodes nothing unless "accepts" approves the signer
+// verifyAndDecode verifies a block's signature and then decodes the text. It decodes nothing unless "accepts" approves the signer
 // (invariant 5).
-func open[T document](b block, accepts func(fingerprint string) bool) (signed Signed[T], err error) {
+func verifyAndDecode[T document](b signedBlock, accepts func(fingerprint string) bool) (signed Signed[T], err error) {
 	if signed.Signer, err = b.signer(); err != nil {
 		return signed, err
 	}
@@ -84,21 +84,21 @@ func open[T document](b block, accepts func(fingerprint string) bool) (signed Si
 		return signed, fmt.Errorf("its signer %s is not authorized to sign it", signed.Signer)
 	}
 	signed.Digest = b.digest()
-	return signed, decode(b.text, &signed.Value)
+	return signed, decodeTOML(b.text, &signed.Value)
 }
 
-// plainLine matches the only kinds of TOML line that fleet writes: a blank line, a table header, or an undotted key
+// allowedTOMLLine matches the only kinds of TOML line that fleet writes: a blank line, a table header, or an undotted key
 // with a scalar or a list of strings.
-var plainLine = sync.OnceValue(func() *regexp.Regexp {
+var allowedTOMLLine = sync.OnceValue(func() *regexp.Regexp {
 	const quoted = `"([^"\\]|\\.)*"`
 	return regexp.MustCompile(`^(\[\[?[\w.]{1,64}\]\]?|(` + quoted + `|[\w-]+) = (` + quoted + `|[\w:.+-]+|\[(` + quoted + `(, )?)*\]))?\n$`)
 })
 
-// decode parses TOML. It rejects nested values first, because the decoder's memory use grows with the square of the
+// decodeTOML parses TOML. It rejects nested values first, because the decoder's memory use grows with the square of the
 // nesting depth.
-func decode[T document](text []byte, into *T) error {
+func decodeTOML[T document](text []byte, into *T) error {
 	for line := range bytes.Lines(text) {
-		if !plainLine().Match(line) {
+		if !allowedTOMLLine().Match(line) {
 			return fmt.Errorf("it contains a line that fleet did not write: %.40q", line)
 		}
 	}
@@ -135,7 +135,7 @@ func readFile(dir, name string, limit int) (teamlist.File, error) {
 		return nil, fmt.Errorf("it is larger than %d bytes", limit)
 	}
 
-	content = plainText(content)
+	content = normalizeText(content)
 	if bytes.HasPrefix(content, []byte("<<<<<<< ")) || bytes.Contains(content, []byte("\n<<<<<<< ")) {
 		return nil, errors.New("it has an unresolved merge conflict")
 	}
@@ -143,38 +143,38 @@ func readFile(dir, name string, limit int) (teamlist.File, error) {
 	return content, nil
 }
 
-// plainText restores a file's content to the form that was signed, undoing changes to its encoding, line endings and
+// normalizeText restores a file's content to the form that was signed, undoing changes to its encoding, line endings and
 // surrounding whitespace. It returns a copy, so that a heavily padded file does not stay in memory.
-func plainText(content []byte) []byte {
+func normalizeText(content []byte) []byte {
 	if slices.ContainsFunc(content, func(b byte) bool { return b == 0 || b == '\r' || b >= utf8.RuneSelf }) { // decoding is slow
 		content = textfile.Decode(content)
 	}
-	return unfenced(slices.Concat(bytes.TrimSpace(content), []byte{'\n'}))
+	return unfenceFile(slices.Concat(bytes.TrimSpace(content), []byte{'\n'}))
 }
 
 // readBlocks reads the signed blocks of a file in the old format, from before member lists formed a chain.
-func readBlocks(dir, name string) ([]block, error) {
-	content, err := readFile(dir, name, maxFile)
+func readBlocks(dir, name string) ([]signedBlock, error) {
+	content, err := readFile(dir, name, maxFileBytes)
 	if err != nil {
 		return nil, err
 	}
-	return split(content)
+	return splitBlocks(content)
 }
 
 // readBlock reads a file that has one block.
-func readBlock(dir, name string) (block, error) {
+func readBlock(dir, name string) (signedBlock, error) {
 	blocks, err := readBlocks(dir, name)
 	if err != nil {
-		return block{}, err
+		return signedBlock{}, err
 	}
 	if len(blocks) != 1 {
-		return block{}, errors.New("it has more than one signature")
+		return signedBlock{}, errors.New("it has more than one signature")
 	}
 	return blocks[0], nil
 }
 
-// names returns the names of the files in a subdirectory, without hidden files. A missing directory is empty.
-func names(dir, sub string) ([]string, error) {
+// listFileNames returns the names of the files in a subdirectory, without hidden files. A missing directory is empty.
+func listFileNames(dir, sub string) ([]string, error) {
 	d, err := os.OpenFile(filepath.Join(dir, sub), os.O_RDONLY|syscall.O_DIRECTORY, 0)
 	if os.IsNotExist(err) {
 		return nil, nil
@@ -212,8 +212,8 @@ func KeyLine(key wire.Signer, person string) string {
 	return strings.TrimSpace(string(signerfile.Format([]wire.Signer{key})))
 }
 
-// ForMachines returns the member list in the flat form that machines receive when the team has no chain.
-func ForMachines(v *View) signerfile.TeamList {
+// FlatListForMachines returns the member list in the flat form that machines receive when the team has no chain.
+func FlatListForMachines(v *View) signerfile.TeamList {
 	list := signerfile.TeamList{Team: v.List.Team, Number: v.List.Number, ReaddedKeys: v.List.Returned}
 	list.SyncAuthorizedKeys = v.Settings != nil && v.Settings.AuthorizedKeys
 	for _, f := range v.List.Former {

@@ -62,13 +62,13 @@ func newFixture(t testing.TB) *fixture {
 	admin := f.dana.member()
 	admin.Admin = true
 	first := List{Header: Header{Kind: KindList, Team: rand.Text(), Number: 1}, Roster: teamlist.Roster{Members: []teamlist.Member{admin}}}
-	must(t, write(Writer{Accepted: &Accepted{View: View{Dir: f.dir}}, Key: ownKey{f.dana}}, listFile(1), first))
-	f.accepted = Unconfirmed(f.dana.fingerprint())
+	must(t, signAndWrite(Writer{Accepted: &Accepted{View: View{Dir: f.dir}}, Key: memoryKey{f.dana}}, listFile(1), first))
+	f.accepted = InitialState(f.dana.fingerprint())
 	f.read()
 	f.changeList(f.dana, true, func(l *List) { l.Members = append(l.Members, f.mo.member()) })
-	must(t, f.as(f.dana).settings(Settings{Plane: "https://plane.example", Pin: "system"}))
-	must(t, f.as(f.dana).machine(machine(db, "db.example")))
-	must(t, f.as(f.mo).machine(machine(web, "web.example")))
+	must(t, f.as(f.dana).writeSettings(Settings{Plane: "https://plane.example", Pin: "system"}))
+	must(t, f.as(f.dana).writeMachine(machine(db, "db.example")))
+	must(t, f.as(f.mo).writeMachine(machine(web, "web.example")))
 	f.wantProblem("")
 	return f
 }
@@ -77,7 +77,7 @@ func machine(id, host string) Machine {
 	return Machine{ID: id, Name: "box", Link: &Link{Host: host, Account: "ops", DataDir: "/d", RuntimeDir: "/r", Scope: "user", Manager: "systemd"}}
 }
 
-func (f *fixture) as(p person) Writer { return Writer{Accepted: f.accepted, Key: ownKey{p}} }
+func (f *fixture) as(p person) Writer { return Writer{Accepted: f.accepted, Key: memoryKey{p}} }
 
 func (f *fixture) read() {
 	f.t.Helper()
@@ -138,9 +138,9 @@ func TestSomebodyWhoCanPushChangesNothing(t *testing.T) { // R46
 	}{
 		"edits an entry": {func(f *fixture) { f.replace(machineFile(web), "web.example", "evil.example") }, "modified after it was signed"},
 		"edits the list": {func(f *fixture) { f.replace(listFile(2), `"mo"`, `"ma"`) }, "modified after it was signed"},
-		"signs an entry": {func(f *fixture) { must(f.t, f.as(f.stranger).machine(machine(web, "evil.example"))) }, "is not authorized to sign"},
-		"signs settings": {func(f *fixture) { must(f.t, f.as(f.stranger).settings(Settings{Plane: "https://evil.example"})) }, "is not authorized to sign"},
-		"adds a key":     {func(f *fixture) { must(f.t, f.as(f.stranger).Add("mo", KindKey, f.stranger.line())) }, "is not allowed to add keys"},
+		"signs an entry": {func(f *fixture) { must(f.t, f.as(f.stranger).writeMachine(machine(web, "evil.example"))) }, "is not authorized to sign"},
+		"signs settings": {func(f *fixture) { must(f.t, f.as(f.stranger).writeSettings(Settings{Plane: "https://evil.example"})) }, "is not authorized to sign"},
+		"adds a key":     {func(f *fixture) { must(f.t, f.as(f.stranger).AddKey("mo", KindKey, f.stranger.line())) }, "is not allowed to add keys"},
 		"copies a file":  {func(f *fixture) { os.WriteFile(f.path(machineFile(web)), f.content(machineFile(db)), 0o644) }, "it is the entry of"},
 		"changes a kind": {func(f *fixture) { os.WriteFile(f.path(machineFile(web)), f.content(listFile(2)), 0o644) }, "has the unexpected kind"},
 		"removes files":  {func(f *fixture) { os.RemoveAll(f.dir) }, "it is missing"},
@@ -159,7 +159,7 @@ func TestSomebodyWhoCanPushChangesNothing(t *testing.T) { // R46
 		"signs a list as a member": {func(f *fixture) {
 			f.changeList(f.mo, true, func(l *List) { l.Members[1].Admin = true })
 		}, "is not authorized to sign"},
-		"adds a key to a colleague": {func(f *fixture) { must(f.t, f.as(f.mo).Add("dana", KindKey, f.stranger.line())) }, "is not allowed to add keys"},
+		"adds a key to a colleague": {func(f *fixture) { must(f.t, f.as(f.mo).AddKey("dana", KindKey, f.stranger.line())) }, "is not allowed to add keys"},
 	} {
 		t.Run(name, func(t *testing.T) {
 			f := newFixture(t)
@@ -178,13 +178,13 @@ func TestSomebodyWhoCanPushChangesNothing(t *testing.T) { // R46
 func TestRevertBringsNothingBack(t *testing.T) { // R46
 	f := newFixture(t)
 	revert := f.snapshot()
-	must(t, f.as(f.dana).machine(Machine{ID: db, Deleted: true}))
+	must(t, f.as(f.dana).writeMachine(Machine{ID: db, Deleted: true}))
 	f.read()
 	f.changeList(f.dana, true, f.removeMo)
 	revert()
 	f.wantProblem("ends with member list 2, but this workstation has already accepted list 3")
 	v := f.accepted.View
-	if holder, _ := v.Holder(f.mo.fingerprint()); holder != nil || !v.Behind || !f.accepted.Machines[db].Value.Deleted {
+	if holder, _ := v.KeyHolder(f.mo.fingerprint()); holder != nil || !v.Behind || !f.accepted.Machines[db].Value.Deleted {
 		t.Errorf("the revert has brought something back: %+v", f.accepted)
 	}
 }
@@ -193,7 +193,7 @@ func TestEntriesOfPersonWhoLeaves(t *testing.T) { // R46
 	for _, adopt := range []bool{true, false} {
 		f := newFixture(t)
 		f.accepted.Latest[machineFile(web)] = Header{List: 2, Number: maxNumber - 1} // she uses up the numbers
-		must(t, f.as(f.mo).machine(machine(web, "web.example")))
+		must(t, f.as(f.mo).writeMachine(machine(web, "web.example")))
 		f.read()
 		colleague := f.accepted
 		f.changeList(f.dana, adopt, f.removeMo)
@@ -204,7 +204,7 @@ func TestEntriesOfPersonWhoLeaves(t *testing.T) { // R46
 			t.Errorf("adopt %v: the entry is %+v", adopt, got)
 		}
 
-		must(t, f.as(f.mo).machine(machine(web, "evil.example")))
+		must(t, f.as(f.mo).writeMachine(machine(web, "evil.example")))
 		f.wantProblem("is not authorized to sign")
 	}
 }
@@ -213,14 +213,14 @@ func TestWithheldListShowsInLaterEntries(t *testing.T) {
 	f := newFixture(t)
 	f.changeList(f.dana, true, f.removeMo)
 	must(t, os.Remove(f.path(listFile(3))))
-	f.accepted = Unconfirmed(f.dana.fingerprint())
+	f.accepted = InitialState(f.dana.fingerprint())
 	f.wantProblem("signed under member list 3, which is missing")
 }
 
 func TestNewComputerNeedsAdministratorsFingerprint(t *testing.T) { // R46
 	f := newFixture(t)
 	for _, admin := range []string{"", f.mo.fingerprint(), f.stranger.fingerprint()} {
-		if _, err := Read(f.dir, Unconfirmed(admin)); !errors.Is(err, ErrNotConfirmed) {
+		if _, err := Read(f.dir, InitialState(admin)); !errors.Is(err, ErrNotConfirmed) {
 			t.Errorf("with %q: %v", admin, err)
 		}
 	}
@@ -242,7 +242,7 @@ func TestFormerAdministratorCannotForkList(t *testing.T) { // R46
 	if f.accepted.View.ListDigest != honest.View.ListDigest {
 		t.Error("the computer has accepted the fork")
 	}
-	if _, err := Read(f.dir, Unconfirmed(honest.View.ListSigner)); !errors.Is(err, ErrNotConfirmed) {
+	if _, err := Read(f.dir, InitialState(honest.View.ListSigner)); !errors.Is(err, ErrNotConfirmed) {
 		t.Errorf("a new computer with the present administrator's fingerprint: %v", err)
 	}
 }
@@ -254,18 +254,18 @@ func TestAddedKeyAndComputerEndWithTheirSigner(t *testing.T) {
 	//lint:ignore SA1019 released programs accept only X25519 keys
 	identity, err := age.GenerateX25519Identity()
 	must(t, err)
-	must(t, f.as(f.mo).Add("mo", KindKey, laptop.line()))
+	must(t, f.as(f.mo).AddKey("mo", KindKey, laptop.line()))
 	f.read()
-	must(t, f.as(laptop).Add("mo", KindComputer, identity.Recipient().String()))
+	must(t, f.as(laptop).AddKey("mo", KindComputer, identity.Recipient().String()))
 	f.read()
 	must(t, os.Remove(f.path(personFile("mo")))) // withholding must not end them
 	f.wantProblem("")
-	if v := f.accepted.View; len(ForMachines(&v).Keys) != 3 || !slices.Equal(v.Readers(), []string{identity.Recipient().String()}) {
+	if v := f.accepted.View; len(FlatListForMachines(&v).Keys) != 3 || !slices.Equal(v.WorkstationAgeKeys(), []string{identity.Recipient().String()}) {
 		t.Fatalf("want three keys and one reader: %+v", v.People)
 	}
 
 	f.changeList(f.dana, true, func(l *List) { l.Former = []teamlist.FormerKey{{Name: "mo", Fingerprint: laptop.fingerprint()}} })
-	if v := f.accepted.View; len(ForMachines(&v).Keys) != 2 || len(v.Readers()) != 0 {
+	if v := f.accepted.View; len(FlatListForMachines(&v).Keys) != 2 || len(v.WorkstationAgeKeys()) != 0 {
 		t.Errorf("the removed laptop still counts: %+v", v.People)
 	}
 }
@@ -275,7 +275,7 @@ func TestCheckoutWithOtherLineEndsIsValid(t *testing.T) {
 	for _, name := range []string{listFile(1), listFile(2), SettingsFile, machineFile(web)} {
 		f.replace(name, "\n", "\r\n")
 	}
-	f.accepted = Unconfirmed(f.dana.fingerprint())
+	f.accepted = InitialState(f.dana.fingerprint())
 	f.wantProblem("")
 	if len(f.accepted.Machines) != 2 {
 		t.Errorf("want two machines, got %+v", f.accepted.Machines)
@@ -285,7 +285,7 @@ func TestCheckoutWithOtherLineEndsIsValid(t *testing.T) {
 func TestWriterRefusesUnsafeLinksAndPaths(t *testing.T) {
 	f := newFixture(t)
 	for _, host := range []string{"-oProxyCommand=id", "a$(id)", "a b", "a\n", ""} {
-		if err := f.as(f.dana).machine(machine(web, host)); err == nil {
+		if err := f.as(f.dana).writeMachine(machine(web, host)); err == nil {
 			t.Errorf("the host %q is accepted", host)
 		}
 	}
@@ -294,7 +294,7 @@ func TestWriterRefusesUnsafeLinksAndPaths(t *testing.T) {
 	must(t, os.RemoveAll(f.path(MachinesDir)))
 	must(t, os.Symlink(elsewhere, f.path(MachinesDir)))
 
-	err := f.as(f.dana).machine(machine(web, "web.example"))
+	err := f.as(f.dana).writeMachine(machine(web, "web.example"))
 	if written, _ := os.ReadDir(elsewhere); err == nil || len(written) > 0 {
 		t.Errorf("fleet has followed a symbolic link: %v, %v", err, written)
 	}
@@ -305,14 +305,14 @@ func TestLinkKeepsWellFormedTransport(t *testing.T) {
 	m := machine(web, "web.example")
 	m.Link.Transport = "socks5"
 	m.Link.TransportOptions = map[string]string{"proxy": "gate:1080"}
-	must(t, f.as(f.dana).machine(m))
+	must(t, f.as(f.dana).writeMachine(m))
 	f.wantProblem("")
-	if got := f.accepted.Machines[web].Value.Link; got.Program() != m.Link.Program() || got.DataDir != "/d" {
+	if got := f.accepted.Machines[web].Value.Link; got.LocalProgram() != m.Link.LocalProgram() || got.DataDir != "/d" {
 		t.Errorf("got %+v", got)
 	}
 
 	m.Link.TransportOptions["proxy"] = "gate\x1b[2K"
-	if err := f.as(f.dana).machine(m); err == nil {
+	if err := f.as(f.dana).writeMachine(m); err == nil {
 		t.Error("an option with a control character is accepted")
 	}
 }
@@ -328,7 +328,7 @@ func FuzzRead(f *testing.F) {
 	}
 
 	f.Fuzz(func(t *testing.T, text []byte) {
-		signature, err := ownKey{start.dana}.Sign(text, "fleet-team@v1")
+		signature, err := memoryKey{start.dana}.Sign(text, "fleet-team@v1")
 		must(t, err)
 		for _, content := range [][]byte{text, slices.Concat(text, signature)} {
 			dir := t.TempDir()
@@ -350,7 +350,7 @@ func TestDistrustKeepsLinkThatMemberHasChosen(t *testing.T) {
 	f := newFixture(t)
 	renamed := f.accepted.Machines[db].Value
 	renamed.Name = "renamed"
-	must(t, f.as(f.mo).machine(renamed))
+	must(t, f.as(f.mo).writeMachine(renamed))
 	f.read()
 	f.changeList(f.dana, false, f.removeMo)
 	if f.accepted.Machines[db].Value.Link == nil || f.accepted.Machines[web].Value.Link != nil {
@@ -361,13 +361,13 @@ func TestDistrustKeepsLinkThatMemberHasChosen(t *testing.T) {
 func TestRestoreGivesNewComputerLostEntries(t *testing.T) {
 	f := newFixture(t)
 	must(t, os.Remove(f.path(SettingsFile)))
-	must(t, f.as(f.stranger).machine(machine(web, "evil.example")))
+	must(t, f.as(f.stranger).writeMachine(machine(web, "evil.example")))
 	f.read()
-	if n, err := f.as(f.dana).Restore(); n != 2 || err != nil {
+	if n, err := f.as(f.dana).RestoreMissing(); n != 2 || err != nil {
 		t.Fatalf("restored %d files: %v", n, err)
 	}
 
-	f.accepted = Unconfirmed(f.dana.fingerprint())
+	f.accepted = InitialState(f.dana.fingerprint())
 	f.wantProblem("")
 	if f.accepted.Settings == nil || f.accepted.Machines[web].Value.Link.Host != "web.example" {
 		t.Errorf("got %+v", f.accepted)

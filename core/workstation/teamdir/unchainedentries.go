@@ -15,17 +15,17 @@ import (
 
 // readUnchained reads a directory in the old format, whose member lists form no chain. "hasChain" means that the
 // directory also contains new-format lists, which this workstation could not verify.
-func (r *reader) readUnchained(hasChain bool) error {
+func (r *dirReader) readUnchained(hasChain bool) error {
 	if teamlist.Digest(r.previous.View.Anchor).Valid() {
 		return ErrNotConfirmed
 	}
 	if hasChain {
-		r.refuse(ListsDir,
+		r.reportProblem(ListsDir,
 			errors.New("it contains an upgrade that this workstation cannot verify; ask an administrator for the pin, and run fleet team use with --team-pin"))
 	}
 
 	maps.Copy(r.next.Latest, r.previous.Latest)
-	if err := r.followLists(); err != nil {
+	if err := r.verifyUnchainedLists(); err != nil {
 		return err
 	}
 
@@ -44,8 +44,8 @@ type entryRule[T document] struct {
 
 // readEntry returns the entry in a file. If the file is missing, invalid or rolled back, it returns "kept", the entry
 // accepted earlier (invariant 3). It returns nil if neither is valid.
-func readEntry[T document](r *reader, name string, kept *Signed[T], rule entryRule[T]) *Signed[T] {
-	if kept != nil && !r.counts(kept.Signer) {
+func readEntry[T document](r *dirReader, name string, kept *Signed[T], rule entryRule[T]) *Signed[T] {
+	if kept != nil && !r.maySign(kept.Signer) {
 		kept = nil
 	}
 
@@ -60,7 +60,7 @@ func readEntry[T document](r *reader, name string, kept *Signed[T], rule entryRu
 
 	var found Signed[T]
 	if err == nil {
-		found, err = open[T](b, r.counts)
+		found, err = verifyAndDecode[T](b, r.maySign)
 	}
 
 	header := rule.header(&found.Value)
@@ -73,7 +73,7 @@ func readEntry[T document](r *reader, name string, kept *Signed[T], rule entryRu
 	switch {
 	case err != nil:
 	case header.List > r.next.View.List.Number:
-		r.refuse(name, fmt.Errorf("it was signed under member list %d, which is missing", header.List))
+		r.reportProblem(name, fmt.Errorf("it was signed under member list %d, which is missing", header.List))
 		return kept // not marked as lost: the file can be checked once that member list arrives
 	case header.Before(r.next.Latest[name]):
 		err = errors.New("it is older than the entry that this workstation has already accepted")
@@ -82,12 +82,12 @@ func readEntry[T document](r *reader, name string, kept *Signed[T], rule entryRu
 		return &found
 	}
 
-	r.refuse(name, err)
+	r.reportProblem(name, err)
 	r.next.Lost[name] = kept != nil
 	return kept
 }
 
-func (r *reader) readSettings() {
+func (r *dirReader) readSettings() {
 	rule := entryRule[Settings]{KindSettings, func(s *Settings) Header { return s.Header }, checkSettings}
 	r.next.Settings = readEntry(r, SettingsFile, r.previous.Settings, rule)
 	if r.next.Settings != nil {
@@ -97,10 +97,10 @@ func (r *reader) readSettings() {
 
 func machineFile(id string) string { return filepath.Join(MachinesDir, id) }
 
-func (r *reader) readMachines() {
-	ids, err := names(r.dir, MachinesDir)
+func (r *dirReader) readMachines() {
+	ids, err := listFileNames(r.dir, MachinesDir)
 	if err != nil {
-		r.refuse(MachinesDir, err)
+		r.reportProblem(MachinesDir, err)
 	}
 
 	ids = slices.AppendSeq(ids, maps.Keys(r.previous.Machines))

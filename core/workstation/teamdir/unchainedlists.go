@@ -19,8 +19,8 @@ type signedList struct {
 	digest string
 }
 
-// adminWith returns the name of the administrator who has this key in the list, or "".
-func adminWith(list *List, fingerprint string) string {
+// adminNameOf returns the name of the administrator who has this key in the list, or "".
+func adminNameOf(list *List, fingerprint string) string {
 	isKey := func(line string) bool {
 		key, err := ParseKey(line)
 		return err == nil && !key.Limited && key.Fingerprint == fingerprint
@@ -45,7 +45,7 @@ func readList(dir string, previous *signedList) (*signedList, error) {
 		return nil, err
 	}
 
-	signed, err := open[List](b, func(signer string) bool { return previous == nil || adminWith(&previous.List, signer) != "" })
+	signed, err := verifyAndDecode[List](b, func(signer string) bool { return previous == nil || adminNameOf(&previous.List, signer) != "" })
 	if err != nil {
 		return nil, err
 	}
@@ -54,7 +54,7 @@ func readList(dir string, previous *signedList) (*signedList, error) {
 	switch {
 	case list.Number != number:
 		return nil, fmt.Errorf("it has the unexpected number %d", list.Number)
-	case previous == nil && adminWith(&list.List, list.signer) == "":
+	case previous == nil && adminNameOf(&list.List, list.signer) == "":
 		return nil, errors.New("its signer is not one of its administrators")
 	case previous != nil && (list.Previous != previous.digest || list.Team != previous.Team):
 		return nil, errors.New("it does not follow the previous member list")
@@ -73,15 +73,15 @@ func checkList(list *List) error {
 	return list.Check()
 }
 
-// followLists verifies the member lists in order, and puts the last valid one into the view, provided that the sequence
+// verifyUnchainedLists verifies the member lists in order, and puts the last valid one into the view, provided that the sequence
 // connects to what this workstation trusts (invariant 1).
 //
 // If the workstation has accepted a list before, that list must be in the sequence. Otherwise the view keeps the
 // accepted list, and is marked as Behind.
 //
 // If the workstation is new to the team, the administrator whose fingerprint the user gave must have signed one of the
-// lists. Otherwise followLists returns ErrNotConfirmed.
-func (r *reader) followLists() error {
+// lists. Otherwise verifyUnchainedLists returns ErrNotConfirmed.
+func (r *dirReader) verifyUnchainedLists() error {
 	v := &r.next.View
 	accepted := v.List.Number // 0 for a workstation that has accepted nothing
 	confirmed := false
@@ -107,7 +107,7 @@ func (r *reader) followLists() error {
 		reached = last.Number
 	}
 	if !errors.Is(broken, fs.ErrNotExist) {
-		r.refuse(listFile(reached+1), broken)
+		r.reportProblem(listFile(reached+1), broken)
 	}
 
 	v.Behind = !confirmed
@@ -119,11 +119,11 @@ func (r *reader) followLists() error {
 	case accepted == 0:
 		return ErrNotConfirmed
 	case reached == 0 && errors.Is(broken, fs.ErrNotExist):
-		r.refuse(ListsDir, errors.New("it is missing; if you moved the directory, run fleet team use with its new path"))
+		r.reportProblem(ListsDir, errors.New("it is missing; if you moved the directory, run fleet team use with its new path"))
 	case reached < accepted:
-		r.refuse(ListsDir, fmt.Errorf("it ends with member list %d, but this workstation has already accepted list %d", reached, accepted))
+		r.reportProblem(ListsDir, fmt.Errorf("it ends with member list %d, but this workstation has already accepted list %d", reached, accepted))
 	default:
-		r.refuse(listFile(accepted), errors.New("this workstation has already accepted a different member list with this number"))
+		r.reportProblem(listFile(accepted), errors.New("this workstation has already accepted a different member list with this number"))
 	}
 
 	return nil

@@ -19,7 +19,7 @@ const maxComputers = 16
 func personFile(name string) string { return filepath.Join(PeopleDir, name) }
 
 // readPeople fills in View.People with the members and the keys and workstations that they validly added.
-func (r *reader) readPeople() {
+func (r *dirReader) readPeople() {
 	v := &r.next.View
 	for _, m := range v.List.Members {
 		person := Person{Name: m.Name, Admin: m.Admin}
@@ -36,7 +36,7 @@ func (r *reader) readPeople() {
 }
 
 // additionsOf returns the additions in a user's file and those accepted before, in the order of their numbers.
-func (r *reader) additionsOf(name string) []Signed[Addition] {
+func (r *dirReader) additionsOf(name string) []Signed[Addition] {
 	var all []Signed[Addition]
 	for _, a := range r.previous.Additions {
 		if a.Value.Person == name {
@@ -46,7 +46,7 @@ func (r *reader) additionsOf(name string) []Signed[Addition] {
 
 	blocks, err := readBlocks(r.dir, personFile(name))
 	if err != nil && !errors.Is(err, fs.ErrNotExist) {
-		r.refuse(personFile(name), err)
+		r.reportProblem(personFile(name), err)
 	}
 
 	for _, b := range blocks {
@@ -56,17 +56,17 @@ func (r *reader) additionsOf(name string) []Signed[Addition] {
 		}
 
 		signer, err := b.signer()
-		if err == nil && !r.hasCounted(signer) && !slices.ContainsFunc(all, addsKey(signer)) {
-			r.refuse(personFile(name), fmt.Errorf("the signer %s is not allowed to add keys", signer))
+		if err == nil && !r.isOrWasMemberKey(signer) && !slices.ContainsFunc(all, addsKey(signer)) {
+			r.reportProblem(personFile(name), fmt.Errorf("the signer %s is not allowed to add keys", signer))
 			continue
 		}
 
-		found, err := open[Addition](b, func(string) bool { return true }) // applyAdditions checks the signer
+		found, err := verifyAndDecode[Addition](b, func(string) bool { return true }) // applyAdditions checks the signer
 		if err == nil {
 			err = checkAddition(&found.Value, r.next.View.List.Team, name)
 		}
 		if err != nil {
-			r.refuse(personFile(name), err)
+			r.reportProblem(personFile(name), err)
 			continue
 		}
 
@@ -97,13 +97,13 @@ func checkAddition(a *Addition, id, person string) error {
 
 // applyAdditions adds keys and workstations to a user, provided that one of the user's own full keys signed them. An
 // added key can sign further additions, but those come later in the order, so one pass is enough.
-func (r *reader) applyAdditions(person *Person, additions []Signed[Addition]) {
+func (r *dirReader) applyAdditions(person *Person, additions []Signed[Addition]) {
 	v := &r.next.View
 	for _, a := range additions {
-		holder, signer := v.Holder(a.Signer)
+		holder, signer := v.KeyHolder(a.Signer)
 		if holder != person || signer.Limited {
 			if !v.List.IsFormer(a.Signer) && holder != person {
-				r.refuse(personFile(person.Name), fmt.Errorf("the signer %s is not allowed to add keys", a.Signer))
+				r.reportProblem(personFile(person.Name), fmt.Errorf("the signer %s is not allowed to add keys", a.Signer))
 			}
 			continue
 		}
@@ -116,7 +116,7 @@ func (r *reader) applyAdditions(person *Person, additions []Signed[Addition]) {
 
 		key, _ := ParseKey(a.Value.Key) // checkAddition has parsed it
 		key.AddedWith = a.Signer
-		if other, _ := v.Holder(key.Fingerprint); other == nil && !v.List.IsFormer(key.Fingerprint) {
+		if other, _ := v.KeyHolder(key.Fingerprint); other == nil && !v.List.IsFormer(key.Fingerprint) {
 			person.Keys = append(person.Keys, key)
 		}
 	}
@@ -131,7 +131,7 @@ func (v *View) HasComputer(person, reader string) bool {
 		return true // with a chain, Readers lists only workstations that are in the directory
 	}
 	blocks, _ := readBlocks(v.Dir, personFile(person)) // treat an invalid file as empty
-	return slices.ContainsFunc(blocks, func(b block) bool { return bytes.Contains(b.text, []byte(reader)) })
+	return slices.ContainsFunc(blocks, func(b signedBlock) bool { return bytes.Contains(b.text, []byte(reader)) })
 }
 
 // addsKey returns a function that reports whether an addition has the key with this fingerprint.

@@ -10,8 +10,8 @@ import (
 	"fleet.example/fleet/core/system/durable"
 )
 
-// header returns the header for the next version of the entry in a file.
-func (w Writer) header(kind, file string) Header {
+// nextUnchainedHeader returns the header for the next version of the entry in a file.
+func (w Writer) nextUnchainedHeader(kind, file string) Header {
 	list := &w.Accepted.View.List
 	header := Header{Kind: kind, Team: list.Team, List: list.Number, Number: 1}
 	if latest := w.Accepted.Latest[file]; latest.List == list.Number {
@@ -20,20 +20,20 @@ func (w Writer) header(kind, file string) Header {
 	return header
 }
 
-func (w Writer) settings(s Settings) error {
-	s.Header = w.header(KindSettings, SettingsFile)
+func (w Writer) writeSettings(s Settings) error {
+	s.Header = w.nextUnchainedHeader(KindSettings, SettingsFile)
 	if err := checkSettings(&s); err != nil {
 		return err
 	}
-	return write(w, SettingsFile, s)
+	return signAndWrite(w, SettingsFile, s)
 }
 
-func (w Writer) machine(m Machine) error {
-	m.Header = w.header(KindMachine, machineFile(m.ID))
+func (w Writer) writeMachine(m Machine) error {
+	m.Header = w.nextUnchainedHeader(KindMachine, machineFile(m.ID))
 	if err := checkMachine(&m, m.ID); err != nil {
 		return err
 	}
-	return write(w, machineFile(m.ID), m)
+	return signAndWrite(w, machineFile(m.ID), m)
 }
 
 // restoreUnchained re-signs and writes the accepted entries that are missing from the directory, and returns their
@@ -41,17 +41,17 @@ func (w Writer) machine(m Machine) error {
 func (w Writer) restoreUnchained() (restored int, err error) {
 	a := w.Accepted
 	if a.Lost[SettingsFile] {
-		if err := w.settings(a.Settings.Value); err != nil {
+		if err := w.writeSettings(a.Settings.Value); err != nil {
 			return 0, err
 		}
 		restored++
 	}
 
-	for _, m := range a.All() {
+	for _, m := range a.AllMachines() {
 		if !a.Lost[machineFile(m.ID)] {
 			continue
 		}
-		if err := w.machine(m); err != nil {
+		if err := w.writeMachine(m); err != nil {
 			return restored, err
 		}
 		restored++
@@ -62,7 +62,7 @@ func (w Writer) restoreUnchained() (restored int, err error) {
 
 // addUnchained appends a key to a user's file.
 func (w Writer) addUnchained(person, kind, key string) error {
-	addition := Addition{Header: w.header(kind, personFile(person)), Person: person, Key: key}
+	addition := Addition{Header: w.nextUnchainedHeader(kind, personFile(person)), Person: person, Key: key}
 	for _, a := range w.Accepted.Additions {
 		if a.Value.Person == person {
 			addition.Number = max(addition.Number, a.Value.Number+1)
@@ -89,17 +89,17 @@ func (w Writer) addUnchained(person, kind, key string) error {
 		return err
 	}
 
-	return writeLimited(dir, personFile(person), append(content, signed...), maxFile)
+	return writeLimited(dir, personFile(person), append(content, signed...), maxFileBytes)
 }
 
 func (w Writer) changeUnchained(withSettings bool, settings Settings, machines []Machine) error {
 	if withSettings {
-		if err := w.settings(settings); err != nil {
+		if err := w.writeSettings(settings); err != nil {
 			return err
 		}
 	}
 	for _, m := range machines {
-		if err := w.machine(m); err != nil {
+		if err := w.writeMachine(m); err != nil {
 			return err
 		}
 	}
@@ -108,7 +108,7 @@ func (w Writer) changeUnchained(withSettings bool, settings Settings, machines [
 
 // replaceUnchainedList is ReplaceList for a team without a chain. The old format has no adoption, so it re-signs each
 // entry whose signer the new list removes or limits.
-func (w Writer) replaceUnchainedList(roster teamlist.Roster, trust bool) (replaced Replaced, err error) {
+func (w Writer) replaceUnchainedList(roster teamlist.Roster, trust bool) (replaced ReplaceResult, err error) {
 	if err := w.checkRoster(&roster); err != nil {
 		return replaced, err
 	}
@@ -117,15 +117,15 @@ func (w Writer) replaceUnchainedList(roster teamlist.Roster, trust bool) (replac
 	list := List{Header: was.View.List.Header, Previous: was.View.ListDigest, Roster: roster}
 	list.Number++
 	w.Accepted = &Accepted{View: View{Dir: was.View.Dir, List: list}, Latest: was.Latest}
-	next := &reader{dir: was.View.Dir, previous: was, next: w.Accepted}
+	next := &dirReader{dir: was.View.Dir, previous: was, next: w.Accepted}
 	next.readPeople()
 
 	var orphans []Machine
-	for _, m := range was.All() {
+	for _, m := range was.AllMachines() {
 		switch {
-		case next.counts(was.Machines[m.ID].Signer):
+		case next.maySign(was.Machines[m.ID].Signer):
 			continue
-		case !trust && m.Link != nil && !next.counts(was.LinkSigners[m.ID]):
+		case !trust && m.Link != nil && !next.maySign(was.LinkSigners[m.ID]):
 			replaced.Dropped = append(replaced.Dropped, m)
 			m.Link = nil
 			m.Pins = nil
@@ -135,12 +135,12 @@ func (w Writer) replaceUnchainedList(roster teamlist.Roster, trust bool) (replac
 		orphans = append(orphans, m)
 	}
 
-	replaced.Settings = was.Settings != nil && !next.counts(was.Settings.Signer)
-	if err := w.changeUnchained(replaced.Settings, was.settings(), orphans); err != nil {
+	replaced.SettingsAffected = was.Settings != nil && !next.maySign(was.Settings.Signer)
+	if err := w.changeUnchained(replaced.SettingsAffected, was.settings(), orphans); err != nil {
 		return replaced, err
 	}
 
-	if err := write(w, listFile(list.Number), list); err != nil {
+	if err := signAndWrite(w, listFile(list.Number), list); err != nil {
 		return replaced, err
 	}
 
@@ -156,7 +156,7 @@ func (w Writer) replaceUnchainedList(roster teamlist.Roster, trust bool) (replac
 }
 
 func removePerson(dir, name string) error {
-	if err := checkSubdirectory(filepath.Join(dir, PeopleDir)); err != nil {
+	if err := ensureSubdirectory(filepath.Join(dir, PeopleDir)); err != nil {
 		return err
 	}
 	return durable.Remove(filepath.Join(dir, personFile(name)))

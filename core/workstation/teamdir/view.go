@@ -62,14 +62,14 @@ type ChainView struct {
 	// key yet.
 	Unsealed []string `json:"unsealed,omitempty"`
 	// Sides lists the other branches if the member list has forked.
-	Sides []Side `json:"sides,omitempty"`
+	Sides []Branch `json:"sides,omitempty"`
 	// Withheld is true if a fork or a missing member list makes it unclear who has access. This workstation then sends
 	// no member list to machines or the depot.
 	Withheld bool `json:"withheld,omitempty"`
 }
 
-// Side describes the newest member list on one branch of a fork.
-type Side struct {
+// Branch describes the newest member list on one branch of a fork.
+type Branch struct {
 	Pin    teamlist.Digest `json:"pin"`
 	Number int64           `json:"number"`
 	Signer string          `json:"signer"` // a fingerprint
@@ -83,8 +83,8 @@ func (v *View) HasBuiltInDepot() bool {
 	return v.Settings != nil && v.Settings.Depot != nil && v.Settings.Depot.Bucket == ""
 }
 
-// Holder returns the user who has this key, and the key. Both are nil if nobody in the team has it.
-func (v *View) Holder(fingerprint string) (*Person, *Key) {
+// KeyHolder returns the user who has this key, and the key. Both are nil if nobody in the team has it.
+func (v *View) KeyHolder(fingerprint string) (*Person, *Key) {
 	for i := range v.People {
 		keys := v.People[i].Keys
 		j := slices.IndexFunc(keys, func(k Key) bool { return k.Fingerprint == fingerprint })
@@ -95,8 +95,8 @@ func (v *View) Holder(fingerprint string) (*Person, *Key) {
 	return nil, nil
 }
 
-// Names maps key fingerprints to user names. For a removed key, it appends " (removed)" to the name.
-func (v *View) Names() map[string]string {
+// NamesByFingerprint maps key fingerprints to user names. For a removed key, it appends " (removed)" to the name.
+func (v *View) NamesByFingerprint() map[string]string {
 	names := map[string]string{}
 	for _, f := range v.List.Former {
 		names[f.Fingerprint] = f.Name + " (removed)"
@@ -109,8 +109,8 @@ func (v *View) Names() map[string]string {
 	return names
 }
 
-// Readers returns the public age keys of all members' workstations.
-func (v *View) Readers() []string {
+// WorkstationAgeKeys returns the public age keys of all members' workstations.
+func (v *View) WorkstationAgeKeys() []string {
 	var readers []string
 	for _, p := range v.People {
 		readers = append(readers, p.Readers...)
@@ -118,8 +118,8 @@ func (v *View) Readers() []string {
 	return readers
 }
 
-// Stamp returns a value that changes whenever a file of the directory does. It reads no content.
-func Stamp(dir string) string {
+// DirStamp returns a value that changes whenever a file of the directory does. It reads no content.
+func DirStamp(dir string) string {
 	h := sha256.New()
 	add := func(name string) {
 		info, err := os.Lstat(filepath.Join(dir, name))
@@ -131,7 +131,7 @@ func Stamp(dir string) string {
 
 	add(SettingsFile)
 	for _, sub := range []string{ListsDir, PeopleDir, MachinesDir, SettingsDir, KeysDir, ImagesDir} {
-		found, _ := names(dir, sub) // Read reports the error
+		found, _ := listFileNames(dir, sub) // Read reports the error
 		for _, name := range found {
 			add(filepath.Join(sub, name))
 			if strings.HasSuffix(name, fencedSuffix) { // an older fleet skips this file, so a view that it stored must not look current
@@ -143,9 +143,9 @@ func Stamp(dir string) string {
 	return hex.EncodeToString(h.Sum(nil))
 }
 
-// Confirmation returns the flag and value that a new workstation must pass to verify this team, such as "--team-pin
+// ConfirmationFlag returns the flag and value that a new workstation must pass to verify this team, such as "--team-pin
 // sha256:…".
-func (v *View) Confirmation() string {
+func (v *View) ConfirmationFlag() string {
 	if v.Mode().HasChain() {
 		return "--team-pin " + string(v.Chain.Pin)
 	}
@@ -154,5 +154,5 @@ func (v *View) Confirmation() string {
 
 // SignerName returns the name of the user who has or had a key, or else its fingerprint.
 func (v *View) SignerName(fingerprint string) string {
-	return cmp.Or(v.Names()[fingerprint], fingerprint)
+	return cmp.Or(v.NamesByFingerprint()[fingerprint], fingerprint)
 }

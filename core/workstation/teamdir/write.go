@@ -22,46 +22,46 @@ import (
 type Writer struct {
 	Accepted *Accepted
 	Key      teamlist.SigningKey
-	// Computer is this workstation's public age key. TeamKeys are the team's private keys that this workstation holds.
-	Computer string
-	TeamKeys []*depot.Key
-	// Writing, if not nil, is called with each new file before the file is written to the directory. It is used to
+	// ComputerKey is this workstation's public age key. TeamKeys are the team's private keys that this workstation holds.
+	ComputerKey string
+	TeamKeys    []*depot.Key
+	// BeforeWrite, if not nil, is called with each new file before the file is written to the directory. It is used to
 	// queue uploads (see Outbox.Add). It is not called for a team without a chain.
-	Writing func(name string, f teamlist.File) error
+	BeforeWrite func(name string, f teamlist.File) error
 }
 
-// target writes files into the directory of a team with a chain. For an upgraded team, it stores member lists in a form
+// dirWriter writes files into the directory of a team with a chain. For an upgraded team, it stores member lists in a form
 // that an older fleet refuses (see fence.go).
-type target struct {
-	dir      string
-	upgraded bool
-	writing  func(name string, f teamlist.File) error // can be nil
+type dirWriter struct {
+	dir         string
+	upgraded    bool
+	beforeWrite func(name string, f teamlist.File) error // can be nil
 }
 
-func (w Writer) target() target {
-	return target{dir: w.Accepted.View.Dir, upgraded: w.Accepted.View.Mode().IsUpgraded(), writing: w.Writing}
+func (w Writer) dirWriter() dirWriter {
+	return dirWriter{dir: w.Accepted.View.Dir, upgraded: w.Accepted.View.Mode().IsUpgraded(), beforeWrite: w.BeforeWrite}
 }
 
-func (t target) write(name string, f teamlist.File) error {
-	if t.writing != nil {
-		if err := t.writing(name, f); err != nil {
+func (t dirWriter) write(name string, f teamlist.File) error {
+	if t.beforeWrite != nil {
+		if err := t.beforeWrite(name, f); err != nil {
 			return err
 		}
 	}
 	if t.upgraded {
-		name, f = fenced(name, f)
+		name, f = fenceFile(name, f)
 	}
 	return writeFile(t.dir, name, f)
 }
 
-func (t target) writeList(s *teamlist.SignedList) error {
+func (t dirWriter) writeList(s *teamlist.SignedList) error {
 	t.upgraded = t.upgraded || s.Upgraded()
 	return t.write(chainListFile(s), s.File)
 }
 
 // NeedsAdmin reports whether changing the team's settings to s requires an administrator.
 func (a *Accepted) NeedsAdmin(s Settings) bool {
-	c := change{Settings: new(settingsChangeOf(a.settings(), s))}
+	c := change{Settings: new(diffSettings(a.settings(), s))}
 	return a.View.Mode().HasChain() && c.needsAdmin()
 }
 
@@ -72,12 +72,12 @@ func (a *Accepted) settings() Settings {
 	return a.Settings.Value
 }
 
-// Change writes the settings and machines that differ from the accepted state, and returns how many entries changed.
+// WriteChanges writes the settings and machines that differ from the accepted state, and returns how many entries changed.
 // For a team with a chain, they all go into one file with one signature.
-func (w Writer) Change(settings Settings, machines []Machine) (entries int, err error) {
+func (w Writer) WriteChanges(settings Settings, machines []Machine) (entries int, err error) {
 	was := w.Accepted
 	var c change
-	if s := settingsChangeOf(was.settings(), settings); len(s.Parts) > 0 {
+	if s := diffSettings(was.settings(), settings); len(s.Parts) > 0 {
 		c.Settings = &s
 		entries++
 	}
@@ -85,7 +85,7 @@ func (w Writer) Change(settings Settings, machines []Machine) (entries int, err 
 	var changed []Machine
 	for _, m := range machines {
 		known, exists := was.Machines[m.ID]
-		if parts := changeOf(known.Value, m); len(parts.Parts) > 0 && (exists || !m.Deleted) {
+		if parts := diffMachine(known.Value, m); len(parts.Parts) > 0 && (exists || !m.Deleted) {
 			c.Machines = append(c.Machines, parts)
 			changed = append(changed, m)
 			entries++
@@ -131,24 +131,24 @@ func (w Writer) writeChange(c change) error {
 	}
 
 	name := uniqueName(fmt.Sprintf("%04d-%04d", c.List, c.Number), f)
-	if len(f) > maxChange {
-		return fmt.Errorf("cannot write the change: it would be larger than %d bytes", maxChange)
+	if len(f) > maxChangeBytes {
+		return fmt.Errorf("cannot write the change: it would be larger than %d bytes", maxChangeBytes)
 	}
 
-	return w.target().write(filepath.Join(sub, name), f)
+	return w.dirWriter().write(filepath.Join(sub, name), f)
 }
 
-// Restore writes back the accepted files that are missing from the directory, and returns their number. A team with a
+// RestoreMissing writes back the accepted files that are missing from the directory, and returns their number. A team with a
 // chain keeps the signed originals, so nothing needs to be signed again.
-func (w Writer) Restore() (restored int, err error) {
+func (w Writer) RestoreMissing() (restored int, err error) {
 	a := w.Accepted
 	if !a.View.Mode().HasChain() {
 		return w.restoreUnchained()
 	}
 
-	w.Writing = nil // do not upload them: they may come from a git branch that the team never merged
+	w.BeforeWrite = nil // do not upload them: they may come from a git branch that the team never merged
 	for name := range a.Lost {
-		if err := w.target().write(name, a.Chain.Files[name]); err != nil {
+		if err := w.dirWriter().write(name, a.Chain.Files[name]); err != nil {
 			return restored, err
 		}
 		restored++
@@ -168,7 +168,7 @@ func (w Writer) AddLists(files []teamlist.File) (added int, err error) {
 		if slices.Contains(known, s) {
 			continue
 		}
-		if err := w.target().writeList(s); err != nil {
+		if err := w.dirWriter().writeList(s); err != nil {
 			return added, err
 		}
 		added++
@@ -177,8 +177,8 @@ func (w Writer) AddLists(files []teamlist.File) (added int, err error) {
 	return added, nil
 }
 
-// Add signs and writes an extra SSH key (KindKey) or a workstation's public age key (KindComputer) for a user.
-func (w Writer) Add(person, kind, key string) error {
+// AddKey signs and writes an extra SSH key (KindKey) or a workstation's public age key (KindComputer) for a user.
+func (w Writer) AddKey(person, kind, key string) error {
 	v := &w.Accepted.View
 	if !v.Mode().HasChain() {
 		return w.addUnchained(person, kind, key)
@@ -187,15 +187,15 @@ func (w Writer) Add(person, kind, key string) error {
 	if err != nil {
 		return err
 	}
-	return w.target().write(additionFile(person, f), f)
+	return w.dirWriter().write(additionFile(person, f), f)
 }
 
-func write[T document](w Writer, name string, value T) error {
+func signAndWrite[T document](w Writer, name string, value T) error {
 	content, err := sign(value, w.Key)
 	if err != nil {
 		return err
 	}
-	return writeLimited(w.Accepted.View.Dir, name, content, maxFile)
+	return writeLimited(w.Accepted.View.Dir, name, content, maxFileBytes)
 }
 
 func writeLimited(dir, name string, content []byte, limit int) error {
@@ -219,7 +219,7 @@ func sign[T document](value T, key teamlist.SigningKey) (teamlist.File, error) {
 func writeFile(dir, name string, content []byte) error {
 	path := filepath.Join(dir, name)
 	if parent := filepath.Dir(path); parent != dir {
-		if err := checkSubdirectory(parent); err != nil {
+		if err := ensureSubdirectory(parent); err != nil {
 			return err
 		}
 	}
@@ -229,9 +229,9 @@ func writeFile(dir, name string, content []byte) error {
 	return nil
 }
 
-// checkSubdirectory creates a subdirectory if it is missing. It refuses a symbolic link, because anyone who can push to
+// ensureSubdirectory creates a subdirectory if it is missing. It refuses a symbolic link, because anyone who can push to
 // the repository could use one to redirect fleet's writes elsewhere on the user's workstation.
-func checkSubdirectory(path string) error {
+func ensureSubdirectory(path string) error {
 	if err := os.Mkdir(path, 0o755); err != nil && !errors.Is(err, fs.ErrExist) {
 		return err
 	}

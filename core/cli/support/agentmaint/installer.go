@@ -60,7 +60,7 @@ func (in *Installer) Do(ctx context.Context, one *fanout.MachineCall, done strin
 	if f := fault.Of(err); f != nil && in.orOrder && f.Exit == fault.Unreachable && hasBegun {
 		// The connection worked at first, so the change may have happened. A second rollback would undo it.
 		err = fault.New(fault.Failure, f.Code, "%s", f.Msg).
-			WithHint("no order was queued, because the machine was reachable over SSH; fleet show %s prints its state", command.Quote(one.Label()))
+			WithHint("no order was queued, because the machine was reachable over SSH; fleet show %s prints its state", command.Quote(one.DisplayName()))
 	}
 	if err != nil {
 		return fanout.Outcome{Document: doc}, err

@@ -14,32 +14,34 @@ type linkStore struct {
 }
 
 func (s linkStore) LearnAudienceKey(machine string, id wire.Identity) error {
-	_, err := s.plane.Machines().LearnAudienceKey(machine, id)
+	_, err := s.plane.MachineKeys().LearnAudienceKey(machine, id)
 	return err
 }
 
-func (s linkStore) ForgetKey(machine string) error { return s.plane.Machines().ForgetKey(machine) }
+func (s linkStore) ForgetKey(machine string) error {
+	return s.plane.MachineKeys().ForgetSigningKey(machine)
+}
 
 func (s linkStore) Forget(ctx context.Context, machines ...string) error {
-	return s.plane.Machines().Forget(ctx, machines...)
+	return s.plane.MachineKeys().Forget(ctx, machines...)
 }
 
 func (s linkStore) NoteFirstLabels(machine string, labels map[string]string) error {
-	return s.plane.Changes().NoteFirstLabels(machine, labels)
+	return s.plane.Changes().QueueInitialLabels(machine, labels)
 }
 
 func (s linkStore) NoteDeleted(machine string) error {
-	return s.plane.Changes().Note(localstate.TeamChange{Kind: localstate.ChangeDeleted, Subject: machine})
+	return s.plane.Changes().Queue(localstate.TeamChange{Kind: localstate.ChangeDeleted, Subject: machine})
 }
 
 func (s linkStore) OwnKeys() []string {
-	if s.plane.Login().Key() == "" {
+	if s.plane.Login().KeyFingerprint() == "" {
 		return nil
 	}
 
-	own := []string{s.plane.Login().Key()}
+	own := []string{s.plane.Login().KeyFingerprint()}
 	if v := s.plane.Team(); v != nil {
-		if me, key := v.Holder(own[0]); key != nil {
+		if me, key := v.KeyHolder(own[0]); key != nil {
 			for _, other := range me.Keys {
 				own = append(own, other.Fingerprint)
 			}

@@ -16,7 +16,7 @@ import (
 func RenameDevice(
 	ctx context.Context, c *factory.Call, plane *localstate.Plane, client *planeclient.Client, m wire.Machine, name string,
 ) (wire.Machine, error) {
-	signed, err := plane.Entries().Get(m.ID)
+	signed, err := plane.TeamEntries().Get(m.ID)
 	if err != nil {
 		return m, err
 	}
@@ -42,7 +42,7 @@ func RenameDevice(
 // Rename renames a machine at the plane. It also updates the two local records that commands look up by name: the
 // machine's SSH link, and the record with its encryption key.
 func Rename(ctx context.Context, p *localstate.Plane, client *planeclient.Client, id, name string) (wire.Machine, error) {
-	if err := p.Entries().CheckNameIsFree(id, name); err != nil {
+	if err := p.TeamEntries().CheckNameIsFree(id, name); err != nil {
 		return wire.Machine{}, err
 	}
 
@@ -51,16 +51,16 @@ func Rename(ctx context.Context, p *localstate.Plane, client *planeclient.Client
 		return m, err
 	}
 
-	if err := p.Changes().NoteName(id, name); err != nil {
+	if err := p.Changes().QueueName(id, name); err != nil {
 		return m, err
 	}
 	if err := p.Links().Update(ctx, id, func(l *localstate.Link) { l.Name = name }); err != nil {
 		return m, err
 	}
 
-	if a, err := p.Machines().AudienceKey(id); err == nil && a.Name != "" {
+	if a, err := p.MachineKeys().AudienceKey(id); err == nil && a.Name != "" {
 		a.Name = name
-		return m, p.Machines().KeepAudienceKey(id, a)
+		return m, p.MachineKeys().SaveAudienceKey(id, a)
 	}
 
 	return m, nil
@@ -84,7 +84,7 @@ func relabelReplaced(ctx context.Context, plane *localstate.Plane, client *plane
 			continue
 		}
 
-		signed, err := plane.Entries().Get(old.ID)
+		signed, err := plane.TeamEntries().Get(old.ID)
 		if err != nil {
 			return err
 		}
@@ -95,7 +95,7 @@ func relabelReplaced(ctx context.Context, plane *localstate.Plane, client *plane
 		if signed.Labels[naming.ReplacedLabel] != former { // the plane must not get this label signed for other machines (R48)
 			continue
 		}
-		if err := plane.Changes().NoteLabels(old.ID, req); err != nil {
+		if err := plane.Changes().QueueLabels(old.ID, req); err != nil {
 			return err
 		}
 	}
@@ -106,7 +106,7 @@ func relabelReplaced(ctx context.Context, plane *localstate.Plane, client *plane
 // relabelDeleted keeps the releases of deleted machines with the machine that has taken their place, whose entry before the
 // rename is "former". A machine that chose its own name has taken nobody's place.
 func relabelDeleted(dirs localstate.Dirs, plane *localstate.Plane, former localstate.TeamEntry, name string) error {
-	if !plane.Team().Mode().HasChain() || former.Name == "" || former.Name == name || former.HasOwnName() {
+	if !plane.Team().Mode().HasChain() || former.Name == "" || former.Name == name || former.HasSelfChosenName() {
 		return nil
 	}
 
@@ -119,7 +119,7 @@ func relabelDeleted(dirs localstate.Dirs, plane *localstate.Plane, former locals
 		if deletedName != former.Name {
 			continue
 		}
-		if err := plane.Changes().NoteLabels(id, wire.LabelRequest{Set: map[string]string{naming.ReplacedLabel: name}}); err != nil {
+		if err := plane.Changes().QueueLabels(id, wire.LabelRequest{Set: map[string]string{naming.ReplacedLabel: name}}); err != nil {
 			return err
 		}
 	}

@@ -14,7 +14,7 @@ func TestRenameSignsOnlyReplacementThatTeamKnows(t *testing.T) { // R48
 	replacedBy := func(name string) wire.Machine {
 		return wire.Machine{ID: id, Labels: map[string]string{naming.ReplacedLabel: name}}
 	}
-	client := statetest.ClientOf(t, replacedBy("web"))
+	client := statetest.ClientWithMachine(t, replacedBy("web"))
 	for signed, want := range map[string]bool{"web": true, "db": false} {
 		p := statetest.InTeam(t, replacedBy(signed))
 		err := relabelReplaced(t.Context(), p, client, "web", "shop")

@@ -56,7 +56,7 @@ func AwaitAnswer(
 	}
 	m, err := PollUntil(ctx, m, answered, "done", limit, fetch)
 	if f := fault.Of(err); f != nil && f.Exit == fault.NotYet {
-		return fault.New(f.Exit, f.Code, "%[2]s did not respond within %[1]v: %[3]s", limit, o.Label(), DescribeAnswerTime(m))
+		return fault.New(f.Exit, f.Code, "%[2]s did not respond within %[1]v: %[3]s", limit, o.DisplayName(), DescribeAnswerTime(m))
 	}
 	return err
 }

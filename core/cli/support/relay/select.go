@@ -40,7 +40,7 @@ func (m *opener) findMany(ctx context.Context, c *factory.Call, selection *fanou
 	m.isSmallSelection = selection.Spec.RelaysSmallSelection && len(machines) <= maxUnpromptedRelays
 	var unlinked []*lookup.Machine
 	for i, machine := range machines {
-		if machine.Link == nil && machine.LeftOut == nil {
+		if machine.Link == nil && machine.SkipErr == nil {
 			unlinked = append(unlinked, &machines[i])
 		}
 	}
@@ -57,7 +57,7 @@ func (m *opener) findMany(ctx context.Context, c *factory.Call, selection *fanou
 	return machines, planRelays(ctx, c, unlinked, selection.DryRun)
 }
 
-// planRelays sets either Relayed or LeftOut for each machine. It asks the user before the command opens many relays.
+// planRelays sets either Relayed or SkipErr for each machine. It asks the user before the command opens many relays.
 func planRelays(ctx context.Context, c *factory.Call, machines []*lookup.Machine, dryRun bool) error {
 	p, err := c.Factory.Plane()
 	if err != nil {
@@ -71,7 +71,7 @@ func planRelays(ctx context.Context, c *factory.Call, machines []*lookup.Machine
 
 	if _, err := relayDepot(c); err != nil {
 		for _, machine := range machines {
-			machine.LeftOut = err
+			machine.SkipErr = err
 		}
 		return nil
 	}
@@ -80,8 +80,8 @@ func planRelays(ctx context.Context, c *factory.Call, machines []*lookup.Machine
 	var awaited []*lookup.Machine
 	for _, machine := range machines {
 		isStored := p.Relays().Get(machine.ID) != nil
-		machine.LeftOut = whyNoRelay(*machine, presence[machine.ID], isStored, planeErr)
-		machine.Relayed = machine.LeftOut == nil
+		machine.SkipErr = whyNoRelay(*machine, presence[machine.ID], isStored, planeErr)
+		machine.Relayed = machine.SkipErr == nil
 		if machine.Relayed && !isStored {
 			awaited = append(awaited, machine)
 		}
@@ -171,7 +171,7 @@ func consentFor(newRelays int, orDepot, canAsk bool) consent {
 func confirmRelays(ctx context.Context, c *factory.Call, awaited []*lookup.Machine) error {
 	var labels []string
 	for _, machine := range awaited {
-		labels = append(labels, machine.Label())
+		labels = append(labels, machine.DisplayName())
 	}
 
 	switch consentFor(len(awaited), cmdflags.RelayOptionsOf(c.Call).FallBackToDepot, c.Interactive() && !c.WantsJSON()) {
@@ -198,6 +198,6 @@ func confirmRelays(ctx context.Context, c *factory.Call, awaited []*lookup.Machi
 func markUnreachable(c *factory.Call, machines []*lookup.Machine) {
 	for _, machine := range machines {
 		machine.Relayed = false
-		machine.LeftOut = suggestRelay(c, fanout.NoDestinationError(c, *machine))
+		machine.SkipErr = suggestRelay(c, fanout.NoDestinationError(c, *machine))
 	}
 }

@@ -53,7 +53,7 @@ type target struct {
 
 // connectAtDepot returns a target when the machine has answered at the depot.
 func (m *opener) connectAtDepot(ctx context.Context, c *factory.Call, p *localstate.Plane, machine lookup.Machine, relay *localstate.Relay) (*target, error) {
-	key, err := p.Machines().Key(machine.ID)
+	key, err := p.MachineKeys().SigningKey(machine.ID)
 	if err != nil {
 		return nil, err
 	}
@@ -221,8 +221,8 @@ func (t *target) watchOrder(ctx context.Context, first bool) error {
 		return errWithoutPlane(t.machine, planeErr)
 	}
 
-	return fault.New(fault.Unreachable, wire.CodeNotAtDepot, "%s did not connect to the depot within a minute", t.machine.Label()).
-		WithHint("to see whether it still checks in: fleet show %s", command.Quote(t.machine.Label()))
+	return fault.New(fault.Unreachable, wire.CodeNotAtDepot, "%s did not connect to the depot within a minute", t.machine.DisplayName()).
+		WithHint("to see whether it still checks in: fleet show %s", command.Quote(t.machine.DisplayName()))
 }
 
 // fetchOrder reads the relay's order. It connects each time, because the person may have logged in meanwhile.
@@ -242,7 +242,7 @@ func (t *target) fetchOrder(ctx context.Context, timeout time.Duration) (wire.Or
 
 func errWithoutPlane(machine lookup.Machine, cause error) error {
 	f := fault.Of(cause)
-	return fault.New(f.Exit, f.Code, "%s, so fleet cannot ask %s to connect to the depot", f.Msg, machine.Label()).WithHint("%s", f.Hint)
+	return fault.New(f.Exit, f.Code, "%s, so fleet cannot ask %s to connect to the depot", f.Msg, machine.DisplayName()).WithHint("%s", f.Hint)
 }
 
 // reasonToGiveUp returns an error if the plane's answer about the order says that waiting is in vain.
@@ -253,12 +253,12 @@ func (t *target) reasonToGiveUp(o wire.OrderRecord, err error, first bool) error
 
 	switch {
 	case fault.CodeOf(err) == wire.CodeNotFound && (first || t.opener.attendingUser.Load() != nil):
-		t.plane.Relays().Drop(t.relay)
+		t.plane.Relays().Remove(t.relay)
 		return t.endedError(expiredError{errors.New("the plane has no record of the connection request")})
 	case err != nil:
 		return nil
 	case wire.OrderEnded(o.State):
-		t.plane.Relays().Drop(t.relay)
+		t.plane.Relays().Remove(t.relay)
 		return t.explainEnd(o)
 	case away >= 0:
 		return errMachineAbsent(t.machine, o.WaitsFor[away])
@@ -272,8 +272,8 @@ func errMachineAbsent(m lookup.Machine, state string) error {
 	if description == "" {
 		description = "is absent"
 	}
-	return fault.New(fault.Unreachable, wire.Absent, "%s %s, so it cannot open a relayed connection", m.Label(), description).
-		WithHint("to queue a command for it: fleet run %s -- CMD", command.Quote(m.Label()))
+	return fault.New(fault.Unreachable, wire.Absent, "%s %s, so it cannot open a relayed connection", m.DisplayName(), description).
+		WithHint("to queue a command for it: fleet run %s -- CMD", command.Quote(m.DisplayName()))
 }
 
 // expiredError is an end of a relay that nobody has decided, so another relay can follow.
@@ -317,11 +317,11 @@ func (t *target) explainEnd(o wire.OrderRecord) error {
 	}
 
 	return t.endedError(errors.New("it failed on the machine")).WithHint("%s",
-		command.Quote("fleet", "run", t.machine.Label(), "--", "sh", "-c", `"$FLEET_AGENTD" output `+t.relay.Order))
+		command.Quote("fleet", "run", t.machine.DisplayName(), "--", "sh", "-c", `"$FLEET_AGENTD" output `+t.relay.Order))
 }
 
 func (t *target) endedError(why error) *fault.Error {
-	return fault.New(fault.Refused, wire.CodeRelayEnded, "no relayed connection to %s: %w", t.machine.Label(), why)
+	return fault.New(fault.Refused, wire.CodeRelayEnded, "no relayed connection to %s: %w", t.machine.DisplayName(), why)
 }
 
 func isRelayEnded(err error) bool { return fault.Of(err).Code == wire.CodeRelayEnded }

@@ -22,7 +22,7 @@ func ShowPlan(c *command.Call, plan *release.Plan) {
 		showChanges(c, &plan.Preview)
 	}
 	noteAll(c, "fleet:", plan.Warnings)
-	noteAll(c, "fleet: warning:", plan.Doubts)
+	noteAll(c, "fleet: warning:", plan.ConfirmWarnings)
 }
 
 func noteAll(c *command.Call, prefix string, lines []string) {
@@ -46,8 +46,8 @@ func YesFlag(yes *bool) command.Flag {
 
 // ShowSync is ShowPlan for one release of a sync. It prints nothing if nothing changes, so that cron sends no mail.
 func ShowSync(c *command.Call, plan *planner.Preview, dryRun bool) {
-	changes := plan.Has(planner.Installs, planner.RenewsCheck, planner.Leaves, planner.CancelsOrder)
-	if !c.WantsJSON() && (changes || (dryRun && plan.Has(planner.Skipped))) {
+	changes := plan.HasAction(planner.ActionInstall, planner.ActionRenewCheck, planner.ActionLeave, planner.ActionCancelOrder)
+	if !c.WantsJSON() && (changes || (dryRun && plan.HasAction(planner.ActionSkip))) {
 		c.Notef("plan for %s:", plan.Version.Name)
 		showChanges(c, plan)
 	}
@@ -79,9 +79,9 @@ func showChanges(c *command.Call, plan *planner.Preview) {
 // describeEffect returns the first column of a line in a plan, such as "v1 -> v2".
 func describeEffect(e planner.Effect) string {
 	switch e.Action {
-	case planner.Installs, planner.Leaves:
+	case planner.ActionInstall, planner.ActionLeave:
 		return cmp.Or(e.From, "none") + " -> " + cmp.Or(e.To, "none")
-	case planner.RenewsCheck, planner.CancelsOrder:
+	case planner.ActionRenewCheck, planner.ActionCancelOrder:
 		return string(e.Action) + " " + cmp.Or(e.To, "removal")
 	}
 	return string(e.Action)
@@ -98,10 +98,10 @@ func DryRunError(plan *release.Plan) error {
 }
 
 // Apply carries out a plan that ShowPlan has printed. At a terminal, it first asks about a doubtful plan, unless "yes" is set.
-func Apply(ctx context.Context, c *command.Call, plan *release.Plan, yes bool) (release.Sent, error) {
-	if len(plan.Doubts) > 0 {
+func Apply(ctx context.Context, c *command.Call, plan *release.Plan, yes bool) (release.SentBatch, error) {
+	if len(plan.ConfirmWarnings) > 0 {
 		if err := c.RequireConsent(ctx, yes, confirmQuestion); err != nil {
-			return release.Sent{}, err
+			return release.SentBatch{}, err
 		}
 	}
 	return plan.Apply(ctx)

@@ -29,7 +29,7 @@ type FollowOptions struct {
 
 // Follow reports on a batch as fleet run does. It then records what has become of the version, removes older ones, and
 // says what the team should do next.
-func Follow(ctx context.Context, client *batchcmd.Client, snapshot *release.Snapshot, sent release.Sent, how FollowOptions) error {
+func Follow(ctx context.Context, client *batchcmd.Client, snapshot *release.Snapshot, sent release.SentBatch, how FollowOptions) error {
 	c := client.Call
 	defer concludeRelease(ctx, c.Call, snapshot, sent)
 
@@ -53,7 +53,7 @@ func Follow(ctx context.Context, client *batchcmd.Client, snapshot *release.Snap
 
 // noteExpiry tells the user when the orders expire. That is usually weeks away, so in a terminal it is shown only with
 // -v.
-func noteExpiry(c *command.Call, sent release.Sent) {
+func noteExpiry(c *command.Call, sent release.SentBatch) {
 	i := slices.IndexFunc(sent.Targets, func(m batch.Target) bool { return m.Err == nil })
 	isDetail := command.IsTerminal(c.Stderr) && !cmdflags.GlobalsOf(c).Verbose
 	if i >= 0 && !c.WantsJSON() && !isDetail {
@@ -61,12 +61,12 @@ func noteExpiry(c *command.Call, sent release.Sent) {
 	}
 }
 
-func concludeRelease(ctx context.Context, c *command.Call, snapshot *release.Snapshot, sent release.Sent) {
+func concludeRelease(ctx context.Context, c *command.Call, snapshot *release.Snapshot, sent release.SentBatch) {
 	if ctx.Err() != nil {
 		return
 	}
 	end, err := snapshot.Conclude(ctx, sent)
-	NoteSteps(c, end.Steps, NoteOptions{})
+	NoteSteps(c, end.SyncResults, NoteOptions{})
 	if err != nil && ctx.Err() == nil {
 		c.Notef("fleet: cannot update %s in the depot: %s; fleet release sync tries again", sent.Version.Name, err)
 	}

@@ -17,7 +17,7 @@ import (
 // OfferToSignLabels asks the user whether to sign labels that exist only at the plane. This is the only way that a label from
 // the plane becomes a signed label (R48), so if it cannot prompt, it only warns.
 func OfferToSignLabels(ctx context.Context, c *command.Call, p *localstate.Plane, disputes []team.LabelDispute, mayAsk bool) error {
-	disputes = slices.DeleteFunc(disputes, func(d team.LabelDispute) bool { return len(d.Unsigned()) == 0 })
+	disputes = slices.DeleteFunc(disputes, func(d team.LabelDispute) bool { return len(d.UnsignedLabels()) == 0 })
 	if len(disputes) == 0 {
 		return nil
 	}
@@ -25,7 +25,7 @@ func OfferToSignLabels(ctx context.Context, c *command.Call, p *localstate.Plane
 	slices.SortFunc(disputes, func(a, b team.LabelDispute) int { return nameset.Compare(a.Name, b.Name) })
 	c.Notef("fleet: a team selects machines by signed labels, but these labels exist only at the plane:")
 	for _, d := range disputes {
-		c.Notef("  %s  %s", d.Name, phrase.FormatPairs(d.Unsigned()))
+		c.Notef("  %s  %s", d.Name, phrase.FormatPairs(d.UnsignedLabels()))
 	}
 
 	var agreed bool
@@ -40,7 +40,7 @@ func OfferToSignLabels(ctx context.Context, c *command.Call, p *localstate.Plane
 	}
 
 	for _, d := range disputes {
-		if err := p.Changes().NoteLabels(d.Machine, wire.LabelRequest{Set: d.Unsigned()}); err != nil {
+		if err := p.Changes().QueueLabels(d.Machine, wire.LabelRequest{Set: d.UnsignedLabels()}); err != nil {
 			return err
 		}
 	}
@@ -50,8 +50,8 @@ func OfferToSignLabels(ctx context.Context, c *command.Call, p *localstate.Plane
 
 // OfferToSignAllLabels is OfferToSignLabels for all machines of a new or upgraded team, and saves the result. The team works without
 // the labels, so a plane that does not answer causes only a warning.
-func OfferToSignAllLabels(ctx context.Context, c *factory.Call, s team.Session, mayAsk bool) error {
-	if entries, err := s.Plane.Entries().All(); len(entries) == 0 {
+func OfferToSignAllLabels(ctx context.Context, c *factory.Call, s team.Deps, mayAsk bool) error {
+	if entries, err := s.Plane.TeamEntries().All(); len(entries) == 0 {
 		return err
 	}
 

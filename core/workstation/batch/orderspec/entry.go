@@ -61,10 +61,10 @@ func ChooseEntry(machine string, labels map[string]string, exists func(name stri
 		WithSteps(remedy.Fix("remove one of these labels, or add a file named after the machine"))
 }
 
-// NearMiss helps to explain why a machine has no per-machine file. If one of "names" differs from the machine's name
+// NearMissHint helps to explain why a machine has no per-machine file. If one of "names" differs from the machine's name
 // only in case, '_' for '-', or an extension, it returns a suffix for the error, such as `, only "web_1.conf"`.
 // Otherwise it returns "".
-func NearMiss(machine string, names []string) string {
+func NearMissHint(machine string, names []string) string {
 	plain := func(name string) string {
 		return strings.ToLower(strings.ReplaceAll(strings.TrimSpace(name), "_", "-")) + "."
 	}
@@ -79,9 +79,9 @@ func NearMiss(machine string, names []string) string {
 // systemFiles are those that file managers leave in any directory.
 var systemFiles = []string{".DS_Store", "Thumbs.db", "desktop.ini"}
 
-// IsStray reports whether a name in the --each directory should be ignored because a tool created it, such as .git or
+// IsIgnoredName reports whether a name in the --each directory should be ignored because a tool created it, such as .git or
 // Thumbs.db.
-func IsStray(name string) bool {
+func IsIgnoredName(name string) bool {
 	return strings.HasPrefix(name, ".") || slices.Contains(systemFiles, name)
 }
 

@@ -11,7 +11,7 @@ import (
 
 func TestNearMissIsNamed(t *testing.T) {
 	for name, want := range map[string]bool{"K-1": true, "k-1.txt": true, "k_1": true, "k-10": false} {
-		if got := NearMiss("k-1", []string{"other", name}); strings.Contains(got, name) != want {
+		if got := NearMissHint("k-1", []string{"other", name}); strings.Contains(got, name) != want {
 			t.Errorf("%s: got %q", name, got)
 		}
 	}

@@ -12,8 +12,8 @@ import (
 	"fleet.example/fleet/core/text/span"
 )
 
-// UsualExpiry is how long an order waits for its machine without --expires.
-const UsualExpiry = 7 * 24 * time.Hour
+// DefaultExpiry is how long an order waits for its machine without --expires.
+const DefaultExpiry = 7 * 24 * time.Hour
 
 // Window holds the unparsed flags --not-before, --expires and --window, which say when an order may start. NotBefore
 // and Expires are each a time or a duration from now. Each value is used only if its Set field is true.
@@ -37,7 +37,7 @@ func (o *Window) Apply(w *Work, now time.Time) error {
 		if w.NotBefore, _, err = parseTime(o.NotBefore, now); err != nil {
 			return fault.Usagef("--not-before: %s", err)
 		}
-		if err := o.checkPassed(w.NotBefore, now); err != nil {
+		if err := o.checkNotInPast(w.NotBefore, now); err != nil {
 			return err
 		}
 	}
@@ -75,15 +75,15 @@ func (o *Window) ApplyDaily(w *Work) (err error) {
 	return nil
 }
 
-// justPassed is how far in the past --not-before may be, so that a script can pass the current time.
-const justPassed = 5 * time.Minute
+// notBeforeTolerance is how far in the past --not-before may be, so that a script can pass the current time.
+const notBeforeTolerance = 5 * time.Minute
 
-// checkPassed rejects a --not-before in the past, because a mistyped date would immediately run something that was
+// checkNotInPast rejects a --not-before in the past, because a mistyped date would immediately run something that was
 // meant for tonight. It allows one if --expires is an absolute time too, since the two then describe a maintenance
 // period that has already begun.
-func (o *Window) checkPassed(start, now time.Time) error {
+func (o *Window) checkNotInPast(start, now time.Time) error {
 	_, relative, err := parseTime(o.Expires, now)
-	if now.Sub(start) <= justPassed || (err == nil && !relative) {
+	if now.Sub(start) <= notBeforeTolerance || (err == nil && !relative) {
 		return nil
 	}
 	return fault.Usagef("--not-before: %s is in the past; it is now %s", start.In(now.Location()).Format(time.DateTime), now.Format(time.DateTime)).
@@ -99,7 +99,7 @@ func (o *Window) applyExpiry(w *Work, now time.Time) error {
 				WithSteps(remedy.Fix("to open a new window, repeat the command with --expires 1d and optionally --not-before"))
 		}
 		if w.Lifetime == 0 || o.NotBeforeSet {
-			w.Lifetime = min(max(w.NotBefore.Sub(now), 0)+UsualExpiry, wire.MaxOrderLifetime)
+			w.Lifetime = min(max(w.NotBefore.Sub(now), 0)+DefaultExpiry, wire.MaxOrderLifetime)
 		}
 		return nil
 	}

@@ -19,7 +19,7 @@ func TestNotBeforeHasThreeForms(t *testing.T) {
 	for _, text := range []string{"10h", "2027-01-31 22:00", "2027-01-31T22:00:00", "2027-01-31T20:00:00Z", "2027-01-31T21:00+01:00"} {
 		var w Work
 		err := window(text, "").Apply(&w, noon)
-		if err != nil || w.NotBefore.Sub(noon) != 10*time.Hour || w.Lifetime != 10*time.Hour+UsualExpiry {
+		if err != nil || w.NotBefore.Sub(noon) != 10*time.Hour || w.Lifetime != 10*time.Hour+DefaultExpiry {
 			t.Errorf("%q: Apply: got %+v, error %v; want a start in 10 hours with the usual expiry after it", text, w, err)
 		}
 	}

@@ -51,9 +51,9 @@ type Work struct {
 // FileName is the name under which a file arrives on a machine. It is not a path of this workstation.
 type FileName struct{ name wire.Exact }
 
-// LastName returns a path's base name as a FileName. For "/" it returns an empty name, so that a FileName is never an
+// BaseName returns a path's base name as a FileName. For "/" it returns an empty name, so that a FileName is never an
 // absolute path.
-func LastName(path wire.Exact) FileName {
+func BaseName(path wire.Exact) FileName {
 	name := strings.TrimPrefix(filepath.Base(string(path)), "/")
 	return FileName{wire.Exact(name)}
 }
@@ -68,7 +68,7 @@ func (n FileName) MarshalJSON() ([]byte, error) { return n.name.MarshalJSON() }
 func (n *FileName) UnmarshalJSON(text []byte) error {
 	var path wire.Exact
 	err := path.UnmarshalJSON(text)
-	*n = LastName(path)
+	*n = BaseName(path)
 	return err
 }
 
@@ -106,9 +106,9 @@ func (w *Work) Order(env map[string]wire.Exact, input []byte, now time.Time) *wi
 // CarriesFiles reports whether the work needs a depot.
 func (w *Work) CarriesFiles() bool { return len(w.Files) > 0 || len(w.Fetch) > 0 }
 
-// Sample returns a stand-in order with every field that a key's limits can restrict, so that the work can be checked
+// SampleOrder returns a stand-in order with every field that a key's limits can restrict, so that the work can be checked
 // against those limits. It is not addressed to any machine.
-func (w *Work) Sample(env map[string]wire.Exact, input []byte, now time.Time) *wire.Order {
+func (w *Work) SampleOrder(env map[string]wire.Exact, input []byte, now time.Time) *wire.Order {
 	o := w.Order(env, input, now)
 	if w.Each != "" {
 		o.Each = &wire.OrderEach{Name: w.Each}
@@ -128,7 +128,7 @@ func (w *Work) Sample(env map[string]wire.Exact, input []byte, now time.Time) *w
 // Machines apply extra restrictions to a limited key's own orders, but will not see that key on this one. So Confine
 // applies those restrictions here, modifying Argv and Phases in place.
 func (w *Work) Confine(by wire.Signer, env map[string]wire.Exact, input []byte, now time.Time) error {
-	sample := w.Sample(env, input, now)
+	sample := w.SampleOrder(env, input, now)
 	if err := order.CheckAllowed(by, sample, now); err != nil {
 		return err
 	}

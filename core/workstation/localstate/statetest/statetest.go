@@ -34,7 +34,7 @@ func InDepotTeam(t testing.TB, home, depotURL string, signed ...wire.Machine) *l
 	view.Chain.Carrier = teamlist.CarrierDepot
 	view.Settings = &teamdir.Settings{Depot: &teamdir.Depot{URL: depotURL}}
 
-	state, err := dirsIn(home).TeamState(view.List.Team)
+	state, err := dirsIn(home).TeamStateDir(view.List.Team)
 	if err == nil {
 		err = os.WriteFile(filepath.Join(state, localstate.TeamLedgerFile), []byte("{}"), 0o600)
 	}
@@ -85,10 +85,10 @@ func inTeamAt(t testing.TB, home string, signed []wire.Machine) *localstate.Plan
 	return p
 }
 
-// ClientOf returns the client of a plane that responds to every request with one machine.
-func ClientOf(t testing.TB, m wire.Machine) *planeclient.Client {
+// ClientWithMachine returns the client of a plane that responds to every request with one machine.
+func ClientWithMachine(t testing.TB, m wire.Machine) *planeclient.Client {
 	t.Helper()
-	return ClientFor(t, func(w http.ResponseWriter, r *http.Request) {
+	return ClientWithHandler(t, func(w http.ResponseWriter, r *http.Request) {
 		if r.Method == http.MethodGet {
 			json.NewEncoder(w).Encode(wire.Machines{Schema: wire.SchemaMachines, Machines: []wire.Machine{m}})
 		} else {
@@ -97,8 +97,8 @@ func ClientOf(t testing.TB, m wire.Machine) *planeclient.Client {
 	})
 }
 
-// ClientFor returns the client of a plane whose responses come from a handler that writes JSON.
-func ClientFor(t testing.TB, respond http.HandlerFunc) *planeclient.Client {
+// ClientWithHandler returns the client of a plane whose responses come from a handler that writes JSON.
+func ClientWithHandler(t testing.TB, respond http.HandlerFunc) *planeclient.Client {
 	t.Helper()
 	server := httptest.NewTLSServer(http.HandlerFunc(func(w http.ResponseWriter, r *http.Request) {
 		w.Header().Set("Content-Type", "application/json")

@@ -7,8 +7,8 @@ import (
 	"fleet.example/fleet/core/text/phrase"
 )
 
-// Span is a range of revision numbers, from First to Last inclusive.
-type Span struct {
+// RevisionRange is a range of revision numbers, from First to Last inclusive.
+type RevisionRange struct {
 	First int64 `json:"first"`
 	Last  int64 `json:"last"`
 }
@@ -17,7 +17,7 @@ type Span struct {
 // a restore. Once it is stored, the missing revisions numbered "from" or higher no longer count as gaps, and so no
 // longer block the release. Gaps with a lower number stay open.
 func (r *Release) IndexWithoutGaps(h Header, from int64) IndexDoc {
-	index := IndexDoc{Header: h, From: from, Lost: []Span{{max(from, r.Head()+1), h.Number}}}
+	index := IndexDoc{Header: h, From: from, Lost: []RevisionRange{{max(from, r.LastNumber()+1), h.Number}}}
 	for _, v := range r.Revisions {
 		index.Kept = append(index.Kept, v.Number)
 	}
@@ -25,8 +25,8 @@ func (r *Release) IndexWithoutGaps(h Header, from int64) IndexDoc {
 	for _, g := range r.Gaps {
 		if g.Number < from {
 			index.Kept = append(index.Kept, g.Number)
-		} else if g.Number < r.Head() {
-			index.Lost = append(index.Lost, Span{g.Number, g.Number})
+		} else if g.Number < r.LastNumber() {
+			index.Lost = append(index.Lost, RevisionRange{g.Number, g.Number})
 		}
 	}
 
@@ -40,7 +40,7 @@ func (r *Release) DescribeLoss(from int64) (lines []string) {
 		if g.Number < from {
 			continue
 		}
-		line := "The depot has lost " + r.nameOf(g)
+		line := "The depot has lost " + r.describeGap(g)
 		if having := Filter(r.Machines, func(m *Machine) bool { return m.Installed(r.Name).Number == g.Number }); len(having) > 0 {
 			line += "; it stays on " + phrase.JoinNames(NamesOf(having)) + " until the next version"
 		}
@@ -60,8 +60,8 @@ func (r *Release) DescribeLoss(from int64) (lines []string) {
 	return append(lines, "  Other and new machines get the good versions that remain in the depot: fleet release ls "+r.Name)
 }
 
-// LostSpans returns the ranges of revision numbers whose loss a member has accepted, as recorded in the indexes.
-func (r *Release) LostSpans() (all []Span) {
+// LostRanges returns the ranges of revision numbers whose loss a member has accepted, as recorded in the indexes.
+func (r *Release) LostRanges() (all []RevisionRange) {
 	for _, index := range r.Indexes {
 		for _, s := range index.Lost {
 			if !slices.Contains(all, s) {
@@ -74,12 +74,12 @@ func (r *Release) LostSpans() (all []Span) {
 
 // IsLost reports whether a member has accepted the loss of the revision with this number.
 func (r *Release) IsLost(number int64) bool {
-	covers := func(s Span) bool { return s.First <= number && number <= s.Last }
-	return slices.ContainsFunc(r.LostSpans(), covers) && r.WasRemoved(number) && r.Revision(number) == nil
+	covers := func(s RevisionRange) bool { return s.First <= number && number <= s.Last }
+	return slices.ContainsFunc(r.LostRanges(), covers) && r.WasPrunedOrLost(number) && r.Revision(number) == nil
 }
 
 // HasLossAfter reports whether an accepted loss covers any number later than v, so that a change made after v may be
 // gone.
 func (r *Release) HasLossAfter(v *Revision) bool {
-	return slices.ContainsFunc(r.LostSpans(), func(s Span) bool { return s.Last > v.Number })
+	return slices.ContainsFunc(r.LostRanges(), func(s RevisionRange) bool { return s.Last > v.Number })
 }

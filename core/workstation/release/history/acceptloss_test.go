@@ -19,7 +19,7 @@ func TestAcceptedLossExcusesNoOtherRevision(t *testing.T) { // R53
 		"after the acceptance":    {seen: 21, isStopped: true},
 		"hidden afterwards":       {seen: 12, hides: true, isStopped: true},
 	} {
-		r := historytest.WithRings("v1 good role=kiosk", "v2 good role=kiosk")
+		r := historytest.NewReleaseWithRings("v1 good role=kiosk", "v2 good role=kiosk")
 		r.Gaps = []history.Gap{{Number: min(c.seen, 12)}}
 		r.Indexes = []history.IndexDoc{r.IndexWithoutGaps(history.Header{Number: 20}, 10)}
 		if c.hides {
@@ -34,7 +34,7 @@ func TestAcceptedLossExcusesNoOtherRevision(t *testing.T) { // R53
 
 func TestGapOfAnotherRingDoesNotChangeOutcome(t *testing.T) {
 	for ring, isConcerned := range map[string]bool{"ring=beta": false, "role=kiosk": true} {
-		r := historytest.WithRings("v1 good role=kiosk", "v2 good ring=beta", "v3 good ring=beta", "v4 failed "+ring)
+		r := historytest.NewReleaseWithRings("v1 good role=kiosk", "v2 good ring=beta", "v3 good ring=beta", "v4 failed "+ring)
 		before := r.DescribeOutcome(r.Mark(), r.Latest())
 		r.Gaps = []history.Gap{{Number: 2}}
 		r.Revision(3).Lost = []int64{2}
@@ -45,7 +45,7 @@ func TestGapOfAnotherRingDoesNotChangeOutcome(t *testing.T) {
 }
 
 func TestRestoreExcusesNoUnseenRevisionBeforeBackup(t *testing.T) { // R53
-	r := historytest.WithRings("v1 good role=kiosk")
+	r := historytest.NewReleaseWithRings("v1 good role=kiosk")
 	r.Indexes = []history.IndexDoc{r.IndexWithoutGaps(history.Header{Number: 20}, 10)}
 	r.Gaps = r.FindGaps([]history.VersionMention{{Source: "this workstation", Mark: wire.ReleaseMark{Name: r.Name, Number: 5}}}, wire.ReleaseReport{})
 	if r.IsComplete() {
@@ -56,7 +56,7 @@ func TestRestoreExcusesNoUnseenRevisionBeforeBackup(t *testing.T) { // R53
 func TestWhichRevisionIsLost(t *testing.T) { // R53
 	index := func(first, last int64, kept ...int64) change {
 		return func(r *history.Release) {
-			r.Indexes = []history.IndexDoc{{Header: history.Header{Number: 9}, Kept: kept, Lost: []history.Span{{First: first, Last: last}}}}
+			r.Indexes = []history.IndexDoc{{Header: history.Header{Number: 9}, Kept: kept, Lost: []history.RevisionRange{{First: first, Last: last}}}}
 		}
 	}
 
@@ -71,7 +71,7 @@ func TestWhichRevisionIsLost(t *testing.T) { // R53
 }
 
 func TestGapBeforeEndOfRingsIsHarmless(t *testing.T) { // R53
-	question := func(r *history.Release) []bool { return []bool{r.IsComplete(), r.CheckAfterGaps(nil) == nil} }
+	question := func(r *history.Release) []bool { return []bool{r.IsComplete(), r.CheckNoLaterGap(nil) == nil} }
 	ask(t, "v1 good role=kiosk;v2 good role=kiosk", question, map[string]row{
 		"the rings go on": want("[false false]", gap(1)),
 		"they have ended": want("[true true]", gap(1), edit(2, func(v *history.Revision) { v.Only = true })),

@@ -13,8 +13,8 @@ func TestWorkThatReliesOnKey(t *testing.T) { // R53
 	checks := edit(1, func(v *history.Revision) { v.Content.Work.Phases = &wire.OrderPhases{Verify: new(wire.OrderScript)} })
 	question := func(r *history.Release) string {
 		var lines []string
-		for _, w := range r.WorkOf([]string{"gone"}) {
-			lines = append(lines, fmt.Sprint(w.Version, " ", w.Did, w.Checks, w.Unbound, len(w.Waiting)))
+		for _, w := range r.VersionsDependingOn([]string{"gone"}) {
+			lines = append(lines, fmt.Sprint(w.Version, " ", w.Contribution, w.MachinesRunningCheck, w.MachinesKeepingCheck, len(w.WaitingOrders)))
 		}
 		return strings.Join(lines, "; ")
 	}
@@ -44,7 +44,7 @@ func TestWorkThatReliesOnKey(t *testing.T) { // R53
 }
 
 func TestGoodWorkOfLeavingKey(t *testing.T) { // R53
-	question := func(r *history.Release) []int64 { return numbers(r.GoodWorkOf([]string{"job", "narrowed"})) }
+	question := func(r *history.Release) []int64 { return numbers(r.AdoptableRevisions([]string{"job", "narrowed"})) }
 	ask(t, "v1 good role=kiosk", question, map[string]row{
 		"another key":       want("[]"),
 		"its version":       want("[1]", signedBy(1, "job")),

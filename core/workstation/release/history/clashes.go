@@ -15,18 +15,18 @@ import (
 // an open order. Catching up therefore neither adds nor removes it. ResolveClashes writes that into the version's selection,
 // so a rollback or promotion that is derived from it does not choose either.
 
-// Clash is a name in a revision that now belongs to another machine.
-type Clash struct {
-	Name   string
-	Device string // the current or last name of the machine that was called Name
+// NameClash is a name in a revision that now belongs to another machine.
+type NameClash struct {
+	Name       string
+	DeviceName string // the current or last name of the machine that was called Name
 	// Machines lists those of the two on which the readings differ, if their labels match.
 	Machines []*Machine
 	// ByName and ByDevice are the two readings of the alternative that contains the name.
 	ByName, ByDevice Selection
 }
 
-// Excludes reports whether the name is one of --except.
-func (c Clash) Excludes() bool { return slices.Contains(c.ByName.Except, c.Name) }
+// IsExclusion reports whether the name is one of --except.
+func (c NameClash) IsExclusion() bool { return slices.Contains(c.ByName.Except, c.Name) }
 
 // ResolveClashes must be called once, after all revisions have their bodies and states.
 func (r *Release) ResolveClashes() {
@@ -47,14 +47,14 @@ func (r *Release) ResolveClashes() {
 			continue
 		}
 
-		parts := v.Selection().Parts()
+		parts := v.Selection().Alternatives()
 		for i, part := range parts {
 			for _, c := range v.Clashes {
 				if c.ByDevice.String() != part.String() {
 					continue
 				}
 				for _, m := range c.Machines {
-					parts[i] = parts[i].setting(m, r.keeps(m, v, c))
+					parts[i] = parts[i].withNameAllowed(m, r.selectsDespiteClash(m, v, c))
 				}
 			}
 		}
@@ -62,13 +62,13 @@ func (r *Release) ResolveClashes() {
 		parts[0].Or = append(parts[0].Or, parts[1:]...)
 		v.Content.Machines = parts[0]
 		matches, _ := v.Selection().Matcher() // SetBody has parsed the selectors
-		v.Selects = r.WithinReach(v, matches)
+		v.Selects = r.LimitToAuthorAccess(v, matches)
 	}
 }
 
-func (r *Release) findClashes(v *Revision, named map[string]*Machine) (clashes []Clash) {
-	followed := v.Selection().Parts()
-	for i, signed := range v.signed.Parts() {
+func (r *Release) findClashes(v *Revision, named map[string]*Machine) (clashes []NameClash) {
+	followed := v.Selection().Alternatives()
+	for i, signed := range v.signedSelection.Alternatives() {
 		byDevice := followed[i]
 		devices := slices.Concat(byDevice.Names, byDevice.Except)
 		words := slices.Clone(devices)
@@ -80,9 +80,9 @@ func (r *Release) findClashes(v *Revision, named map[string]*Machine) (clashes [
 			}
 			holder := named[name]
 			if holder == nil && j >= len(signed.Names) {
-				holder = named[r.excludedLater(v, name)]
+				holder = named[r.laterExcludedName(v, name)]
 			}
-			if holder != nil && holder.selectedAs() != devices[j] {
+			if holder != nil && holder.selectionName() != devices[j] {
 				words[j] = holder.Name
 				taken = append(taken, j)
 			}
@@ -92,7 +92,7 @@ func (r *Release) findClashes(v *Revision, named map[string]*Machine) (clashes [
 		differs := func(m *Machine) bool { return m != nil && byName.allowsName(m) != byDevice.allowsName(m) }
 		for _, j := range taken {
 			if machines := Filter([]*Machine{named[words[j]], named[devices[j]]}, differs); len(machines) > 0 {
-				clashes = append(clashes, Clash{Name: words[j], Device: devices[j], Machines: machines, ByName: byName, ByDevice: byDevice})
+				clashes = append(clashes, NameClash{Name: words[j], DeviceName: devices[j], Machines: machines, ByName: byName, ByDevice: byDevice})
 			}
 		}
 	}
@@ -100,11 +100,11 @@ func (r *Release) findClashes(v *Revision, named map[string]*Machine) (clashes [
 	return clashes
 }
 
-// excludedLater returns the current name of the machine that a revision after v excluded under this name, or else the name
+// laterExcludedName returns the current name of the machine that a revision after v excluded under this name, or else the name
 // itself. Renaming that machine must not give it v.
-func (r *Release) excludedLater(v *Revision, name string) string {
+func (r *Release) laterExcludedName(v *Revision, name string) string {
 	for _, later := range r.Revisions {
-		if i := slices.Index(later.signed.Except, name); i >= 0 && later.Number > v.Number && later.Content != nil {
+		if i := slices.Index(later.signedSelection.Except, name); i >= 0 && later.Number > v.Number && later.Content != nil {
 			return later.Selection().Except[i]
 		}
 	}
@@ -117,8 +117,8 @@ func (s Selection) allowsName(m *Machine) bool {
 	return matches(m)
 }
 
-// setting returns one alternative, changed so that allowsName returns "allowed" for the machine.
-func (s Selection) setting(m *Machine, allowed bool) Selection {
+// withNameAllowed returns one alternative, changed so that allowsName returns "allowed" for the machine.
+func (s Selection) withNameAllowed(m *Machine, allowed bool) Selection {
 	without := func(names []string) []string {
 		return slices.DeleteFunc(slices.Clone(names), func(name string) bool { return name == m.Name })
 	}
@@ -139,10 +139,10 @@ func (s Selection) setting(m *Machine, allowed bool) Selection {
 	return s
 }
 
-// keeps reports whether v selects a machine on which its readings differ.
-func (r *Release) keeps(m *Machine, v *Revision, c Clash) bool {
+// selectsDespiteClash reports whether v selects a machine on which its readings differ.
+func (r *Release) selectsDespiteClash(m *Machine, v *Revision, c NameClash) bool {
 	has := m.Installed(r.Name).Number
-	if has == 0 && !m.hasOwnName() { // a replacement stands for its predecessor
+	if has == 0 && !m.hasSelfChosenName() { // a replacement stands for its predecessor
 		deleted := Machine{Report: wire.ReleaseMachine{HasReleases: r.Reinstalled[m.ID]}}
 		has = deleted.Installed(r.Name).Number
 		for _, old := range r.Machines {
@@ -169,7 +169,7 @@ func (r *Release) keeps(m *Machine, v *Revision, c Clash) bool {
 }
 
 // ClashOn returns the clash that makes it unclear whether v selects the machine, or nil.
-func (v *Revision) ClashOn(m *Machine) *Clash {
+func (v *Revision) ClashOn(m *Machine) *NameClash {
 	for i, c := range v.Clashes {
 		if !slices.Contains(c.Machines, m) {
 			continue

@@ -15,14 +15,14 @@ import (
 // machine. A job does not have the team key, so it cannot make such copies. Members therefore store them in the depot,
 // and a job attaches them to its orders without being able to read them.
 
-// Copy says what kind of encrypted copy of a per-machine file the depot has for a machine.
-type Copy int
+// CopyKind says what kind of encrypted copy of a per-machine file the depot has for a machine.
+type CopyKind int
 
 const (
-	NoCopy        Copy = iota
-	ExpiredCopy        // encrypted for the admission's one-time key, but too old to use
-	AdmissionCopy      // encrypted for the admission's one-time key
-	OwnCopy            // encrypted for the machine's current encryption key
+	NoCopy         CopyKind = iota
+	ExpiredCopy             // encrypted for the admission's one-time key, but too old to use
+	AdmissionCopy           // encrypted for the admission's one-time key
+	CurrentKeyCopy          // encrypted for the machine's current encryption key
 )
 
 // admissionCopyDays is how long a job may use a copy that was encrypted for the one-time key in a machine's admission.
@@ -38,26 +38,26 @@ func (d CopiesDoc) IsRecent(now time.Time) bool {
 // CopySearch is the input of ChooseCopy. It describes one machine, and the set in which to look for that machine's
 // per-machine file.
 type CopySearch struct {
-	Set      SetID
-	Name     string
-	Labels   map[string]string
-	Unjoined error // if set, the machine has not joined, so no new copy may be encrypted for it
+	Set         SetID
+	Name        string
+	Labels      map[string]string
+	UnjoinedErr error // if set, the machine has not joined, so no new copy may be encrypted for it
 
-	Stored  func(entry string) Copy
-	Entries func() (map[string]Entry, error) // reads the whole set, which can be large, so it is called only if needed
+	StoredCopy  func(entry string) CopyKind
+	LoadEntries func() (map[string]Entry, error) // reads the whole set, which can be large, so it is called only if needed
 }
 
 // ChooseCopy returns the name of the per-machine file that a machine gets, and which stored copy its order should
 // carry. If it returns NoCopy without an error, the caller must encrypt a new copy.
-func (r *Release) ChooseCopy(s CopySearch) (string, Copy, error) {
-	if s.Stored(s.Name) == OwnCopy {
-		return s.Name, OwnCopy, nil
+func (r *Release) ChooseCopy(s CopySearch) (string, CopyKind, error) {
+	if s.StoredCopy(s.Name) == CurrentKeyCopy {
+		return s.Name, CurrentKeyCopy, nil
 	}
-	if s.Unjoined != nil {
+	if s.UnjoinedErr != nil {
 		return r.chooseStoredCopy(s)
 	}
 
-	entries, err := s.Entries()
+	entries, err := s.LoadEntries()
 	if errors.Is(err, ErrNoTeamKey) {
 		return r.chooseStoredCopy(s)
 	}
@@ -72,8 +72,8 @@ func (r *Release) ChooseCopy(s CopySearch) (string, Copy, error) {
 		return "", NoCopy, err
 	case !exists(name):
 		return "", NoCopy, r.errNoEntry(s, entries)
-	case s.Stored(name) == OwnCopy:
-		return name, OwnCopy, nil
+	case s.StoredCopy(name) == CurrentKeyCopy:
+		return name, CurrentKeyCopy, nil
 	}
 
 	return name, NoCopy, nil
@@ -81,18 +81,18 @@ func (r *Release) ChooseCopy(s CopySearch) (string, Copy, error) {
 
 // chooseStoredCopy is ChooseCopy for a command that cannot make a new copy, and so must use a stored one. That is the
 // case for a job, which cannot decrypt the per-machine files, and for a machine that has not joined
-// (CopySearch.Unjoined).
-func (r *Release) chooseStoredCopy(s CopySearch) (string, Copy, error) {
-	name, err := orderspec.ChooseEntry(s.Name, s.Labels, func(name string) bool { return s.Stored(name) != NoCopy })
+// (CopySearch.UnjoinedErr).
+func (r *Release) chooseStoredCopy(s CopySearch) (string, CopyKind, error) {
+	name, err := orderspec.ChooseEntry(s.Name, s.Labels, func(name string) bool { return s.StoredCopy(name) != NoCopy })
 	if err != nil {
 		return "", NoCopy, err
 	}
 
-	switch stored := s.Stored(name); {
-	case stored == OwnCopy:
+	switch stored := s.StoredCopy(name); {
+	case stored == CurrentKeyCopy:
 		return name, stored, nil
-	case s.Unjoined != nil:
-		return "", NoCopy, s.Unjoined
+	case s.UnjoinedErr != nil:
+		return "", NoCopy, s.UnjoinedErr
 	case stored == AdmissionCopy:
 		return name, stored, nil
 	case stored == ExpiredCopy:
@@ -107,9 +107,9 @@ func (r *Release) chooseStoredCopy(s CopySearch) (string, Copy, error) {
 }
 
 func (r *Release) errNoEntry(s CopySearch, entries map[string]Entry) error {
-	nearMiss := orderspec.NearMiss(s.Name, slices.Sorted(maps.Keys(entries)))
+	nearMiss := orderspec.NearMissHint(s.Name, slices.Sorted(maps.Keys(entries)))
 	step := remedy.Fix("to add it", "release", "sync", r.Name, "--each", "DIR").WithPlaceholder()
-	if s.Set.Entries > r.Head() { // this command publishes the set, so a sync may find no version
+	if s.Set.Entries > r.LastNumber() { // this command publishes the set, so a sync may find no version
 		step = remedy.Fix("add a file named after the machine to the --each directory, and publish again")
 	}
 	return fault.New(fault.NotFound, orderspec.CodeNoEntry,

@@ -32,11 +32,11 @@ const (
 // Object is the parsed name of a release object in the depot. The fields come from the name alone, so they are not
 // verified.
 type Object struct {
-	Name    string
-	Release string
-	Kind    string
-	Number  int64
-	Signer  string // see SignerTag; empty for KindFiles
+	Name      string
+	Release   string
+	Kind      string
+	Number    int64
+	SignerTag string // see SignerTag; empty for KindFiles
 }
 
 // ParseObject parses the name of an object in the depot. It reports an unknown form as invalid instead of failing, so
@@ -52,7 +52,7 @@ func ParseObject(name string) (o Object, valid bool) {
 	number, err := strconv.ParseInt(parts[1], 10, 64)
 	o = Object{Name: name, Release: release, Kind: parts[0], Number: number}
 	if o.Kind != KindFiles {
-		o.Signer = parts[2]
+		o.SignerTag = parts[2]
 	}
 
 	return o, err == nil && number > 0
@@ -82,13 +82,13 @@ type Header struct {
 // prefix prevents one from being mistaken for the other.
 const KindPrefix = "release-"
 
-// Head returns the header of any document.
-func (h Header) Head() Header { return h }
+// DocHeader returns the header of any document.
+func (h Header) DocHeader() Header { return h }
 
 // ObjectOf returns the depot object that stores a signed document with this header.
 func (h Header) ObjectOf(file teamlist.File, signer string) Object {
-	o := Object{Release: h.Release, Kind: strings.TrimPrefix(h.Kind, KindPrefix), Number: h.Number, Signer: SignerTag(signer)}
-	o.Name = fmt.Sprintf("%s%s/%s.%d.%s.%s", ShelfPrefix, o.Release, o.Kind, o.Number, o.Signer, file.Digest().Short())
+	o := Object{Release: h.Release, Kind: strings.TrimPrefix(h.Kind, KindPrefix), Number: h.Number, SignerTag: SignerTag(signer)}
+	o.Name = fmt.Sprintf("%s%s/%s.%d.%s.%s", ShelfPrefix, o.Release, o.Kind, o.Number, o.SignerTag, file.Digest().Short())
 	return o
 }
 
@@ -152,16 +152,16 @@ type VersionDoc struct {
 	// Overrides lists the IDs of the frozen machines that got an order anyway, because the user selected them by name.
 	Overrides []string `json:"overrides,omitempty"`
 
-	MemberFields
+	FullMemberFields
 }
 
-// MemberFields are the parts of a VersionDoc that only a full member may set. fleet ignores them in a job's document.
-type MemberFields struct {
+// FullMemberFields are the parts of a VersionDoc that only a full member may set. fleet ignores them in a job's document.
+type FullMemberFields struct {
 	// TakesBack is the number of the good version that this rollback moves machines away from, or 0.
 	TakesBack int64 `json:"takes_back,omitempty"`
 	// Aborts is the number of the revision whose unfinished or failed rollout this rollback stops, or 0. Such a rollback normally
 	// selects only the machines that need an order: mainly those that may have started installing that revision, or that lack the
-	// version to return to. See planner.ToRollBack and Rollback.LimitedTo.
+	// version to return to. See planner.MachinesToRollBack and Rollback.LimitedTo.
 	Aborts int64 `json:"aborts,omitempty"`
 	// Rollback is set by fleet release back. Older programs set only the two fields above, and not always.
 	Rollback bool `json:"rollback,omitempty"`
@@ -187,7 +187,7 @@ type MemberFields struct {
 	// CopiedFrom is set with NewEntries if the per-machine files are not new secrets, but existing ones that were
 	// copied for machines whose name or labels changed. It is the number of the set that holds the originals.
 	CopiedFrom int64 `json:"copied_from,omitempty"`
-	// OwnFrom is set with NewEntries. It saves, by machine ID, the result of Release.OwnEntriesFrom from before this
+	// OwnFrom is set with NewEntries. It saves, by machine ID, the result of Release.OldestOwnEntrySet from before this
 	// revision. That result depends on the set number that the machine reports, which changes once the machine installs
 	// these files.
 	OwnFrom map[string]int64 `json:"own_from,omitempty"`
@@ -263,7 +263,7 @@ type IndexDoc struct {
 	Kept []int64 `json:"kept"`
 	From int64   `json:"from,omitempty"` // the lowest number that the index covers
 	// Lost lists the covered numbers that were not pruned but lost by the depot, and whose loss a member accepted.
-	Lost []Span `json:"lost,omitempty"`
+	Lost []RevisionRange `json:"lost,omitempty"`
 }
 
 // Entry is a per-machine file: the file or directory that one machine gets from --each.
@@ -289,7 +289,7 @@ type CopiesDoc struct {
 // Document is any of the stored formats.
 type Document interface {
 	Header | VersionDoc | VerdictDoc | EntriesDoc | CopiesDoc | IndexDoc
-	Head() Header
+	DocHeader() Header
 }
 
 // SignedDoc is a document with a valid signature. The signer's rights are not checked yet.
@@ -298,17 +298,17 @@ type SignedDoc[T Document] struct {
 	Signer string // a fingerprint
 }
 
-// PatchPiece marks an object as a piece of a patch, and follows FilesPrefix in its name. Patches are stored as
+// PatchMarker marks an object as a piece of a patch, and follows FilesPrefix in its name. Patches are stored as
 // KindFiles so that older programs, which do not know them, still prune them.
-const PatchPiece = "patch-"
+const PatchMarker = "patch-"
 
 func (o Object) isPatch() bool {
-	return o.Kind == KindFiles && strings.HasPrefix(o.Name, FilesPrefix(o.Release, o.Number)+PatchPiece)
+	return o.Kind == KindFiles && strings.HasPrefix(o.Name, FilesPrefix(o.Release, o.Number)+PatchMarker)
 }
 
-// OfPromotion returns the fields of a body that a promotion stores: its machines, pacing, timing and patches.
+// PromotionFields returns the fields of a body that a promotion stores: its machines, pacing, timing and patches.
 // Everything else comes from the promoted version.
-func (w Body) OfPromotion() Body {
+func (w Body) PromotionFields() Body {
 	return Body{Machines: w.Machines, MachineIDs: w.MachineIDs, Pacing: w.Pacing, Patch: w.Patch, MorePatches: w.MorePatches,
 		Work: orderspec.Work{Window: w.Work.Window, NotBefore: w.Work.NotBefore}}
 }

@@ -41,20 +41,20 @@ func (all Results) Failures() int { return len(all) - all.Successes() }
 // Evidence is what fleet has learned about a version from the plane and from the publishing job's verdict. The last
 // four fields are set only if fleet had to read the batch's orders.
 type Evidence struct {
-	Claimed Results     // the verified results in Revision.Claim
-	Batch   *wire.Batch // nil if the plane does not have it
-	Orders  int         // how many orders could prove the version: see ProvingOrders
-	Signed  Results     // the verified results of those orders
-	Success bool        // the plane says that one of those orders has succeeded
-	Failure bool        // the plane says that a machine has failed; the counts of a batch also include expired orders
+	JobResults          Results     // the verified results in Revision.JobVerdict
+	Batch               *wire.Batch // nil if the plane does not have it
+	ProvingOrderCount   int         // how many orders could prove the version: see ProvingOrderIDs
+	SignedResults       Results     // the verified results of those orders
+	PlaneReportsSuccess bool        // the plane says that one of those orders has succeeded
+	PlaneReportsFailure bool        // the plane says that a machine has failed; the counts of a batch also include expired orders
 }
 
 // HasBatch reports whether the revision is published with a batch whose results decide if it is good. That is not so
 // for a removal, for new per-machine files, or for a promotion that needed no orders.
-func (v *Revision) HasBatch() bool { return !v.Removes() && !v.NewEntries && !v.NoOrders }
+func (v *Revision) HasBatch() bool { return !v.IsRemoval() && !v.NewEntries && !v.NoOrders }
 
-// ProofsNeeded returns how many successes make the version good.
-func (v *Revision) ProofsNeeded() int { return max(v.Canary, 1) }
+// SuccessesNeeded returns how many successes make the version good.
+func (v *Revision) SuccessesNeeded() int { return max(v.Canary, 1) }
 
 // FailureLimit returns the version's --max-failed, or 0. Older programs store that value only in the body.
 func (v *Revision) FailureLimit() int {
@@ -64,14 +64,14 @@ func (v *Revision) FailureLimit() int {
 	return v.MaxFailed
 }
 
-// ProvingOrders returns the IDs of the orders whose results decide the version's state in this round of its batch.
+// ProvingOrderIDs returns the IDs of the orders whose results decide the version's state in this round of its batch.
 // Normally those are only the round's own orders: a retry is a new attempt, so earlier results must not count. The
 // first round's orders count too if the version has neither canaries nor --max-failed, and no member marked it as
 // failed or cancelled. A retry then only continues the rollout.
-func (v *Revision) ProvingOrders(round int) []string {
+func (v *Revision) ProvingOrderIDs(round int) []string {
 	ids := []string{orderspec.OrderID(v.BatchID(), round)}
 	canFail := v.Canary > 0 || v.FailureLimit() > 0
-	if !canFail && !v.Verdict.saysEnded() {
+	if !canFail && !v.Verdict.isFailedOrCancelled() {
 		ids = append(ids, v.BatchID())
 	}
 	return ids
@@ -80,13 +80,15 @@ func (v *Revision) ProvingOrders(round int) []string {
 // SignedVerdict is a stored verdict with the fingerprint of its signer. Its methods accept nil, which means no verdict.
 type SignedVerdict SignedDoc[VerdictDoc]
 
-func (s *SignedVerdict) says(state string) bool { return s != nil && s.Doc.State == state }
+func (s *SignedVerdict) hasState(state string) bool { return s != nil && s.Doc.State == state }
 
-func (s *SignedVerdict) saysEnded() bool { return s.says(Failed) || s.says(Cancelled) }
+func (s *SignedVerdict) isFailedOrCancelled() bool {
+	return s.hasState(Failed) || s.hasState(Cancelled)
+}
 
-// covers reports whether the verdict was signed for this round of the batch or a later one. If not, the batch has been
+// coversRound reports whether the verdict was signed for this round of the batch or a later one. If not, the batch has been
 // retried since, and the verdict is out of date.
-func (s *SignedVerdict) covers(round int) bool { return s != nil && s.Doc.Round >= round }
+func (s *SignedVerdict) coversRound(round int) bool { return s != nil && s.Doc.Round >= round }
 
 func (s *SignedVerdict) signedAt() time.Time {
 	if s == nil {

@@ -6,9 +6,9 @@ import (
 	"fleet.example/fleet/core/protocol/wire"
 )
 
-// facts holds the observations that decide a version's state. This file collects them, and decideState applies the
+// stateInputs holds the observations that decide a version's state. This file collects them, and decideState applies the
 // rules.
-type facts struct {
+type stateInputs struct {
 	needsNoProof bool // the revision has no orders that could prove it
 
 	// These two come from results that machines signed.
@@ -17,20 +17,20 @@ type facts struct {
 
 	// These come from the verdict of someone who was a full member, and who may have left the team since.
 	recordedGood     bool
-	recordedEnd      string // Failed or Cancelled, unless a retry has followed; otherwise ""
+	recordedEndState string // Failed or Cancelled, unless a retry has followed; otherwise ""
 	keptByMember     bool   // with fleet release keep, and no retry has followed
 	recorderIsMember bool   // the signer is still a full member
 
 	// These are only indications: no signed result or member's verdict confirms them.
-	resultsForgotten bool   // the plane no longer has a successful result
-	endReported      bool   // the plane, a job or a key that is now limited says that it failed or was cancelled
-	oldJobEnd        string // Failed or Cancelled, if a job that records no results is the only witness; otherwise ""
-	endHidden        bool   // a later revision lists the version as ended, and the depot lacks that verdict
-	seemsProved      bool   // a verdict, a later revision or the machines suggest that the version was good
+	resultsForgotten  bool   // the plane no longer has a successful result
+	endReported       bool   // the plane, a job or a key that is now limited says that it failed or was cancelled
+	legacyJobEndState string // Failed or Cancelled, if a job that records no results is the only witness; otherwise ""
+	endVerdictMissing bool   // a later revision lists the version as ended, and the depot lacks that verdict
+	seemsProved       bool   // a verdict, a later revision or the machines suggest that the version was good
 }
 
 // wasProved reports whether the version was good at some time.
-func (f facts) wasProved() bool { return f.canariesSucceeded || f.recordedGood }
+func (f stateInputs) wasProved() bool { return f.canariesSucceeded || f.recordedGood }
 
 // versionFacts collects the facts about one version.
 type versionFacts struct {
@@ -39,28 +39,28 @@ type versionFacts struct {
 	v *Revision
 }
 
-func (vf versionFacts) collect() facts {
-	f := facts{
+func (vf versionFacts) collect() stateInputs {
+	f := stateInputs{
 		needsNoProof:      !vf.v.HasBatch(),
 		canariesSucceeded: vf.provedAtPlane() || vf.provedByJob(),
-		recordedGood:      vf.v.Verdict.says(Good),
-		recordedEnd:       vf.recordedEnd(),
+		recordedGood:      vf.v.Verdict.hasState(Good),
+		recordedEndState:  vf.recordedEndState(),
 		resultsForgotten:  vf.batchForgotten() || vf.Batch.Counts.Succeeded == 0,
 		seemsProved:       vf.seemsProved(),
 	}
 
 	if verdict := vf.v.Verdict; verdict != nil {
-		f.keptByMember = verdict.Doc.Decided && verdict.covers(vf.round())
-		f.recorderIsMember = vf.r.TrustOf(verdict.Signer) == Full
+		f.keptByMember = verdict.Doc.Decided && verdict.coversRound(vf.round())
+		f.recorderIsMember = vf.r.TrustOf(verdict.Signer) == TrustFull
 	}
 
 	proved := f.wasProved()
 	f.failureSigned = vf.failureSigned(proved)
 	f.endReported = vf.endReported(proved)
 	if proved {
-		f.endHidden = vf.endHidden()
+		f.endVerdictMissing = vf.endVerdictMissing()
 	} else {
-		f.oldJobEnd = vf.oldJobEnd()
+		f.legacyJobEndState = vf.legacyJobEndState()
 	}
 
 	return f
@@ -78,36 +78,36 @@ func (e Evidence) round() int {
 
 // provedAtPlane reports whether enough of the results that the plane holds are successes signed by machines.
 func (vf versionFacts) provedAtPlane() bool {
-	needed := vf.v.ProofsNeeded()
-	if vf.round() > 0 && vf.Orders > 0 {
-		needed = min(needed, vf.Orders) // a retry can have fewer orders than the version has canaries
+	needed := vf.v.SuccessesNeeded()
+	if vf.round() > 0 && vf.ProvingOrderCount > 0 {
+		needed = min(needed, vf.ProvingOrderCount) // a retry can have fewer orders than the version has canaries
 	}
-	return vf.Signed.Successes() >= needed
+	return vf.SignedResults.Successes() >= needed
 }
 
 // provedByJob reports whether the verdict of the publishing job contains enough signed successes to make the version
 // good. It returns false if a member has marked the same round of the batch, or a later round, as failed or cancelled.
 func (vf versionFacts) provedByJob() bool {
-	if vf.Claimed.Successes() < vf.v.ProofsNeeded() {
+	if vf.JobResults.Successes() < vf.v.SuccessesNeeded() {
 		return false
 	}
-	overruled := vf.memberHasEnded() && vf.v.Verdict.covers(vf.v.Claim.Doc.Round)
+	overruled := vf.memberRecordedEnd() && vf.v.Verdict.coversRound(vf.v.JobVerdict.Doc.Round)
 	return !overruled
 }
 
-// memberHasEnded reports whether a member's verdict says that the version failed or was cancelled, in any round. It
+// memberRecordedEnd reports whether a member's verdict says that the version failed or was cancelled, in any round. It
 // ignores a verdict whose key has since been limited, because that key can still write to the depot, and may have
 // backdated the verdict.
-func (vf versionFacts) memberHasEnded() bool {
-	return vf.v.Verdict.saysEnded() && !vf.r.Rights.WasNarrowed(vf.v.Verdict.Signer)
+func (vf versionFacts) memberRecordedEnd() bool {
+	return vf.v.Verdict.isFailedOrCancelled() && !vf.r.Rights.WasDemoted(vf.v.Verdict.Signer)
 }
 
-func (vf versionFacts) recordedEnd() string {
-	retried := !vf.v.Verdict.covers(vf.round())
+func (vf versionFacts) recordedEndState() string {
+	retried := !vf.v.Verdict.coversRound(vf.round())
 	if vf.batchForgotten() {
 		retried = vf.provedByJob() // only the job's verdict can still show a retry
 	}
-	if !vf.memberHasEnded() || retried {
+	if !vf.memberRecordedEnd() || retried {
 		return ""
 	}
 	return vf.v.Verdict.Doc.State
@@ -116,10 +116,10 @@ func (vf versionFacts) recordedEnd() string {
 // jobReportsEnd reports whether the job's verdict says that the latest round failed or was cancelled.
 func (vf versionFacts) jobReportsEnd() bool {
 	round := vf.round()
-	if vf.v.Verdict.says(Good) {
+	if vf.v.Verdict.hasState(Good) {
 		round = max(round, vf.v.Verdict.Doc.Round)
 	}
-	return vf.v.Claim.saysEnded() && vf.v.Claim.covers(round)
+	return vf.v.JobVerdict.isFailedOrCancelled() && vf.v.JobVerdict.coversRound(round)
 }
 
 // planeReportsFailure reports whether failures have stopped the batch, or the batch has ended with nothing but failures.
@@ -132,21 +132,21 @@ func (vf versionFacts) planeReportsFailure(proved bool) bool {
 	case proved: // the plane may have forgotten the successes
 		return false
 	}
-	return vf.Batch.State == wire.BatchDone && vf.Batch.Counts.Succeeded == 0 && vf.Failure
+	return vf.Batch.State == wire.BatchDone && vf.Batch.Counts.Succeeded == 0 && vf.PlaneReportsFailure
 }
 
 // failureSigned reports whether the job or the plane says that the version failed, and results that machines signed
 // confirm it.
 func (vf versionFacts) failureSigned(proved bool) bool {
-	if vf.jobReportsEnd() && vf.v.isEndedBy(vf.Claimed, vf.v.Claim.Doc.Round, proved) {
+	if vf.jobReportsEnd() && vf.v.isFailedBy(vf.JobResults, vf.v.JobVerdict.Doc.Round, proved) {
 		return true
 	}
-	return vf.planeReportsFailure(proved) && vf.v.isEndedBy(vf.Signed, vf.round(), proved)
+	return vf.planeReportsFailure(proved) && vf.v.isFailedBy(vf.SignedResults, vf.round(), proved)
 }
 
-// isEndedBy reports whether the signed results of one round mean that the version failed. Until the canaries succeed,
+// isFailedBy reports whether the signed results of one round mean that the version failed. Until the canaries succeed,
 // one failure is enough. After that, it takes the --max-failed that the author signed.
-func (v *Revision) isEndedBy(signed Results, round int, proved bool) bool {
+func (v *Revision) isFailedBy(signed Results, round int, proved bool) bool {
 	retriesCanaries := round > 0 && signed.Successes() < v.Canary
 	if !proved || retriesCanaries {
 		return signed.Failures() > 0 // one failed canary is enough
@@ -155,9 +155,9 @@ func (v *Revision) isEndedBy(signed Results, round int, proved bool) bool {
 }
 
 func (vf versionFacts) endReported(proved bool) bool {
-	endedByNarrowedKey := vf.v.Verdict.saysEnded() && !vf.memberHasEnded()
+	endedByNarrowedKey := vf.v.Verdict.isFailedOrCancelled() && !vf.memberRecordedEnd()
 	switch {
-	case endedByNarrowedKey && vf.v.Verdict.covers(vf.round()):
+	case endedByNarrowedKey && vf.v.Verdict.coversRound(vf.round()):
 		return true
 	case vf.batchForgotten():
 		return vf.jobReportsEnd()
@@ -165,22 +165,22 @@ func (vf versionFacts) endReported(proved bool) bool {
 	return vf.Batch.State == wire.BatchCancelled || vf.planeReportsFailure(proved)
 }
 
-// oldJobEnd returns Failed or Cancelled if the publishing job's verdict says so and the plane no longer has the batch,
+// legacyJobEndState returns Failed or Cancelled if the publishing job's verdict says so and the plane no longer has the batch,
 // and otherwise "". It applies only to versions without rings, because older versions of fleet stored no results in a
 // job's verdict, so there is nothing to verify.
-func (vf versionFacts) oldJobEnd() string {
+func (vf versionFacts) legacyJobEndState() string {
 	if !vf.v.Rings && vf.batchForgotten() && vf.jobReportsEnd() {
-		return vf.v.Claim.Doc.State
+		return vf.v.JobVerdict.Doc.State
 	}
 	return ""
 }
 
-func (vf versionFacts) endHidden() bool {
+func (vf versionFacts) endVerdictMissing() bool {
 	if !vf.batchForgotten() || vf.jobReportsEnd() {
 		return false // the batch or the job's verdict shows what has happened
 	}
 
-	lastVerdict := Later(vf.v.Verdict.signedAt(), vf.v.Claim.signedAt()).UnixMilli()
+	lastVerdict := LaterTime(vf.v.Verdict.signedAt(), vf.v.JobVerdict.signedAt()).UnixMilli()
 	for _, other := range vf.r.Revisions {
 		if other.Number <= lastVerdict {
 			break
@@ -197,7 +197,7 @@ func (vf versionFacts) endHidden() bool {
 // was cancelled. A member may say that about any version, but a job only about its own. Otherwise a job could block
 // other users' versions.
 func (vf versionFacts) mayReportEnd(signer string) bool {
-	isMember := vf.r.Rights.WasFull(signer) && !vf.r.Rights.WasNarrowed(signer)
+	isMember := vf.r.Rights.HadFullAccess(signer) && !vf.r.Rights.WasDemoted(signer)
 	return isMember || signer == vf.v.Signer
 }
 
@@ -205,24 +205,24 @@ func (vf versionFacts) seemsProved() bool {
 	v := vf.v
 	namesAsGood := func(other *Revision) bool { return other.LastGood == v.Number }
 	switch {
-	case vf.memberHasEnded(): // the version is being retried, and needs new proof anyway
+	case vf.memberRecordedEnd(): // the version is being retried, and needs new proof anyway
 		return false
-	case v.Verdict.says(Good), v.Claim.says(Good), slices.ContainsFunc(vf.r.Revisions, namesAsGood):
+	case v.Verdict.hasState(Good), v.JobVerdict.hasState(Good), slices.ContainsFunc(vf.r.Revisions, namesAsGood):
 		return true
 	case vf.batchForgotten():
-		return vf.installations() > 0
+		return vf.installedCount() > 0
 	case v.Promotes != 0: // the pilots already had the version, so installations say nothing about its promotion
 		return false
 	}
 
 	// After a retry, the plane no longer shows the earlier round's results. Members and jobs store a verdict before
 	// they retry, but a user with only a token cannot, so installed machines may be the only sign that it was good.
-	unrecordedRetry := vf.round() > 0 && v.Claim == nil
-	return unrecordedRetry && !vf.Success && vf.installations() >= v.ProofsNeeded()
+	unrecordedRetry := vf.round() > 0 && v.JobVerdict == nil
+	return unrecordedRetry && !vf.PlaneReportsSuccess && vf.installedCount() >= v.SuccessesNeeded()
 }
 
-// installations counts the machines that have the version.
-func (vf versionFacts) installations() int {
+// installedCount counts the machines that have the version.
+func (vf versionFacts) installedCount() int {
 	mark := vf.v.Mark()
 	return len(Filter(vf.r.Machines, func(m *Machine) bool { return m.Installed(mark.Name).Number == mark.Number }))
 }

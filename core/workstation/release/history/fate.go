@@ -14,7 +14,7 @@ import (
 // has failed; machines that come online or join later get v1". It returns "" if the release is empty or has a gap. v is
 // nil if the depot no longer has the revision.
 func (r *Release) DescribeOutcome(mark wire.ReleaseMark, v *Revision) string {
-	good := slices.DeleteFunc(r.InForce(), func(v *Revision) bool { return !IsGood(v) })
+	good := slices.DeleteFunc(r.VersionsInForce(), func(v *Revision) bool { return !IsGood(v) })
 	switch {
 	case r.Latest() == nil, !r.IsComplete():
 		return ""
@@ -45,7 +45,7 @@ func (r *Release) DescribeOutcome(mark wire.ReleaseMark, v *Revision) string {
 	}
 
 	switch {
-	case slices.ContainsFunc(r.fallbacksOf(v), func(earlier *Revision) bool { return !IsGood(earlier) || r.CheckAfterGaps(earlier) != nil }):
+	case slices.ContainsFunc(r.fallbacksOf(v), func(earlier *Revision) bool { return !IsGood(earlier) || r.CheckNoLaterGap(earlier) != nil }):
 		return fmt.Sprintf("%s %s, and an earlier version is lost or undecided; a member with full access can see the next step with: fleet overview",
 			what, DescribeState(v.State))
 	case v.Batch != nil && v.Batch.Counts.Succeeded > 0:
@@ -57,10 +57,10 @@ func (r *Release) DescribeOutcome(mark wire.ReleaseMark, v *Revision) string {
 
 // fallbacksOf returns the versions that machines get instead of "ended", which failed or was cancelled. A job cannot
 // read which machines a version selects. For a job, it therefore returns every version that could apply: those from
-// InForce, newest first, up to and including the first one that has the same ring as "ended".
+// VersionsInForce, newest first, up to and including the first one that has the same ring as "ended".
 func (r *Release) fallbacksOf(ended *Revision) (list []*Revision) {
 	all := r.Candidates()
-	for _, v := range r.InForce() {
+	for _, v := range r.VersionsInForce() {
 		if ended.Content == nil || slices.ContainsFunc(r.Machines, func(m *Machine) bool { return ended.Selects(m) && all.Assign(m).Target == v }) {
 			list = append(list, v)
 		}
@@ -92,13 +92,13 @@ const CodeUndecided = "release_undecided"
 // UndecidedError returns the error for an undecided version, with the commands that a member can run to decide its
 // state.
 func UndecidedError(v *Revision) *fault.Error {
-	if v.Base != nil && v.Base.State == Undecided {
-		v = v.Base
+	if v.PromotedVersion != nil && v.PromotedVersion.State == Undecided {
+		v = v.PromotedVersion
 	}
 
 	cause := "the evidence for its state was lost"
 	var steps []remedy.Step
-	if v.CanBeKept() {
+	if v.CanBeDeclaredGood() {
 		steps = append(steps, remedy.Fix("if it is good", "release", "keep", v.Release))
 	}
 

@@ -11,8 +11,8 @@ import (
 // It counts as missing the release, so that it gets its new file. It does not count as empty: its freeze and its window
 // apply, and catching up does not downgrade it.
 
-// Forgotten returns the version of a release that the machine reports from its former ID. Its number is 0 if there is none.
-func (m *Machine) Forgotten(release string) wire.ReleaseMark {
+// VersionFromFormerID returns the version of a release that the machine reports from its former ID. Its number is 0 if there is none.
+func (m *Machine) VersionFromFormerID(release string) wire.ReleaseMark {
 	for _, former := range m.Report.FormerReleases {
 		if former.Name == release && m.Installed(release).Number == 0 {
 			return former.ReleaseMark
@@ -21,11 +21,11 @@ func (m *Machine) Forgotten(release string) wire.ReleaseMark {
 	return wire.ReleaseMark{}
 }
 
-// FormerVersion is like Machine.Forgotten, but returns no version for a device that has a new job: it replaces a frozen
+// FormerVersion is like Machine.VersionFromFormerID, but returns no version for a device that has a new job: it replaces a frozen
 // machine, it was reused, or its version is known not to select it any more, as after a move to another customer's ring.
 func (r *Release) FormerVersion(m *Machine) wire.ReleaseMark {
-	former := m.Forgotten(r.Name)
-	if former.Number == 0 || m.replacesFrozen() || r.isReused(m, former) {
+	former := m.VersionFromFormerID(r.Name)
+	if former.Number == 0 || m.replacesFrozen() || r.isDeviceReused(m, former) {
 		return wire.ReleaseMark{}
 	}
 
@@ -38,8 +38,8 @@ func (r *Release) FormerVersion(m *Machine) wire.ReleaseMark {
 	return former
 }
 
-// isReused reports whether a device comes from another team, or has returned under another name.
-func (r *Release) isReused(m *Machine, former wire.ReleaseMark) bool {
+// isDeviceReused reports whether a device comes from another team, or has returned under another name.
+func (r *Release) isDeviceReused(m *Machine, former wire.ReleaseMark) bool {
 	if m.Report.FormerID == "" { // the agent or the plane is too old to report it
 		return false
 	}
@@ -54,14 +54,14 @@ func (r *Release) isReused(m *Machine, former wire.ReleaseMark) bool {
 	return m.Name != "" && m.Name != successor && !isLost
 }
 
-// successorName is like Release.Absent, for any machine of the team.
+// successorName is like Release.SuccessorNameByID, for any machine of the team.
 func (r *Release) successorName(id string) (name string, found bool) {
 	for _, m := range r.Machines {
 		if m.ID == id {
 			return cmp.Or(m.Labels[naming.ReplacedLabel], m.Name), true
 		}
 	}
-	name, found = r.Absent[id]
+	name, found = r.SuccessorNameByID[id]
 	return name, found
 }
 

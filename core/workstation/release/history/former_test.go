@@ -10,10 +10,10 @@ import (
 func TestFormerVersionCountsOnlyUnderSameName(t *testing.T) { // R53
 	const pruned, latest, lost = 1, 2, 3
 	r := &Release{
-		Name:      "till",
-		Revisions: []*Revision{{}},
-		Absent:    map[string]string{"m_deleted": "a-1"},
-		Machines:  []*Machine{{ID: "m_replaced", Name: "old-a-2", Labels: map[string]string{naming.ReplacedLabel: "a-2"}}},
+		Name:              "till",
+		Revisions:         []*Revision{{}},
+		SuccessorNameByID: map[string]string{"m_deleted": "a-1"},
+		Machines:          []*Machine{{ID: "m_replaced", Name: "old-a-2", Labels: map[string]string{naming.ReplacedLabel: "a-2"}}},
 	}
 	r.Revisions[0].Number = latest
 

@@ -10,17 +10,17 @@ import (
 	"fleet.example/fleet/core/protocol/wire"
 )
 
-// newFor is how long after its admission a machine counts as new.
-const newFor = 24 * time.Hour
+// newMachineWindow is how long after its admission a machine counts as new.
+const newMachineWindow = 24 * time.Hour
 
-// IsSettingUp reports whether installing the release is part of the machine's initial setup. A new machine needs its
+// IsInitialSetup reports whether installing the release is part of the machine's initial setup. A new machine needs its
 // software immediately, so that installation ignores the fleet.window label. It also ignores fleet.freeze, unless the
 // machine replaces a frozen one (see IsFrozen).
 //
 // A machine that already has a version of the release is never being set up. One that has not joined yet always is, and
 // so is one whose order was signed during its setup. For the others, two of these must hold: it has no other release,
 // it was admitted less than a day ago, and the release is older than the machine.
-func (r *Release) IsSettingUp(m *Machine) bool {
+func (r *Release) IsInitialSetup(m *Machine) bool {
 	if r.VersionOn(m).Version != "" {
 		return false
 	}
@@ -31,8 +31,8 @@ func (r *Release) IsSettingUp(m *Machine) bool {
 	}
 
 	admitted := m.Report.AdmittedAt.Time
-	isNew := admitted.IsZero() || r.Rights.Now.Sub(admitted) < newFor
-	cameLater := r.Exists() && admitted.UnixMilli() > r.First()
+	isNew := admitted.IsZero() || r.Rights.Now.Sub(admitted) < newMachineWindow
+	cameLater := r.Exists() && admitted.UnixMilli() > r.FirstNumber()
 	if len(m.Report.HasReleases) == 0 { // a spare may be unused for months, and a new machine may be older than the release
 		return isNew || cameLater
 	}
@@ -43,7 +43,7 @@ func (r *Release) IsSettingUp(m *Machine) bool {
 // IsFrozen reports whether the fleet.freeze label keeps the machine from changing its version of this release. The
 // label does not apply during initial setup, unless the machine replaces one that was frozen.
 func (r *Release) IsFrozen(m *Machine) bool {
-	return releasestate.Freezes(m.Labels, r.Name) && (m.replacesFrozen() || !r.IsSettingUp(m))
+	return releasestate.Freezes(m.Labels, r.Name) && (m.replacesFrozen() || !r.IsInitialSetup(m))
 }
 
 func (m *Machine) replacesFrozen() bool {
@@ -65,9 +65,9 @@ func (r *Release) InheritedVersion(m *Machine) string {
 	return m.Labels[releasestate.FrozenAtPrefix+r.Name]
 }
 
-// FrozenAt returns the good version at which a machine is frozen: the installed one, or the one that it inherits from
+// FrozenVersion returns the good version at which a machine is frozen: the installed one, or the one that it inherits from
 // the machine that it replaces. It returns nil if the machine is not frozen, or there is no such version.
-func (r *Release) FrozenAt(m *Machine) *Revision {
+func (r *Release) FrozenVersion(m *Machine) *Revision {
 	if !r.IsFrozen(m) {
 		return nil
 	}
@@ -80,26 +80,26 @@ func (r *Release) FrozenAt(m *Machine) *Revision {
 }
 
 // GoodVersionOn returns the revision for VersionOn. It returns nil if that version is not good, or is
-// below the release's Floor.
+// below the release's FloorNumber.
 func (r *Release) GoodVersionOn(m *Machine) *Revision {
 	number := r.VersionOn(m).Number
 	installed := slices.DeleteFunc(slices.Clone(r.Revisions), func(v *Revision) bool { return v.Mark().Number != number || !IsGood(v) })
-	if len(installed) == 0 || number < r.Floor() {
+	if len(installed) == 0 || number < r.FloorNumber() {
 		return nil
 	}
 	return cmp.Or(Candidates(installed).Assign(m).Target, installed[0])
 }
 
-// ReplacedOn returns VersionDoc.Replaces for a new revision that goes to these machines: the versions at which any of
+// FrozenVersionNumbers returns VersionDoc.Replaces for a new revision that goes to these machines: the versions at which any of
 // them are frozen. A frozen machine skipped the versions in between, so nothing else records what to roll it back to.
-func (r *Release) ReplacedOn(machines []*Machine) (numbers []int64) {
+func (r *Release) FrozenVersionNumbers(machines []*Machine) (numbers []int64) {
 	for _, m := range machines {
-		installed := r.FrozenAt(m)
+		installed := r.FrozenVersion(m)
 		if installed == nil {
 			continue
 		}
 		numbers = append(numbers, installed.Number)
-		for _, earlier := range r.replacedBy(installed) {
+		for _, earlier := range r.replacedByHotfix(installed) {
 			if isHotfix := len(earlier.Replaces) > 0; !isHotfix { // a series of hotfixes keeps the version before the first one
 				numbers = append(numbers, earlier.Number)
 			}
@@ -110,8 +110,8 @@ func (r *Release) ReplacedOn(machines []*Machine) (numbers []int64) {
 	return slices.Compact(numbers)
 }
 
-// replacedBy returns the revisions listed in a hotfix's Replaces, skipping any that the depot no longer has.
-func (r *Release) replacedBy(hotfix *Revision) (list []*Revision) {
+// replacedByHotfix returns the revisions listed in a hotfix's Replaces, skipping any that the depot no longer has.
+func (r *Release) replacedByHotfix(hotfix *Revision) (list []*Revision) {
 	for _, number := range hotfix.Replaces {
 		if v := r.Revision(number); v != nil {
 			list = append(list, v)

@@ -22,7 +22,7 @@ func TestOnlyFirstSetUpIsExempt(t *testing.T) { // R53
 	basis := func(setUp bool) func(*wire.OrderRecord) {
 		return func(o *wire.OrderRecord) { o.Basis = &wire.OrderBasis{SetUp: setUp} }
 	}
-	question := func(r *history.Release) bool { return r.IsSettingUp(stable(r)) }
+	question := func(r *history.Release) bool { return r.IsInitialSetup(stable(r)) }
 
 	ask(t, "v1 good role=kiosk", question, map[string]row{
 		"an older plane":                       want("true"),
@@ -45,7 +45,7 @@ func TestOnlyFirstSetUpIsExempt(t *testing.T) { // R53
 func TestVersionOfFrozenMachine(t *testing.T) { // R53
 	frozen, inherits := labelled("fleet.freeze", "all"), labelled("fleet.frozen.till", "v1")
 	question := func(r *history.Release) string {
-		return fmt.Sprint(r.IsFrozen(stable(r)), historytest.NumberOf(r.FrozenAt(stable(r))), r.InheritedVersion(stable(r)))
+		return fmt.Sprint(r.IsFrozen(stable(r)), historytest.NumberOf(r.FrozenVersion(stable(r))), r.InheritedVersion(stable(r)))
 	}
 
 	ask(t, "v1 good role=kiosk;v2 good role=kiosk", question, map[string]row{

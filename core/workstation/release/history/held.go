@@ -23,13 +23,13 @@ func HeldError(v *Revision, format string, args ...any) *fault.Error {
 
 // SetBody gives a version its decrypted body, and notes whether the version is damaged or held.
 func (r *Release) SetBody(v *Revision, opened Body) {
-	v.signed = opened.Machines
+	v.signedSelection = opened.Machines
 	if !v.NewEntries { // a per-machine file belongs to a name, so it does not follow a rename
 		opened.Machines = r.followRenames(opened.Machines, opened.MachineIDs)
 	}
 
 	if v.Promotes != 0 {
-		r.setPromotion(v, opened)
+		r.setPromotionBody(v, opened)
 		return
 	}
 
@@ -45,13 +45,13 @@ func (r *Release) SetBody(v *Revision, opened Body) {
 	opened.Work.GuardFiles = opened.Work.GuardFiles || v.Guarded
 	matches, err := opened.Machines.Matcher()
 	if err != nil || !opened.isConsistentWith(v) {
-		v.Unreadable = fmt.Errorf("%s is damaged", v.Mark())
+		v.UnreadableErr = fmt.Errorf("%s is damaged", v.Mark())
 		return
 	}
 
 	v.Content = &opened
-	v.Selects = r.WithinReach(v, matches)
-	v.Held = r.confineToAuthor(v)
+	v.Selects = r.LimitToAuthorAccess(v, matches)
+	v.HeldErr = r.confineToAuthor(v)
 }
 
 // isConsistentWith reports whether a body has a command, and agrees with its document on whether there are files.
@@ -71,7 +71,7 @@ func (r *Release) confineToAuthor(v *Revision) error {
 	if !listed {
 		return HeldError(v, "it was published with a key of %s that has been removed", r.Rights.PersonOf(v.AuthorKey()))
 	}
-	if err := r.CheckStillFull(v); err != nil {
+	if err := r.CheckSignerStillFull(v); err != nil {
 		return err
 	}
 	if err := v.Content.Work.Confine(r.Rights.withEarlierScripts(key.Signer), v.Content.Env, v.Content.Input, r.Rights.Now); err != nil {
@@ -80,32 +80,32 @@ func (r *Release) confineToAuthor(v *Revision) error {
 	return nil
 }
 
-// CheckStillFull returns an error if a revision uses a feature that is reserved for full members, such as --only or a
+// CheckSignerStillFull returns an error if a revision uses a feature that is reserved for full members, such as --only or a
 // promotion, and its signer is no longer a full member.
-func (r *Release) CheckStillFull(v *Revision) error {
+func (r *Release) CheckSignerStillFull(v *Revision) error {
 	signsForAnother := v.Author != "" || v.Reach != ""
 	changesRings := v.Only || v.Promotes != 0
 	needsMember := signsForAnother || changesRings || v.NewEntries
-	if needsMember && r.TrustOf(v.Signer) != Full {
+	if needsMember && r.TrustOf(v.Signer) != TrustFull {
 		return HeldError(v, "it was changed with a key of %s that has been removed or restricted", r.Rights.PersonOf(v.Signer))
 	}
 	return nil
 }
 
-// WithinReach restricts "matches" to the machines that the version's original author has access to. A key that was
+// LimitToAuthorAccess restricts "matches" to the machines that the version's original author has access to. A key that was
 // added with --on must not reach other machines through a release.
-func (r *Release) WithinReach(v *Revision, matches func(*Machine) bool) func(*Machine) bool {
-	origin := v.Origin()
-	return func(m *Machine) bool { return matches(m) && r.Rights.Reaches(origin, m.AudienceKey) }
+func (r *Release) LimitToAuthorAccess(v *Revision, matches func(*Machine) bool) func(*Machine) bool {
+	origin := v.OriginalAuthorKey()
+	return func(m *Machine) bool { return matches(m) && r.Rights.HadAccessTo(origin, m.AudienceKey) }
 }
 
 // CheckPublisher returns an error if the version is unreadable, or if its author would not be allowed to publish it
 // today.
-func (v *Revision) CheckPublisher() error { return cmp.Or(v.Unreadable, v.Held) }
+func (v *Revision) CheckPublisher() error { return cmp.Or(v.UnreadableErr, v.HeldErr) }
 
-// CheckEntries returns an error if some of a version's per-machine files were signed by a key that may no longer add
+// CheckEntrySigners returns an error if some of a version's per-machine files were signed by a key that may no longer add
 // them. It looks only at object names, so it downloads nothing.
-func (r *Release) CheckEntries(v *Revision) error {
+func (r *Release) CheckEntrySigners(v *Revision) error {
 	if v.Entries == 0 {
 		return nil
 	}
@@ -123,11 +123,11 @@ func (r *Release) CheckNotHeld(v *Revision) error {
 	if err := v.CheckPublisher(); err != nil {
 		return err
 	}
-	if by := v.VouchedBy; by != "" && r.TrustOf(by) != Full {
+	if by := v.VouchedBy; by != "" && r.TrustOf(by) != TrustFull {
 		return HeldError(v, "it was marked good only by a former key of %s", r.Rights.PersonOf(by))
 	}
-	if v.Base != nil {
-		return r.CheckNotHeld(v.Base)
+	if v.PromotedVersion != nil {
+		return r.CheckNotHeld(v.PromotedVersion)
 	}
 
 	if v.Entries == 0 {
@@ -135,26 +135,26 @@ func (r *Release) CheckNotHeld(v *Revision) error {
 	}
 
 	for _, revision := range r.Revisions {
-		if r.OverridesEntries(revision, v) && cmp.Or(revision.Held, r.CheckEntries(revision)) != nil {
+		if r.OverridesEntries(revision, v) && cmp.Or(revision.HeldErr, r.CheckEntrySigners(revision)) != nil {
 			return HeldError(v, "some of its per-machine files were signed with a key of %s that has been removed or restricted",
 				r.Rights.PersonOf(revision.Signer))
 		}
 	}
 
-	return r.CheckEntries(v)
+	return r.CheckEntrySigners(v)
 }
 
-// setPromotion is SetBody for a promotion. A promotion stores only its machines, pacing, timing and patches, so the
+// setPromotionBody is SetBody for a promotion. A promotion stores only its machines, pacing, timing and patches, so the
 // command and files are copied from the version that it promotes. The author's limits need no second check here:
 // SetBody checked them for that version, and CheckNotHeld holds a promotion whenever its version is held.
-func (r *Release) setPromotion(v *Revision, opened Body) {
-	base := v.Base
+func (r *Release) setPromotionBody(v *Revision, opened Body) {
+	base := v.PromotedVersion
 	matches, err := opened.Machines.Matcher()
 	if err == nil {
 		v.Selects = matches
 	}
 	if err != nil || base == nil || base.Content == nil || base.Mark() != v.Mark() {
-		v.Unreadable = fault.New(fault.Refused, CodeMissing, "the promoted version %s is lost or damaged", v.Mark()).
+		v.UnreadableErr = fault.New(fault.Refused, CodeMissing, "the promoted version %s is lost or damaged", v.Mark()).
 			WithSteps(remedy.Fix("publish a new version"))
 		return
 	}
@@ -169,6 +169,6 @@ func (r *Release) setPromotion(v *Revision, opened Body) {
 
 	v.Content = &work
 	v.Files, v.SetID = base.Files, base.SetID
-	v.Selects = r.WithinReach(v, matches)
-	v.Held = r.CheckStillFull(v)
+	v.Selects = r.LimitToAuthorAccess(v, matches)
+	v.HeldErr = r.CheckSignerStillFull(v)
 }

@@ -5,13 +5,13 @@ import (
 	"slices"
 )
 
-// InUse returns the revisions that still matter to machines: the versions that they should have now or would get after
+// RevisionsInUse returns the revisions that still matter to machines: the versions that they should have now or would get after
 // one rollback, the revisions that supply their per-machine files, and older good versions whose health checks still run.
-func (r *Release) InUse() []*Revision {
-	withFiles := r.Needed(FewestGood)
+func (r *Release) RevisionsInUse() []*Revision {
+	withFiles := r.RevisionsNeedingFiles(MinGoodKept)
 	for _, m := range r.Machines {
-		if v := r.FrozenAt(m); v != nil && !slices.Contains(withFiles, v) {
-			withFiles = append(withFiles, v, cmp.Or(v.Base, v))
+		if v := r.FrozenVersion(m); v != nil && !slices.Contains(withFiles, v) {
+			withFiles = append(withFiles, v, cmp.Or(v.PromotedVersion, v))
 		}
 	}
 	sets := r.NeededSets(withFiles)
@@ -20,36 +20,36 @@ func (r *Release) InUse() []*Revision {
 	for _, m := range r.Machines {
 		installed[m.Installed(r.Name).Number] = true
 	}
-	floor := r.Floor()
+	floor := r.FloorNumber()
 
 	return slices.DeleteFunc(slices.Clone(r.Revisions), func(v *Revision) bool {
-		ownsSet := sets[v.Number] && IsGood(v) && r.Rights.WasFull(v.EntriesBy)
-		runsCheck := installed[v.Mark().Number] && v.Mark().Number >= floor && IsGood(v) && v.HasCheck()
+		ownsSet := sets[v.Number] && IsGood(v) && r.Rights.HadFullAccess(v.EntriesBy)
+		runsCheck := installed[v.Mark().Number] && v.Mark().Number >= floor && IsGood(v) && v.HasHealthCheck()
 		return !slices.Contains(withFiles, v) && !v.NewEntries && !ownsSet && !runsCheck
 	})
 }
 
-// ToKeep returns the revisions that fleet release keep has to deal with: those in use that are held or undecided.
-func (r *Release) ToKeep() []*Revision {
-	return slices.DeleteFunc(r.InUse(), func(v *Revision) bool {
+// HeldOrUndecided returns the revisions that fleet release keep has to deal with: those in use that are held or undecided.
+func (r *Release) HeldOrUndecided() []*Revision {
+	return slices.DeleteFunc(r.RevisionsInUse(), func(v *Revision) bool {
 		if r.CheckNotHeld(v) != nil {
-			return v.Unreadable != nil && !slices.Contains(r.InForce(), v)
+			return v.UnreadableErr != nil && !slices.Contains(r.VersionsInForce(), v)
 		}
-		return v.State != Undecided || (!v.CanBeKept() && !slices.Contains(r.InForce(), v))
+		return v.State != Undecided || (!v.CanBeDeclaredGood() && !slices.Contains(r.VersionsInForce(), v))
 	})
 }
 
-// IsBy reports whether one of these keys signed the revision, or is named as its Author.
-func (v *Revision) IsBy(keys []string) bool {
+// IsSignedOrAuthoredBy reports whether one of these keys signed the revision, or is named as its Author.
+func (v *Revision) IsSignedOrAuthoredBy(keys []string) bool {
 	return slices.Contains(keys, v.Signer) || slices.Contains(keys, v.Author)
 }
 
-// ToDeclareGood returns the undecided revisions from ToKeep for which fleet release keep must sign a verdict of "good".
+// ToDeclareGood returns the undecided revisions from HeldOrUndecided for which fleet release keep must sign a verdict of "good".
 func (r *Release) ToDeclareGood() []*Revision {
-	kept := r.ToKeep()
+	kept := r.HeldOrUndecided()
 	return slices.DeleteFunc(slices.Clone(kept), func(v *Revision) bool {
-		followsBase := slices.Contains(kept, v.Base) && v.Batch == nil
-		return v.State != Undecided || !v.CanBeKept() || followsBase
+		followsBase := slices.Contains(kept, v.PromotedVersion) && v.Batch == nil
+		return v.State != Undecided || !v.CanBeDeclaredGood() || followsBase
 	})
 }
 
@@ -74,9 +74,9 @@ func (r *Release) VerdictToAdopt(v *Revision, changesAuthor bool, leaving []stri
 func (r *Release) DocumentToAdopt(v *Revision) VersionDoc {
 	doc := v.VersionDoc
 	doc.Author = ""
-	doc.Reach = v.Origin()
+	doc.Reach = v.OriginalAuthorKey()
 	bringsFiles := v.Files != 0 || v.Entries != 0
-	doc.Guarded = v.Guarded || (bringsFiles && !r.Rights.WasFull(v.AuthorKey()))
+	doc.Guarded = v.Guarded || (bringsFiles && !r.Rights.HadFullAccess(v.AuthorKey()))
 	return doc
 }
 
@@ -91,8 +91,8 @@ func (r *Release) EntriesToAdopt(v *Revision, leaving []string) []Object {
 	})
 }
 
-// OnceAcceptedEntries reports whether fleet trusted the per-machine files that a key added to a set while that key was
-// still in the team. See AcceptsEntries.
-func (r *Release) OnceAcceptedEntries(set SetID, signer string) bool {
-	return r.Rights.WasFull(signer) || signer == set.EntriesBy
+// OnceTrustedEntriesFrom reports whether fleet trusted the per-machine files that a key added to a set while that key was
+// still in the team. See TrustsEntriesFrom.
+func (r *Release) OnceTrustedEntriesFrom(set SetID, signer string) bool {
+	return r.Rights.HadFullAccess(signer) || signer == set.EntriesBy
 }

@@ -9,7 +9,9 @@ import (
 )
 
 func TestWhatMemberKeeps(t *testing.T) { // R53
-	question := func(r *history.Release) string { return fmt.Sprint(numbers(r.ToKeep()), numbers(r.ToDeclareGood())) }
+	question := func(r *history.Release) string {
+		return fmt.Sprint(numbers(r.HeldOrUndecided()), numbers(r.ToDeclareGood()))
+	}
 	ask(t, "v1 good role=kiosk;v2 good ring=beta;v2 good role=kiosk promotion", question, map[string]row{
 		"nothing":                         want("[] []"),
 		"a held rollback target":          want("[1] []", edit(1, func(v *history.Revision) { v.VouchedBy = "gone" })),
@@ -25,7 +27,7 @@ func TestWhatMemberKeeps(t *testing.T) { // R53
 }
 
 func TestRevisionsInUse(t *testing.T) { // R53
-	question := func(r *history.Release) []int64 { return numbers(r.InUse()) }
+	question := func(r *history.Release) []int64 { return numbers(r.RevisionsInUse()) }
 	ask(t, "v1 good role=kiosk each;v1 good role=kiosk entries;v2 good role=kiosk;v3 good role=kiosk;v4 good role=kiosk", question, map[string]row{
 		"the entries of a member": want("[5 4 2 1]"),
 		"of a job":                want("[5 4 2]", edit(1, func(v *history.Revision) { v.EntriesBy = "uploader" })),
@@ -36,7 +38,7 @@ func TestRevisionsInUse(t *testing.T) { // R53
 
 func TestOldVersionIsInUseWhileItsCheckRuns(t *testing.T) { // R53
 	checks := edit(1, func(v *history.Revision) { v.Content.Work.Phases = &wire.OrderPhases{Verify: new(wire.OrderScript)} })
-	question := func(r *history.Release) []int64 { return numbers(r.InUse()) }
+	question := func(r *history.Release) []int64 { return numbers(r.RevisionsInUse()) }
 	ask(t, "v1 good role=kiosk;v2 good role=kiosk;v3 good role=kiosk", question, map[string]row{
 		"installed":       want("[3 2 1]", has(1), checks),
 		"replaced":        want("[3 2]", has(3), checks),

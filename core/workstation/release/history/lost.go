@@ -15,18 +15,18 @@ import (
 	"fleet.example/fleet/core/text/printable"
 )
 
-// Gap is a revision that is missing from the depot, although something shows that it existed. KnownBy names that
+// Gap is a revision that is missing from the depot, although something shows that it existed. MentionedBy names that
 // witness, such as a machine, the plane or a later revision.
 type Gap struct {
-	Number  int64
-	KnownBy string
-	version string // its name as a machine or the plane reports it, or ""
-	batch   string // a batch with open orders for that number, or ""
+	Number      int64
+	MentionedBy string
+	version     string // its name as a machine or the plane reports it, or ""
+	openBatch   string // a batch with open orders for that number, or ""
 }
 
-// IsAhead reports whether a revision number, which is a timestamp, is so far in the future that machines would refuse
+// IsFutureNumber reports whether a revision number, which is a timestamp, is so far in the future that machines would refuse
 // it.
-func IsAhead(number int64, now time.Time) bool {
+func IsFutureNumber(number int64, now time.Time) bool {
 	return number > now.Add(wire.MaxOrderClockAhead).UnixMilli()
 }
 
@@ -57,7 +57,7 @@ func VersionMentions(remembered map[string]int64, machines []*Machine, report wi
 	}
 
 	return slices.DeleteFunc(all, func(mention VersionMention) bool {
-		return wire.CheckReleaseName(mention.Mark.Name) != nil || IsAhead(mention.Mark.Number, now)
+		return wire.CheckReleaseName(mention.Mark.Name) != nil || IsFutureNumber(mention.Mark.Number, now)
 	})
 }
 
@@ -65,7 +65,7 @@ func VersionMentions(remembered map[string]int64, machines []*Machine, report wi
 // refers to them. The latest comes first.
 func (r *Release) FindGaps(mentions []VersionMention, report wire.ReleaseReport) (gaps []Gap) {
 	known := map[int64]bool{}
-	chainedFrom := r.Head() // without rings, fleet removes earlier versions and leaves no index
+	chainedFrom := r.LastNumber() // without rings, fleet removes earlier versions and leaves no index
 	for _, v := range r.Revisions {
 		known[v.Number] = true
 		if v.Rings {
@@ -74,14 +74,14 @@ func (r *Release) FindGaps(mentions []VersionMention, report wire.ReleaseReport)
 	}
 
 	note := func(number int64, by string) {
-		if number > 0 && !known[number] && !r.WasRemoved(number) {
-			gaps = append(gaps, Gap{Number: number, KnownBy: by})
+		if number > 0 && !known[number] && !r.WasPrunedOrLost(number) {
+			gaps = append(gaps, Gap{Number: number, MentionedBy: by})
 		}
 		known[number] = true
 	}
 
 	for _, mention := range mentions {
-		if mention.Mark.Name == r.Name && (mention.Mark.Number > chainedFrom || r.hasUnknownKey(mention.Mark.Number)) {
+		if mention.Mark.Name == r.Name && (mention.Mark.Number > chainedFrom || r.hasUnknownSigner(mention.Mark.Number)) {
 			note(mention.Mark.Number, mention.Source)
 		}
 	}
@@ -113,7 +113,7 @@ func (r *Release) FindGaps(mentions []VersionMention, report wire.ReleaseReport)
 
 	slices.SortFunc(gaps, func(x, y Gap) int { return cmp.Compare(y.Number, x.Number) })
 	if len(gaps) > 0 {
-		gaps[0].batch = openBatch(report, wire.ReleaseMark{Name: r.Name, Number: gaps[0].Number})
+		gaps[0].openBatch = openBatch(report, wire.ReleaseMark{Name: r.Name, Number: gaps[0].Number})
 	}
 
 	return gaps
@@ -129,33 +129,33 @@ func openBatch(report wire.ReleaseReport, mark wire.ReleaseMark) string {
 	return ""
 }
 
-// WasRemoved reports whether an index says that the revision was pruned or its loss accepted, so that its absence is
+// WasPrunedOrLost reports whether an index says that the revision was pruned or its loss accepted, so that its absence is
 // not a gap.
-func (r *Release) WasRemoved(number int64) bool {
+func (r *Release) WasPrunedOrLost(number int64) bool {
 	return slices.ContainsFunc(r.Indexes, func(index IndexDoc) bool {
 		return index.From <= number && number <= index.Number && !slices.Contains(index.Kept, number)
 	})
 }
 
-// hasUnknownKey reports whether the depot has a revision with this number whose signer this workstation does not accept.
-func (r *Release) hasUnknownKey(number int64) bool {
-	return slices.ContainsFunc(r.Ignored, func(o Object) bool { return o.Kind == KindVersion && o.Number == number })
+// hasUnknownSigner reports whether the depot has a revision with this number whose signer this workstation does not accept.
+func (r *Release) hasUnknownSigner(number int64) bool {
+	return slices.ContainsFunc(r.IgnoredObjects, func(o Object) bool { return o.Kind == KindVersion && o.Number == number })
 }
 
-// OpenGaps returns the gaps that still block the release. It omits those below the Floor, which no machine could need,
+// OpenGaps returns the gaps that still block the release. It omits those below the FloorNumber, which no machine could need,
 // and those that a member accepted when publishing.
 func (r *Release) OpenGaps() []Gap {
-	floor := r.Floor()
+	floor := r.FloorNumber()
 	return slices.DeleteFunc(slices.Clone(r.Gaps), func(g Gap) bool {
-		return g.Number < floor || Find(r.Revisions, func(v *Revision) bool { return v.confirmsLoss(g.Number) }) != nil
+		return g.Number < floor || Find(r.Revisions, func(v *Revision) bool { return v.acceptsLoss(g.Number) }) != nil
 	})
 }
 
-// confirmsLoss reports whether v was published with --accept-gap, and thereby accepted the loss of the revision with
+// acceptsLoss reports whether v was published with --accept-gap, and thereby accepted the loss of the revision with
 // this number. That is so if v.Lost lists the number. A restore also loses revisions that v's publisher never saw, and
 // so could not list. If v has rings and lists any number between its predecessor and itself, it therefore accepts every
 // number in that range.
-func (v *Revision) confirmsLoss(number int64) bool {
+func (v *Revision) acceptsLoss(number int64) bool {
 	isAtEnd := func(lost int64) bool { return v.Previous < lost && lost < v.Number }
 	return slices.Contains(v.Lost, number) || (v.Rings && isAtEnd(number) && slices.ContainsFunc(v.Lost, isAtEnd))
 }
@@ -174,10 +174,10 @@ func (r *Release) CheckComplete() error {
 	return nil
 }
 
-// CheckAfterGaps returns an error if a revision later than v is missing, because it may have superseded v. If v is nil,
-// any gap at or above the Floor is an error.
-func (r *Release) CheckAfterGaps(v *Revision) error {
-	if len(r.Gaps) == 0 || r.Gaps[0].Number < r.Floor() || (v != nil && v.Number > r.Gaps[0].Number) {
+// CheckNoLaterGap returns an error if a revision later than v is missing, because it may have superseded v. If v is nil,
+// any gap at or above the FloorNumber is an error.
+func (r *Release) CheckNoLaterGap(v *Revision) error {
+	if len(r.Gaps) == 0 || r.Gaps[0].Number < r.FloorNumber() || (v != nil && v.Number > r.Gaps[0].Number) {
 		return nil
 	}
 	missing := r.GapError(r.Gaps[0])
@@ -187,8 +187,8 @@ func (r *Release) CheckAfterGaps(v *Revision) error {
 	return missing.WithSteps(remedy.Fix("the lost version may have replaced the good version, so publish a new version"))
 }
 
-// nameOf names a lost revision in a sentence.
-func (r *Release) nameOf(g Gap) string {
+// describeGap names a lost revision in a sentence.
+func (r *Release) describeGap(g Gap) string {
 	signed := printable.Time(time.UnixMilli(g.Number))
 	if g.version == "" {
 		return fmt.Sprintf("a change to %s from %s", r.Name, signed)
@@ -206,18 +206,18 @@ func (r *Release) GapError(g Gap) *fault.Error {
 	if r.HasRings {
 		steps[0] = r.AcceptGapStep()
 	}
-	if g.batch != "" {
-		steps = append(steps, remedy.Remove("if nobody published that version", "order", "cancel", g.batch).
+	if g.openBatch != "" {
+		steps = append(steps, remedy.Remove("if nobody published that version", "order", "cancel", g.openBatch).
 			Destroying("that version's waiting orders"))
 	}
 
-	if r.hasUnknownKey(g.Number) {
+	if r.hasUnknownSigner(g.Number) {
 		return fault.New(fault.Refused, CodeMissing,
 			"cannot verify release %s: a version was signed at %s with a key that this workstation does not recognize", r.Name, signed).
 			WithSteps(remedy.Fix(phrase.PullHint)).AddSteps(steps...)
 	}
 
-	return fault.New(fault.Refused, CodeMissing, "the depot is missing %s, which is known to %s", r.nameOf(g), g.KnownBy).
+	return fault.New(fault.Refused, CodeMissing, "the depot is missing %s, which is known to %s", r.describeGap(g), g.MentionedBy).
 		WithSteps(changedDepotStep).AddSteps(steps...)
 }
 
@@ -230,28 +230,28 @@ func (r *Release) AcceptGapStep() remedy.Step {
 		Destroying("the team's record of the lost changes, so other machines may get an earlier version")
 }
 
-// AskMember changes the hint in a gap's error for a limited key. Such a key cannot accept the gap, so the hint names
+// WithAskMemberHint changes the hint in a gap's error for a limited key. Such a key cannot accept the gap, so the hint names
 // the members who can.
-func (r *Release) AskMember(missing error) error {
+func (r *Release) WithAskMemberHint(missing error) error {
 	var members []string
 	for _, key := range r.Rights.Keys {
-		if r.TrustOf(key.Fingerprint) == Full && !slices.Contains(members, key.Comment) {
+		if r.TrustOf(key.Fingerprint) == TrustFull && !slices.Contains(members, key.Comment) {
 			members = append(members, key.Comment)
 		}
 	}
 	return fault.Of(missing).WithSteps(changedDepotStep, r.AcceptGapStep().PerformedBy("a member with full access ("+phrase.JoinNames(members)+")"))
 }
 
-// NumberToRemember returns the revision number that this workstation should store as the latest that it has seen.
+// HighestSeenNumber returns the revision number that this workstation should store as the latest that it has seen.
 // "before" is the number that it stored last time, and the result is never lower.
 //
 // If the depot has lost revision "before", a member keeps that number until the loss is accepted, because it may be the
 // only evidence of the gap. A job cannot accept a loss, so it moves on as soon as the depot has a later revision.
-func (r *Release) NumberToRemember(before int64) int64 {
+func (r *Release) HighestSeenNumber(before int64) int64 {
 	isLost := slices.ContainsFunc(r.OpenGaps(), func(g Gap) bool { return g.Number == before })
-	isJob := slices.ContainsFunc(r.Revisions, func(v *Revision) bool { return errors.Is(v.Unreadable, ErrNoTeamKey) })
+	isJob := slices.ContainsFunc(r.Revisions, func(v *Revision) bool { return errors.Is(v.UnreadableErr, ErrNoTeamKey) })
 	if isLost && !isJob {
 		return before
 	}
-	return max(before, r.Head())
+	return max(before, r.LastNumber())
 }

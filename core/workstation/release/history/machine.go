@@ -24,7 +24,7 @@ func (m *Machine) DisplayName() string { return cmp.Or(m.Name, m.ID) }
 
 // MachinesOf returns the machines of a selection that is known to be valid.
 func (r *Release) MachinesOf(s Selection) []*Machine {
-	machines, _ := s.Choose(r.Machines)
+	machines, _ := s.Select(r.Machines)
 	return machines
 }
 
@@ -48,9 +48,9 @@ func (m *Machine) HasLabel(label string) bool {
 	return isLabel && has && own == value
 }
 
-// HasMachineFor reports whether a per-machine file's name matches any machine, either as its name or as a KEY=VALUE
+// HasMachineForEntry reports whether a per-machine file's name matches any machine, either as its name or as a KEY=VALUE
 // label.
-func (r *Release) HasMachineFor(name string) bool {
+func (r *Release) HasMachineForEntry(name string) bool {
 	return slices.ContainsFunc(r.Machines, func(m *Machine) bool { return m.Name == name || m.HasLabel(name) })
 }
 
@@ -58,7 +58,7 @@ func (r *Release) HasMachineFor(name string) bool {
 // it joined.
 func (m *Machine) IsRetired() bool {
 	_, replaced := m.Labels[naming.ReplacedLabel]
-	return replaced || m.NeverJoins()
+	return replaced || m.IsAdmissionExpired()
 }
 
 // IsOrderOf reports whether an order belongs to a release.
@@ -66,14 +66,16 @@ func IsOrderOf(o wire.OrderRecord, release string) bool {
 	return o.Release != nil && o.Release.Name == release
 }
 
-// hasOwnName reports whether the machine chose its own name, and no user has confirmed it yet. Such a name cannot be
+// hasSelfChosenName reports whether the machine chose its own name, and no user has confirmed it yet. Such a name cannot be
 // trusted.
-func (m *Machine) hasOwnName() bool {
+func (m *Machine) hasSelfChosenName() bool {
 	return m.Labels[naming.UnconfirmedLabel] == naming.SelfChosenName
 }
 
-// NeverJoins reports whether the machine's admission has expired unused.
-func (m *Machine) NeverJoins() bool { return m.Report.Admission != nil && m.Report.Admission.Expired }
+// IsAdmissionExpired reports whether the machine's admission has expired unused.
+func (m *Machine) IsAdmissionExpired() bool {
+	return m.Report.Admission != nil && m.Report.Admission.Expired
+}
 
 // Installed returns the machine's version of a release. Its number is 0 if there is none.
 func (m *Machine) Installed(release string) wire.MachineRelease {
@@ -88,14 +90,14 @@ func (m *Machine) OrderFor(v *Revision) *wire.OrderRecord {
 	return releasestate.OrderFor(m.Report.Orders, v.Mark())
 }
 
-// RepeatOf returns the latest order that installs the machine's current version again, as --again does. It returns nil
+// ReinstallOrder returns the latest order that installs the machine's current version again, as --again does. It returns nil
 // if there is no such order, or if it succeeded.
-func (m *Machine) RepeatOf(release string) *wire.OrderRecord {
+func (m *Machine) ReinstallOrder(release string) *wire.OrderRecord {
 	return releasestate.OrderFor(m.Report.RepeatOrders, m.Installed(release).ReleaseMark)
 }
 
-// WaitingFor returns the machine's orders for a release that are still queued at the plane.
-func (m *Machine) WaitingFor(release string) []wire.OrderRecord {
+// WaitingOrders returns the machine's orders for a release that are still queued at the plane.
+func (m *Machine) WaitingOrders(release string) []wire.OrderRecord {
 	return slices.DeleteFunc(slices.Concat(m.Report.Orders, m.Report.RepeatOrders), func(o wire.OrderRecord) bool {
 		return o.Release == nil || o.Release.Name != release || o.State != wire.OrderWaiting
 	})
@@ -115,9 +117,9 @@ func (r *Release) MachineNamed(name string) *Machine {
 	return nil
 }
 
-// WithOutdated returns a copy of the machine as it would look after fleet cancelled the orders for which outdated() is
+// WithOutdatedCancelled returns a copy of the machine as it would look after fleet cancelled the orders for which outdated() is
 // true. The planner uses the copy to decide which new orders the machine will need.
-func (m *Machine) WithOutdated(outdated func(wire.OrderRecord) bool) *Machine {
+func (m *Machine) WithOutdatedCancelled(outdated func(wire.OrderRecord) bool) *Machine {
 	cancel := func(orders []wire.OrderRecord) []wire.OrderRecord {
 		orders = slices.Clone(orders)
 		for i, o := range orders {

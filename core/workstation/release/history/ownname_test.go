@@ -11,7 +11,7 @@ import (
 
 func TestSelfAssignedNameSelectsNoRelease(t *testing.T) { // R48
 	for label, want := range map[string]bool{"site": true, naming.UnconfirmedLabel: false} {
-		r := historytest.Plain("v1 good")
+		r := historytest.NewRelease("v1 good")
 		m := &history.Machine{ID: wire.NewMachineID(), Name: "web", Labels: map[string]string{label: naming.SelfChosenName}}
 		r.Machines = append(r.Machines, m)
 		body := *r.Latest().Content

@@ -8,7 +8,7 @@ import (
 // RecordedGoodBy returns the versions in use whose "good" verdict was signed by one of these keys. It skips keys that
 // are no longer full members, because they may have been removed with --distrust.
 func (r *Release) RecordedGoodBy(keys []string) (list []*Revision) {
-	for _, v := range r.InUse() {
+	for _, v := range r.RevisionsInUse() {
 		if IsGood(v) && r.isRecordedByMember(v) && slices.Contains(keys, v.Verdict.Signer) {
 			list = append(list, v)
 		}
@@ -17,7 +17,7 @@ func (r *Release) RecordedGoodBy(keys []string) (list []*Revision) {
 }
 
 func (r *Release) isRecordedByMember(v *Revision) bool {
-	return v.Verdict.says(v.State) && r.TrustOf(v.Verdict.Signer) == Full
+	return v.Verdict.hasState(v.State) && r.TrustOf(v.Verdict.Signer) == TrustFull
 }
 
 // LacksVerdict reports whether signed results show that v is good or failed, but no current member has stored a verdict
@@ -38,34 +38,34 @@ func (r *Release) NeedsVerdict(v *Revision, own string) bool {
 	switch {
 	case !r.LacksVerdict(v):
 		return false
-	case r.TrustOf(own) == Full: // unlike a job's verdict, a member's verdict stays valid after the canaries are deleted
+	case r.TrustOf(own) == TrustFull: // unlike a job's verdict, a member's verdict stays valid after the canaries are deleted
 		return true
 	}
 	// Readers believe a job's verdict only if the job published the version, and the verdict includes results that machines
 	// signed. So the job stores one only if it has such results, and has not stored them already.
-	return own == v.Signer && len(v.Signed) > 0 && !v.isRecordedByJob()
+	return own == v.Signer && len(v.SignedResults) > 0 && !v.isRecordedByJob()
 }
 
 func (v *Revision) isRecordedByJob() bool {
-	return v.Claim.says(v.State) && len(v.Claim.Doc.Results) > 0
+	return v.JobVerdict.hasState(v.State) && len(v.JobVerdict.Doc.Results) > 0
 }
 
-// WorthRecording returns the revisions for which a member should store a verdict. Each verdict can cost a touch of a
+// RevisionsNeedingVerdict returns the revisions for which a member should store a verdict. Each verdict can cost a touch of a
 // security key, so an upgraded team skips a revision if all of these hold: its job has already stored a verdict, it is
-// no longer in use (see InUse), and it is either good or old enough to be pruned.
-func (r *Release) WorthRecording() []*Revision {
+// no longer in use (see RevisionsInUse), and it is either good or old enough to be pruned.
+func (r *Release) RevisionsNeedingVerdict() []*Revision {
 	if !r.HasRings {
-		return r.Needed(FewestGood)
+		return r.RevisionsNeedingFiles(MinGoodKept)
 	}
-	inUse := r.InUse()
+	inUse := r.RevisionsInUse()
 	return slices.DeleteFunc(r.Versions(), func(v *Revision) bool {
 		isOld := len(r.Revisions) > KeptRevisions && v.Number <= r.Revisions[KeptRevisions].Number
 		return (IsGood(v) || isOld) && v.isRecordedByJob() && !slices.Contains(inUse, v)
 	})
 }
 
-// Later returns the later of two times.
-func Later(x, y time.Time) time.Time {
+// LaterTime returns the later of two times.
+func LaterTime(x, y time.Time) time.Time {
 	if x.After(y) {
 		return x
 	}

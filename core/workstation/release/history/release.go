@@ -16,22 +16,22 @@ import (
 
 // Release is everything that a command has read about one release. It is plain data: its methods do no I/O.
 type Release struct {
-	Name          string
-	Revisions     []*Revision // the latest first
-	Indexes       []IndexDoc
-	Objects       []Object // from keys that have had the right to write them
-	Ignored       []Object // from all other keys
-	Gaps          []Gap    // the latest first
-	HasRings      bool     // the team is upgraded
-	PlaneHasRings bool     // see wire.FeatureRings
-	PlaneHasBases bool     // see wire.FeatureBases
-	PlaneHasSwaps bool     // see wire.FeatureSwaps
-	LeftFailing   []int64  // see wire.ReleaseReport
-	Rights        Rights
-	Machines      []*Machine // all of the team, sorted by name
-	// Absent maps the ID of each machine that was deleted, or that the plane does not list, to the name that now stands
+	Name           string
+	Revisions      []*Revision // the latest first
+	Indexes        []IndexDoc
+	Objects        []Object // from keys that have had the right to write them
+	IgnoredObjects []Object // from all other keys
+	Gaps           []Gap    // the latest first
+	HasRings       bool     // the team is upgraded
+	PlaneHasRings  bool     // see wire.FeatureRings
+	PlaneHasBases  bool     // see wire.FeatureBases
+	PlaneHasSwaps  bool     // see wire.FeatureSwaps
+	LeftFailing    []int64  // see wire.ReleaseReport
+	Rights         Rights
+	Machines       []*Machine // all of the team, sorted by name
+	// SuccessorNameByID maps the ID of each machine that was deleted, or that the plane does not list, to the name that now stands
 	// for it: its replacement's name, or else its own last name. See renames.go.
-	Absent map[string]string
+	SuccessorNameByID map[string]string
 	// Reinstalled is set if this command just deleted a machine and installed a new one in its place. It maps the new
 	// machine's ID to the versions that the old one had.
 	Reinstalled map[string][]wire.MachineRelease
@@ -46,18 +46,18 @@ type Release struct {
 type Revision struct {
 	VersionDoc
 	VersionStatus
-	Signer  string
-	Verdict *SignedVerdict      // the latest verdict of a full member, or nil
-	Claim   *SignedVerdict      // the latest verdict of the job that published the version, or nil
-	Base    *Revision           // the version that a promotion promotes, or nil
-	Selects func(*Machine) bool // if the body is unreadable, true for every machine that the author has access to
+	Signer          string
+	Verdict         *SignedVerdict      // the latest verdict of a full member, or nil
+	JobVerdict      *SignedVerdict      // the latest verdict of the job that published the version, or nil
+	PromotedVersion *Revision           // the version that a promotion promotes, or nil
+	Selects         func(*Machine) bool // if the body is unreadable, true for every machine that the author has access to
 
-	Content    *Body // the decrypted body; nil if it is unreadable
-	Unreadable error // why Content is nil
-	Held       error // why its author could not sign its orders today; CheckNotHeld has the other causes
+	Content       *Body // the decrypted body; nil if it is unreadable
+	UnreadableErr error // why Content is nil
+	HeldErr       error // why its author could not sign its orders today; CheckNotHeld has the other causes
 
-	Clashes []Clash   // see ResolveClashes
-	signed  Selection // before any renames
+	Clashes         []NameClash // see ResolveClashes
+	signedSelection Selection   // before any renames
 }
 
 // Mark returns the release, version and number that identify this revision to machines. For a promotion, the number is
@@ -68,23 +68,23 @@ func (v *Revision) Mark() wire.ReleaseMark {
 
 // AuthorKey returns the fingerprint of the key whose limits apply to the revision's command.
 func (v *Revision) AuthorKey() string {
-	if v.Base != nil {
-		return v.Base.AuthorKey()
+	if v.PromotedVersion != nil {
+		return v.PromotedVersion.AuthorKey()
 	}
 	return cmp.Or(v.Author, v.Signer)
 }
 
-// Origin returns the fingerprint of the key that first wrote the revision's command. Unlike AuthorKey, it does not
+// OriginalAuthorKey returns the fingerprint of the key that first wrote the revision's command. Unlike AuthorKey, it does not
 // change when an administrator adopts the revision.
-func (v *Revision) Origin() string {
-	if v.Base != nil {
-		return v.Base.Origin()
+func (v *Revision) OriginalAuthorKey() string {
+	if v.PromotedVersion != nil {
+		return v.PromotedVersion.OriginalAuthorKey()
 	}
 	return cmp.Or(v.Reach, v.AuthorKey())
 }
 
-// Removes reports whether the revision removes its release.
-func (v *Revision) Removes() bool { return v.Version == "" }
+// IsRemoval reports whether the revision removes its release.
+func (v *Revision) IsRemoval() bool { return v.Version == "" }
 
 // BatchID returns the ID of the batch that publishes the version.
 func (v *Revision) BatchID() string {
@@ -97,8 +97,8 @@ func (r *Release) Latest() *Revision {
 	return Find(r.Revisions, func(v *Revision) bool { return !v.NewEntries })
 }
 
-// Head returns the number of the last revision, or 0.
-func (r *Release) Head() int64 {
+// LastNumber returns the number of the last revision, or 0.
+func (r *Release) LastNumber() int64 {
 	if len(r.Revisions) == 0 {
 		return 0
 	}
@@ -117,10 +117,10 @@ func Find(versions []*Revision, wanted func(*Revision) bool) *Revision {
 func (r *Release) Mark() wire.ReleaseMark { return r.Latest().Mark() }
 
 // Exists reports whether the release has a version, and is not removed.
-func (r *Release) Exists() bool { return r.Latest() != nil && !r.Latest().Removes() }
+func (r *Release) Exists() bool { return r.Latest() != nil && !r.Latest().IsRemoval() }
 
-// First returns VersionDoc.First, or 0.
-func (r *Release) First() int64 {
+// FirstNumber returns VersionDoc.First, or 0.
+func (r *Release) FirstNumber() int64 {
 	if r.Latest() == nil {
 		return 0
 	}
@@ -154,19 +154,19 @@ func (r *Release) TrustOf(fingerprint string) Trust { return r.Rights.trustOf(fi
 // author then wins.
 func (r *Release) AddRevision(s SignedDoc[VersionDoc]) {
 	v := &Revision{VersionDoc: s.Doc, Signer: s.Signer}
-	if mark := v.Mark(); mark.Check() != nil || !r.Rights.admits(s.Signer, r.Name, KindVersion) {
+	if mark := v.Mark(); mark.Check() != nil || !r.Rights.couldEverWrite(s.Signer, r.Name, KindVersion) {
 		return
 	}
 
-	if !r.Rights.WasFull(s.Signer) {
-		if v.Removes() || v.Promotes != 0 || v.NewEntries {
+	if !r.Rights.HadFullAccess(s.Signer) {
+		if v.IsRemoval() || v.Promotes != 0 || v.NewEntries {
 			return
 		}
-		v.MemberFields = MemberFields{}
+		v.FullMemberFields = FullMemberFields{}
 	}
 
 	v.NoOrders = v.NoOrders && v.Promotes != 0
-	v.Selects = r.WithinReach(v, func(*Machine) bool { return true })
+	v.Selects = r.LimitToAuthorAccess(v, func(*Machine) bool { return true })
 	i, found := slices.BinarySearchFunc(r.Revisions, v, func(x, y *Revision) int { return cmp.Compare(y.Number, x.Number) })
 	switch {
 	case !found:
@@ -176,15 +176,15 @@ func (r *Release) AddRevision(s SignedDoc[VersionDoc]) {
 	}
 }
 
-// DropFalseRemovals drops removals of the release that may be forged. Only a full member may remove a release, but a
+// DropForgedRemovals drops removals of the release that may be forged. Only a full member may remove a release, but a
 // key that was full and is now limited can still write a removal and backdate it. A real removal deletes all earlier
 // revisions. So a removal from such a key is believed only if no earlier revision exists.
-func (r *Release) DropFalseRemovals() {
+func (r *Release) DropForgedRemovals() {
 	if len(r.Revisions) == 0 {
 		return
 	}
 	oldest := r.Revisions[len(r.Revisions)-1]
-	r.Revisions = slices.DeleteFunc(r.Revisions, func(v *Revision) bool { return v.Removes() && v != oldest && r.Rights.WasNarrowed(v.Signer) })
+	r.Revisions = slices.DeleteFunc(r.Revisions, func(v *Revision) bool { return v.IsRemoval() && v != oldest && r.Rights.WasDemoted(v.Signer) })
 }
 
 // AddVerdict attaches a verdict to its revision. Each revision keeps only the latest verdict from a member, and the
@@ -199,19 +199,19 @@ func (r *Release) AddVerdict(s SignedDoc[VerdictDoc]) {
 		return old == nil || cmp.Or(s.Doc.At.Compare(old.Doc.At), cmp.Compare(r.TrustOf(s.Signer), r.TrustOf(old.Signer))) > 0
 	}
 
-	byMember := r.Rights.WasFull(s.Signer)
+	byMember := r.Rights.HadFullAccess(s.Signer)
 	switch {
 	case byMember && replaces(v.Verdict):
 		v.Verdict = new(SignedVerdict(s))
-	case !byMember && s.Signer == v.Signer && replaces(v.Claim):
-		v.Claim = new(SignedVerdict(s))
+	case !byMember && s.Signer == v.Signer && replaces(v.JobVerdict):
+		v.JobVerdict = new(SignedVerdict(s))
 	}
 }
 
 // NextNumber returns the number for a new revision: the current time in milliseconds, or more if an existing number is
 // higher because someone's clock was ahead.
 func (r *Release) NextNumber(now time.Time) int64 {
-	number := max(now.UnixMilli(), r.Head()+1)
+	number := max(now.UnixMilli(), r.LastNumber()+1)
 	if len(r.Gaps) > 0 {
 		number = max(number, r.Gaps[0].Number+1)
 	}
@@ -222,7 +222,7 @@ func (r *Release) NextNumber(now time.Time) int64 {
 }
 
 // Restores reports whether v is a rollback that put machines back on the same version as "other". v must have aborted a
-// rollout (see MemberFields.Aborts), and its own state must be Good.
+// rollout (see FullMemberFields.Aborts), and its own state must be Good.
 //
 // For example, v2 fails on a canary, and fleet release back publishes v1 again for just that machine. The rollback is a
 // new revision with its own number. So the canary and the other machines report different numbers, although all run v1.
@@ -248,21 +248,21 @@ func (r *Release) ErrNoVersion(version string) error {
 	return fault.New(fault.NotFound, wire.CodeNotFound, "%s has no version %q", r.Name, version).WithSteps(remedy.Inspect("", "release", "ls", r.Name))
 }
 
-// LastNamed returns the latest version with this name since the release was last removed, or nil.
-func (r *Release) LastNamed(name string) *Revision {
+// LatestVersionNamed returns the latest version with this name since the release was last removed, or nil.
+func (r *Release) LatestVersionNamed(name string) *Revision {
 	return Find(r.Versions(), func(v *Revision) bool { return v.Version == name && v.Promotes == 0 })
 }
 
 // AddObjects picks this release's objects from a listing of the depot. Those whose signers never had the right to write
-// them go to Ignored.
+// them go to IgnoredObjects.
 func (r *Release) AddObjects(all []Object) {
 	for _, o := range all {
 		switch {
 		case o.Release != r.Name:
-		case o.Kind == KindFiles || r.Rights.admits(r.Rights.SignerOf(o), r.Name, o.Kind):
+		case o.Kind == KindFiles || r.Rights.couldEverWrite(r.Rights.SignerOf(o), r.Name, o.Kind):
 			r.Objects = append(r.Objects, o)
 		default:
-			r.Ignored = append(r.Ignored, o)
+			r.IgnoredObjects = append(r.IgnoredObjects, o)
 		}
 	}
 }
@@ -282,8 +282,8 @@ func (r *Release) RevisionOf(o wire.OrderRecord) *Revision {
 // ErrNoTeamKey means that this workstation or job does not have the team key, so it cannot decrypt the release.
 var ErrNoTeamKey = errors.New("cannot read the release without the team's key")
 
-// HasCheck reports whether the version is readable and has --verify.
-func (v *Revision) HasCheck() bool {
+// HasHealthCheck reports whether the version is readable and has --verify.
+func (v *Revision) HasHealthCheck() bool {
 	return v.Content != nil && v.Content.Work.Phases != nil && v.Content.Work.Phases.Verify != nil
 }
 
@@ -299,7 +299,7 @@ func (r *Release) NewRevision(version, signer string, work *Body, now time.Time)
 
 	v.First = v.Number
 	if r.Exists() {
-		v.First = r.First()
+		v.First = r.FirstNumber()
 	}
 
 	if good := r.LastGood(); good != nil {
@@ -307,14 +307,14 @@ func (r *Release) NewRevision(version, signer string, work *Body, now time.Time)
 	}
 
 	for _, earlier := range r.Revisions[:min(len(r.Revisions), KeptRevisions)] {
-		if earlier.HasEnded() {
+		if earlier.IsFailedOrCancelled() {
 			v.Ended = append(v.Ended, earlier.Number)
 		}
 	}
 
 	if r.HasRings {
 		v.Rings = true
-		v.Previous = r.Head()
+		v.Previous = r.LastNumber()
 	}
 
 	v.MaxFailed = work.Pacing.MaxFailed

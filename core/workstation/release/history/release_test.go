@@ -20,11 +20,11 @@ func TestDepotCannotGoBackUnnoticed(t *testing.T) { // R53
 		"the plane":               {3, 3, 4, "the plane"},
 		"a number from next year": {2, 2, historytest.Now.AddDate(1, 0, 0).UnixMilli(), ""},
 	} {
-		r := historytest.Plain("v1 good", "v2 good")
+		r := historytest.NewRelease("v1 good", "v2 good")
 		historytest.AddMachine(r, "kiosk", 0).Report.HasReleases = []wire.MachineRelease{{ReleaseMark: mark(c.atMachine)}}
 		report := wire.ReleaseReport{Latest: []wire.ReleaseMark{mark(c.atPlane)}}
 		r.Gaps = r.FindGaps(history.VersionMentions(map[string]int64{"till": c.remembered, "site": 9}, r.Machines, report, historytest.Now), report)
-		if append(r.Gaps, history.Gap{})[0].KnownBy != c.want || (r.CheckComplete() == nil) != (c.want == "") {
+		if append(r.Gaps, history.Gap{})[0].MentionedBy != c.want || (r.CheckComplete() == nil) != (c.want == "") {
 			t.Errorf("%s: got %+v", name, r.Gaps)
 		}
 	}
@@ -42,7 +42,7 @@ func TestWhenReleaseExists(t *testing.T) { // R53
 
 func TestNarrowedKeyRemovesNoRelease(t *testing.T) { // R53
 	question := func(r *history.Release) []int64 {
-		r.DropFalseRemovals()
+		r.DropForgedRemovals()
 		return numbers(r.Revisions)
 	}
 	ask(t, "v1 good role=kiosk;v2 good role=kiosk", question, map[string]row{
@@ -80,11 +80,11 @@ func TestKindsOfRollback(t *testing.T) { // R53
 func TestPromotionNeedsItsVersion(t *testing.T) { // R53
 	question := func(r *history.Release) bool {
 		r.SetBody(r.Latest(), *r.Latest().Content)
-		return r.Latest().Unreadable == nil
+		return r.Latest().UnreadableErr == nil
 	}
 	ask(t, "v1 good ring=beta;v1 good role=kiosk promotion", question, map[string]row{
 		"it has it":           want("true"),
-		"it is lost":          want("false", edit(2, func(v *history.Revision) { v.Base = nil })),
+		"it is lost":          want("false", edit(2, func(v *history.Revision) { v.PromotedVersion = nil })),
 		"it is damaged":       want("false", damaged(1)),
 		"it has another name": want("false", edit(2, func(v *history.Revision) { v.Version = "v9" })),
 		"a bad selector":      want("false", edit(2, func(v *history.Revision) { v.Content.Machines.Selector = "((" })),
@@ -93,7 +93,7 @@ func TestPromotionNeedsItsVersion(t *testing.T) { // R53
 
 func TestMachinesThatLackVersion(t *testing.T) { // R53
 	question := func(r *history.Release) string {
-		return historytest.NamesOf(r.Lacking(r.Latest(), r.MachinesOf(history.Selection{Except: []string{"pilot", "office"}})))
+		return historytest.NamesOf(r.MachinesLacking(r.Latest(), r.MachinesOf(history.Selection{Except: []string{"pilot", "office"}})))
 	}
 	ask(t, "v1 good role=kiosk", question, map[string]row{
 		"a new one":       want("stable", reports(func(m *wire.ReleaseMachine) { m.Admission = new(wire.ReleaseAdmission) })),
@@ -120,10 +120,10 @@ func TestNamesOfObjects(t *testing.T) {
 }
 
 func TestWhichEntriesHaveMachine(t *testing.T) {
-	r := historytest.WithRings()
+	r := historytest.NewReleaseWithRings()
 	stable(r).Labels["spare"] = ""
 	for name, exists := range map[string]bool{"stable": true, "site=north": true, "spare=": true, "spare": false, "site=south": false, "rack=": false} {
-		if r.HasMachineFor(name) != exists {
+		if r.HasMachineForEntry(name) != exists {
 			t.Errorf("%s: want %v", name, exists)
 		}
 	}

@@ -18,21 +18,21 @@ import (
 // idsNamedBy maps each machine name in a selection to its ID, for Body.MachineIDs.
 func (r *Release) idsNamedBy(s Selection) map[string]string {
 	named := map[string]bool{}
-	for _, part := range s.Parts() {
+	for _, part := range s.Alternatives() {
 		for _, name := range slices.Concat(part.Names, part.Except) {
 			named[name] = true
 		}
 	}
 
 	ids := map[string]string{}
-	for id, name := range r.Absent {
+	for id, name := range r.SuccessorNameByID {
 		if named[name] {
 			ids[name] = max(ids[name], id) // any of the IDs will do, because they all translate to this name
 		}
 	}
 
 	for _, m := range r.Machines {
-		if named[m.Name] && !m.hasOwnName() {
+		if named[m.Name] && !m.hasSelfChosenName() {
 			ids[m.Name] = m.ID
 		}
 	}
@@ -49,17 +49,17 @@ func (r *Release) followRenames(s Selection, ids map[string]string) Selection {
 
 	current := map[string]string{}
 	for _, m := range r.Machines {
-		current[m.ID] = m.selectedAs()
+		current[m.ID] = m.selectionName()
 	}
 
 	follow := func(names []string) (followed []string) {
 		for _, name := range names {
-			followed = append(followed, cmp.Or(current[ids[name]], r.Absent[ids[name]], name))
+			followed = append(followed, cmp.Or(current[ids[name]], r.SuccessorNameByID[ids[name]], name))
 		}
 		return followed
 	}
 
-	parts := s.Parts()
+	parts := s.Alternatives()
 	for i := range parts {
 		parts[i].Names = follow(parts[i].Names)
 		parts[i].Except = follow(parts[i].Except)
@@ -69,13 +69,13 @@ func (r *Release) followRenames(s Selection, ids map[string]string) Selection {
 	return parts[0]
 }
 
-// selectedAs returns the name that a selection must contain to select this machine or, if it was replaced, its
+// selectionName returns the name that a selection must contain to select this machine or, if it was replaced, its
 // replacement. It returns the ID if the machine's name is unconfirmed.
-func (m *Machine) selectedAs() string {
+func (m *Machine) selectionName() string {
 	if successor, replaced := m.Labels[naming.ReplacedLabel]; replaced {
 		return successor
 	}
-	if m.hasOwnName() {
+	if m.hasSelfChosenName() {
 		return m.ID
 	}
 	return m.DisplayName()

@@ -50,7 +50,7 @@ func TestVersionFollowsRenamedMachines(t *testing.T) { // R53
 
 		if c.deleted {
 			r.Machines = r.Machines[1:]
-			r.Absent = map[string]string{first.ID: first.Name}
+			r.SuccessorNameByID = map[string]string{first.ID: first.Name}
 		}
 
 		if c.withoutIDs {

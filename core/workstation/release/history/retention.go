@@ -11,9 +11,9 @@ import (
 	"fleet.example/fleet/core/protocol/wire"
 )
 
-// IsCrowded reports whether space is too short to keep spare versions, either in the whole depot or in the quota of a
+// IsLowOnSpace reports whether space is too short to keep spare versions, either in the whole depot or in the quota of a
 // job that publishes this release.
-func (r *Release) IsCrowded(usage *depot.Usage) bool {
+func (r *Release) IsLowOnSpace(usage *depot.Usage) bool {
 	if usage == nil {
 		return false
 	}
@@ -22,27 +22,27 @@ func (r *Release) IsCrowded(usage *depot.Usage) bool {
 	})
 }
 
-// onMachines returns the revisions that machines have installed or are frozen at. For each hotfix among them, it adds
+// installedRevisions returns the revisions that machines have installed or are frozen at. For each hotfix among them, it adds
 // the revisions that the hotfix replaced.
-func (r *Release) onMachines() (list []*Revision) {
+func (r *Release) installedRevisions() (list []*Revision) {
 	marks := map[int64]bool{}
 	frozen := map[*Revision]bool{} // a frozen machine may belong to its version only by a promotion
 	for _, m := range r.Machines {
 		marks[r.VersionOn(m).Number] = true
-		frozen[r.FrozenAt(m)] = true
+		frozen[r.FrozenVersion(m)] = true
 	}
 
 	for _, v := range r.Revisions {
 		if marks[v.Number] || frozen[v] {
 			list = append(list, v)
-			list = append(list, r.replacedBy(v)...)
+			list = append(list, r.replacedByHotfix(v)...)
 		}
 	}
 
 	return list
 }
 
-// WithInstalled returns "needed" plus the revisions from onMachines. The depot must keep their files too: the next
+// WithInstalled returns "needed" plus the revisions from installedRevisions. The depot must keep their files too: the next
 // version's patch is made from the installed files, and rolling back a hotfix returns to the version that it replaced.
 // For a team that is not upgraded, or a removed release, it adds nothing.
 func (r *Release) WithInstalled(needed []*Revision) []*Revision {
@@ -50,35 +50,35 @@ func (r *Release) WithInstalled(needed []*Revision) []*Revision {
 		return needed
 	}
 	numbers := map[int64]bool{}
-	for _, v := range slices.Concat(needed, r.onMachines()) {
+	for _, v := range slices.Concat(needed, r.installedRevisions()) {
 		numbers[v.Number] = true
 	}
 	return slices.DeleteFunc(slices.Clone(r.Revisions), func(v *Revision) bool { return !numbers[v.Number] })
 }
 
 const (
-	// UnfinishedFor is how long uploaded files may stay in the depot without a version document. A publisher uploads
+	// UploadGracePeriod is how long uploaded files may stay in the depot without a version document. A publisher uploads
 	// the files first, so until then they may belong to a publication in progress.
-	UnfinishedFor = 24 * time.Hour
-	// MostGood is how many good versions keep their files while the depot has room. FewestGood applies when the depot
+	UploadGracePeriod = 24 * time.Hour
+	// MaxGoodKept is how many good versions keep their files while the depot has room. MinGoodKept applies when the depot
 	// is nearly full, and in a team that is not upgraded.
-	MostGood, FewestGood = 20, 2
+	MaxGoodKept, MinGoodKept = 20, 2
 	// In an upgraded team, pruning always keeps the documents of the latest KeptRevisions revisions. Removing older
 	// ones requires a member to sign an index, so pruning waits until it can remove RevisionsPerIndex of them at once.
 	KeptRevisions, RevisionsPerIndex = 40, 10
 )
 
-// Needed returns the revisions whose files and per-machine files must stay in the depot: the versions that machines
+// RevisionsNeedingFiles returns the revisions whose files and per-machine files must stay in the depot: the versions that machines
 // should have, are trying or may be downloading, and the rollback target of each ring and each machine. It also keeps
 // the latest good versions, up to the number in "good".
-func (r *Release) Needed(good int) []*Revision {
+func (r *Release) RevisionsNeedingFiles(good int) []*Revision {
 	versions, all := r.Versions(), r.Candidates()
 	kept := map[*Revision]bool{r.Latest(): true}
-	for _, v := range r.InForce() {
+	for _, v := range r.VersionsInForce() {
 		kept[v] = true
 		kept[Find(versions, func(earlier *Revision) bool {
 			sameRing := !earlier.Rings || bytes.Equal(earlier.Scope, v.Scope)
-			return v.canReturnTo(earlier) && sameRing
+			return v.canRollBackTo(earlier) && sameRing
 		})] = true
 	}
 
@@ -86,7 +86,7 @@ func (r *Release) Needed(good int) []*Revision {
 		a := all.Assign(m)
 		kept[a.Latest] = true
 		if r.HasRings && a.Target != nil { // the machine may have come from another ring
-			kept[Find(versions, func(earlier *Revision) bool { return a.Target.canReturnTo(earlier) && earlier.Selects(m) })] = true
+			kept[Find(versions, func(earlier *Revision) bool { return a.Target.canRollBackTo(earlier) && earlier.Selects(m) })] = true
 		}
 		for _, o := range slices.Concat(m.Report.Orders, m.Report.RepeatOrders) {
 			if o.Release != nil && o.Release.Name == r.Name && !wire.OrderEnded(o.State) {
@@ -98,7 +98,7 @@ func (r *Release) Needed(good int) []*Revision {
 	names, rings := map[string]bool{}, map[string]bool{}
 	for _, v := range versions {
 		// This workstation may lack the keys to verify the results. A colleague who has them may find the version good.
-		mayBeGood := v.State == Undecided || (v.State == Unproven && v.Batch != nil && v.Batch.Counts.Succeeded >= v.ProofsNeeded())
+		mayBeGood := v.State == Undecided || (v.State == Unproven && v.Batch != nil && v.Batch.Counts.Succeeded >= v.SuccessesNeeded())
 		mayBeTried := v.Content == nil && !rings[string(v.Scope)]
 		isNewGoodName := IsGood(v) && !names[v.Version]
 		fitsQuota := len(names) < good && (mayBeGood || isNewGoodName)
@@ -112,21 +112,21 @@ func (r *Release) Needed(good int) []*Revision {
 	}
 
 	for _, v := range r.Revisions {
-		kept[v.Base] = kept[v.Base] || kept[v]
+		kept[v.PromotedVersion] = kept[v.PromotedVersion] || kept[v]
 	}
 
 	return slices.DeleteFunc(slices.Clone(r.Revisions), func(v *Revision) bool { return !kept[v] })
 }
 
-func (v *Revision) canReturnTo(earlier *Revision) bool {
+func (v *Revision) canRollBackTo(earlier *Revision) bool {
 	return IsGood(earlier) && earlier.Mark().Number < v.Mark().Number && earlier.Version != v.Version
 }
 
 // NeededSets returns the numbers of the sets of per-machine files that pruning must keep. A machine that installs one
-// of the versions in "withFiles" may get its file from that version's own set, or from another one (see SetsFor).
+// of the versions in "withFiles" may get its file from that version's own set, or from another one (see EntrySetsFor).
 func (r *Release) NeededSets(withFiles []*Revision) map[int64]bool {
 	sets := map[int64]bool{}
-	oldest := r.Head() + 1
+	oldest := r.LastNumber() + 1
 	for _, v := range withFiles {
 		if v.Entries != 0 {
 			sets[v.Entries] = true
@@ -144,7 +144,7 @@ func (r *Release) NeededSets(withFiles []*Revision) map[int64]bool {
 		}
 	}
 
-	for _, v := range r.onMachines() {
+	for _, v := range r.installedRevisions() {
 		if v.Entries != 0 { // leave "oldest" alone, or one dead machine would keep every later set in the depot
 			sets[v.Entries] = true
 		}
@@ -170,12 +170,12 @@ func (r *Release) NeededSets(withFiles []*Revision) map[int64]bool {
 	return sets
 }
 
-// NeededRevisions returns the revisions whose documents pruning must keep in an upgraded team, given those that keep
+// RevisionsNeedingDocuments returns the revisions whose documents pruning must keep in an upgraded team, given those that keep
 // their files.
-func (r *Release) NeededRevisions(withFiles []*Revision) (revisions []*Revision) {
+func (r *Release) RevisionsNeedingDocuments(withFiles []*Revision) (revisions []*Revision) {
 	sets := r.NeededSets(withFiles)
 	withFiles = r.WithInstalled(withFiles)
-	numbers := map[int64]bool{r.Floor(): true}
+	numbers := map[int64]bool{r.FloorNumber(): true}
 	for i, v := range r.Revisions {
 		takesBack := slices.Contains(withFiles, r.Revision(v.TakesBack))
 		namesSet := sets[v.Number] || (!v.Rings && sets[v.Entries])
@@ -190,10 +190,10 @@ func (r *Release) NeededRevisions(withFiles []*Revision) (revisions []*Revision)
 	return revisions
 }
 
-// Unneeded returns the objects that pruning can delete. Version documents come first, so that an interruption never
+// PrunableObjects returns the objects that pruning can delete. Version documents come first, so that an interruption never
 // leaves a version without its files. The versions in "withFiles" keep their files and per-machine files, and those in
 // "revisions" keep their documents. A version that a machine has installed also keeps its files.
-func (r *Release) Unneeded(withFiles, revisions []*Revision) []Object {
+func (r *Release) PrunableObjects(withFiles, revisions []*Revision) []Object {
 	sets := r.NeededSets(withFiles)
 	keepsDocument := usedBy(revisions)
 	keepsFiles := usedBy(r.WithInstalled(withFiles))
@@ -210,10 +210,10 @@ func (r *Release) Unneeded(withFiles, revisions []*Revision) []Object {
 		case KindEntries, KindCopies:
 			stays = sets[o.Number]
 		case KindIndex:
-			stays = r.Latest() == nil || r.Exists() || o.Number > r.Head()
+			stays = r.Latest() == nil || r.Exists() || o.Number > r.LastNumber()
 		}
 
-		abandoned := o.Kind != KindVersion && r.Rights.Now.Sub(time.UnixMilli(o.Number)) > UnfinishedFor && !r.hasUnknownKey(o.Number)
+		abandoned := o.Kind != KindVersion && r.Rights.Now.Sub(time.UnixMilli(o.Number)) > UploadGracePeriod && !r.hasUnknownSigner(o.Number)
 		switch {
 		case stays, !hasRevision(o) && !abandoned:
 		case o.Kind == KindVersion:
@@ -239,9 +239,9 @@ func usedBy(versions []*Revision) func(Object) bool {
 	}
 }
 
-// CheckFiles returns an error unless the depot still has a version's files and per-machine files. v.Content must not be
+// CheckFilesStored returns an error unless the depot still has a version's files and per-machine files. v.Content must not be
 // nil.
-func (r *Release) CheckFiles(v *Revision) error {
+func (r *Release) CheckFilesStored(v *Revision) error {
 	lacksFiles := v.Files != 0 && len(slices.DeleteFunc(r.ObjectsOf(KindFiles, v.Files), Object.isPatch)) < len(v.Content.Files.MACs)
 	begun := r.Revision(v.Entries)
 	if lacksFiles || (begun != nil && len(r.ObjectsOf(KindEntries, v.Entries)) < begun.EntryParts) {
@@ -265,49 +265,49 @@ func (v *Revision) Uses(o Object) bool {
 // IsWrittenBy reports whether a key has stored an object.
 func (r *Release) IsWrittenBy(o Object, fingerprint string) bool {
 	if o.Kind != KindFiles {
-		return o.Signer == SignerTag(fingerprint)
+		return o.SignerTag == SignerTag(fingerprint)
 	}
 	uploader := r.Revision(o.Number)
 	return uploader != nil && uploader.Signer == fingerprint
 }
 
-// Pruning says which revisions stay in the depot.
-type Pruning struct {
-	WithFiles, Documents []*Revision
-	NeedsIndex           bool // documents will be removed, so an index must record that first
+// PrunePlan says which revisions stay in the depot.
+type PrunePlan struct {
+	KeepFiles, KeepDocuments []*Revision
+	NeedsIndex               bool // documents will be removed, so an index must record that first
 }
 
 // PlanPruning decides what stays in the depot, keeping the files of up to "good" good versions. In an upgraded team,
 // only a member removes documents, because that requires an index, which a job cannot sign.
 //
 // "allowed" is false if nothing may be pruned, because the earlier versions may be needed again. That is so if the
-// release has a gap, or if the revision that retired them (see Floor) is not certain to be valid.
-func (r *Release) PlanPruning(good int, byMember bool) (p Pruning, allowed bool) {
-	floor := r.Revision(r.Floor())
-	isDoubtful := floor != nil && (!IsGood(floor) || (floor.Only && r.Rights.WasNarrowed(floor.Signer)))
+// release has a gap, or if the revision that retired them (see FloorNumber) is not certain to be valid.
+func (r *Release) PlanPruning(good int, byMember bool) (p PrunePlan, allowed bool) {
+	floor := r.Revision(r.FloorNumber())
+	isDoubtful := floor != nil && (!IsGood(floor) || (floor.Only && r.Rights.WasDemoted(floor.Signer)))
 	if isDoubtful || !r.IsComplete() {
 		return p, false
 	}
 
-	p.WithFiles = r.Needed(good)
-	p.Documents = p.WithFiles
+	p.KeepFiles = r.RevisionsNeedingFiles(good)
+	p.KeepDocuments = p.KeepFiles
 	if r.HasRings && r.Exists() {
-		p.Documents = r.NeededRevisions(p.WithFiles)
-		p.NeedsIndex = byMember && len(r.Revisions)-len(p.Documents) >= RevisionsPerIndex
+		p.KeepDocuments = r.RevisionsNeedingDocuments(p.KeepFiles)
+		p.NeedsIndex = byMember && len(r.Revisions)-len(p.KeepDocuments) >= RevisionsPerIndex
 		if !p.NeedsIndex {
-			p.Documents = r.Revisions
+			p.KeepDocuments = r.Revisions
 		}
 	}
 
 	return p, true
 }
 
-// GoodToKeep returns how many good versions keep their files. The depot's usage can be nil.
-func (r *Release) GoodToKeep(usage *depot.Usage) int {
-	if r.HasRings && !r.IsCrowded(usage) {
-		return MostGood
+// GoodVersionsToKeep returns how many good versions keep their files. The depot's usage can be nil.
+func (r *Release) GoodVersionsToKeep(usage *depot.Usage) int {
+	if r.HasRings && !r.IsLowOnSpace(usage) {
+		return MaxGoodKept
 	}
-	return FewestGood
+	return MinGoodKept
 }
 
 // HasOldDocuments reports whether the release has so many revisions that it may be worth signing an index to prune

@@ -17,10 +17,10 @@ import (
 
 func TestFirstUploadThatWasCutOffGoesAfterADay(t *testing.T) {
 	now := time.Now()
-	old := history.Object{Name: "old", Kind: history.KindFiles, Number: now.Add(-history.UnfinishedFor - time.Minute).UnixMilli()}
+	old := history.Object{Name: "old", Kind: history.KindFiles, Number: now.Add(-history.UploadGracePeriod - time.Minute).UnixMilli()}
 	running := history.Object{Name: "running", Kind: history.KindFiles, Number: now.Add(-time.Hour).UnixMilli()}
 	r := &history.Release{Name: "till", Objects: []history.Object{old, running}, Rights: history.Rights{Now: now}}
-	if got := r.Unneeded(nil, nil); !slices.Equal(got, []history.Object{old}) {
+	if got := r.PrunableObjects(nil, nil); !slices.Equal(got, []history.Object{old}) {
 		t.Errorf("these objects go: %v", got)
 	}
 }
@@ -35,14 +35,14 @@ func TestTidyingKeepsWhatMachinesMayNeed(t *testing.T) { // R53
 		{"v1 good,v2 good,v2 good", "3 waiting", []int64{2}},
 		{"v1 good,v2 good stranger,v3 good", "3 waiting", nil},
 	} {
-		r := historytest.Plain(strings.Split(c.versions, ",")...)
+		r := historytest.NewRelease(strings.Split(c.versions, ",")...)
 		historytest.AddMachine(r, "kiosk", 0, c.order)
 		for _, v := range slices.Backward(r.Revisions) {
 			r.Objects = append(r.Objects, history.Object{Kind: history.KindVersion, Number: v.Number})
 		}
 
 		var goes []int64
-		for _, o := range r.Unneeded(r.Needed(history.FewestGood), r.Needed(history.FewestGood)) {
+		for _, o := range r.PrunableObjects(r.RevisionsNeedingFiles(history.MinGoodKept), r.RevisionsNeedingFiles(history.MinGoodKept)) {
 			goes = append(goes, o.Number)
 		}
 
@@ -59,29 +59,29 @@ func TestDepotKeepsStableVersionBehindManyPilots(t *testing.T) { // R53
 	}
 
 	for _, asJob := range []bool{false, true} {
-		r := historytest.WithRings(revisions...)
+		r := historytest.NewReleaseWithRings(revisions...)
 		for _, v := range r.Revisions {
 			if asJob {
 				v.Content, v.Selects = nil, func(*history.Machine) bool { return true }
 			}
 		}
 
-		for _, good := range []int{history.MostGood, history.FewestGood} {
-			if withFiles := r.Needed(good); len(withFiles) != good+1 || withFiles[good].Version != "stable" {
+		for _, good := range []int{history.MaxGoodKept, history.MinGoodKept} {
+			if withFiles := r.RevisionsNeedingFiles(good); len(withFiles) != good+1 || withFiles[good].Version != "stable" {
 				t.Errorf("as a job: %v: %d versions keep their files, and not %d and the stable one", asJob, len(withFiles), good)
 			}
 		}
 
-		if kept := r.NeededRevisions(r.Needed(history.MostGood)); len(kept) != history.KeptRevisions+1 {
+		if kept := r.RevisionsNeedingDocuments(r.RevisionsNeedingFiles(history.MaxGoodKept)); len(kept) != history.KeptRevisions+1 {
 			t.Errorf("%d documents stay", len(kept))
 		}
 	}
 }
 
 func TestVersionThatMachineHasKeepsItsFiles(t *testing.T) { // R53
-	r := historytest.WithRings("v1 good role=kiosk", "v2 good role=kiosk", "v3 good role=kiosk", "v4 good role=kiosk")
+	r := historytest.NewReleaseWithRings("v1 good role=kiosk", "v2 good role=kiosk", "v3 good role=kiosk", "v4 good role=kiosk")
 	historytest.AddMachine(r, "asleep", 1, "4 waiting")
-	if kept := r.WithInstalled(r.Needed(history.FewestGood)); len(kept) != 3 || kept[2].Version != "v1" {
+	if kept := r.WithInstalled(r.RevisionsNeedingFiles(history.MinGoodKept)); len(kept) != 3 || kept[2].Version != "v1" {
 		t.Errorf("%d versions keep their files, want v4, v3 and v1", len(kept))
 	}
 }
@@ -89,32 +89,32 @@ func TestVersionThatMachineHasKeepsItsFiles(t *testing.T) { // R53
 // keptVersions returns the names of the versions that keep their files in a crowded depot.
 func keptVersions(r *history.Release) string {
 	var names []string
-	for _, v := range r.WithInstalled(r.Needed(history.FewestGood)) {
+	for _, v := range r.WithInstalled(r.RevisionsNeedingFiles(history.MinGoodKept)) {
 		names = append(names, v.Version)
 	}
 	return strings.Join(names, " ")
 }
 
 func TestRollbackTargetInAnotherRingKeepsItsFiles(t *testing.T) { // R53
-	r := historytest.WithRings("v1 good role=kiosk,ring=beta", "v2 good role=kiosk,ring=beta", "v3 good role=kiosk", "v4 good site=north")
+	r := historytest.NewReleaseWithRings("v1 good role=kiosk,ring=beta", "v2 good role=kiosk,ring=beta", "v3 good role=kiosk", "v4 good site=north")
 	if kept := keptVersions(r); kept != "v4 v3 v2" {
 		t.Errorf("%s keep their files, and the pilot returns to v2", kept)
 	}
 }
 
 func TestHotfixKeepsVersionOfFrozenMachine(t *testing.T) { // R53
-	r := historytest.WithRings("v1 good role=kiosk each", "v2 good role=kiosk each", "v3 good role=kiosk", "v4 good role=kiosk",
+	r := historytest.NewReleaseWithRings("v1 good role=kiosk each", "v2 good role=kiosk each", "v3 good role=kiosk", "v4 good role=kiosk",
 		"fix1 good ring=beta", "fix2 good ring=beta", "fix3 good ring=beta")
 	m := r.MachineNamed("pilot")
 	m.Labels[releasestate.FreezeLabel] = r.Name
 	install := func(v *history.Revision) { m.Report.HasReleases = []wire.MachineRelease{{ReleaseMark: v.Mark()}} }
 	install(r.Revision(1))
 	for _, name := range []string{"fix1", "fix2", "fix3"} {
-		r.LastNamed(name).Replaces = r.ReplacedOn(r.Machines)
-		install(r.LastNamed(name))
+		r.LatestVersionNamed(name).Replaces = r.FrozenVersionNumbers(r.Machines)
+		install(r.LatestVersionNamed(name))
 	}
 
-	if kept := keptVersions(r); kept != "fix3 fix2 v4 v3 v1" || !r.NeededSets(r.Needed(history.FewestGood))[1] {
+	if kept := keptVersions(r); kept != "fix3 fix2 v4 v3 v1" || !r.NeededSets(r.RevisionsNeedingFiles(history.MinGoodKept))[1] {
 		t.Errorf("%s keep their files, and the pilot needs v1 with its entries", kept)
 	}
 
@@ -125,20 +125,20 @@ func TestHotfixKeepsVersionOfFrozenMachine(t *testing.T) { // R53
 }
 
 func TestDeadMachineKeepsOnlyItsOwnEntries(t *testing.T) { // R53
-	r := historytest.WithRings("v1 good role=kiosk each", "v2 good role=kiosk each", "v3 good role=kiosk each", "v4 good role=kiosk each")
+	r := historytest.NewReleaseWithRings("v1 good role=kiosk each", "v2 good role=kiosk each", "v3 good role=kiosk each", "v4 good role=kiosk each")
 	historytest.AddMachine(r, "dead", 1)
 	for _, v := range r.Revisions {
 		v.Files = v.Number
 		r.Objects = append(r.Objects, history.Object{Kind: history.KindEntries, Number: v.Number}, history.Object{Kind: history.KindFiles, Number: v.Number})
 	}
 	want := []history.Object{{Kind: history.KindEntries, Number: 2}, {Kind: history.KindFiles, Number: 2}}
-	if got := r.Unneeded(r.Needed(history.FewestGood), r.Revisions); !slices.Equal(got, want) {
+	if got := r.PrunableObjects(r.RevisionsNeedingFiles(history.MinGoodKept), r.Revisions); !slices.Equal(got, want) {
 		t.Errorf("these objects go: %v", got)
 	}
 }
 
 func TestWhichVersionsKeepFiles(t *testing.T) { // R53
-	question := func(r *history.Release) []int64 { return numbers(r.Needed(0)) }
+	question := func(r *history.Release) []int64 { return numbers(r.RevisionsNeedingFiles(0)) }
 	ask(t, "v1 good role=kiosk;v2 good role=kiosk,ring=beta;v3 good role=kiosk;v4 good role=kiosk", question, map[string]row{
 		"the last two":                    want("[4 3]"),
 		"a failure is no rollback target": want("[4 2 1]", state(3, history.Failed)),
@@ -148,12 +148,12 @@ func TestWhichVersionsKeepFiles(t *testing.T) { // R53
 		"an open order":                   want("[4 3 1]", ordered(1)),
 		"other orders":                    want("[4 3]", ordered(1, expired), ordered(1, ofNoRelease), ordered(1, ofOtherRelease)),
 		"an unreadable ring":              want("[4 3 2]", damaged(2)),
-		"a promoted version":              want("[4 3 1]", func(r *history.Release) { r.Revision(4).Base = r.Revision(1) }),
+		"a promoted version":              want("[4 3 1]", func(r *history.Release) { r.Revision(4).PromotedVersion = r.Revision(1) }),
 	})
 }
 
 func TestVersionThatMayBeGoodKeepsFiles(t *testing.T) { // R53
-	question := func(r *history.Release) []int64 { return numbers(r.Needed(2)) }
+	question := func(r *history.Release) []int64 { return numbers(r.RevisionsNeedingFiles(2)) }
 	ask(t, "v1 unproven role=kiosk;v2 good role=kiosk", question, map[string]row{
 		"no success":            want("[2]"),
 		"no batch":              want("[2]", forgotten(1)),
@@ -179,7 +179,7 @@ func TestWhenDocumentsGo(t *testing.T) { // R53
 	question := func(r *history.Release) string {
 		p, allowed := r.PlanPruning(2, true)
 		byJob, _ := r.PlanPruning(2, false)
-		return fmt.Sprint(allowed, len(p.Documents), len(byJob.Documents), r.HasOldDocuments())
+		return fmt.Sprint(allowed, len(p.KeepDocuments), len(byJob.KeepDocuments), r.HasOldDocuments())
 	}
 
 	ask(t, "v1 good role=kiosk;v2 good role=kiosk"+strings.Repeat(";v3 good role=kiosk;v4 good role=kiosk", 25), question, map[string]row{
@@ -197,7 +197,7 @@ func TestWhenDocumentsGo(t *testing.T) { // R53
 		"a gap":                                want("false 0 0 false", gap(99)),
 		"a narrowed key has ended the rings":   want("false 0 0 true", edit(2, func(v *history.Revision) { v.Only = true }), signedBy(2, "demoted")),
 		"an undecided version has": want("false 0 0 true",
-			edit(2, func(v *history.Revision) { v.Only, v.Proved = true, true }), state(2, history.Undecided)),
+			edit(2, func(v *history.Revision) { v.Only, v.CanariesSucceeded = true, true }), state(2, history.Undecided)),
 	})
 }
 
@@ -209,7 +209,7 @@ func TestVersionNeedsAllItsFiles(t *testing.T) { // R53
 	})
 
 	onePart := edit(1, func(v *history.Revision) { v.Entries, v.EntryParts = 1, 1 })
-	question := func(r *history.Release) string { return historytest.CodeOf(r.CheckFiles(r.Latest())) }
+	question := func(r *history.Release) string { return historytest.CodeOf(r.CheckFilesStored(r.Latest())) }
 	ask(t, "v1 good role=kiosk", question, map[string]row{
 		"it has none":           want(""),
 		"its piece is there":    want("", onePiece, stores(history.KindFiles, 1, "")),
@@ -221,12 +221,14 @@ func TestVersionNeedsAllItsFiles(t *testing.T) { // R53
 
 func TestWhichObjectsJobRemoves(t *testing.T) { // R53
 	ignores := func(kind string, number int64) change {
-		return func(r *history.Release) { r.Ignored = append(r.Ignored, history.Object{Kind: kind, Number: number}) }
+		return func(r *history.Release) {
+			r.IgnoredObjects = append(r.IgnoredObjects, history.Object{Kind: kind, Number: number})
+		}
 	}
 
 	question := func(r *history.Release) []bool {
 		var own []bool
-		for _, o := range r.Unneeded(r.Revisions[:1], r.Revisions) {
+		for _, o := range r.PrunableObjects(r.Revisions[:1], r.Revisions) {
 			own = append(own, r.IsWrittenBy(o, "job"))
 		}
 		return own

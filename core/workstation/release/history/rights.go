@@ -14,18 +14,18 @@ import (
 type Trust int
 
 const (
-	Former  Trust = iota // it was removed, has expired, or may not publish this release
-	Limited              // it may publish the release within its limits
-	Full
+	TrustFormer  Trust = iota // it was removed, has expired, or may not publish this release
+	TrustLimited              // it may publish the release within its limits
+	TrustFull
 )
 
 // Rights records what each of the team's keys may do now, and what it was allowed to do in the past.
 type Rights struct {
-	Keys   []teamlist.Key // the present keys
-	former []teamlist.FormerKey
-	past   map[string][]wire.Signer // by fingerprint, all rights that a key has had in any list
-	byTag  map[string]string        // the fingerprints in past, by SignerTag
-	Now    time.Time
+	Keys             []teamlist.Key // the present keys
+	formerKeys       []teamlist.FormerKey
+	pastRightsByKey  map[string][]wire.Signer // by fingerprint, all rights that a key has had in any list
+	fingerprintByTag map[string]string        // the fingerprints in past, by SignerTag
+	Now              time.Time
 }
 
 // NewRights returns the rights at the time "now". "keys" are the current keys, "removed" are those of former members,
@@ -34,18 +34,18 @@ func NewRights(keys []teamlist.Key, removed []teamlist.FormerKey, listed []teaml
 	t := Rights{keys, removed, map[string][]wire.Signer{}, map[string]string{}, now}
 	byPerson := map[string][]wire.Signer{}
 	for _, key := range slices.Concat(keys, listed) {
-		t.past[key.Fingerprint] = append(t.past[key.Fingerprint], key.Signer)
+		t.pastRightsByKey[key.Fingerprint] = append(t.pastRightsByKey[key.Fingerprint], key.Signer)
 		byPerson[key.Comment] = append(byPerson[key.Comment], key.Signer)
 	}
 
 	for _, key := range removed {
-		if t.past[key.Fingerprint] == nil { // a key that its owner added is in no list, and had the owner's rights
-			t.past[key.Fingerprint] = byPerson[key.Name]
+		if t.pastRightsByKey[key.Fingerprint] == nil { // a key that its owner added is in no list, and had the owner's rights
+			t.pastRightsByKey[key.Fingerprint] = byPerson[key.Name]
 		}
 	}
 
-	for fingerprint := range t.past {
-		t.byTag[SignerTag(fingerprint)] = fingerprint
+	for fingerprint := range t.pastRightsByKey {
+		t.fingerprintByTag[SignerTag(fingerprint)] = fingerprint
 	}
 
 	return t
@@ -67,9 +67,9 @@ func ListedKeys(accepted *teamlist.InForce) []teamlist.Key {
 	return all.Keys()
 }
 
-// admits reports whether a key has ever had the right to write this kind of document. fleet ignores all other documents.
-func (t Rights) admits(fingerprint, release, kind string) bool {
-	return slices.ContainsFunc(t.past[fingerprint], func(key wire.Signer) bool { return mayWrite(key, release, kind) })
+// couldEverWrite reports whether a key has ever had the right to write this kind of document. fleet ignores all other documents.
+func (t Rights) couldEverWrite(fingerprint, release, kind string) bool {
+	return slices.ContainsFunc(t.pastRightsByKey[fingerprint], func(key wire.Signer) bool { return mayWrite(key, release, kind) })
 }
 
 // mayWrite reports whether a key with these limits may write this kind of document.
@@ -81,39 +81,39 @@ func mayWrite(key wire.Signer, release, kind string) bool {
 		mayBringFiles := !key.HasAllowlist() || key.Limits.AllowFiles
 		return key.MayPublish(release) && mayBringFiles
 	}
-	return IsFull(key) // an index can hide the loss of versions, so only a full member may write one
+	return HasFullAccess(key) // an index can hide the loss of versions, so only a full member may write one
 }
 
-// IsFull reports whether a key has no limits.
-func IsFull(key wire.Signer) bool { return key.Kind() == wire.SignerFull }
+// HasFullAccess reports whether a key has no limits.
+func HasFullAccess(key wire.Signer) bool { return key.Kind() == wire.SignerFull }
 
 // RequireFull returns an error unless a key has all rights. "what" names the command or flag that needs them.
 func RequireFull(key teamlist.Key, what string) error {
-	if IsFull(key.Signer) {
+	if HasFullAccess(key.Signer) {
 		return nil
 	}
 	return fault.New(fault.Refused, wire.CodeForbidden, "%s requires a key with full access, but the key of %s is limited", what, key.Comment)
 }
 
-// WasFull reports whether a key belongs, or once belonged, to a full member.
-func (t Rights) WasFull(fingerprint string) bool {
-	return slices.ContainsFunc(t.past[fingerprint], IsFull)
+// HadFullAccess reports whether a key belongs, or once belonged, to a full member.
+func (t Rights) HadFullAccess(fingerprint string) bool {
+	return slices.ContainsFunc(t.pastRightsByKey[fingerprint], HasFullAccess)
 }
 
-// WasNarrowed reports whether a key has been both full and limited, and is not full now. Its documents cannot be
+// WasDemoted reports whether a key has been both full and limited, and is not full now. Its documents cannot be
 // trusted as a member's: a limited key can still write to the depot, and could backdate a document to when it was full.
-func (t Rights) WasNarrowed(fingerprint string) bool {
-	if key, listed := teamlist.FindKey(t.Keys, fingerprint); listed && IsFull(key.Signer) {
+func (t Rights) WasDemoted(fingerprint string) bool {
+	if key, listed := teamlist.FindKey(t.Keys, fingerprint); listed && HasFullAccess(key.Signer) {
 		return false
 	}
-	wasLimited := slices.ContainsFunc(t.past[fingerprint], func(key wire.Signer) bool { return !IsFull(key) })
-	return wasLimited && t.WasFull(fingerprint)
+	wasLimited := slices.ContainsFunc(t.pastRightsByKey[fingerprint], func(key wire.Signer) bool { return !HasFullAccess(key) })
+	return wasLimited && t.HadFullAccess(fingerprint)
 }
 
-// Reaches reports whether a key is, or ever was, allowed on the machine whose Machine.AudienceKey is "address". If
+// HadAccessTo reports whether a key is, or ever was, allowed on the machine whose Machine.AudienceKey is "address". If
 // "address" is empty, it reports whether the key was allowed on all machines.
-func (t Rights) Reaches(fingerprint, address string) bool {
-	return slices.ContainsFunc(t.past[fingerprint], func(key wire.Signer) bool { return key.IsValidOn(address) })
+func (t Rights) HadAccessTo(fingerprint, address string) bool {
+	return slices.ContainsFunc(t.pastRightsByKey[fingerprint], func(key wire.Signer) bool { return key.IsValidOn(address) })
 }
 
 // withEarlierScripts returns the key with permission to also run the earlier contents of its allowed scripts.
@@ -130,7 +130,7 @@ func (t Rights) withEarlierScripts(key wire.Signer) wire.Signer {
 
 	limits := *key.Limits
 	limits.Scripts = slices.Clone(limits.Scripts)
-	for _, earlier := range t.past[key.Fingerprint] {
+	for _, earlier := range t.pastRightsByKey[key.Fingerprint] {
 		if earlier.Limits == nil {
 			continue
 		}
@@ -150,29 +150,29 @@ func (t Rights) trustOf(fingerprint, release string) Trust {
 	key, counts := teamlist.FindKey(t.Keys, fingerprint)
 	switch {
 	case !counts, key.Expired(t.Now), !key.MayPublish(release):
-		return Former
+		return TrustFormer
 	case key.Kind() != wire.SignerFull:
-		return Limited
+		return TrustLimited
 	}
-	return Full
+	return TrustFull
 }
 
 // MayAddEntries reports whether a key may currently store per-machine files, or copies of them, for a release.
 func (t Rights) MayAddEntries(fingerprint, release string) bool {
 	key, _ := teamlist.FindKey(t.Keys, fingerprint)
-	return t.trustOf(fingerprint, release) != Former && mayWrite(key.Signer, release, KindEntries)
+	return t.trustOf(fingerprint, release) != TrustFormer && mayWrite(key.Signer, release, KindEntries)
 }
 
 // SignerOf returns the fingerprint of the key that an object's name claims as its signer, or "" if the team never had
 // that key.
-func (t Rights) SignerOf(o Object) string { return t.byTag[o.Signer] }
+func (t Rights) SignerOf(o Object) string { return t.fingerprintByTag[o.SignerTag] }
 
 // PersonOf returns the name of a key's holder.
 func (t Rights) PersonOf(fingerprint string) string {
 	if key, counts := teamlist.FindKey(t.Keys, fingerprint); counts {
 		return key.Comment
 	}
-	for _, key := range t.former {
+	for _, key := range t.formerKeys {
 		if key.Fingerprint == fingerprint {
 			return key.Name
 		}

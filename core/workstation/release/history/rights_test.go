@@ -17,15 +17,15 @@ func TestMemberSignsOnlyWhatPublisherCouldSignToday(t *testing.T) { // R53
 		trust             history.Trust
 		held, addsEntries bool
 	}{
-		"member":   {history.Full, false, true},
-		"job":      {history.Limited, false, false},
-		"uploader": {history.Limited, false, true},
-		"narrowed": {history.Limited, true, false},
-		"moved":    {history.Former, true, false},
-		"expired":  {history.Former, true, false},
-		"gone":     {history.Former, true, false},
+		"member":   {history.TrustFull, false, true},
+		"job":      {history.TrustLimited, false, false},
+		"uploader": {history.TrustLimited, false, true},
+		"narrowed": {history.TrustLimited, true, false},
+		"moved":    {history.TrustFormer, true, false},
+		"expired":  {history.TrustFormer, true, false},
+		"gone":     {history.TrustFormer, true, false},
 	} {
-		r := historytest.Plain("v1 good " + signer)
+		r := historytest.NewRelease("v1 good " + signer)
 		err := r.CheckNotHeld(r.Latest())
 		if r.TrustOf(signer) != want.trust || (historytest.CodeOf(err) == history.CodeHeld) != want.held ||
 			r.Rights.MayAddEntries(signer, r.Name) != want.addsEntries {
@@ -36,12 +36,12 @@ func TestMemberSignsOnlyWhatPublisherCouldSignToday(t *testing.T) { // R53
 
 func TestVerdictOrEntriesOfFormerKeyHoldVersion(t *testing.T) { // R53
 	for by, want := range map[string]string{"member": "", "uploader": "", "gone": history.CodeHeld} {
-		r := historytest.Plain("v1 good", "v2 good")
-		if r.Rights.WasFull(by) {
+		r := historytest.NewRelease("v1 good", "v2 good")
+		if r.Rights.HadFullAccess(by) {
 			r.Revision(1).VouchedBy = by
 		}
 		r.Revision(2).Entries = 2
-		r.Objects = []history.Object{{Kind: history.KindEntries, Number: 2, Signer: history.SignerTag(by)}}
+		r.Objects = []history.Object{{Kind: history.KindEntries, Number: 2, SignerTag: history.SignerTag(by)}}
 		for _, v := range r.Revisions {
 			if got := historytest.CodeOf(r.CheckNotHeld(v)); got != want {
 				t.Errorf("%s, with a document of %s: got %q", v.Version, by, got)
@@ -55,9 +55,9 @@ func TestDocumentOfKeyThatNeverHadTheRightIsNotRead(t *testing.T) { // R53
 		"gone": "version verdict entries copies index", "uploader": "version verdict entries copies", "job": "version verdict", "moved": "version verdict",
 		"other": "", "other-uploader": "", "stranger": "",
 	} {
-		r := historytest.Plain()
+		r := historytest.NewRelease()
 		for _, kind := range []string{history.KindVersion, history.KindVerdict, history.KindEntries, history.KindCopies, history.KindIndex} {
-			r.AddObjects([]history.Object{{Release: r.Name, Kind: kind, Signer: history.SignerTag(signer)}})
+			r.AddObjects([]history.Object{{Release: r.Name, Kind: kind, SignerTag: history.SignerTag(signer)}})
 		}
 		var read []string
 		for _, o := range r.Objects {
@@ -72,17 +72,17 @@ func TestDocumentOfKeyThatNeverHadTheRightIsNotRead(t *testing.T) { // R53
 func TestJobWritesNothingThatNeedsMember(t *testing.T) { // R53
 	for name, doc := range map[string]history.VersionDoc{
 		"removal":     {},
-		"promotion":   {Version: "v1", MemberFields: history.MemberFields{Promotes: 1}},
-		"new entries": {Version: "v1", MemberFields: history.MemberFields{NewEntries: true}},
-		"options":     {Version: "v2", Rings: true, MemberFields: history.MemberFields{Only: true, TakesBack: 1, Author: "member", Lost: []int64{1}}},
+		"promotion":   {Version: "v1", FullMemberFields: history.FullMemberFields{Promotes: 1}},
+		"new entries": {Version: "v1", FullMemberFields: history.FullMemberFields{NewEntries: true}},
+		"options":     {Version: "v2", Rings: true, FullMemberFields: history.FullMemberFields{Only: true, TakesBack: 1, Author: "member", Lost: []int64{1}}},
 		"no rings":    {Version: "v2"},
 	} {
-		r := historytest.WithRings("v1 good role=kiosk")
+		r := historytest.NewReleaseWithRings("v1 good role=kiosk")
 		doc.Header = history.Header{Release: r.Name, Number: 2}
 		r.AddRevision(history.SignedDoc[history.VersionDoc]{Doc: doc, Signer: "job"})
 		v := r.Revisions[0]
 		v.State = history.Good
-		if r.Floor() != 0 || (v.Number == 2) != (doc.Version == "v2") || v.TakesBack != 0 || v.Author != "" || v.Lost != nil {
+		if r.FloorNumber() != 0 || (v.Number == 2) != (doc.Version == "v2") || v.TakesBack != 0 || v.Author != "" || v.Lost != nil {
 			t.Errorf("%s: the release ends with %+v", name, v.VersionDoc)
 		}
 	}
@@ -101,7 +101,7 @@ func TestNewTextOfScriptHoldsNoVersion(t *testing.T) { // R53
 		{"deploy.sh", "never allowed", history.CodeHeld},
 		{"other.sh", "old", history.CodeHeld},
 	} {
-		r := historytest.Plain("v1 good job")
+		r := historytest.NewRelease("v1 good job")
 		r.Rights = history.NewRights(allowing(c.allowedNow, "new"), nil, allowing("deploy.sh", "old"), historytest.Now)
 		r.SetBody(r.Latest(), history.Body{Work: orderspec.Work{Argv: []wire.Exact{"deploy.sh"}, Script: []byte(c.published)}})
 		if err := r.CheckNotHeld(r.Latest()); historytest.CodeOf(err) != c.code {
@@ -112,14 +112,14 @@ func TestNewTextOfScriptHoldsNoVersion(t *testing.T) { // R53
 
 func TestNarrowedKeyWasBothFullAndLimited(t *testing.T) { // R53
 	for key, want := range map[string]bool{"demoted": true, "demoted-and-gone": true, "member": false, "gone": false, "job": false, "promoted": false} {
-		if got := historytest.Rights.WasNarrowed(key); got != want {
+		if got := historytest.Rights.WasDemoted(key); got != want {
 			t.Errorf("%s: got %v", key, got)
 		}
 	}
 }
 
 func TestChangeThatNeedsMemberIsHeldAfterDemotion(t *testing.T) { // R53
-	for name, fields := range map[string]history.MemberFields{
+	for name, fields := range map[string]history.FullMemberFields{
 		"another author": {Author: "job"},
 		"a kept version": {Reach: "job"},
 		"--only":         {Only: true},
@@ -127,9 +127,9 @@ func TestChangeThatNeedsMemberIsHeldAfterDemotion(t *testing.T) { // R53
 		"new entries":    {NewEntries: true},
 	} {
 		for signer, want := range map[string]string{"member": "", "demoted": history.CodeHeld} {
-			r := historytest.Plain("v1 good " + signer)
-			r.Latest().MemberFields = fields
-			if got := historytest.CodeOf(r.CheckStillFull(r.Revision(1))); got != want {
+			r := historytest.NewRelease("v1 good " + signer)
+			r.Latest().FullMemberFields = fields
+			if got := historytest.CodeOf(r.CheckSignerStillFull(r.Revision(1))); got != want {
 				t.Errorf("%s, signed by %s: got %q", name, signer, got)
 			}
 		}
@@ -148,8 +148,8 @@ func TestInconsistentBodyIsDamaged(t *testing.T) { // R53
 		"stored files without names": {body: history.Body{Work: work}, files: 1},
 	} {
 		v := &history.Revision{Signer: "member", VersionDoc: history.VersionDoc{Files: c.files}}
-		historytest.Plain().SetBody(v, c.body)
-		if v.Content != nil || v.Unreadable == nil {
+		historytest.NewRelease().SetBody(v, c.body)
+		if v.Content != nil || v.UnreadableErr == nil {
 			t.Errorf("%s: the body is accepted", name)
 		}
 	}
@@ -158,7 +158,7 @@ func TestInconsistentBodyIsDamaged(t *testing.T) { // R53
 func TestFilesOfJobStayGuarded(t *testing.T) { // R53
 	for _, c := range []struct{ inBody, inDocument, want bool }{{false, false, false}, {true, false, true}, {false, true, true}} {
 		v := &history.Revision{Signer: "member", VersionDoc: history.VersionDoc{Guarded: c.inDocument}}
-		historytest.Plain().SetBody(v, history.Body{Work: orderspec.Work{Argv: []wire.Exact{"deploy"}, GuardFiles: c.inBody}})
+		historytest.NewRelease().SetBody(v, history.Body{Work: orderspec.Work{Argv: []wire.Exact{"deploy"}, GuardFiles: c.inBody}})
 		if v.Content.Work.GuardFiles != c.want {
 			t.Errorf("%+v: got the opposite", c)
 		}
@@ -166,11 +166,11 @@ func TestFilesOfJobStayGuarded(t *testing.T) { // R53
 }
 
 func TestReplacedEntriesOfFormerKeyHoldVersionsThatUseThem(t *testing.T) { // R53
-	r := historytest.WithRings("v1 good role=kiosk", "v2 good role=kiosk each", "v2 good ring=beta entries",
+	r := historytest.NewReleaseWithRings("v1 good role=kiosk", "v2 good role=kiosk each", "v2 good ring=beta entries",
 		"v3 good role=kiosk each", "v4 good ring=beta each", "v4 good ring=beta entries")
-	historytest.EntriesFrom(r, "member", map[int64]string{3: "gone", 5: "gone"})
+	historytest.AddEntrySets(r, "member", map[int64]string{3: "gone", 5: "gone"})
 	for version, want := range map[string]string{"v1": "", "v2": history.CodeHeld, "v3": "", "v4": history.CodeHeld} {
-		if got := historytest.CodeOf(r.CheckNotHeld(r.LastNamed(version))); got != want {
+		if got := historytest.CodeOf(r.CheckNotHeld(r.LatestVersionNamed(version))); got != want {
 			t.Errorf("%s: got %q", version, got)
 		}
 	}
@@ -178,11 +178,11 @@ func TestReplacedEntriesOfFormerKeyHoldVersionsThatUseThem(t *testing.T) { // R5
 
 func TestLaterEntriesOfFormerMemberHoldRollback(t *testing.T) { // R53
 	for signer, want := range map[string]string{"member": "", "gone": history.CodeHeld, "gone-uploader": ""} {
-		r := historytest.WithRings("v1 good role=kiosk each", "v2 good role=kiosk each", "v3 good role=kiosk", "v1 good role=kiosk")
+		r := historytest.NewReleaseWithRings("v1 good role=kiosk each", "v2 good role=kiosk each", "v3 good role=kiosk", "v1 good role=kiosk")
 		r.Revision(3).Entries = 2
-		r.Revision(3).Held = history.HeldError(r.Revision(3), "its job was removed")
+		r.Revision(3).HeldErr = history.HeldError(r.Revision(3), "its job was removed")
 		r.Latest().Entries = 1
-		historytest.EntriesFrom(r, "member", map[int64]string{2: signer})
+		historytest.AddEntrySets(r, "member", map[int64]string{2: signer})
 		if got := historytest.CodeOf(r.CheckNotHeld(r.Latest())); got != want {
 			t.Errorf("with the entries of %s: got %q", signer, got)
 		}

@@ -17,7 +17,7 @@ import (
 // promotion fails.
 func (r *Release) Versions() (list []*Revision) {
 	for _, v := range r.Revisions {
-		if v.Removes() {
+		if v.IsRemoval() {
 			break
 		}
 		if !v.NewEntries {
@@ -32,21 +32,21 @@ func (r *Release) Versions() (list []*Revision) {
 	return list
 }
 
-// endsEarlier reports whether a revision retires all earlier versions, even for machines that it does not select. The revision
+// retiresEarlierVersions reports whether a revision retires all earlier versions, even for machines that it does not select. The revision
 // must be good, or undecided after its canaries succeeded. It must also be one of these:
 //   - the removal of the release
 //   - a version published with --only
 //   - a version without rings, unless its author is limited by --on or an earlier revision uses rings
-func (r *Release) endsEarlier(v *Revision) bool {
-	wasGood := IsGood(v) || (v.State == Undecided && v.Proved)
+func (r *Release) retiresEarlierVersions(v *Revision) bool {
+	wasGood := IsGood(v) || (v.State == Undecided && v.CanariesSucceeded)
 	switch {
 	case !wasGood:
 		return false
-	case v.Removes(), v.Only:
+	case v.IsRemoval(), v.Only:
 		return true
 	case v.Rings: // the other rings keep their versions
 		return false
-	case !r.reachesAll(v): // a key with --on must not affect other machines
+	case !r.authorReachesAll(v): // a key with --on must not affect other machines
 		return false
 	}
 
@@ -56,14 +56,16 @@ func (r *Release) endsEarlier(v *Revision) bool {
 	return !followsRings
 }
 
-// reachesAll reports whether the version's original author has access to all machines, instead of being limited by
+// authorReachesAll reports whether the version's original author has access to all machines, instead of being limited by
 // --on.
-func (r *Release) reachesAll(v *Revision) bool { return r.Rights.Reaches(v.Origin(), "") }
+func (r *Release) authorReachesAll(v *Revision) bool {
+	return r.Rights.HadAccessTo(v.OriginalAuthorKey(), "")
+}
 
-// Floor returns the number of the latest revision that retired all earlier versions, such as a good version with
+// FloorNumber returns the number of the latest revision that retired all earlier versions, such as a good version with
 // --only. No machine should get a version below it. It is 0 if there is no such revision.
-func (r *Release) Floor() int64 {
-	if v := Find(r.Revisions, r.endsEarlier); v != nil {
+func (r *Release) FloorNumber() int64 {
+	if v := Find(r.Revisions, r.retiresEarlierVersions); v != nil {
 		return v.Number
 	}
 	return 0
@@ -72,9 +74,9 @@ func (r *Release) Floor() int64 {
 // Candidates lists the versions that machines can still be assigned, the latest first.
 type Candidates []*Revision
 
-// Candidates returns Versions without those below the Floor.
+// Candidates returns Versions without those below the FloorNumber.
 func (r *Release) Candidates() Candidates {
-	floor := r.Floor()
+	floor := r.FloorNumber()
 	return slices.DeleteFunc(r.Versions(), func(v *Revision) bool { return v.Mark().Number < floor })
 }
 
@@ -104,9 +106,9 @@ func (c Candidates) Assign(m *Machine) (a Assignment) {
 	return a
 }
 
-// InForce returns the good and undecided versions that are the target of some machine, or would be for a machine that
+// VersionsInForce returns the good and undecided versions that are the target of some machine, or would be for a machine that
 // joins later.
-func (r *Release) InForce() (list []*Revision) {
+func (r *Release) VersionsInForce() (list []*Revision) {
 	all := r.Candidates()
 	targets := map[*Revision]bool{}
 	for _, m := range r.Machines {
@@ -126,8 +128,8 @@ func (r *Release) InForce() (list []*Revision) {
 		}
 
 		later.rings[r.ringKey(v)] = true
-		if v.Content != nil && r.reachesAll(v) {
-			later.selections = append(later.selections, v.Selection().Parts()...)
+		if v.Content != nil && r.authorReachesAll(v) {
+			later.selections = append(later.selections, v.Selection().Alternatives()...)
 		}
 	}
 
@@ -143,18 +145,18 @@ type coverage struct {
 // servesFutureMachines reports whether a machine that joins later could get v. That is possible unless the newer good
 // versions, described by "later", select every machine that v could select.
 func (r *Release) servesFutureMachines(v *Revision, later coverage) bool {
-	damaged := v.Unreadable != nil && !errors.Is(v.Unreadable, ErrNoTeamKey)
+	damaged := v.UnreadableErr != nil && !errors.Is(v.UnreadableErr, ErrNoTeamKey)
 	replacedInRing := v.Rings && later.rings[r.ringKey(v)]
 	switch {
 	case damaged:
 		return false
 	case v.Content == nil: // a job cannot read selections, and can only compare their digests
 		return !replacedInRing
-	case !r.reachesAll(v) && replacedInRing: // the same key with --on has published again
+	case !r.authorReachesAll(v) && replacedInRing: // the same key with --on has published again
 		return false
 	case v.Selection().IsCoveredBy(later.selections):
 		return false
-	case v.Selection().NamesOnly(): // only the replacement of a deleted machine can still match
+	case v.Selection().HasOnlyExactNames(): // only the replacement of a deleted machine can still match
 		return !slices.ContainsFunc(r.Machines, v.Selects)
 	}
 
@@ -164,10 +166,10 @@ func (r *Release) servesFutureMachines(v *Revision, later coverage) bool {
 // ringKey returns a string that is equal for two versions of the same ring, which normally means the same selection. A
 // key with --on reaches only some of the machines that it selects, so its versions form a ring of their own.
 func (r *Release) ringKey(v *Revision) string {
-	if r.reachesAll(v) {
+	if r.authorReachesAll(v) {
 		return string(v.Scope)
 	}
-	return string(v.Scope) + v.Origin()
+	return string(v.Scope) + v.OriginalAuthorKey()
 }
 
 // Selection returns the selection that a version was published for. v.Content must not be nil.
@@ -185,8 +187,8 @@ func (r *Release) RequireRings(what string) error {
 	return nil
 }
 
-// Lacking returns the machines that lack a version, except for those that should have a later one.
-func (r *Release) Lacking(v *Revision, machines []*Machine) []*Machine {
+// MachinesLacking returns the machines that lack a version, except for those that should have a later one.
+func (r *Release) MachinesLacking(v *Revision, machines []*Machine) []*Machine {
 	all := r.Candidates()
 	return Filter(machines, func(m *Machine) bool {
 		target := all.Assign(m).Target
@@ -201,7 +203,7 @@ func (r *Release) Lacking(v *Revision, machines []*Machine) []*Machine {
 // RingSelections returns the distinct selections of the versions in force, or that of the latest version if none is in
 // force.
 func (r *Release) RingSelections() []Selection {
-	versions := r.InForce()
+	versions := r.VersionsInForce()
 	if len(versions) == 0 && r.Exists() {
 		versions = []*Revision{r.Latest()}
 	}
@@ -209,7 +211,7 @@ func (r *Release) RingSelections() []Selection {
 	var parts []Selection
 	for _, v := range versions {
 		if v.Content != nil {
-			parts = append(parts, v.Selection().Parts()...)
+			parts = append(parts, v.Selection().Alternatives()...)
 		}
 	}
 
@@ -217,5 +219,5 @@ func (r *Release) RingSelections() []Selection {
 		return nil
 	}
 
-	return AnyOf(parts).Parts()
+	return AnyOf(parts).Alternatives()
 }

@@ -17,7 +17,7 @@ func TestAcceptedGapCoversAllRevisionsAfterBackup(t *testing.T) { // R53
 		accepted, seenLater int64
 		complete            bool
 	}{{30, 40, true}, {40, 30, true}, {30, 10, false}, {30, 60, false}, {10, 30, false}} {
-		r := historytest.WithRings("v1 good role=kiosk", "v2 good role=kiosk", "v5 good role=kiosk")
+		r := historytest.NewReleaseWithRings("v1 good role=kiosk", "v2 good role=kiosk", "v5 good role=kiosk")
 		r.Revisions[1].Number = 20
 		latest := r.Revisions[0]
 		latest.Number = 50
@@ -36,20 +36,20 @@ func TestOnlyWitnessRemembersLostRevision(t *testing.T) { // R53
 		unreadable error
 		want       int64
 	}{"open": {want: 20}, "accepted": {accepted: []int64{20}, want: 30}, "job": {unreadable: history.ErrNoTeamKey, want: 30}} {
-		r := historytest.WithRings("v1 good role=kiosk", "v3 good role=kiosk")
+		r := historytest.NewReleaseWithRings("v1 good role=kiosk", "v3 good role=kiosk")
 		latest := r.Revisions[0]
 		latest.Number = 30
 		latest.Lost = c.accepted
-		latest.Unreadable = c.unreadable
+		latest.UnreadableErr = c.unreadable
 		r.Gaps = []history.Gap{{Number: 20}}
-		if got := r.NumberToRemember(20); got != c.want {
+		if got := r.HighestSeenNumber(20); got != c.want {
 			t.Errorf("%s: the computer remembers %d, want %d", name, got, c.want)
 		}
 	}
 }
 
 func TestPilotsEntriesStayInTheirRing(t *testing.T) { // R53
-	r := historytest.WithRings("v4 good role=kiosk each", "v5 good ring=beta each", "v4 good site=north entries", "v5 good role=kiosk promotion")
+	r := historytest.NewReleaseWithRings("v4 good role=kiosk each", "v5 good ring=beta each", "v4 good site=north entries", "v5 good role=kiosk promotion")
 	for _, c := range []struct {
 		revision, hasEntry int64
 		want               []int64
@@ -57,7 +57,7 @@ func TestPilotsEntriesStayInTheirRing(t *testing.T) { // R53
 		m := r.Machines[0]
 		m.Report.HasReleases = []wire.MachineRelease{{ReleaseMark: wire.ReleaseMark{Name: r.Name}, Entry: c.hasEntry}}
 		var got []int64
-		for _, revision := range r.SetsFor(r.Revision(c.revision), m) {
+		for _, revision := range r.EntrySetsFor(r.Revision(c.revision), m) {
 			got = append(got, revision.Entries)
 		}
 		if !slices.Equal(got, c.want) {
@@ -67,9 +67,9 @@ func TestPilotsEntriesStayInTheirRing(t *testing.T) { // R53
 }
 
 func TestKeptVersionStaysOnMachinesOfItsAuthor(t *testing.T) { // R53
-	r := historytest.WithRings("v4 good role=kiosk", "v5 good role=kiosk")
+	r := historytest.NewReleaseWithRings("v4 good role=kiosk", "v5 good role=kiosk")
 	r.Latest().Reach = "job"
-	historytest.WithKey(r, historytest.LimitedKey("job", wire.SignerLimits{
+	historytest.SetJobKey(r, historytest.LimitedKey("job", wire.SignerLimits{
 		Commands:   [][]string{{"deploy"}},
 		Releases:   []string{"till"},
 		OnMachines: []string{wire.MachineTag("another")},
@@ -82,13 +82,13 @@ func TestKeptVersionStaysOnMachinesOfItsAuthor(t *testing.T) { // R53
 	}
 
 	r.Machines = nil
-	if !slices.Contains(r.InForce(), r.Revision(1)) {
+	if !slices.Contains(r.VersionsInForce(), r.Revision(1)) {
 		t.Error("the version for later machines is not kept")
 	}
 }
 
 func TestEntriesOfRingOutlastTheirVersion(t *testing.T) { // R53
-	r := historytest.WithRings("v3 good role=kiosk each", "v4 good role=kiosk each", "v4 good site=north entries",
+	r := historytest.NewReleaseWithRings("v3 good role=kiosk each", "v4 good role=kiosk each", "v4 good site=north entries",
 		"v5 good ring=beta each", "v6 good role=kiosk")
 	r.Latest().Entries = 4
 	if got := slices.Sorted(maps.Keys(r.NeededSets(r.Revisions[:1]))); !slices.Equal(got, []int64{2, 3, 4}) {
@@ -119,21 +119,21 @@ func TestWhichVersionsAreInForce(t *testing.T) { // R53
 		"a named machine may come back":        {twice, firstFor("deleted"), "v2 v1"},
 		"an undecided version replaces none":   {"v1 good role=kiosk;v2 undecided role=kiosk", nil, "v2 v1"},
 		"an --only that was never good":        {"v1 good role=kiosk;v2 undecided ring=beta only", nil, "v2 v1"},
-		"an --only that failed late":           {"v1 good role=kiosk;v2 failed ring=beta only", func(r *history.Release) { r.Latest().Proved = true }, "v1"},
+		"an --only that failed late":           {"v1 good role=kiosk;v2 failed ring=beta only", func(r *history.Release) { r.Latest().CanariesSucceeded = true }, "v1"},
 		"a job with --on after a member":       {twice, historytest.SignedByLocalJob(2), "v2 v1"},
 		"the same in the old format":           {twiceOld, historytest.SignedByLocalJob(2), "v2 v1"},
 		"a job with --on after itself":         {twice, historytest.SignedByLocalJob(1, 2), "v2"},
 		"the old format names no ring":         {twiceOld, historytest.SignedByLocalJob(1, 2), "v2 v1"},
-		"a job sees the same ring":             {twice, historytest.AsJob, "v2"},
-		"a job sees two rings":                 {emptyRing, historytest.AsJob, "v2 v1"},
-		"a damaged version without machines":   {emptyRing, func(r *history.Release) { r.Revision(1).Unreadable = errors.New("damaged") }, "v2"},
+		"a job sees the same ring":             {twice, historytest.ViewAsJob, "v2"},
+		"a job sees two rings":                 {emptyRing, historytest.ViewAsJob, "v2 v1"},
+		"a damaged version without machines":   {emptyRing, func(r *history.Release) { r.Revision(1).UnreadableErr = errors.New("damaged") }, "v2"},
 	} {
-		r := historytest.WithRings(strings.Split(c.history, ";")...)
+		r := historytest.NewReleaseWithRings(strings.Split(c.history, ";")...)
 		if c.change != nil {
 			c.change(r)
 		}
 		var got []string
-		for _, v := range r.InForce() {
+		for _, v := range r.VersionsInForce() {
 			got = append(got, v.Version)
 		}
 		if strings.Join(got, " ") != c.want {
@@ -143,21 +143,21 @@ func TestWhichVersionsAreInForce(t *testing.T) { // R53
 }
 
 func TestWhichChangeEndsEarlierVersions(t *testing.T) { // R53
-	removed := historytest.WithRings("v1 good role=kiosk", "v2 good role=kiosk")
+	removed := historytest.NewReleaseWithRings("v1 good role=kiosk", "v2 good role=kiosk")
 	removed.Latest().Version = ""
-	upgraded := historytest.WithRings("v1 good role=kiosk old", "v2 good ring=beta old", "v3 good ring=beta")
-	if removed.Floor() != 2 || upgraded.Floor() != 2 {
-		t.Errorf("a removal ends the versions before %d, and the old format those before %d", removed.Floor(), upgraded.Floor())
+	upgraded := historytest.NewReleaseWithRings("v1 good role=kiosk old", "v2 good ring=beta old", "v3 good ring=beta")
+	if removed.FloorNumber() != 2 || upgraded.FloorNumber() != 2 {
+		t.Errorf("a removal ends the versions before %d, and the old format those before %d", removed.FloorNumber(), upgraded.FloorNumber())
 	}
 }
 
 func TestPilotDoesNotLackEarlierVersion(t *testing.T) { // R53
-	r := historytest.WithRings(strings.Split(historytest.StableAndBeta, ";")...)
-	if got := historytest.NamesOf(r.Lacking(r.Revision(1), r.Machines)); got != "stable office" {
+	r := historytest.NewReleaseWithRings(strings.Split(historytest.StableAndBeta, ";")...)
+	if got := historytest.NamesOf(r.MachinesLacking(r.Revision(1), r.Machines)); got != "stable office" {
 		t.Errorf("a member finds %q", got)
 	}
-	historytest.AsJob(r)
-	if got := historytest.NamesOf(r.Lacking(r.Revision(1), r.Machines)); got != "stable pilot office" {
+	historytest.ViewAsJob(r)
+	if got := historytest.NamesOf(r.MachinesLacking(r.Revision(1), r.Machines)); got != "stable pilot office" {
 		t.Errorf("a job, which cannot read the rings, finds %q", got)
 	}
 }

@@ -22,8 +22,8 @@ type Selection struct {
 	Or []Selection `json:"or,omitempty"`
 }
 
-// Parts returns the alternatives of a selection, each without Or.
-func (s Selection) Parts() []Selection {
+// Alternatives returns the alternatives of a selection, each without Or.
+func (s Selection) Alternatives() []Selection {
 	others := s.Or
 	s.Or = nil
 	return append([]Selection{s}, others...)
@@ -44,7 +44,7 @@ func AnyOf(parts []Selection) Selection {
 
 // Without returns the selection with these machines, given by name or ID, excluded.
 func (s Selection) Without(machines []string) Selection {
-	parts := s.Parts()
+	parts := s.Alternatives()
 	for i := range parts {
 		parts[i].Except = slices.Concat(parts[i].Except, machines)
 	}
@@ -55,11 +55,11 @@ func (s Selection) Without(machines []string) Selection {
 // machine still leaves the selection when it loses a label.
 func (s Selection) LimitedTo(machines []*Machine) Selection {
 	var parts []Selection
-	for _, part := range s.Parts() {
-		chosen, _ := part.Choose(machines) // the caller has parsed s
+	for _, part := range s.Alternatives() {
+		chosen, _ := part.Select(machines) // the caller has parsed s
 		part.Names = nil
 		for _, m := range chosen {
-			if m.hasOwnName() {
+			if m.hasSelfChosenName() {
 				part.Names = append(part.Names, m.ID)
 			} else {
 				part.Names = append(part.Names, m.DisplayName())
@@ -88,7 +88,7 @@ func (s Selection) Covers(other Selection) bool {
 
 // IsCoveredBy reports whether every alternative of s is covered by one of the parts. See Covers.
 func (s Selection) IsCoveredBy(parts []Selection) bool {
-	for _, own := range s.Parts() {
+	for _, own := range s.Alternatives() {
 		if !slices.ContainsFunc(parts, func(part Selection) bool { return part.Covers(own) }) {
 			return false
 		}
@@ -100,10 +100,10 @@ func isSubset(some, all []string) bool {
 	return !slices.ContainsFunc(some, func(word string) bool { return !slices.Contains(all, word) })
 }
 
-// NamesOnly reports whether every alternative lists its machines by exact name or ID, so that it is not open to
+// HasOnlyExactNames reports whether every alternative lists its machines by exact name or ID, so that it is not open to
 // machines that join later.
-func (s Selection) NamesOnly() bool {
-	return !slices.ContainsFunc(s.Parts(), func(part Selection) bool {
+func (s Selection) HasOnlyExactNames() bool {
+	return !slices.ContainsFunc(s.Alternatives(), func(part Selection) bool {
 		return len(part.Names) == 0 || slices.ContainsFunc(part.Names, nameset.IsPattern)
 	})
 }
@@ -147,8 +147,8 @@ func (s Selection) Args() (words []string) {
 	return words
 }
 
-// About describes a batch with this selection to the plane.
-func (s Selection) About(mark wire.ReleaseMark) *wire.BatchAbout {
+// BatchAbout describes a batch with this selection to the plane.
+func (s Selection) BatchAbout(mark wire.ReleaseMark) *wire.BatchAbout {
 	return &wire.BatchAbout{Kind: wire.KindRelease, Release: &mark, Selector: s.Selector, Names: s.Names, All: s.Selector == "" && len(s.Names) == 0}
 }
 
@@ -161,7 +161,7 @@ func (s Selection) Filter() *wire.MachineFilter {
 // machine chose itself selects nothing until a user confirms it. Retired machines never match.
 func (s Selection) Matcher() (func(*Machine) bool, error) {
 	var tests []func(*Machine) bool
-	for _, part := range s.Parts() {
+	for _, part := range s.Alternatives() {
 		labels, err := wire.ParseLabelSelector(part.Selector)
 		if err != nil {
 			return nil, fault.Usagef("%w", err)
@@ -170,7 +170,7 @@ func (s Selection) Matcher() (func(*Machine) bool, error) {
 		names, except := nameset.NewSet(part.Names), nameset.NewSet(part.Except)
 		tests = append(tests, func(m *Machine) bool {
 			name := m.Name
-			if m.hasOwnName() {
+			if m.hasSelfChosenName() {
 				name = ""
 			}
 			return labels.Match(m.Labels) && (len(part.Names) == 0 || names.Has(name, m.ID)) && !except.Has(m.Name, m.ID)
@@ -182,8 +182,8 @@ func (s Selection) Matcher() (func(*Machine) bool, error) {
 	}, nil
 }
 
-// Choose returns the machines that match.
-func (s Selection) Choose(machines []*Machine) ([]*Machine, error) {
+// Select returns the machines that match.
+func (s Selection) Select(machines []*Machine) ([]*Machine, error) {
 	matches, err := s.Matcher()
 	if err != nil {
 		return nil, err
@@ -191,14 +191,14 @@ func (s Selection) Choose(machines []*Machine) ([]*Machine, error) {
 	return Filter(machines, matches), nil
 }
 
-// ChooseTyped is Choose for a selection that the user just typed. It also returns an error if a name is unknown or
+// SelectStrict is Select for a selection that the user just typed. It also returns an error if a name is unknown or
 // nothing matches, because that is probably a typo.
-func (s Selection) ChooseTyped(machines []*Machine) ([]*Machine, error) {
+func (s Selection) SelectStrict(machines []*Machine) ([]*Machine, error) {
 	if err := s.checkNames(machines); err != nil {
 		return nil, err
 	}
 
-	chosen, err := s.Choose(machines)
+	chosen, err := s.Select(machines)
 	if err == nil && len(chosen) == 0 {
 		err = fault.New(fault.NotFound, wire.CodeNotFound, "no machine in the team matches %s", s).
 			WithSteps(
@@ -231,9 +231,9 @@ func (s Selection) checkNames(machines []*Machine) error {
 	return nil
 }
 
-// NamesMachine reports whether the selection lists this machine by its exact name or ID. Matching a pattern such as
+// ListsByName reports whether the selection lists this machine by its exact name or ID. Matching a pattern such as
 // web-* does not count.
-func (s Selection) NamesMachine(m *Machine) bool {
+func (s Selection) ListsByName(m *Machine) bool {
 	return slices.Contains(s.Names, m.Name) || slices.Contains(s.Names, m.ID)
 }
 

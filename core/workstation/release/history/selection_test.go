@@ -36,7 +36,7 @@ func TestWhenSelectionCoversAnother(t *testing.T) { // R53
 }
 
 func TestTypedSelection(t *testing.T) {
-	r := historytest.WithRings()
+	r := historytest.NewReleaseWithRings()
 	stable(r).ID = "m_1"
 	for text, c := range map[string]struct {
 		args, code                  string
@@ -52,10 +52,10 @@ func TestTypedSelection(t *testing.T) {
 		"//stabel":          {args: "--all --except stabel", code: wire.CodeNotFound, all: true},
 	} {
 		s := selection(text)
-		if _, err := s.ChooseTyped(r.Machines); historytest.CodeOf(err) != c.code || strings.Join(s.Args(), " ") != c.args {
+		if _, err := s.SelectStrict(r.Machines); historytest.CodeOf(err) != c.code || strings.Join(s.Args(), " ") != c.args {
 			t.Errorf("%s: got %q, %v", text, s.Args(), err)
 		}
-		if s.About(wire.ReleaseMark{}).All != c.all || s.NamesOnly() != c.namesOnly || s.NamesMachine(stable(r)) != c.namesStable {
+		if s.BatchAbout(wire.ReleaseMark{}).All != c.all || s.HasOnlyExactNames() != c.namesOnly || s.ListsByName(stable(r)) != c.namesStable {
 			t.Errorf("%s: want %+v", text, c)
 		}
 	}

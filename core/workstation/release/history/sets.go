@@ -7,11 +7,11 @@ import (
 	"fleet.example/fleet/core/protocol/wire"
 )
 
-// SetsFor returns where to look for a machine's per-machine file when it installs v. The result has one revision for
+// EntrySetsFor returns where to look for a machine's per-machine file when it installs v. The result has one revision for
 // each set (the files that were published together with one --each), the newest set first. The caller takes the first
 // file that it finds, so that a machine never goes back to an older secret. m is nil for a machine that does not exist
 // yet.
-func (r *Release) SetsFor(v *Revision, m *Machine) []*Revision {
+func (r *Release) EntrySetsFor(v *Revision, m *Machine) []*Revision {
 	sources := []*Revision{v}
 	if !r.HasRings {
 		return sources
@@ -24,7 +24,7 @@ func (r *Release) SetsFor(v *Revision, m *Machine) []*Revision {
 
 	inherits := m != nil && (r.InheritedVersion(m) != "" || r.FormerVersion(m).Number != 0)
 	for _, other := range r.Revisions {
-		if other.Removes() {
+		if other.IsRemoval() {
 			break
 		}
 		// A frozen machine's replacement, or a device with a new ID, installs an old version but needs the current secret.
@@ -73,27 +73,27 @@ func (r *Release) OverridesEntries(source, v *Revision) bool {
 	// A rollback reuses the per-machine files of the version that it returns to. A version that was published before
 	// the rollback can therefore have newer files, and machines keep those.
 	ownsSet := source.Entries == source.Number
-	return ownsSet && r.Rights.WasFull(source.EntriesBy) && source.suppliesEntries(v, wire.MachineRelease{})
+	return ownsSet && r.Rights.HadFullAccess(source.EntriesBy) && source.suppliesEntries(v, wire.MachineRelease{})
 }
 
-// OriginOf returns the number of the set that a set was copied from (see MemberFields.CopiedFrom), or "set" itself if
+// OriginalSet returns the number of the set that a set was copied from (see FullMemberFields.CopiedFrom), or "set" itself if
 // it is not a copy.
-func (r *Release) OriginOf(set int64) int64 {
+func (r *Release) OriginalSet(set int64) int64 {
 	if v := r.Revision(set); v != nil && v.CopiedFrom != 0 {
 		return v.CopiedFrom
 	}
 	return set
 }
 
-// Retires reports whether machine m must stop using the earlier set with the number "set", because v was published with
+// RetiresSet reports whether machine m must stop using the earlier set with the number "set", because v was published with
 // a new --each. m can be nil.
 //
 // If v selects the whole ring that the earlier set was published for, that set is obsolete for every machine. Otherwise
 // it is obsolete only for a machine that v selects and that has already installed a newer file. A set that belongs to
 // no ring, because it came from --again --each or its revision was pruned, is obsolete for every machine that v
 // selects.
-func (r *Release) Retires(v *Revision, set int64, m *Machine) bool {
-	set = r.OriginOf(set)
+func (r *Release) RetiresSet(v *Revision, set int64, m *Machine) bool {
+	set = r.OriginalSet(set)
 	if set >= v.Entries {
 		return false
 	}
@@ -103,21 +103,21 @@ func (r *Release) Retires(v *Revision, set int64, m *Machine) bool {
 		return true
 	}
 	selects := m != nil && v.Content != nil && v.Selects(m)
-	return selects && (!hasRing || r.OriginOf(m.Installed(r.Name).Entry) >= v.Entries)
+	return selects && (!hasRing || r.OriginalSet(m.Installed(r.Name).Entry) >= v.Entries)
 }
 
 func (r *Release) coversRingOf(v, earlier *Revision) bool {
 	if r.ringKey(v) == r.ringKey(earlier) {
 		return true
 	}
-	return v.Content != nil && earlier.Content != nil && r.reachesAll(v) && earlier.Selection().IsCoveredBy(v.Selection().Parts())
+	return v.Content != nil && earlier.Content != nil && r.authorReachesAll(v) && earlier.Selection().IsCoveredBy(v.Selection().Alternatives())
 }
 
-// OwnEntriesFrom returns the number of the oldest set from which the machine may still get a file that is named after
+// OldestOwnEntrySet returns the number of the oldest set from which the machine may still get a file that is named after
 // it, as opposed to one of its labels. Once a machine has installed a per-machine file from a good version, its older
 // files are obsolete and may be leaked secrets. It must not get them again, even if it leaves that version's ring.
-func (r *Release) OwnEntriesFrom(m *Machine) (number int64) {
-	if held := r.Revision(m.Installed(r.Name).Entry); held != nil && !held.NewEntries && IsGood(held) && r.CheckEntries(held) == nil {
+func (r *Release) OldestOwnEntrySet(m *Machine) (number int64) {
+	if held := r.Revision(m.Installed(r.Name).Entry); held != nil && !held.NewEntries && IsGood(held) && r.CheckEntrySigners(held) == nil {
 		number = held.Number
 	}
 	for _, v := range r.Revisions {
@@ -126,8 +126,8 @@ func (r *Release) OwnEntriesFrom(m *Machine) (number int64) {
 	return number
 }
 
-// AcceptsEntries reports whether to trust the per-machine files and copies that a key added to a set. The key must be a
+// TrustsEntriesFrom reports whether to trust the per-machine files and copies that a key added to a set. The key must be a
 // full member, or the job that created the set and may still add files.
-func (r *Release) AcceptsEntries(set SetID, signer string) bool {
-	return r.TrustOf(signer) == Full || (signer == set.EntriesBy && r.Rights.MayAddEntries(signer, r.Name))
+func (r *Release) TrustsEntriesFrom(set SetID, signer string) bool {
+	return r.TrustOf(signer) == TrustFull || (signer == set.EntriesBy && r.Rights.MayAddEntries(signer, r.Name))
 }

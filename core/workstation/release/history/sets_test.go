@@ -10,14 +10,14 @@ import (
 
 func TestWhenLaterEachRetiresSet(t *testing.T) { // R53
 	question := func(r *history.Release) []bool {
-		return []bool{r.Retires(r.Revision(2), 1, stable(r)), r.Retires(r.Revision(2), 1, nil)}
+		return []bool{r.RetiresSet(r.Revision(2), 1, stable(r)), r.RetiresSet(r.Revision(2), 1, nil)}
 	}
 
 	ask(t, "v1 good role=kiosk each;v2 good site=north each", question, map[string]row{
 		"another ring":                  want("[false false]"),
 		"whose entry the machine has":   want("[true false]", has(2)),
 		"and which it has left":         want("[false false]", has(2), labelled("site", "south")),
-		"the same ring":                 want("[true true]", selects(2, "role=kiosk"), historytest.AsJob),
+		"the same ring":                 want("[true true]", selects(2, "role=kiosk"), historytest.ViewAsJob),
 		"a wider ring":                  want("[true true]", selects(2, "")),
 		"of a job for some machines":    want("[false false]", selects(2, ""), signedBy(2, "local")),
 		"an unreadable version":         want("[false false]", has(2), damaged(2)),
@@ -28,7 +28,7 @@ func TestWhenLaterEachRetiresSet(t *testing.T) { // R53
 }
 
 func TestWhenOwnEntriesEnd(t *testing.T) { // R53
-	question := func(r *history.Release) int64 { return r.OwnEntriesFrom(stable(r)) }
+	question := func(r *history.Release) int64 { return r.OldestOwnEntrySet(stable(r)) }
 	ask(t, "v1 good role=kiosk each;v2 good role=kiosk each;v2 good role=kiosk entries", question, map[string]row{
 		"no entry":          want("0"),
 		"a good version":    want("2", has(2)),
@@ -43,7 +43,7 @@ func TestReplacementGetsCurrentSet(t *testing.T) { // R53
 	question := func(r *history.Release) []int64 {
 		labelled("fleet.freeze", "all")(r)
 		labelled("fleet.frozen.till", "v2")(r)
-		return numbers(slices.Concat(r.SetsFor(r.Revision(2), stable(r)), r.SetsFor(r.Revision(2), nil)))
+		return numbers(slices.Concat(r.EntrySetsFor(r.Revision(2), stable(r)), r.EntrySetsFor(r.Revision(2), nil)))
 	}
 	ask(t, "v1 good role=kiosk each;v2 good role=kiosk each;v3 good role=kiosk each", question, map[string]row{
 		"a good version": want("[3 2 2]"),
@@ -53,7 +53,7 @@ func TestReplacementGetsCurrentSet(t *testing.T) { // R53
 }
 
 func TestWhoAddsToSet(t *testing.T) { // R53
-	r := historytest.Plain()
+	r := historytest.NewRelease()
 	for _, c := range []struct {
 		began, adds string
 		now, once   bool
@@ -64,7 +64,7 @@ func TestWhoAddsToSet(t *testing.T) { // R53
 		{"gone-uploader", "gone-uploader", false, true},
 	} {
 		set := history.SetID{EntriesBy: c.began}
-		if r.AcceptsEntries(set, c.adds) != c.now || r.OnceAcceptedEntries(set, c.adds) != c.once {
+		if r.TrustsEntriesFrom(set, c.adds) != c.now || r.OnceTrustedEntriesFrom(set, c.adds) != c.once {
 			t.Errorf("want %+v", c)
 		}
 	}

@@ -11,7 +11,7 @@ import (
 	"fleet.example/fleet/core/workstation/release/history/historytest"
 )
 
-// change alters a release of historytest.WithRings. Those that concern a machine take "stable".
+// change alters a release of historytest.NewReleaseWithRings. Those that concern a machine take "stable".
 type change = func(*history.Release)
 
 // row is a situation with the expected answer.
@@ -26,8 +26,8 @@ func want(answer string, changes ...change) row { return row{answer, changes} }
 func ask[T any](t *testing.T, revisions string, question func(*history.Release) T, rows map[string]row) {
 	t.Helper()
 	for name, row := range rows {
-		r := historytest.WithRings(strings.Split(revisions, ";")...)
-		historytest.EntriesFrom(r, "member", nil)
+		r := historytest.NewReleaseWithRings(strings.Split(revisions, ";")...)
+		historytest.AddEntrySets(r, "member", nil)
 		for _, change := range row.changes {
 			change(r)
 		}
@@ -67,7 +67,7 @@ func withoutRings(number int64) change {
 func removal(number int64) change { return edit(number, func(v *history.Revision) { v.Version = "" }) }
 
 func damaged(number int64) change {
-	return edit(number, func(v *history.Revision) { v.Content, v.Unreadable = nil, errors.New("damaged") })
+	return edit(number, func(v *history.Revision) { v.Content, v.UnreadableErr = nil, errors.New("damaged") })
 }
 
 func verdict(number int64, key, state string) change {
@@ -87,7 +87,7 @@ func selects(number int64, selector string) change {
 
 func stores(kind string, number int64, key string) change {
 	return func(r *history.Release) {
-		r.Objects = append(r.Objects, history.Object{Kind: kind, Number: number, Signer: history.SignerTag(key)})
+		r.Objects = append(r.Objects, history.Object{Kind: kind, Number: number, SignerTag: history.SignerTag(key)})
 	}
 }
 

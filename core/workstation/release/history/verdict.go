@@ -17,16 +17,16 @@ type VersionStatus struct {
 	Batch *wire.Batch // nil if the plane does not have it
 	// VouchedBy is the signer of the verdict, if the version is good only because of that verdict, and otherwise "".
 	// The version is held unless that key is still a full member.
-	VouchedBy string
-	Proved    bool    // its canaries have succeeded, whatever has happened since
-	Signed    Results // from the plane
+	VouchedBy         string
+	CanariesSucceeded bool    // its canaries have succeeded, whatever has happened since
+	SignedResults     Results // from the plane
 }
 
-// Judge collects the facts about a version, and decides its state.
-func (r *Release) Judge(v *Revision, found Evidence) VersionStatus {
+// DecideStatus collects the facts about a version, and decides its state.
+func (r *Release) DecideStatus(v *Revision, found Evidence) VersionStatus {
 	f := versionFacts{found, r, v}.collect()
 	state, vouched := decideState(f)
-	status := VersionStatus{State: state, Batch: found.Batch, Proved: f.wasProved(), Signed: found.Signed}
+	status := VersionStatus{State: state, Batch: found.Batch, CanariesSucceeded: f.wasProved(), SignedResults: found.SignedResults}
 	if vouched {
 		status.VouchedBy = v.Verdict.Signer
 	}
@@ -36,17 +36,17 @@ func (r *Release) Judge(v *Revision, found Evidence) VersionStatus {
 // decideState implements the table of states in the package comment: the first rule that applies wins. "vouched" means
 // that the version is good only because of a verdict, so it is held unless that verdict's signer is still a full
 // member.
-func decideState(f facts) (state string, vouched bool) {
+func decideState(f stateInputs) (state string, vouched bool) {
 	switch {
 	case f.needsNoProof:
 		// 1. Only a full member can sign such a revision, and it installs nothing new.
 		return Good, false
 
-	case f.recordedEnd != "":
+	case f.recordedEndState != "":
 		// 2. The plane must not be able to revive a version that a member has ended.
-		return f.recordedEnd, false
+		return f.recordedEndState, false
 
-	case f.endHidden:
+	case f.endVerdictMissing:
 		// 3. The depot must not be able to revive a version by hiding the verdict that ended it.
 		return Undecided, false
 
@@ -58,9 +58,9 @@ func decideState(f facts) (state string, vouched bool) {
 		// 5. Signed failures also end a version that was good.
 		return Failed, false
 
-	case f.oldJobEnd != "":
+	case f.legacyJobEndState != "":
 		// 6. The version was never good, so believing the job cannot downgrade any machine.
-		return f.oldJobEnd, false
+		return f.legacyJobEndState, false
 
 	case f.endReported:
 		// 7. No signature confirms the report. Believing it would let anyone with a token downgrade machines by
@@ -88,20 +88,22 @@ func decideState(f facts) (state string, vouched bool) {
 	return Unproven, false
 }
 
-// JudgePromotions copies a version's state to its promotions if the version is not good, so that a promotion cannot
+// PropagateStateToPromotions copies a version's state to its promotions if the version is not good, so that a promotion cannot
 // spread a bad version. A promotion that has itself failed or been cancelled keeps that state.
-func (r *Release) JudgePromotions() {
+func (r *Release) PropagateStateToPromotions() {
 	for _, v := range r.Revisions {
-		if v.promotesBadVersion() && !v.HasEnded() {
-			v.VersionStatus = VersionStatus{State: v.Base.State}
+		if v.promotesBadVersion() && !v.IsFailedOrCancelled() {
+			v.VersionStatus = VersionStatus{State: v.PromotedVersion.State}
 		}
 	}
 }
 
-func (v *Revision) promotesBadVersion() bool { return v.Base != nil && !IsGood(v.Base) }
+func (v *Revision) promotesBadVersion() bool {
+	return v.PromotedVersion != nil && !IsGood(v.PromotedVersion)
+}
 
-// HasEnded reports whether the version has failed or was cancelled.
-func (v *Revision) HasEnded() bool { return v.State == Failed || v.State == Cancelled }
+// IsFailedOrCancelled reports whether the version has failed or was cancelled.
+func (v *Revision) IsFailedOrCancelled() bool { return v.State == Failed || v.State == Cancelled }
 
 // IsGood reports whether a revision has the state Good.
 func IsGood(v *Revision) bool { return v.State == Good }
@@ -109,13 +111,13 @@ func IsGood(v *Revision) bool { return v.State == Good }
 // LastGood returns the good version with the highest number, or nil.
 func (r *Release) LastGood() *Revision { return Find(r.Versions(), IsGood) }
 
-// CanBeKept reports whether a member may declare an undecided version good with fleet release keep. That is not allowed
+// CanBeDeclaredGood reports whether a member may declare an undecided version good with fleet release keep. That is not allowed
 // if the version appears to have failed or been cancelled before its canaries succeeded.
-func (v *Revision) CanBeKept() bool {
+func (v *Revision) CanBeDeclaredGood() bool {
 	switch {
-	case v.Proved:
+	case v.CanariesSucceeded:
 		return true
-	case v.Claim.saysEnded(), v.Verdict.saysEnded(): // it ended before its canaries had succeeded
+	case v.JobVerdict.isFailedOrCancelled(), v.Verdict.isFailedOrCancelled(): // it ended before its canaries had succeeded
 		return false
 	case v.Batch == nil: // no evidence is left, so only the member can know
 		return true
@@ -136,7 +138,9 @@ func (r *Release) CheckUsable(v *Revision) error {
 }
 
 // IsAborted reports whether fleet release back stopped the version's rollout and marked it as failed or cancelled.
-func (v *Revision) IsAborted() bool { return v.HasEnded() && v.Verdict != nil && v.Verdict.Doc.Aborted }
+func (v *Revision) IsAborted() bool {
+	return v.IsFailedOrCancelled() && v.Verdict != nil && v.Verdict.Doc.Aborted
+}
 
 // EachUnresolved yields, newest first, the revisions whose batches fleet must look up at the plane. To save requests, it
 // skips a revision that was published with rings once two newer revisions of the same ring are good, because stored

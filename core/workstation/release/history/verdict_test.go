@@ -26,66 +26,66 @@ func TestOnlySignedResultsMakeVersionGood(t *testing.T) { // R53
 	}{
 		"nothing is known": {"", history.Evidence{}, history.Unproven, ""},
 		"the canaries have signed": {"", history.Evidence{
-			Batch:  live(wire.BatchActive, 0, 2, 0),
-			Orders: 3,
-			Signed: historytest.Exits(0, 0),
+			Batch:             live(wire.BatchActive, 0, 2, 0),
+			ProvingOrderCount: 3,
+			SignedResults:     historytest.ResultsWithExitCodes(0, 0),
 		}, history.Good, ""},
 		"one canary has signed": {"", history.Evidence{
-			Batch:  live(wire.BatchActive, 0, 1, 0),
-			Orders: 1,
-			Signed: historytest.Exits(0),
+			Batch:             live(wire.BatchActive, 0, 1, 0),
+			ProvingOrderCount: 1,
+			SignedResults:     historytest.ResultsWithExitCodes(0),
 		}, history.Unproven, ""},
-		"only the plane says so": {"", history.Evidence{Batch: live(wire.BatchDone, 0, 3, 0), Orders: 3}, history.Unproven, ""},
+		"only the plane says so": {"", history.Evidence{Batch: live(wire.BatchDone, 0, 3, 0), ProvingOrderCount: 3}, history.Unproven, ""},
 		"all of a small retry": {"", history.Evidence{
-			Batch:  live(wire.BatchDone, 1, 1, 0),
-			Orders: 1,
-			Signed: historytest.Exits(0),
+			Batch:             live(wire.BatchDone, 1, 1, 0),
+			ProvingOrderCount: 1,
+			SignedResults:     historytest.ResultsWithExitCodes(0),
 		}, history.Good, ""},
 		"the batch has failed": {"good member", history.Evidence{
-			Batch:  live(wire.BatchFailed, 0, 2, 2),
-			Signed: historytest.Exits(1, 1),
+			Batch:         live(wire.BatchFailed, 0, 2, 2),
+			SignedResults: historytest.ResultsWithExitCodes(1, 1),
 		}, history.Failed, ""},
 		"by the plane's word": {"good member", history.Evidence{Batch: live(wire.BatchFailed, 0, 2, 2)}, history.Undecided, ""},
 		"before its limit": {"good member", history.Evidence{
-			Batch:  live(wire.BatchFailed, 0, 2, 2),
-			Signed: historytest.Exits(1),
+			Batch:         live(wire.BatchFailed, 0, 2, 2),
+			SignedResults: historytest.ResultsWithExitCodes(1),
 		}, history.Undecided, ""},
-		"a canary has failed": {"", history.Evidence{Batch: live(wire.BatchFailed, 0, 0, 1), Signed: historytest.Exits(1)}, history.Failed, ""},
+		"a canary has failed": {"", history.Evidence{Batch: live(wire.BatchFailed, 0, 0, 1), SignedResults: historytest.ResultsWithExitCodes(1)}, history.Failed, ""},
 		"it has missed the plane": {"", history.Evidence{
-			Batch:  live(wire.BatchFailed, 0, 0, 1),
-			Signed: historytest.Exits(wire.ExitPlaneUnreached),
+			Batch:         live(wire.BatchFailed, 0, 0, 1),
+			SignedResults: historytest.ResultsWithExitCodes(wire.ExitPlaneUnreached),
 		}, history.Undecided, ""},
 		"it has missed its files": {"", history.Evidence{
-			Batch:  live(wire.BatchFailed, 0, 0, 1),
-			Signed: historytest.Exits(wire.ExitNotRun),
+			Batch:         live(wire.BatchFailed, 0, 0, 1),
+			SignedResults: historytest.ResultsWithExitCodes(wire.ExitNotRun),
 		}, history.Undecided, ""},
 		"a token has cancelled it":  {"good member", history.Evidence{Batch: live(wire.BatchCancelled, 0, 2, 0)}, history.Undecided, ""},
 		"a member has cancelled it": {"cancelled member", history.Evidence{Batch: live(wire.BatchCancelled, 0, 2, 0)}, history.Cancelled, ""},
 		"all machines have failed": {"", history.Evidence{
-			Batch:   live(wire.BatchDone, 0, 0, 2),
-			Failure: true,
-			Signed:  historytest.Exits(1),
+			Batch:               live(wire.BatchDone, 0, 0, 2),
+			PlaneReportsFailure: true,
+			SignedResults:       historytest.ResultsWithExitCodes(1),
 		}, history.Failed, ""},
 		"only a job says it is good":    {"good job", history.Evidence{}, history.Undecided, ""},
 		"only a job says it has failed": {"failed job", history.Evidence{}, history.Undecided, ""},
-		"a job has kept the failure":    {"failed job", history.Evidence{Claimed: historytest.Exits(1)}, history.Failed, ""},
+		"a job has kept the failure":    {"failed job", history.Evidence{JobResults: historytest.ResultsWithExitCodes(1)}, history.Failed, ""},
 		"all orders have expired":       {"", history.Evidence{Batch: live(wire.BatchDone, 0, 0, 2)}, history.Unproven, ""},
-		"the plane has forgotten it":    {"good job", history.Evidence{Claimed: historytest.Exits(0, 0)}, history.Good, ""},
+		"the plane has forgotten it":    {"good job", history.Evidence{JobResults: historytest.ResultsWithExitCodes(0, 0)}, history.Good, ""},
 		"a verdict spares the proofs":   {"good member", history.Evidence{Batch: live(wire.BatchDone, 0, 3, 0)}, history.Good, ""},
-		"that of a former key does not": {"good gone", history.Evidence{Batch: live(wire.BatchDone, 0, 3, 0), Orders: 3}, history.Undecided, ""},
+		"that of a former key does not": {"good gone", history.Evidence{Batch: live(wire.BatchDone, 0, 3, 0), ProvingOrderCount: 3}, history.Undecided, ""},
 		"the results are forgotten":     {"good gone", history.Evidence{Batch: live(wire.BatchActive, 0, 0, 0)}, history.Good, "gone"},
 		"the plane takes a failure back": {"failed member", history.Evidence{
-			Batch:  live(wire.BatchDone, 0, 2, 0),
-			Orders: 2,
-			Signed: historytest.Exits(0, 0),
+			Batch:             live(wire.BatchDone, 0, 2, 0),
+			ProvingOrderCount: 2,
+			SignedResults:     historytest.ResultsWithExitCodes(0, 0),
 		}, history.Failed, ""},
 		"a retry fixes a failure": {"failed member", history.Evidence{
-			Batch:  live(wire.BatchDone, 1, 2, 0),
-			Orders: 2,
-			Signed: historytest.Exits(0, 0),
+			Batch:             live(wire.BatchDone, 1, 2, 0),
+			ProvingOrderCount: 2,
+			SignedResults:     historytest.ResultsWithExitCodes(0, 0),
 		}, history.Good, ""},
 	} {
-		r := historytest.Plain("v1 unproven job")
+		r := historytest.NewRelease("v1 unproven job")
 		v := r.Latest()
 		v.Canary = 2
 		v.Rings = true
@@ -93,7 +93,7 @@ func TestOnlySignedResultsMakeVersionGood(t *testing.T) { // R53
 		if state, signer, has := strings.Cut(c.verdict, " "); has {
 			r.AddVerdict(history.SignedDoc[history.VerdictDoc]{Doc: history.VerdictDoc{Header: v.Header, State: state}, Signer: signer})
 		}
-		if got := r.Judge(v, c.found); got.State != c.want || got.VouchedBy != c.vouchedBy {
+		if got := r.DecideStatus(v, c.found); got.State != c.want || got.VouchedBy != c.vouchedBy {
 			t.Errorf("%s: got %s, vouched for by %q", name, got.State, got.VouchedBy)
 		}
 	}
@@ -101,9 +101,9 @@ func TestOnlySignedResultsMakeVersionGood(t *testing.T) { // R53
 
 func TestVerdictCountsOnlyFromTeamOrPublisher(t *testing.T) { // R53
 	for signer, want := range map[string]bool{"member": true, "job": true, "gone": true, "uploader": false, "stranger": false} {
-		r := historytest.Plain("v1 unproven job")
+		r := historytest.NewRelease("v1 unproven job")
 		r.AddVerdict(history.SignedDoc[history.VerdictDoc]{Doc: history.VerdictDoc{Header: r.Latest().Header, State: history.Good}, Signer: signer})
-		if got := r.Latest().Verdict != nil || r.Latest().Claim != nil; got != want {
+		if got := r.Latest().Verdict != nil || r.Latest().JobVerdict != nil; got != want {
 			t.Errorf("the verdict of %s counts: %v", signer, got)
 		}
 	}
@@ -118,18 +118,18 @@ func TestHiddenVerdictBringsNoEarlierVersionBack(t *testing.T) { // R53
 		},
 		"a later version names it": func(r *history.Release) { r.Latest().LastGood = 2 },
 	} {
-		r := historytest.Plain("v1 good", "v2 good", "v3 failed")
+		r := historytest.NewRelease("v1 good", "v2 good", "v3 failed")
 		sign(r)
-		if got := r.Judge(r.Revision(2), history.Evidence{}); got.State != history.Undecided {
+		if got := r.DecideStatus(r.Revision(2), history.Evidence{}); got.State != history.Undecided {
 			t.Errorf("%s, and it is %s", name, got.State)
 		}
 	}
 }
 
 func TestUnsignedRoundBringsNoEarlierVersionBack(t *testing.T) { // R53
-	r := historytest.Plain("v1 good", "v2 good")
+	r := historytest.NewRelease("v1 good", "v2 good")
 	historytest.AddMachine(r, "kiosk", 2)
-	if got := r.Judge(r.Latest(), history.Evidence{Batch: &wire.Batch{State: wire.BatchActive, Round: 1}, Orders: 1}); got.State != history.Undecided {
+	if got := r.DecideStatus(r.Latest(), history.Evidence{Batch: &wire.Batch{State: wire.BatchActive, Round: 1}, ProvingOrderCount: 1}); got.State != history.Undecided {
 		t.Errorf("the version is %s", got.State)
 	}
 }
@@ -149,7 +149,7 @@ func TestWhichBatchesAreRead(t *testing.T) { // R53
 
 func TestLatestVerdictCounts(t *testing.T) { // R53
 	for _, key := range []string{"member", "job"} {
-		r := historytest.Plain("v1 good " + key)
+		r := historytest.NewRelease("v1 good " + key)
 		add := func(number, at int64, state string) {
 			doc := history.VerdictDoc{Header: history.Header{Number: number}, State: state, At: time.Unix(at, 0)}
 			r.AddVerdict(history.SignedDoc[history.VerdictDoc]{Doc: doc, Signer: key})
@@ -160,7 +160,7 @@ func TestLatestVerdictCounts(t *testing.T) { // R53
 		add(1, 1, history.Cancelled)
 		add(1, 4, "unknown")
 		add(9, 5, history.Good)
-		if got := cmp.Or(r.Latest().Claim, r.Latest().Verdict).Doc.State; got != history.Failed {
+		if got := cmp.Or(r.Latest().JobVerdict, r.Latest().Verdict).Doc.State; got != history.Failed {
 			t.Errorf("%s: got %s", key, got)
 		}
 	}

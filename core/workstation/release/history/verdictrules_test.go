@@ -23,7 +23,7 @@ type trial struct {
 type given []func(*trial)
 
 func (events given) trial() *trial {
-	r := historytest.Plain("v1 unproven job", "v2 unproven")
+	r := historytest.NewRelease("v1 unproven job", "v2 unproven")
 	tr := &trial{r: r, v: r.Revision(1)}
 	tr.v.Canary = 2
 	tr.v.Rings = true
@@ -31,21 +31,21 @@ func (events given) trial() *trial {
 	for _, happen := range events {
 		happen(tr)
 	}
-	tr.v.VersionStatus = r.Judge(tr.v, tr.found)
+	tr.v.VersionStatus = r.DecideStatus(tr.v, tr.found)
 	return tr
 }
 
 // planeHas gives the plane a batch of five orders, with signed results that have these exit codes.
 func planeHas(state string, round int, codes ...int) func(*trial) {
 	return func(tr *trial) {
-		signed := historytest.Exits(codes...)
+		signed := historytest.ResultsWithExitCodes(codes...)
 		tr.found.Batch = &wire.Batch{State: state, Round: round}
 		tr.found.Batch.Counts.Succeeded = signed.Successes()
 		tr.found.Batch.Counts.Failed = signed.Failures()
-		tr.found.Orders = 5
-		tr.found.Signed = signed
-		tr.found.Success = signed.Successes() > 0
-		tr.found.Failure = signed.Failures() > 0
+		tr.found.ProvingOrderCount = 5
+		tr.found.SignedResults = signed
+		tr.found.PlaneReportsSuccess = signed.Successes() > 0
+		tr.found.PlaneReportsFailure = signed.Failures() > 0
 	}
 }
 
@@ -53,11 +53,11 @@ func planeHas(state string, round int, codes ...int) func(*trial) {
 func records(signer, state string, round int, codes ...int) func(*trial) {
 	return func(tr *trial) {
 		tr.r.AddVerdict(history.SignedDoc[history.VerdictDoc]{
-			Doc:    history.VerdictDoc{Header: tr.v.Header, State: state, Round: round, Results: historytest.Exits(codes...)},
+			Doc:    history.VerdictDoc{Header: tr.v.Header, State: state, Round: round, Results: historytest.ResultsWithExitCodes(codes...)},
 			Signer: signer,
 		})
 		if signer == "job" {
-			tr.found.Claimed = historytest.Exits(codes...)
+			tr.found.JobResults = historytest.ResultsWithExitCodes(codes...)
 		}
 	}
 }
@@ -76,8 +76,8 @@ func listedAsEndedBy(signer string) func(*trial) {
 	}
 }
 
-func unsigned(tr *trial)      { tr.found.Signed = nil }
-func noOrders(tr *trial)      { tr.found.Orders = 0 }
+func unsigned(tr *trial)      { tr.found.SignedResults = nil }
+func noOrders(tr *trial)      { tr.found.ProvingOrderCount = 0 }
 func oldFormat(tr *trial)     { tr.v.Rings = false }
 func noCanaries(tr *trial)    { tr.v.Canary = 0 }
 func noMaxFailed(tr *trial)   { tr.v.Content.Pacing.MaxFailed = 0 }
@@ -158,7 +158,7 @@ func TestStateOfVersion(t *testing.T) { // R53
 }
 
 func TestOneMachineGivesOneResult(t *testing.T) { // R53
-	all := historytest.Exits(0)
+	all := historytest.ResultsWithExitCodes(0)
 	all.Add(all[0])
 	if len(all) != 1 {
 		t.Errorf("got %d results", len(all))
@@ -177,7 +177,7 @@ func TestFirstRoundCountsAfterRetryOnlyIfBatchCannotFail(t *testing.T) { // R53
 		"with --max-failed": {given{noCanaries}, false},
 	} {
 		v := c.given.trial().v
-		if got := slices.Contains(v.ProvingOrders(1), orderspec.OrderID(v.BatchID(), 0)); got != c.want {
+		if got := slices.Contains(v.ProvingOrderIDs(1), orderspec.OrderID(v.BatchID(), 0)); got != c.want {
 			t.Errorf("%s: got %v", name, got)
 		}
 	}
@@ -198,7 +198,7 @@ func TestMemberKeepsOnlyVersionThatMayBeGood(t *testing.T) { // R53
 		"a job has recorded a failure":    {given{records("job", history.Failed, 0)}, false},
 		"a demoted member has stopped it": {given{records("demoted", history.Cancelled, 0)}, false},
 	} {
-		if got := c.given.trial().v.CanBeKept(); got != c.want {
+		if got := c.given.trial().v.CanBeDeclaredGood(); got != c.want {
 			t.Errorf("%s: got %v", name, got)
 		}
 	}
@@ -208,7 +208,9 @@ func TestWhoRecordsVerdict(t *testing.T) { // R53
 	succeeded := planeHas(wire.BatchDone, 0, 0, 0)
 	failed := planeHas(wire.BatchFailed, 0, 1, 1)
 	promoting := func(state string) func(*trial) {
-		return func(tr *trial) { tr.v.Base = &history.Revision{VersionStatus: history.VersionStatus{State: state}} }
+		return func(tr *trial) {
+			tr.v.PromotedVersion = &history.Revision{VersionStatus: history.VersionStatus{State: state}}
+		}
 	}
 
 	for name, c := range map[string]struct {
@@ -246,7 +248,7 @@ func TestPromotionEndsWithItsVersion(t *testing.T) { // R53
 		{history.Undecided, history.Failed, history.Failed},
 		{history.Undecided, history.Cancelled, history.Cancelled},
 	} {
-		r := historytest.WithRings("v1 "+c.version+" ring=beta", "v1 "+c.promotion+" role=kiosk promotion")
+		r := historytest.NewReleaseWithRings("v1 "+c.version+" ring=beta", "v1 "+c.promotion+" role=kiosk promotion")
 		if got := r.Latest().State; got != c.want {
 			t.Errorf("%+v: got %s", c, got)
 		}
@@ -272,11 +274,11 @@ func TestRemovalRenewsOnlyTrustedGoodVerdicts(t *testing.T) { // R53
 }
 
 func TestMemberSkipsOldBuildsThatJobHasRecorded(t *testing.T) {
-	r := historytest.WithRings("v1 good role=kiosk", "v2 good role=kiosk", "v3 failed role=kiosk", "v4 good role=kiosk", "v5 good role=kiosk")
+	r := historytest.NewReleaseWithRings("v1 good role=kiosk", "v2 good role=kiosk", "v3 failed role=kiosk", "v4 good role=kiosk", "v5 good role=kiosk")
 	for _, v := range r.Revisions[:4] {
-		v.Claim = &history.SignedVerdict{Doc: history.VerdictDoc{State: v.State, Results: historytest.Exits(0)}}
+		v.JobVerdict = &history.SignedVerdict{Doc: history.VerdictDoc{State: v.State, Results: historytest.ResultsWithExitCodes(0)}}
 	}
-	if got := r.WorthRecording(); len(got) != 4 || slices.Contains(got, r.LastNamed("v2")) {
+	if got := r.RevisionsNeedingVerdict(); len(got) != 4 || slices.Contains(got, r.LatestVersionNamed("v2")) {
 		t.Errorf("got %d versions, want all but v2", len(got))
 	}
 }

@@ -35,18 +35,18 @@ func isRolledBack(r *history.Release, bad *history.Revision) bool {
 		return false
 	case slices.ContainsFunc(r.Revisions, func(v *history.Revision) bool { return v.Aborts == bad.Number && history.IsGood(v) }):
 		return true
-	case bad.Content == nil, slices.ContainsFunc(r.Machines, func(m *history.Machine) bool { return len(WaitingForVersion(m, bad)) > 0 }):
+	case bad.Content == nil, slices.ContainsFunc(r.Machines, func(m *history.Machine) bool { return len(WaitingOrdersFor(m, bad)) > 0 }):
 		return false
 	}
 	withFrozen := history.Selection{Names: history.NamesOf(r.Machines)}
-	return len(ToRollBack(r, Rollback{From: bad, For: ringOf(r, bad), Typed: withFrozen})) == 0
+	return len(MachinesToRollBack(r, Rollback{From: bad, Selection: defaultRollbackSelection(r, bad), UserSelection: withFrozen})) == 0
 }
 
 // coversRing reports whether a rollback selects all the machines that the bad version was published for, apart from
-// those that ringOf excludes.
+// those that defaultRollbackSelection excludes.
 func coversRing(r *history.Release, rollback Rollback) bool {
-	ring := history.Filter(r.MachinesOf(ringOf(r, rollback.From)), rollback.From.Selects)
-	selected, _ := rollback.For.Choose(ring) // ChooseRollback has parsed it
+	ring := history.Filter(r.MachinesOf(defaultRollbackSelection(r, rollback.From)), rollback.From.Selects)
+	selected, _ := rollback.Selection.Select(ring) // ChooseRollback has parsed it
 	return len(selected) == len(ring)
 }
 
@@ -54,7 +54,7 @@ func coversRing(r *history.Release, rollback Rollback) bool {
 // started installing it.
 func canAbort(r *history.Release, rollback Rollback) bool {
 	bad := rollback.From
-	mayHaveBeenGood := bad.Proved || bad.Batch == nil
+	mayHaveBeenGood := bad.CanariesSucceeded || bad.Batch == nil
 	switch {
 	case !r.HasRings, !r.PlaneHasRings, bad.Content == nil: // the rollback cannot select single machines
 		return false
@@ -62,7 +62,7 @@ func canAbort(r *history.Release, rollback Rollback) bool {
 		return false
 	case history.IsGood(bad), bad.State == history.Undecided && mayHaveBeenGood: // later syncs would still install it, so a newer revision must supersede it
 		return false
-	case bad.HasEnded():
+	case bad.IsFailedOrCancelled():
 		return true
 	}
 
@@ -71,12 +71,12 @@ func canAbort(r *history.Release, rollback Rollback) bool {
 	return coversRing(r, rollback)
 }
 
-// leavesGoodVersion reports whether --to asks for more than undoing the bad version. For example, v3 failed and the
+// goesPastGoodVersion reports whether --to asks for more than undoing the bad version. For example, v3 failed and the
 // machines would otherwise have v2, but the user asks for v1. Aborting v3 is then not enough, because the machines that
 // never started v3 need an order too.
-func leavesGoodVersion(r *history.Release, rollback Rollback) bool {
+func goesPastGoodVersion(r *history.Release, rollback Rollback) bool {
 	others := candidatesWithout(r, rollback.From)
-	return rollback.Exact && slices.ContainsFunc(r.MachinesOf(rollback.For), func(m *history.Machine) bool {
+	return rollback.HasExplicitTarget && slices.ContainsFunc(r.MachinesOf(rollback.Selection), func(m *history.Machine) bool {
 		target := others.Assign(m).Target
 		return target == nil || target.Version != rollback.To.Version
 	})
@@ -112,7 +112,7 @@ func needsRollback(r *history.Release, m *history.Machine, bad, target *history.
 	}
 
 	mayBeForgotten := bad.Batch == nil || r.Rights.Now.Sub(time.UnixMilli(bad.Number)) > history.OrderLifetime
-	hasResult := slices.ContainsFunc(bad.Signed, func(result history.SignedResult) bool { return result.Machine == m.ID })
+	hasResult := slices.ContainsFunc(bad.SignedResults, func(result history.SignedResult) bool { return result.Machine == m.ID })
 	switch {
 	case m.Installed(r.Name).Number > wanted:
 		return true
@@ -127,23 +127,23 @@ func needsRollback(r *history.Release, m *history.Machine, bad, target *history.
 	return m.LacksVersion(target) || r.CheckUsable(target) != nil
 }
 
-// ToRollBack returns the machines that need an order when a rollback aborts a rollout. It skips frozen machines, unless
+// MachinesToRollBack returns the machines that need an order when a rollback aborts a rollout. It skips frozen machines, unless
 // the user selected them by name.
-func ToRollBack(r *history.Release, rollback Rollback) []*history.Machine {
+func MachinesToRollBack(r *history.Release, rollback Rollback) []*history.Machine {
 	others := candidatesWithout(r, rollback.From)
-	return history.Filter(Unfrozen(r, r.MachinesOf(rollback.For), rollback.Typed), func(m *history.Machine) bool {
+	return history.Filter(Unfrozen(r, r.MachinesOf(rollback.Selection), rollback.UserSelection), func(m *history.Machine) bool {
 		return needsRollback(r, m, rollback.From, others.Assign(m).Target)
 	})
 }
 
-// doubtSecondRollback returns a warning if the selected machines were already rolled back to their current version. The
+// secondRollbackWarning returns a warning if the selected machines were already rolled back to their current version. The
 // user may be repeating the command without meaning to go back further.
-func doubtSecondRollback(r *history.Release, rollback Rollback) string {
+func secondRollbackWarning(r *history.Release, rollback Rollback) string {
 	if !history.IsGood(rollback.From) {
 		return ""
 	}
 	all := r.Candidates()
-	for _, m := range r.MachinesOf(rollback.For) {
+	for _, m := range r.MachinesOf(rollback.Selection) {
 		if latest := all.Assign(m).Latest; latest != nil && (latest.Aborts != 0 || latest.IsAborted()) {
 			return fmt.Sprintf("%s was already rolled back to %s; this rolls it back further, to %s", r.Name, rollback.From.Version, rollback.To.Version)
 		}
@@ -151,7 +151,7 @@ func doubtSecondRollback(r *history.Release, rollback Rollback) string {
 	return ""
 }
 
-// WaitingForVersion returns the machine's unclaimed orders for a version.
-func WaitingForVersion(m *history.Machine, v *history.Revision) []wire.OrderRecord {
-	return slices.DeleteFunc(m.WaitingFor(v.Release), func(o wire.OrderRecord) bool { return *o.Release != v.Mark() })
+// WaitingOrdersFor returns the machine's unclaimed orders for a version.
+func WaitingOrdersFor(m *history.Machine, v *history.Revision) []wire.OrderRecord {
+	return slices.DeleteFunc(m.WaitingOrders(v.Release), func(o wire.OrderRecord) bool { return *o.Release != v.Mark() })
 }

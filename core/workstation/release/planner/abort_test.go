@@ -22,7 +22,7 @@ func TestWhichMachineIsRolledBack(t *testing.T) { // R53
 		"it never had an order":    {1, "", nil, false},
 		"it has claimed its order": {1, "3 claimed", claimed, true},
 		"it has signed a result": {1, "", func(r *history.Release, _ *wire.OrderRecord) {
-			r.Latest().Signed = history.Results{{Machine: "kiosk"}}
+			r.Latest().SignedResults = history.Results{{Machine: "kiosk"}}
 		}, true},
 		"it has the bad version":        {3, "", nil, true},
 		"a restore hides what it did":   {1, "3 cancelled", func(_ *history.Release, o *wire.OrderRecord) { o.Code = wire.OrderPlaneRestored }, true},
@@ -38,7 +38,7 @@ func TestWhichMachineIsRolledBack(t *testing.T) { // R53
 		"it awaits the good version":    {0, "1 waiting", nil, false},
 		"its good version is held":      {1, "3 waiting", func(r *history.Release, _ *wire.OrderRecord) { r.Revision(1).VouchedBy = "gone" }, true},
 	} {
-		r := historytest.Plain("v1 good", "v2 unproven", "v3 failed")
+		r := historytest.NewRelease("v1 good", "v2 unproven", "v3 failed")
 		r.Rights.Now = time.UnixMilli(4)
 		m := historytest.AddMachine(r, "kiosk", c.has, c.order)
 
@@ -71,12 +71,12 @@ func TestWhenRollbackSparesMachines(t *testing.T) { // R53
 		{state: history.Undecided, proved: true},
 		{state: history.Undecided, forgotten: true},
 	} {
-		r := historytest.WithRings("v1 good role=kiosk", "v2 "+c.state+" role=kiosk")
-		r.Latest().Proved = c.proved
+		r := historytest.NewReleaseWithRings("v1 good role=kiosk", "v2 "+c.state+" role=kiosk")
+		r.Latest().CanariesSucceeded = c.proved
 		if c.forgotten {
 			r.Latest().Batch = nil
 		}
-		if got := canAbort(r, Rollback{From: r.Latest(), For: history.Selection{Selector: c.selector}}); got != c.want {
+		if got := canAbort(r, Rollback{From: r.Latest(), Selection: history.Selection{Selector: c.selector}}); got != c.want {
 			t.Errorf("%+v: got %v", c, got)
 		}
 	}
@@ -89,7 +89,7 @@ func TestRollbackAfterAbortConcernsTheAbortedRing(t *testing.T) { // R53
 		{"role=kiosk", "site=north", "stable"},
 		{"ring=beta", "", "pilot"},
 	} {
-		r := historytest.WithRings("v1 good role=kiosk", "v2 good role=kiosk", "v3 failed "+c.aborted, "v2 good role=kiosk,ring=beta")
+		r := historytest.NewReleaseWithRings("v1 good role=kiosk", "v2 good role=kiosk", "v3 failed "+c.aborted, "v2 good role=kiosk,ring=beta")
 		r.Revision(3).Verdict = &history.SignedVerdict{Doc: history.VerdictDoc{State: history.Failed, Aborted: true}}
 		r.Latest().Aborts = 3
 
@@ -103,15 +103,15 @@ func TestRollbackAfterAbortConcernsTheAbortedRing(t *testing.T) { // R53
 			t.Fatalf("%+v: ChooseRollback failed: %v", c, err)
 		}
 
-		if got := historytest.NamesOf(r.MachinesOf(rollback.For)); got != c.want || rollback.To.Version != "v1" || doubtSecondRollback(r, rollback) == "" {
-			t.Errorf("%+v: %s return to %s, with the doubt %q", c, got, rollback.To.Version, doubtSecondRollback(r, rollback))
+		if got := historytest.NamesOf(r.MachinesOf(rollback.Selection)); got != c.want || rollback.To.Version != "v1" || secondRollbackWarning(r, rollback) == "" {
+			t.Errorf("%+v: %s return to %s, with the doubt %q", c, got, rollback.To.Version, secondRollbackWarning(r, rollback))
 		}
 	}
 }
 
 func TestRollbackOfPilotsAndTheirPromotionIsNoAbort(t *testing.T) { // R53
 	for _, pilots := range []string{"ring=beta", "role=kiosk,site=north"} {
-		r := historytest.WithRings("v1 good role=kiosk", "v2 good "+pilots, "v2 failed role=kiosk promotion")
+		r := historytest.NewReleaseWithRings("v1 good role=kiosk", "v2 good "+pilots, "v2 failed role=kiosk promotion")
 		rollback, err := ChooseRollback(r, &history.Selection{})
 		if err != nil || canAbort(r, rollback) {
 			t.Errorf("%s would keep v2: %v", pilots, err)

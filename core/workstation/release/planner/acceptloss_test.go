@@ -14,31 +14,31 @@ import (
 
 func TestMachineKeepsLostVersion(t *testing.T) { // R53
 	for _, revisions := range []string{historytest.StableAndBeta, "v4 good site=north", historytest.StableAndBeta + ";v10 failed ring=beta"} {
-		r, pilot := historytest.AfterLoss(strings.Split(revisions, ";")...)
+		r, pilot := historytest.ReleaseAfterLoss(strings.Split(revisions, ";")...)
 		if v := r.Latest(); v.State == history.Failed {
 			v.Number = 30
 		}
 
-		plan, err := New(r, Request{Failed: true}).Sync()
+		plan, err := New(r, SyncRequest{RetryFailed: true}).Sync()
 		if err != nil || len(plan.Deliveries) != 1 ||
-			strings.Contains(historytest.NamesOf(plan.Deliveries[0].Machines), "pilot") || len(New(r, Request{}).Affected()) > 0 {
+			strings.Contains(historytest.NamesOf(plan.Deliveries[0].Machines), "pilot") || len(New(r, SyncRequest{}).MachinesToCrossCheck()) > 0 {
 			t.Errorf("%s: the plan is %+v, %v", revisions, plan, err)
 		}
 
-		for _, m := range plan.Concerned {
-			if m.Machine == pilot && (m.State != releasestate.Ahead || New(r, Request{}).remedyFor(m) != "") {
-				t.Errorf("%s: the pilot is %s, with the remedy %q", revisions, m.State, New(r, Request{}).remedyFor(m))
+		for _, m := range plan.Machines {
+			if m.Machine == pilot && (m.State != releasestate.Ahead || New(r, SyncRequest{}).remedyFor(m) != "") {
+				t.Errorf("%s: the pilot is %s, with the remedy %q", revisions, m.State, New(r, SyncRequest{}).remedyFor(m))
 			}
 		}
 	}
 }
 
 func TestOnlyNamedMachineLeavesLostVersion(t *testing.T) { // R53
-	r, _ := historytest.AfterLoss("v4 good role=kiosk", "v5 good role=kiosk")
+	r, _ := historytest.ReleaseAfterLoss("v4 good role=kiosk", "v5 good role=kiosk")
 	if _, err := ChooseRollback(r, nil); historytest.CodeOf(err) != "usage" {
 		t.Errorf("without a selection: %v", err)
 	}
-	if _, err := ChooseAgain(r, history.Selection{Names: []string{"pilot"}}, false); historytest.CodeOf(err) != history.CodeMissing {
+	if _, err := ChooseReinstalls(r, history.Selection{Names: []string{"pilot"}}, false); historytest.CodeOf(err) != history.CodeMissing {
 		t.Errorf("--again: %v", err)
 	}
 	if rollback, err := ChooseRollback(r, &history.Selection{Names: []string{"pilot"}}); err != nil || rollback.To.Version != "v5" {
@@ -57,7 +57,7 @@ func summaryOf(t *testing.T, r *history.Release) Summary {
 
 func TestLostBackCanBeRepeated(t *testing.T) { // R53
 	for _, revisions := range []string{historytest.StableAndBeta, "v4 good role=kiosk;v5 good role=kiosk", historytest.StableAndBeta + ";v6 failed ring=beta"} {
-		r, pilot := historytest.AfterLoss(strings.Split(revisions, ";")...)
+		r, pilot := historytest.ReleaseAfterLoss(strings.Split(revisions, ";")...)
 		pilot.Report.HasReleases[0].Version = "v4"
 		rollback, err := ChooseRollback(r, &history.Selection{Selector: "ring=beta"})
 		if err != nil || rollback.To.Version != "v4" || rollback.From != r.Revision(2) {
@@ -68,7 +68,7 @@ func TestLostBackCanBeRepeated(t *testing.T) { // R53
 
 func TestBareBackAfterFailureLeavesLostVersion(t *testing.T) { // R53
 	for ring, want := range map[string]string{"role=kiosk": "", "site=north": "v4"} {
-		r, _ := historytest.AfterLoss("v4 good role=kiosk", "v10 failed "+ring)
+		r, _ := historytest.ReleaseAfterLoss("v4 good role=kiosk", "v10 failed "+ring)
 		r.Latest().Number = 30
 		if got := summaryOf(t, r).BackTo; got != want {
 			t.Errorf("%s goes back to %q", ring, got)
@@ -77,7 +77,7 @@ func TestBareBackAfterFailureLeavesLostVersion(t *testing.T) { // R53
 }
 
 func TestMachineWithOnlyLostVersionIsListed(t *testing.T) {
-	r, _ := historytest.AfterLoss("v4 good site=north", "v5 good site=north")
+	r, _ := historytest.ReleaseAfterLoss("v4 good site=north", "v5 good site=north")
 	if sum := summaryOf(t, r); sum.Counts.Ahead != 1 || len(sum.Machines) != 3 || sum.Problem != nil {
 		t.Errorf("the summary is %+v", sum)
 	}
@@ -90,7 +90,7 @@ func TestMachineWithOnlyLostVersionIsListed(t *testing.T) {
 }
 
 func TestReleaseThatOnlyMachinesHaveNeedsAttention(t *testing.T) {
-	r, _ := historytest.AfterLoss()
+	r, _ := historytest.ReleaseAfterLoss()
 	if sum := summaryOf(t, r); sum.Problem == nil || len(sum.Machines) != 1 {
 		t.Errorf("the summary is %+v", sum)
 	}
@@ -98,7 +98,7 @@ func TestReleaseThatOnlyMachinesHaveNeedsAttention(t *testing.T) {
 
 func TestUnreportedEntryOfLostVersionCountsAsLost(t *testing.T) { // R53
 	for reported, want := range map[int64]string{0: RemedyEach, 1: "", 9: RemedyEach} {
-		r, pilot := historytest.AfterLoss("v1 good ring=beta each")
+		r, pilot := historytest.ReleaseAfterLoss("v1 good ring=beta each")
 		pilot.Report.HasReleases[0].Entry = reported
 		if got := summaryOf(t, r).Machines[0].Remedy; got != want {
 			t.Errorf("with the entry %d, the remedy is %q", reported, got)
@@ -109,10 +109,10 @@ func TestUnreportedEntryOfLostVersionCountsAsLost(t *testing.T) { // R53
 func TestLostRollbackIsNamed(t *testing.T) { // R53
 	question := func(tm *team) string {
 		sum, _ := Summarize(tm.r)
-		if sum.LostBack == nil {
+		if sum.LostRollback == nil {
 			return ""
 		}
-		return fmt.Sprint(sum.LostBack.Machines, len(sum.LostBack.Repeats))
+		return fmt.Sprint(sum.LostRollback.Machines, len(sum.LostRollback.RepeatHints))
 	}
 
 	ask(t, "publish v1; install; publish v2; install; ", question, stories{
@@ -146,7 +146,7 @@ func TestLostPromotionIsSuspected(t *testing.T) { // R53
 func TestLostEachIsNamed(t *testing.T) { // R53
 	question := func(tm *team) []string {
 		sum, _ := Summarize(tm.r)
-		return sum.LostEach
+		return sum.MachinesWithLostEntry
 	}
 	ask(t, "publish v1; install; publish v2 a --each=a:1; install; ", question, stories{
 		"nothing is lost":             {"", "[]"},

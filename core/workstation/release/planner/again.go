@@ -10,16 +10,16 @@ import (
 	"fleet.example/fleet/core/workstation/release/history"
 )
 
-// ChooseAgain returns the machines that fleet release sync --again selects. It returns an error unless each of them can
+// ChooseReinstalls returns the machines that fleet release sync --again selects. It returns an error unless each of them can
 // reinstall the version that it should have. A machine whose installed version the depot has lost cannot reinstall
 // anything. It is accepted only if "newEntries" is set (--each), and then gets its new per-machine file with the next
 // version.
-func ChooseAgain(r *history.Release, typed history.Selection, newEntries bool) (chosen []MachineState, _ error) {
+func ChooseReinstalls(r *history.Release, typed history.Selection, newEntries bool) (chosen []MachineState, _ error) {
 	if err := cmp.Or(r.RequireRings("--again"), r.CheckComplete()); err != nil {
 		return nil, err
 	}
 
-	machines, err := typed.ChooseTyped(r.Machines)
+	machines, err := typed.SelectStrict(r.Machines)
 	if err != nil {
 		return nil, err
 	}
@@ -31,34 +31,34 @@ func ChooseAgain(r *history.Release, typed history.Selection, newEntries bool) (
 	}
 
 	for _, m := range machines {
-		a := pin(r, m, all.Assign(m))
+		a := pinToFrozenVersion(r, m, all.Assign(m))
 		if a.Target == nil {
 			return nil, fault.New(fault.NotFound, wire.CodeNotFound, "release %s has no good version that targets %s", r.Name, m.DisplayName()).
 				WithSteps(remedy.Inspect("", "release", "ls", r.Name))
 		}
 
-		if err := cmp.Or(r.CheckUsable(a.Target), r.CheckAfterGaps(a.Target)); err != nil {
+		if err := cmp.Or(r.CheckUsable(a.Target), r.CheckNoLaterGap(a.Target)); err != nil {
 			return nil, err
 		}
 
 		state := stateOf(r, m, a)
-		if state.Lost && !newEntries {
+		if state.RunsLostVersion && !newEntries {
 			return nil, fault.New(fault.Refused, history.CodeMissing,
-				"machine %s is at version %s, which is missing from the depot", m.DisplayName(), phrase.Sanitize(state.Has.String())).
+				"machine %s is at version %s, which is missing from the depot", m.DisplayName(), phrase.Sanitize(state.InstalledVersion.String())).
 				WithSteps(remedy.Fix("publish that version again, or roll the machine back to "+a.Target.Version, "release", "back", r.Name, m.DisplayName()))
 		}
 
-		if !state.Lost && state.current() == nil && state.Has.Number > a.Target.Mark().Number {
+		if !state.RunsLostVersion && state.currentVersion() == nil && state.InstalledVersion.Number > a.Target.Mark().Number {
 			return nil, fault.New(fault.Refused, wire.OrderReleaseOlder,
-				"%s has %s, which is newer than its target version", m.DisplayName(), phrase.Sanitize(state.Has.String())).
+				"%s has %s, which is newer than its target version", m.DisplayName(), phrase.Sanitize(state.InstalledVersion.String())).
 				WithSteps(remedy.Fix("to roll it back to "+a.Target.Version, "release", "back", r.Name, m.DisplayName()))
 		}
 
-		if state.frozen && state.Has.Version == "" && r.FrozenAt(m) == nil {
-			return nil, errFrozenEmpty(r, m)
+		if state.frozen && state.InstalledVersion.Version == "" && r.FrozenVersion(m) == nil {
+			return nil, errFrozenWithoutVersion(r, m)
 		}
-		if state.frozen && state.Has.Version != "" && !state.Lost && state.current() == nil {
-			return nil, fault.New(fault.Refused, "frozen", "%s is frozen at %s, which is no longer in use", m.DisplayName(), phrase.Sanitize(state.Has.String())).
+		if state.frozen && state.InstalledVersion.Version != "" && !state.RunsLostVersion && state.currentVersion() == nil {
+			return nil, fault.New(fault.Refused, "frozen", "%s is frozen at %s, which is no longer in use", m.DisplayName(), phrase.Sanitize(state.InstalledVersion.String())).
 				WithSteps(remedy.Fix("publish that version again and specify the machine by name"))
 		}
 		chosen = append(chosen, state)

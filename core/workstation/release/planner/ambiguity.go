@@ -10,7 +10,7 @@ import (
 	"fleet.example/fleet/core/workstation/release/history"
 )
 
-// Ambiguity is a history.Clash in a version that catching up would use. A user resolves it by promoting that version, or by
+// Ambiguity is a history.NameClash in a version that catching up would use. A user resolves it by promoting that version, or by
 // publishing another, because a new revision records which machines its names mean now. Like any new ring, that takes the
 // release from no machine.
 type Ambiguity struct {
@@ -19,7 +19,7 @@ type Ambiguity struct {
 	Steps    []remedy.Step // only in a Summary
 
 	mark  wire.ReleaseMark
-	clash *history.Clash
+	clash *history.NameClash
 }
 
 func findAmbiguities(r *history.Release) (found []Ambiguity) {
@@ -30,8 +30,8 @@ func findAmbiguities(r *history.Release) (found []Ambiguity) {
 	for _, v := range all {
 		for j := range v.Clashes {
 			c := &v.Clashes[j]
-			isOpen := func(m *history.Machine) bool { return v.ClashOn(m) == c && !isDecided(all, v, m) }
-			if open := history.Filter(c.Machines, r.WithinReach(v, isOpen)); len(open) > 0 {
+			isOpen := func(m *history.Machine) bool { return v.ClashOn(m) == c && !isClashIrrelevant(all, v, m) }
+			if open := history.Filter(c.Machines, r.LimitToAuthorAccess(v, isOpen)); len(open) > 0 {
 				found = append(found, Ambiguity{Problem: describeClash(v, c), Machines: history.NamesOf(open), mark: v.Mark(), clash: c})
 			}
 		}
@@ -40,8 +40,8 @@ func findAmbiguities(r *history.Release) (found []Ambiguity) {
 	return found
 }
 
-// isDecided reports whether another revision makes v's clash irrelevant to a machine.
-func isDecided(all history.Candidates, v *history.Revision, m *history.Machine) bool {
+// isClashIrrelevant reports whether another revision makes v's clash irrelevant to a machine.
+func isClashIrrelevant(all history.Candidates, v *history.Revision, m *history.Machine) bool {
 	return slices.ContainsFunc(all, func(other *history.Revision) bool {
 		switch {
 		case other == v, other.Mark().Number < v.Mark().Number:
@@ -56,41 +56,41 @@ func isDecided(all history.Candidates, v *history.Revision, m *history.Machine) 
 // resolvesClash reports whether a later revision, which does not select the machine, shows what the user means by a name in v.
 func resolvesClash(later, v *history.Revision, m *history.Machine) bool {
 	c := v.ClashOn(m)
-	parts := later.Selection().Parts()
+	parts := later.Selection().Alternatives()
 	mentions := func(name string) bool {
 		return slices.ContainsFunc(parts, func(s history.Selection) bool { return slices.Contains(slices.Concat(s.Names, s.Except), name) })
 	}
 
 	_, knowsName := later.Content.MachineIDs[c.Name]
 	switch {
-	case c.ByDevice.IsCoveredBy(parts), c.Excludes() && c.ByName.IsCoveredBy(parts):
+	case c.ByDevice.IsCoveredBy(parts), c.IsExclusion() && c.ByName.IsCoveredBy(parts):
 		return true
-	case c.Excludes() && later.Mark() == v.Mark():
-		return knowsName || slices.Contains(later.Selection().Except, c.Device)
-	case c.Excludes(): // another version's exclusion says nothing about this one, unless it covers both machines
-		return knowsName && mentions(c.Device)
+	case c.IsExclusion() && later.Mark() == v.Mark():
+		return knowsName || slices.Contains(later.Selection().Except, c.DeviceName)
+	case c.IsExclusion(): // another version's exclusion says nothing about this one, unless it covers both machines
+		return knowsName && mentions(c.DeviceName)
 	case later.Mark() == v.Mark():
-		return knowsName || mentions(c.Device)
+		return knowsName || mentions(c.DeviceName)
 	}
 
 	// A new version for the name does not say whether the device should stay without the release.
 	return knowsName && (m.Name == c.Name || v.Selects(m))
 }
 
-func describeClash(v *history.Revision, c *history.Clash) string {
+func describeClash(v *history.Revision, c *history.NameClash) string {
 	verb := "names"
-	if c.Excludes() {
+	if c.IsExclusion() {
 		verb = "excludes"
 	}
 	return fmt.Sprintf("%s %s %s, but that machine became %s and another took its name, so neither gains or loses the release",
-		v.Mark(), verb, c.Name, c.Device)
+		v.Mark(), verb, c.Name, c.DeviceName)
 }
 
 // resolutionSteps returns the commands that resolve an ambiguity in either direction, as far as they would work.
 func resolutionSteps(r *history.Release, a Ambiguity) (steps []remedy.Step) {
 	c := a.clash
-	for _, meant := range []string{c.Name, c.Device} {
-		typed := selectionMeaning(r, c, meant)
+	for _, meant := range []string{c.Name, c.DeviceName} {
+		typed := disambiguatingSelection(r, c, meant)
 		if typed.Args() == nil {
 			continue
 		}
@@ -107,12 +107,12 @@ func resolutionSteps(r *history.Release, a Ambiguity) (steps []remedy.Step) {
 	return steps
 }
 
-// selectionMeaning returns the selection of a promotion which says that a clash's name means this machine.
-func selectionMeaning(r *history.Release, c *history.Clash, meant string) *history.Selection {
+// disambiguatingSelection returns the selection of a promotion which says that a clash's name means this machine.
+func disambiguatingSelection(r *history.Release, c *history.NameClash, meant string) *history.Selection {
 	isGone := func(word string) bool {
 		return !nameset.IsPattern(word) && !slices.ContainsFunc(r.Machines, func(m *history.Machine) bool { return m.Name == word || m.ID == word })
 	}
-	if !c.Excludes() {
+	if !c.IsExclusion() {
 		return &history.Selection{Names: []string{meant}}
 	}
 
@@ -120,7 +120,7 @@ func selectionMeaning(r *history.Release, c *history.Clash, meant string) *histo
 	typed := c.ByDevice
 	typed.Except = nil
 	for _, word := range slices.Concat(c.ByDevice.Except, c.ByName.Except) {
-		isOther := word != meant && (word == c.Name || word == c.Device)
+		isOther := word != meant && (word == c.Name || word == c.DeviceName)
 		if !isOther && !isGone(word) && !slices.Contains(typed.Except, word) {
 			typed.Except = append(typed.Except, word)
 		}

@@ -11,17 +11,17 @@ import (
 	"fleet.example/fleet/core/workstation/release/history"
 )
 
-// Rollback describes what fleet release back does: the machines in For go from the version From to the earlier version
+// Rollback describes what fleet release back does: the machines in Selection go from the version From to the earlier version
 // To.
 type Rollback struct {
-	To  *history.Revision
-	For history.Selection
+	To        *history.Revision
+	Selection history.Selection
 
-	From  *history.Revision
-	Typed history.Selection // see Delivery.Typed
-	Exact bool              // the user chose the version with --to
+	From              *history.Revision
+	UserSelection     history.Selection // see Delivery.UserSelection
+	HasExplicitTarget bool              // the user chose the version with --to
 
-	aborts int64 // see history.MemberFields
+	abortedNumber int64 // see history.FullMemberFields
 }
 
 // ChooseRollback decides what fleet release back does for the selected machines. If "typed" is nil, it rolls back the
@@ -29,7 +29,7 @@ type Rollback struct {
 func ChooseRollback(r *history.Release, typed *history.Selection) (Rollback, error) {
 	rollback, err := chooseRollback(r, typed)
 	if err == nil && typed == nil {
-		err = cmp.Or(checkLatestNotLost(r, rollback), checkOneSuspect(r, rollback.From))
+		err = cmp.Or(checkLatestNotLost(r, rollback), checkRollbackUnambiguous(r, rollback.From))
 	}
 	return rollback, err
 }
@@ -39,12 +39,12 @@ func ChooseRollbackTo(r *history.Release, version string, typed history.Selectio
 	if err := r.CheckComplete(); err != nil {
 		return rollback, err
 	}
-	if r.LastNamed(version) == nil {
+	if r.LatestVersionNamed(version) == nil {
 		return rollback, r.ErrNoVersion(version)
 	}
 
-	rollback = Rollback{Typed: typed, Exact: true}
-	if rollback.From, rollback.For, err = narrowBack(r, typed); err != nil {
+	rollback = Rollback{UserSelection: typed, HasExplicitTarget: true}
+	if rollback.From, rollback.Selection, err = resolveRollbackSelection(r, typed); err != nil {
 		return rollback, err
 	}
 	if history.IsGood(rollback.From) && rollback.From.Version == version {
@@ -52,7 +52,7 @@ func ChooseRollbackTo(r *history.Release, version string, typed history.Selectio
 			WithSteps(remedy.Inspect("to see the machines", "release", "ls", r.Name))
 	}
 
-	machines := r.MachinesOf(rollback.For)
+	machines := r.MachinesOf(rollback.Selection)
 	rollback.To = history.Find(r.Versions(), func(v *history.Revision) bool {
 		return v.Version == version && history.IsGood(v) && len(history.Filter(machines, v.Selects)) == len(machines)
 	})
@@ -65,7 +65,7 @@ func ChooseRollbackTo(r *history.Release, version string, typed history.Selectio
 		return rollback, err
 	}
 
-	return rollback, r.CheckFiles(rollback.To)
+	return rollback, r.CheckFilesStored(rollback.To)
 }
 
 // chooseRollback picks the latest earlier good version that selected the machines. It skips versions that were rolled
@@ -76,49 +76,49 @@ func chooseRollback(r *history.Release, typed *history.Selection) (Rollback, err
 	}
 
 	rollback := Rollback{From: r.Latest()}
-	if errors.Is(rollback.From.Unreadable, history.ErrNoTeamKey) {
-		return rollback, rollback.From.Unreadable
+	if errors.Is(rollback.From.UnreadableErr, history.ErrNoTeamKey) {
+		return rollback, rollback.From.UnreadableErr
 	}
 
 	var err error
 	hasRing := r.HasRings && rollback.From.Content != nil
 	if typed != nil {
 		hasRing = true
-		rollback.Typed = *typed
-		rollback.From, rollback.For, err = narrowBack(r, *typed)
+		rollback.UserSelection = *typed
+		rollback.From, rollback.Selection, err = resolveRollbackSelection(r, *typed)
 	} else if hasRing {
-		rollback.For = ringOf(r, cmp.Or(abortedBy(r, rollback.From), rollback.From))
+		rollback.Selection = defaultRollbackSelection(r, cmp.Or(abortedBy(r, rollback.From), rollback.From))
 	}
 
 	var machines []*history.Machine
 	if err == nil && hasRing {
-		machines, err = rollback.For.Choose(r.Machines)
+		machines, err = rollback.Selection.Select(r.Machines)
 	}
 	if err == nil {
 		rollback.To, err = versionBefore(r, rollback.From, machines)
 	}
 	if err == nil && !hasRing {
-		rollback.For = rollback.To.Selection()
+		rollback.Selection = rollback.To.Selection()
 	}
 
 	return rollback, err
 }
 
-// ringOf returns the machines to roll back when the user rolls back v, a version or promotion, without selecting any.
+// defaultRollbackSelection returns the machines to roll back when the user rolls back v, a version or promotion, without selecting any.
 // It starts from v's selection and, if v is good, those of the other good revisions with the same Mark. It then
 // excludes the machines that must keep what they have: those that should have a later version and, if v is a failed
 // promotion, the pilots that had the version before it.
-func ringOf(r *history.Release, v *history.Revision) history.Selection {
+func defaultRollbackSelection(r *history.Release, v *history.Revision) history.Selection {
 	all := r.Candidates()
-	parts := v.Selection().Parts()
+	parts := v.Selection().Alternatives()
 	for _, other := range all {
 		if history.IsGood(v) && history.IsGood(other) && other.Mark() == v.Mark() && other.Content != nil {
-			parts = append(parts, other.Selection().Parts()...)
+			parts = append(parts, other.Selection().Alternatives()...)
 		}
 	}
 
 	ring := history.AnyOf(parts)
-	machines, _ := ring.Choose(r.Machines) // SetBody has parsed each part
+	machines, _ := ring.Select(r.Machines) // SetBody has parsed each part
 	pilots := history.Filter(machines, func(m *history.Machine) bool {
 		target := all.Assign(m).Target
 		switch {
@@ -135,15 +135,15 @@ func ringOf(r *history.Release, v *history.Revision) history.Selection {
 	return ring.Without(history.NamesOf(pilots))
 }
 
-// narrowBack resolves the selection given to fleet release back. It returns the version to roll back, which must be the
+// resolveRollbackSelection resolves the selection given to fleet release back. It returns the version to roll back, which must be the
 // same for all the machines. It also returns the selection restricted to the release's rings, so that a rollback never
 // adds a machine to the release.
-func narrowBack(r *history.Release, typed history.Selection) (from *history.Revision, _ history.Selection, _ error) {
+func resolveRollbackSelection(r *history.Release, typed history.Selection) (from *history.Revision, _ history.Selection, _ error) {
 	if err := r.RequireRings("a selection for fleet release back"); err != nil {
 		return nil, typed, err
 	}
 
-	chosen, err := typed.ChooseTyped(r.Machines)
+	chosen, err := typed.SelectStrict(r.Machines)
 	if err != nil {
 		return nil, typed, err
 	}
@@ -151,27 +151,27 @@ func narrowBack(r *history.Release, typed history.Selection) (from *history.Revi
 	all := r.Candidates()
 	machines := history.Filter(chosen, func(m *history.Machine) bool { return all.Assign(m).Latest != nil })
 	var parts []history.Selection
-	blamesTarget := blamesTarget(r, machines)
+	blamesTarget := isTargetSuspect(r, machines)
 
 	rolledBack := slices.DeleteFunc(r.Candidates(), func(v *history.Revision) bool { return !isRolledBack(r, v) })
 	for _, m := range machines {
 		leaves := all.Assign(m).Latest
-		repeatsBack := hasLostBack(r, m, all.Assign(m).Target)
+		repeatsBack := hasLostRollback(r, m, all.Assign(m).Target)
 		if blamesTarget || repeatsBack {
 			leaves = all.Assign(m).Target
 		}
-		if leaves.Unreadable != nil {
-			return nil, typed, leaves.Unreadable
+		if leaves.UnreadableErr != nil {
+			return nil, typed, leaves.UnreadableErr
 		}
 
-		parts = history.AnyOf(append(parts, leaves.Selection().Parts()...)).Parts()
+		parts = history.AnyOf(append(parts, leaves.Selection().Alternatives()...)).Alternatives()
 		if target := all.Assign(m).Target; target != nil && slices.Contains(rolledBack, leaves) {
 			leaves = target // the machine needed no order in that rollback
 		}
 
 		if has := r.Revision(m.Installed(r.Name).Number); has != nil && has.Number > leaves.Mark().Number {
 			leaves = has
-		} else if keepsLost(r, m, leaves) && !repeatsBack {
+		} else if runsLostVersion(r, m, leaves) && !repeatsBack {
 			leaves = lostVersionOf(r, m)
 		}
 
@@ -192,7 +192,7 @@ func narrowBack(r *history.Release, typed history.Selection) (from *history.Revi
 	}
 
 	if from == nil {
-		if err := checkNoKeeper(r, chosen); err != nil {
+		if err := checkNoneOnLostVersion(r, chosen); err != nil {
 			return nil, typed, err
 		}
 		return nil, typed, fault.New(fault.NotFound, wire.CodeNotFound, "no machine in %s matches %s", r.Name, typed)
@@ -237,7 +237,7 @@ func versionBefore(r *history.Release, from *history.Revision, machines []*histo
 	})
 
 	if isHeld := func(v *history.Revision) bool {
-		return v.Held != nil
+		return v.HeldErr != nil
 	}; isHeld(from) { // its author's earlier versions are probably held too, so prefer others
 		if trusted := slices.DeleteFunc(slices.Clone(earlier), isHeld); len(trusted) > 0 {
 			earlier = trusted
@@ -270,5 +270,5 @@ func versionBefore(r *history.Release, from *history.Revision, machines []*histo
 		)
 	}
 
-	return v, r.CheckFiles(v)
+	return v, r.CheckFilesStored(v)
 }

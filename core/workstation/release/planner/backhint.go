@@ -11,33 +11,33 @@ import (
 	"fleet.example/fleet/core/workstation/release/history"
 )
 
-// BackHint is a suggested fleet release back command, which fleet has checked would work for these machines.
-type BackHint struct {
-	From, To string
-	Machines []string
-	Args     []string // the words after "back"
-	hasEmpty bool     // one of the machines has no version, and so nothing to roll back
+// RollbackHint is a suggested fleet release back command, which fleet has checked would work for these machines.
+type RollbackHint struct {
+	From, To                 string
+	Machines                 []string
+	Args                     []string // the words after "back"
+	hasMachineWithoutVersion bool     // one of the machines has no version, and so nothing to roll back
 }
 
 // Step returns the rollback as a step. Its text is the prefix, followed by words such as "roll k1, k2 back from v3 to v2".
-func (h *BackHint) Step(prefix string) remedy.Step {
+func (h *RollbackHint) Step(prefix string) remedy.Step {
 	text := fmt.Sprintf("%s roll %s back from %s to %s", prefix, phrase.JoinNames(h.Machines), h.From, h.To)
-	if h.hasEmpty {
+	if h.hasMachineWithoutVersion {
 		text = fmt.Sprintf("%s install %s instead of %s on %s", prefix, h.To, h.From, phrase.JoinNames(h.Machines))
 	}
 	return remedy.Fix(text, append([]string{"release", "back"}, h.Args...)...)
 }
 
-// hintBack returns the command that rolls back a good version's machines, or nil if they cannot be rolled back.
-func hintBack(r *history.Release, v *history.Revision) *BackHint {
+// rollbackHintFor returns the command that rolls back a good version's machines, or nil if they cannot be rolled back.
+func rollbackHintFor(r *history.Release, v *history.Revision) *RollbackHint {
 	if !history.IsGood(v) || v.Content == nil {
 		return nil
 	}
 
-	ring := ringOf(r, v)
-	machines, _ := ring.Choose(r.Machines) // SetBody has parsed each part
-	typed := new(withoutKeepers(r, typable(r, ring, machines), v))
-	machines, _ = typed.Choose(machines)
+	ring := defaultRollbackSelection(r, v)
+	machines, _ := ring.Select(r.Machines) // SetBody has parsed each part
+	typed := new(withoutLostVersionMachines(r, commandLineSelection(r, ring, machines), v))
+	machines, _ = typed.Select(machines)
 
 	args := append([]string{r.Name}, typed.Args()...)
 	if !r.HasRings || !r.PlaneHasRings {
@@ -50,39 +50,39 @@ func hintBack(r *history.Release, v *history.Revision) *BackHint {
 		return nil
 	}
 
-	return &BackHint{From: v.Version, To: rollback.To.Version, Machines: history.NamesOf(machines), Args: args, hasEmpty: hasEmpty(r, machines)}
+	return &RollbackHint{From: v.Version, To: rollback.To.Version, Machines: history.NamesOf(machines), Args: args, hasMachineWithoutVersion: hasMachineWithoutVersion(r, machines)}
 }
 
-func hasEmpty(r *history.Release, machines []*history.Machine) bool {
+func hasMachineWithoutVersion(r *history.Release, machines []*history.Machine) bool {
 	return slices.ContainsFunc(machines, func(m *history.Machine) bool { return m.Installed(r.Name).Number == 0 })
 }
 
-// withoutKeepers removes from a selection the machines that run a lost version newer than v (see keepsLost), because
+// withoutLostVersionMachines removes from a selection the machines that run a lost version newer than v (see runsLostVersion), because
 // they need a different rollback than v's machines. A machine stays selected if its lost version was itself a rollback
 // of v.
 //
 // It excludes machines by ID rather than by name. If one of them is later reinstalled under the same name, the rollback
 // then covers the new machine, which would otherwise get v.
-func withoutKeepers(r *history.Release, ring history.Selection, v *history.Revision) history.Selection {
-	machines, _ := ring.Choose(r.Machines) // SetBody has parsed each part
+func withoutLostVersionMachines(r *history.Release, ring history.Selection, v *history.Revision) history.Selection {
+	machines, _ := ring.Select(r.Machines) // SetBody has parsed each part
 	var keepers []string
 	for _, m := range machines {
-		if keepsLost(r, m, v) && !hasLostBack(r, m, v) {
+		if runsLostVersion(r, m, v) && !hasLostRollback(r, m, v) {
 			keepers = append(keepers, m.ID)
 		}
 	}
 	return ring.Without(keepers)
 }
 
-// typable returns a selection of a ring's machines that can be written on a command line, for use in a hint. It prefers
+// commandLineSelection returns a selection of a ring's machines that can be written on a command line, for use in a hint. It prefers
 // labels to names, so that the command also applies to machines that join later.
-func typable(r *history.Release, ring history.Selection, machines []*history.Machine) history.Selection {
-	for _, part := range ring.Parts() {
-		if chosen, _ := part.Choose(machines); len(chosen) == len(machines) && part.Args() != nil {
+func commandLineSelection(r *history.Release, ring history.Selection, machines []*history.Machine) history.Selection {
+	for _, part := range ring.Alternatives() {
+		if chosen, _ := part.Select(machines); len(chosen) == len(machines) && part.Args() != nil {
 			return part
 		}
 	}
-	if ring.NamesOnly() {
+	if ring.HasOnlyExactNames() {
 		return history.Selection{Names: history.NamesOf(machines)}
 	}
 	all := r.Candidates()
@@ -91,33 +91,33 @@ func typable(r *history.Release, ring history.Selection, machines []*history.Mac
 }
 
 // failsCheck reports whether the health check of the machine's installed version is running and failing.
-func (s MachineState) failsCheck() bool { return releasestate.FailsHealthCheck(s.Has) }
+func (s MachineState) failsCheck() bool { return releasestate.FailsHealthCheck(s.InstalledVersion) }
 
-// failsAtTarget reports whether the machine has the version that it should have, and that version's health check fails.
-func (s MachineState) failsAtTarget() bool {
-	return s.failsCheck() && s.Target != nil && s.Has.Number == s.Target.Mark().Number
+// failsCheckAtTarget reports whether the machine has the version that it should have, and that version's health check fails.
+func (s MachineState) failsCheckAtTarget() bool {
+	return s.failsCheck() && s.Target != nil && s.InstalledVersion.Number == s.Target.Mark().Number
 }
 
-// blamesTarget reports whether a user who rolls back these machines must mean their current good version, and not a
+// isTargetSuspect reports whether a user who rolls back these machines must mean their current good version, and not a
 // later version that failed. It assumes so if all of them run their good version, and its health check fails on at
 // least one.
-func blamesTarget(r *history.Release, machines []*history.Machine) (fails bool) {
+func isTargetSuspect(r *history.Release, machines []*history.Machine) (fails bool) {
 	all := r.Candidates()
 	for _, m := range machines {
 		s := stateOf(r, m, all.Assign(m))
 		if s.Target == nil || s.Latest.State == history.Unproven || !s.isUpToDate() {
 			return false
 		}
-		fails = fails || s.failsAtTarget()
+		fails = fails || s.failsCheckAtTarget()
 	}
 	return fails
 }
 
-// checkOneSuspect returns an error if it is unclear which version the user wants to roll back with fleet release back
+// checkRollbackUnambiguous returns an error if it is unclear which version the user wants to roll back with fleet release back
 // and no selection. Normally that is "last", the most recent version or promotion. But the user may mean another
 // version if some machines should have a newer one than "last", or if another version fails its health check while
 // "last" does not.
-func checkOneSuspect(r *history.Release, last *history.Revision) error {
+func checkRollbackUnambiguous(r *history.Release, last *history.Revision) error {
 	if !history.IsGood(last) || r.CheckNotHeld(last) != nil {
 		return nil
 	}
@@ -127,12 +127,12 @@ func checkOneSuspect(r *history.Release, last *history.Revision) error {
 		return err
 	}
 
-	lastFails := slices.ContainsFunc(machines, func(m MachineState) bool { return m.failsAtTarget() && m.Target.Mark() == last.Mark() })
+	lastFails := slices.ContainsFunc(machines, func(m MachineState) bool { return m.failsCheckAtTarget() && m.Target.Mark() == last.Mark() })
 	for _, m := range machines {
 		if m.Target == nil || m.Target.TakesBack != 0 {
 			continue
 		}
-		if m.Target.Mark().Number > last.Mark().Number || (m.failsAtTarget() && !lastFails) {
+		if m.Target.Mark().Number > last.Mark().Number || (m.failsCheckAtTarget() && !lastFails) {
 			return fault.Usagef("cannot tell whether to roll back %s or %s; select the machines explicitly", m.Target.Version, last.Version).
 				WithSteps(rollbackStep(r, m.Target), rollbackStep(r, last))
 		}
@@ -143,7 +143,7 @@ func checkOneSuspect(r *history.Release, last *history.Revision) error {
 
 // rollbackStep returns the step that rolls back one version.
 func rollbackStep(r *history.Release, v *history.Revision) remedy.Step {
-	if back := hintBack(r, v); back != nil {
+	if back := rollbackHintFor(r, v); back != nil {
 		return back.Step("to")
 	}
 	return remedy.Inspect("to see the machines with "+v.Version, "release", "ls", r.Name)

@@ -12,9 +12,9 @@ import (
 	"fleet.example/fleet/core/workstation/release/history/historytest"
 )
 
-// installedRelease is WithRings after each machine has installed its version. The check fails on the machines in "unhealthy".
+// installedRelease is NewReleaseWithRings after each machine has installed its version. The check fails on the machines in "unhealthy".
 func installedRelease(revisions, unhealthy string) *history.Release {
-	r := historytest.WithRings(strings.Split(revisions, ";")...)
+	r := historytest.NewReleaseWithRings(strings.Split(revisions, ";")...)
 	for _, m := range r.Machines {
 		if v := r.Candidates().Assign(m).Target; v != nil {
 			m.Report.HasReleases = []wire.MachineRelease{{ReleaseMark: v.Mark(), Unhealthy: strings.Contains(unhealthy, m.Name)}}
@@ -66,8 +66,8 @@ func TestFailingCheckHasRollbackForItsRing(t *testing.T) { // R53
 
 		got := ""
 		for _, m := range sum.Machines {
-			if m.Back != nil {
-				got += m.Back.To + ": " + strings.Join(m.Back.Args, " ")
+			if m.Rollback != nil {
+				got += m.Rollback.To + ": " + strings.Join(m.Rollback.Args, " ")
 			}
 		}
 
@@ -96,14 +96,14 @@ func TestFailedRepairDoesNotHideFailingCheck(t *testing.T) { // R53
 		t.Errorf("the promotion gets %v", err)
 	}
 	var sum Summary
-	if err := addRings(r, &sum); err != nil || sum.Counts.Failed != 1 || sum.Machines[1].Back == nil {
+	if err := addRings(r, &sum); err != nil || sum.Counts.Failed != 1 || sum.Machines[1].Rollback == nil {
 		t.Errorf("want a failed machine with a rollback, got %+v, %v", sum.Machines, err)
 	}
 }
 
 func TestRollbackHintOfLatestVersion(t *testing.T) { // R53
 	question := func(tm *team) []string {
-		if hint := hintBack(tm.r, tm.r.Latest()); hint != nil {
+		if hint := rollbackHintFor(tm.r, tm.r.Latest()); hint != nil {
 			return hint.Args
 		}
 		return nil
@@ -145,10 +145,10 @@ func TestRollbackChoosesItsVersion(t *testing.T) { // R53
 func TestEmptyMachineIsNotRolledBack(t *testing.T) {
 	tm := newTeam()
 	tm.play("publish v1; install; publish v2; install; join d; sync")
-	for hint, want := range map[*BackHint]string{
-		hintBackByName(tm.r, "a"):     "to roll a back from v2 to v1",
-		hintBackByName(tm.r, "d"):     "to install v1 instead of v2 on d",
-		hintBack(tm.r, tm.r.Latest()): "to install v1 instead of v2 on a, b, c",
+	for hint, want := range map[*RollbackHint]string{
+		rollbackHintByName(tm.r, "a"):        "to roll a back from v2 to v1",
+		rollbackHintByName(tm.r, "d"):        "to install v1 instead of v2 on d",
+		rollbackHintFor(tm.r, tm.r.Latest()): "to install v1 instead of v2 on a, b, c",
 	} {
 		if got := hint.Step("to").Text; !strings.HasPrefix(got, want) {
 			t.Errorf("got %q, want %q", got, want)

@@ -8,50 +8,50 @@ import (
 	"fleet.example/fleet/core/workstation/release/history"
 )
 
-// Method says how a rollback is carried out.
-type Method int
+// RollbackMethod says how a rollback is carried out.
+type RollbackMethod int
 
 // Values of Method.
 const (
-	Returns          Method = iota // publish the earlier version again, which supersedes the bad one
-	Aborts                         // stop the rollout, and send orders only to the machines from ToRollBack
-	AbortsAndReturns               // stop the rollout, and send orders to all selected machines
+	MethodRepublish         RollbackMethod = iota // publish the earlier version again, which supersedes the bad one
+	MethodAbort                                   // stop the rollout, and send orders only to the machines from MachinesToRollBack
+	MethodAbortAndRepublish                       // stop the rollout, and send orders to all selected machines
 )
 
 // Method chooses how to carry out the rollback.
-func (rollback Rollback) Method(r *history.Release) Method {
+func (rollback Rollback) Method(r *history.Release) RollbackMethod {
 	switch {
 	case !canAbort(r, rollback):
-		return Returns
-	case leavesGoodVersion(r, rollback):
-		return AbortsAndReturns
+		return MethodRepublish
+	case goesPastGoodVersion(r, rollback):
+		return MethodAbortAndRepublish
 	}
-	return Aborts
+	return MethodAbort
 }
 
-// EndsVersion returns the verdict that marks the bad version as aborted, and reports whether to store it. The verdict
+// AbortVerdict returns the verdict that marks the bad version as aborted, and reports whether to store it. The verdict
 // applies to all of the version's machines. It must therefore not be stored while the rollout continues on machines
 // that the rollback does not select.
-func (rollback Rollback) EndsVersion(r *history.Release) (history.VerdictDoc, bool) {
+func (rollback Rollback) AbortVerdict(r *history.Release) (history.VerdictDoc, bool) {
 	verdict := history.VerdictDoc{State: history.Cancelled, Aborted: true}
 	if rollback.From.State == history.Failed {
 		verdict.State = history.Failed
 	}
-	return verdict, rollback.From.HasEnded() || coversRing(r, rollback)
+	return verdict, rollback.From.IsFailedOrCancelled() || coversRing(r, rollback)
 }
 
-// LimitedTo narrows an aborting rollback to the machines that need an order. They come from ToRollBack, and there must
+// LimitedTo narrows an aborting rollback to the machines that need an order. They come from MachinesToRollBack, and there must
 // be at least one. If they are too many to list by name, the rollback keeps its whole selection.
 func (rollback Rollback) LimitedTo(r *history.Release, machines []*history.Machine) Rollback {
 	if coversRing(r, rollback) {
-		rollback.aborts = rollback.From.Number
+		rollback.abortedNumber = rollback.From.Number
 	}
 
-	sparesSome := len(machines) < len(r.MachinesOf(rollback.For))
+	sparesSome := len(machines) < len(r.MachinesOf(rollback.Selection))
 	if sparesSome && len(machines) <= wire.MaxAboutNames {
-		rollback.For = rollback.For.LimitedTo(machines)
+		rollback.Selection = rollback.Selection.LimitedTo(machines)
 		if own, err := versionBefore(r, rollback.From, machines); err == nil &&
-			!rollback.Exact { // without the spared machines, the previous version may be a different one
+			!rollback.HasExplicitTarget { // without the spared machines, the previous version may be a different one
 			rollback.To = own
 		}
 	}
@@ -63,32 +63,32 @@ func (rollback Rollback) LimitedTo(r *history.Release, machines []*history.Machi
 // rollback's selection.
 func (rollback Rollback) Body() *history.Body {
 	work := *rollback.To.Content
-	work.Machines = rollback.For
+	work.Machines = rollback.Selection
 	return &work
 }
 
-// Complete turns v, a new revision that was created from Body, into the rollback. v reuses the earlier version's files
-// and keeps its author, and records which version it undoes. Complete returns the orders to send.
-func (rollback Rollback) Complete(r *history.Release, v *history.Revision) *Delivery {
+// FillRevision turns v, a new revision that was created from Body, into the rollback. v reuses the earlier version's files
+// and keeps its author, and records which version it undoes. It returns the orders to send.
+func (rollback Rollback) FillRevision(r *history.Release, v *history.Revision) *Delivery {
 	from, previous := rollback.From, rollback.To
 	v.Rollback = true
 	v.Files = previous.Files
 	v.SetID = previous.SetID
-	v.Reach = cmp.Or(previous.Base, previous).Reach
+	v.Reach = cmp.Or(previous.PromotedVersion, previous).Reach
 	if previous.AuthorKey() != v.Signer {
 		v.Author = previous.AuthorKey()
 	}
 	if !history.IsGood(from) { // if the command repeats an unfinished rollback, the new rollback takes its place
-		v.Aborts = cmp.Or(rollback.aborts, from.Aborts)
+		v.Aborts = cmp.Or(rollback.abortedNumber, from.Aborts)
 	}
 
 	v.TakesBack = max(from.TakesBack, previous.TakesBack)
-	if from.HidesEarlier() && isLeftBy(r, rollback) {
+	if from.HidesEarlier() && shouldRecordTakenBack(r, rollback) {
 		v.TakesBack = from.Mark().Number
 	}
 
-	d := NewDelivery(v, history.Filter(r.Machines, r.WithinReach(v, v.Selects)))
-	d.Typed = rollback.Typed
+	d := NewDelivery(v, history.Filter(r.Machines, r.LimitToAuthorAccess(v, v.Selects)))
+	d.UserSelection = rollback.UserSelection
 	d.RenewExpiry(r.Rights.Now)
 	return d
 }
@@ -99,8 +99,8 @@ func (p *Preview) AddAbort(r *history.Release, rollback Rollback) {
 	if isRolledBack(r, rollback.From) {
 		p.Warnings = append(p.Warnings, rollback.From.Mark().String()+" was already rolled back; to roll back further, specify machine names or a selector")
 	}
-	for _, m := range p.Unlisted(r.MachinesOf(rollback.For)) {
-		if waiting := WaitingForVersion(m, rollback.From); len(waiting) > 0 {
+	for _, m := range p.MachinesWithoutOutcome(r.MachinesOf(rollback.Selection)) {
+		if waiting := WaitingOrdersFor(m, rollback.From); len(waiting) > 0 {
 			p.AddCancellations(m, waiting)
 		} else if r.IsFrozen(m) {
 			p.Add(m, Outcome{Effect: FrozenEffect(m, r.Name)})
@@ -108,12 +108,12 @@ func (p *Preview) AddAbort(r *history.Release, rollback Rollback) {
 	}
 }
 
-// Doubt returns a warning if the previewed rollback may not be what the user meant, and otherwise "".
-func (rollback Rollback) Doubt(r *history.Release, p *Preview) string {
-	if rollback.Exact {
+// ConfirmWarning returns a warning if the previewed rollback may not be what the user meant, and otherwise "".
+func (rollback Rollback) ConfirmWarning(r *history.Release, p *Preview) string {
+	if rollback.HasExplicitTarget {
 		return ""
 	}
-	return cmp.Or(doubtSecondRollback(r, rollback), doubtFrozenRollback(r, p))
+	return cmp.Or(secondRollbackWarning(r, rollback), frozenRollbackWarning(r, p))
 }
 
 // PendingRollback handles a user who repeats fleet release back with another --window. If the latest change is a good
@@ -124,7 +124,7 @@ func PendingRollback(r *history.Release, typed *history.Selection, to string) *D
 	machines := r.Machines
 	all := r.Candidates()
 	if typed != nil {
-		machines, _ = typed.ChooseTyped(r.Machines) // ChooseRollback reports any error
+		machines, _ = typed.SelectStrict(r.Machines) // ChooseRollback reports any error
 		v = history.Find(all, func(v *history.Revision) bool { return slices.ContainsFunc(machines, v.Selects) })
 		if slices.ContainsFunc(machines, func(m *history.Machine) bool { return cmp.Or(all.Assign(m).Latest, v) != v }) {
 			return nil // another ring may still need its rollback
@@ -142,7 +142,7 @@ func PendingRollback(r *history.Release, typed *history.Selection, to string) *D
 	}), r.Rights.Now)
 
 	if typed != nil {
-		d.Typed = *typed
+		d.UserSelection = *typed
 	}
 
 	d.DropFrozen(r)

@@ -78,7 +78,7 @@ func (tm *team) play(story string) string {
 
 func (tm *team) publish(c command) error {
 	r := tm.r
-	draft := Publication{Version: c.words[0], Machines: *cmp.Or(selectionOf(c.words[1:]), &history.Selection{Selector: "role=kiosk"}), Only: c.has("only")}
+	draft := Publication{Version: c.words[0], Machines: *cmp.Or(selectionOf(c.words[1:]), &history.Selection{Selector: "role=kiosk"}), RemoveUnselected: c.has("only")}
 	draft.Machines.Except = strings.Fields(strings.ReplaceAll(c.flags["except"], ",", " "))
 	draft.Scope = []byte(draft.Machines.String())
 	draft.WindowChosen = c.has("window")
@@ -89,8 +89,8 @@ func (tm *team) publish(c command) error {
 	}
 
 	key, _ := teamlist.FindKey(r.Rights.Keys, cmp.Or(c.flags["as"], "member"))
-	machines, err := draft.Choose(r, key)
-	if err := cmp.Or(err, new(c.window()).ApplyDaily(&work.Work), draft.CheckMayBringBack(r, key)); err != nil {
+	machines, err := draft.SelectMachines(r, key)
+	if err := cmp.Or(err, new(c.window()).ApplyDaily(&work.Work), draft.CheckMayRepublish(r, key)); err != nil {
 		return err
 	}
 
@@ -104,7 +104,7 @@ func (tm *team) publish(c command) error {
 	}
 
 	v := tm.newRevision(draft.Version, work)
-	d, err := draft.Complete(r, v, machines)
+	d, err := draft.FillRevision(r, v, machines)
 	if err != nil {
 		return err
 	}
@@ -122,16 +122,16 @@ func (tm *team) promote(c command) error {
 	}
 
 	p, err := ChoosePromotion(tm.r, c.words[0], typed)
-	if err != nil || p.Done {
+	if err != nil || p.AlreadyCovered {
 		return err
 	}
-	if p.Doubt != "" {
+	if p.ConfirmWarning != "" {
 		tm.logf("doubt")
 	}
 
 	opts := PromoteOptions{Pacing: func(int, bool) wire.Pacing { return wire.Pacing{} }, Window: new(c.window())}
 	work, err := p.Body(tm.r, opts)
-	return cmp.Or(err, tm.storeAndSend(p.Complete(tm.r, tm.newRevision(p.Version.Version, work), opts), c))
+	return cmp.Or(err, tm.storeAndSend(p.FillRevision(tm.r, tm.newRevision(p.Version.Version, work), opts), c))
 }
 
 func (tm *team) back(c command) error {
@@ -150,27 +150,27 @@ func (tm *team) back(c command) error {
 	if err != nil {
 		return err
 	}
-	if rollback.Doubt(r, new(Preview)) != "" {
+	if rollback.ConfirmWarning(r, new(Preview)) != "" {
 		tm.logf("doubt")
 	}
 
-	method, machines := rollback.Method(r), ToRollBack(r, rollback)
-	if method != Returns {
-		if verdict, ends := rollback.EndsVersion(r); ends {
+	method, machines := rollback.Method(r), MachinesToRollBack(r, rollback)
+	if method != MethodRepublish {
+		if verdict, ends := rollback.AbortVerdict(r); ends {
 			rollback.From.Verdict = &history.SignedVerdict{Doc: verdict, Signer: "member"}
 			tm.end(rollback.From, verdict.State)
 			tm.logf("aborts %s", rollback.From.Version)
 		}
 	}
 
-	if method == Aborts {
+	if method == MethodAbort {
 		if len(machines) == 0 {
 			return nil
 		}
 		rollback = rollback.LimitedTo(r, machines)
 	}
 
-	d := rollback.Complete(r, tm.newRevision(rollback.To.Version, rollback.Body()))
+	d := rollback.FillRevision(r, tm.newRevision(rollback.To.Version, rollback.Body()))
 	notes, err := d.ChooseWindow(r, c.window())
 	if len(notes) > 0 {
 		tm.logf("waits")
@@ -198,30 +198,30 @@ func (tm *team) revision(number string) *history.Revision {
 }
 
 func (tm *team) sync(c command) error {
-	req := Request{Failed: c.has("failed")}
+	req := SyncRequest{RetryFailed: c.has("failed")}
 	if len(c.words) > 0 {
-		req.Only = map[string]bool{c.words[0]: true}
+		req.OnlyMachines = map[string]bool{c.words[0]: true}
 		req.ChangedLabels = []string{releasestate.FreezeLabel, releasestate.WindowLabel}
 	}
 	if c.has("kept") {
-		req.Kept = map[int64]bool{tm.revision(c.flags["kept"]).Number: true}
+		req.AdoptedVersions = map[int64]bool{tm.revision(c.flags["kept"]).Number: true}
 	}
 	return tm.runSync(req, c)
 }
 
 func (tm *team) again(c command) error {
-	req := Request{Again: selectionOf(c.words), Only: map[string]bool{}, Window: c.window()}
-	machines, err := ChooseAgain(tm.r, *req.Again, c.has("each"))
+	req := SyncRequest{Reinstall: selectionOf(c.words), OnlyMachines: map[string]bool{}, Window: c.window()}
+	machines, err := ChooseReinstalls(tm.r, *req.Reinstall, c.has("each"))
 	if err != nil {
 		return err
 	}
 
 	for _, m := range machines {
-		req.Only[m.ID] = true
+		req.OnlyMachines[m.ID] = true
 	}
 
 	if c.has("each") {
-		content, _ := Replace(tm.r, machines, archivesOf(c.flags["each"]))
+		content, _ := NewEntryReplacement(tm.r, machines, archivesOf(c.flags["each"]))
 		tm.storeReplacement(content)
 	}
 
@@ -232,15 +232,15 @@ var reasonNames = map[Reason]string{NotSelected: "unselected", VersionCancelled:
 	ReplacedEntry: "replaced", OtherWindow: "window", OtherAuthor: "author", Asked: "asked", HeldByPlane: "held", Inherited: "inherited"}
 
 // runSync stops after the step that --cut names: "copies" or "cancellations".
-func (tm *team) runSync(req Request, c command) error {
+func (tm *team) runSync(req SyncRequest, c command) error {
 	moves, err := FindMoves(tm.r, req, tm)
 	p := New(tm.r, req)
 	p.Moves = moves
-	p.AtPlane = map[string]*history.Machine{}
-	for _, m := range p.Affected() { // --plane=NAME gives it the labels of that machine there
-		p.AtPlane[m.ID] = tm.r.MachineNamed(c.flags["plane"])
+	p.PlaneMachines = map[string]*history.Machine{}
+	for _, m := range p.MachinesToCrossCheck() { // --plane=NAME gives it the labels of that machine there
+		p.PlaneMachines[m.ID] = tm.r.MachineNamed(c.flags["plane"])
 	}
-	for _, content := range p.Copies() {
+	for _, content := range p.EntryCopies() {
 		tm.storeReplacement(content)
 	}
 	if err != nil || c.flags["cut"] == "copies" {
@@ -259,7 +259,7 @@ func (tm *team) runSync(req Request, c command) error {
 		return err
 	}
 	for _, d := range plan.Deliveries {
-		if plan.TakesWindow(d) {
+		if plan.WindowAppliesTo(d) {
 			d.ChooseWindow(tm.r, req.Window)
 		}
 		tm.send(d)
@@ -273,8 +273,8 @@ func (tm *team) list(c command) error {
 	Diagnose(tm.r, tm, &sum)
 	for _, m := range sum.Machines {
 		var obstacle string
-		if m.Obstacle != nil {
-			obstacle = m.Obstacle.Code
+		if m.SyncObstacle != nil {
+			obstacle = m.SyncObstacle.Code
 		}
 		if slices.Contains(c.words, m.Name) {
 			tm.logf("%s, target %s, %s", m.State, cmp.Or(m.Target, "none"), cmp.Or(m.Why, "-"))
@@ -287,20 +287,20 @@ func (tm *team) list(c command) error {
 		return err
 	}
 
-	for _, name := range sum.Outdated {
+	for _, name := range sum.OutdatedMachines {
 		tm.logf("%s: outdated", name)
 	}
 
-	for _, v := range sum.Unsent {
-		tm.logf("%s unsent %v", v.Version, v.Args)
+	for _, v := range sum.UnsentRevisions {
+		tm.logf("%s unsent %v", v.Version, v.RepeatArgs)
 	}
 
-	for _, halt := range sum.Halts {
-		tm.logf("%s halts %v, back %v", halt.Version, halt.Waiting, cmp.Or(halt.Back, new(BackHint)).Args)
+	for _, halt := range sum.HaltedVersions {
+		tm.logf("%s halts %v, back %v", halt.Version, halt.WaitingMachines, cmp.Or(halt.Rollback, new(RollbackHint)).Args)
 	}
 
-	if sum.BackArgs != nil {
-		tm.logf("back %v", sum.BackArgs)
+	if sum.RollbackArgs != nil {
+		tm.logf("back %v", sum.RollbackArgs)
 	}
 	if sum.Problem != nil {
 		tm.logf("%s", sum.Problem.Code)
@@ -327,12 +327,12 @@ func (tm *team) setVersion(c command) error {
 	r, v := tm.r, tm.revision(c.words[0])
 	switch c.words[1] {
 	case "held":
-		v.Held = history.HeldError(v, "its author has left")
+		v.HeldErr = history.HeldError(v, "its author has left")
 	case "adopted":
 		v.Signer = "promoted"
 	case "by": // the third word is the key that has stored its entries
 		v.EntriesBy = c.words[2]
-		r.Objects = append(r.Objects, history.Object{Kind: history.KindEntries, Number: v.Entries, Signer: history.SignerTag(v.EntriesBy)})
+		r.Objects = append(r.Objects, history.Object{Kind: history.KindEntries, Number: v.Entries, SignerTag: history.SignerTag(v.EntriesBy)})
 	case "removal":
 		v.Version, v.State = "", history.Good
 	case "secret-env":
@@ -340,9 +340,9 @@ func (tm *team) setVersion(c command) error {
 	case "forgotten":
 		v.Batch = nil
 	case "damaged":
-		v.Content, v.Unreadable = nil, fault.New(fault.Failure, "damaged", "it is damaged")
+		v.Content, v.UnreadableErr = nil, fault.New(fault.Failure, "damaged", "it is damaged")
 	case "sealed":
-		v.Content, v.Unreadable = nil, fault.New(fault.Refused, "no_team_key", "%w", history.ErrNoTeamKey)
+		v.Content, v.UnreadableErr = nil, fault.New(fault.Refused, "no_team_key", "%w", history.ErrNoTeamKey)
 	case "pruned":
 		delete(tm.entries, v.Entries)
 		r.Objects = slices.DeleteFunc(r.Objects, func(o history.Object) bool { return o.Number == v.Entries })

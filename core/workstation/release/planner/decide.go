@@ -9,52 +9,54 @@ import (
 	"fleet.example/fleet/core/workstation/release/history"
 )
 
-// Request holds the options of a sync. The zero value is a plain fleet release sync of all machines.
-type Request struct {
-	Failed   bool // repeat orders that have failed
-	WithEach bool
-	Only     map[string]bool // the IDs of the machines; nil for all
-	// Again is the selection of --again, or nil. Those machines install their version again.
-	Again  *history.Selection
-	Window orderspec.Window // only Daily is used, and only with Again
-	// Kept holds the numbers of the versions that just got a new author. Their health checks and waiting orders are
+// SyncRequest holds the options of a sync. The zero value is a plain fleet release sync of all machines.
+type SyncRequest struct {
+	RetryFailed  bool // repeat orders that have failed
+	WithEach     bool
+	OnlyMachines map[string]bool // the IDs of the machines; nil for all
+	// Reinstall is the selection of --again, or nil. Those machines install their version again.
+	Reinstall *history.Selection
+	Window    orderspec.Window // only Daily is used, and only with Reinstall
+	// AdoptedVersions holds the numbers of the versions that just got a new author. Their health checks and waiting orders are
 	// sent again, because machines stop those of a key that is removed.
-	Kept map[int64]bool
+	AdoptedVersions map[int64]bool
 	// ChangedLabels lists the label keys that this command just set or removed. For an order without a wire.OrderBasis,
 	// that is the only way to tell that a label changed.
 	ChangedLabels []string
-	// FormerName is the previous name of the machine in Only, if this command just renamed it.
+	// FormerName is the previous name of the machine in OnlyMachines, if this command just renamed it.
 	FormerName string
 }
 
-// Concerns reports whether the request applies to a machine.
-func (req Request) Concerns(m *history.Machine) bool { return req.Only == nil || req.Only[m.ID] }
+// AppliesTo reports whether the request applies to a machine.
+func (req SyncRequest) AppliesTo(m *history.Machine) bool {
+	return req.OnlyMachines == nil || req.OnlyMachines[m.ID]
+}
 
 // mayOrder reports whether a sync may send the machine an order. After a failure, the user must ask with --failed or
 // --again. Otherwise a sync run from cron would repeat the failure forever.
-func (req Request) mayOrder(m MachineState) bool {
-	return m.State != releasestate.Failed || req.Failed || req.Again != nil
+func (req SyncRequest) mayOrder(m MachineState) bool {
+	return m.State != releasestate.Failed || req.RetryFailed || req.Reinstall != nil
 }
 
 // Planner decides for the machines of one release. Its methods change nothing.
 type Planner struct {
-	Request
+	SyncRequest
 	// Moves is the result of FindMoves. Without it, no machine counts as moved.
-	Moves map[string]Move
-	// AtPlane holds, by ID, the machines from Affected with the plane's copy of their names and labels, to compare with
+	Moves map[string]EntryMove
+	// PlaneMachines holds, by ID, the machines from MachinesToCrossCheck with the plane's copy of their names and labels, to compare with
 	// the signed ones. It can be nil.
-	AtPlane map[string]*history.Machine
+	PlaneMachines map[string]*history.Machine
 
-	r           *history.Release
-	all         history.Candidates
-	memberships history.Candidates            // nil if no machine may leave
-	health      map[int64]releasestate.Health // see healthOf
-	replaced    map[string][]int64            // see replacedVersions
+	release                *history.Release
+	candidates             history.Candidates
+	membershipVersions     history.Candidates            // nil if no machine may leave
+	healthByNumber         map[int64]releasestate.Health // see healthOf
+	replacedVersionsByName map[string][]int64            // see replacedVersions
 }
 
 // New returns the planner for a release, at the time at which the release was read.
-func New(r *history.Release, req Request) *Planner {
-	return &Planner{Request: req, r: r, all: r.Candidates(), memberships: memberships(r), health: healthOf(r), replaced: replacedVersions(r)}
+func New(r *history.Release, req SyncRequest) *Planner {
+	return &Planner{SyncRequest: req, release: r, candidates: r.Candidates(), membershipVersions: membershipVersions(r), healthByNumber: healthOf(r), replacedVersionsByName: replacedVersions(r)}
 }
 
 // Reason says why a machine gets an order, or why its order is cancelled. The package comment gives the rule for each
@@ -91,22 +93,22 @@ const Disputed Reason = "the plane and this workstation disagree about the machi
 type Decision struct {
 	Action  Action
 	Reason  Reason
-	Version *history.Revision // for Installs and RenewsCheck
-	Order   wire.OrderRecord  // for CancelsOrder
+	Version *history.Revision // for ActionInstall and ActionRenewCheck
+	Order   wire.OrderRecord  // for ActionCancelOrder
 }
 
 // Decide returns what a sync does to one machine: first the waiting orders to cancel, and then the orders that the
 // machine needs once those are gone.
 func (p *Planner) Decide(m *history.Machine) (decisions []Decision) {
 	if p.isDisputed(m) {
-		return []Decision{{Action: Skipped, Reason: Disputed}}
+		return []Decision{{Action: ActionSkip, Reason: Disputed}}
 	}
 
 	cancelled := map[string]bool{}
 	cancelOutdated := func(m *history.Machine) {
-		for _, o := range m.WaitingFor(p.r.Name) {
+		for _, o := range m.WaitingOrders(p.release.Name) {
 			if reason := p.whyOutdated(m, o); reason != "" {
-				decisions = append(decisions, Decision{Action: CancelsOrder, Reason: reason, Order: o})
+				decisions = append(decisions, Decision{Action: ActionCancelOrder, Reason: reason, Order: o})
 				cancelled[o.ID] = true
 			}
 		}
@@ -114,15 +116,15 @@ func (p *Planner) Decide(m *history.Machine) (decisions []Decision) {
 
 	cancelOutdated(m)
 	if len(cancelled) > 0 { // an order for an earlier version could now run, and may carry an outdated secret
-		cancelOutdated(m.WithOutdated(func(o wire.OrderRecord) bool { return cancelled[o.ID] }))
+		cancelOutdated(m.WithOutdatedCancelled(func(o wire.OrderRecord) bool { return cancelled[o.ID] }))
 	}
-	if p.mustForget(m) {
-		decisions = append(decisions, Decision{Action: Leaves, Reason: NotSelected})
+	if p.mustLeaveRelease(m) {
+		decisions = append(decisions, Decision{Action: ActionLeave, Reason: NotSelected})
 	}
 
-	m = m.WithOutdated(func(o wire.OrderRecord) bool { return cancelled[o.ID] || p.countsAsOutdated(o) })
-	if a := p.all.Assign(m); a.Latest != nil {
-		decisions = append(decisions, p.ordersFor(stateOf(p.r, m, a))...)
+	m = m.WithOutdatedCancelled(func(o wire.OrderRecord) bool { return cancelled[o.ID] || p.countsAsOutdated(o) })
+	if a := p.candidates.Assign(m); a.Latest != nil {
+		decisions = append(decisions, p.ordersFor(stateOf(p.release, m, a))...)
 	}
 
 	return decisions
@@ -131,26 +133,26 @@ func (p *Planner) Decide(m *history.Machine) (decisions []Decision) {
 // ordersFor returns the orders that a machine lacks.
 func (p *Planner) ordersFor(m MachineState) (orders []Decision) {
 	if m.NeedsLastGood && p.mayOrder(m) && !p.awaitsUnsentRollback(m.Machine) && !p.wouldDowngrade(m) {
-		orders = append(orders, Decision{Action: Installs, Reason: Behind, Version: m.Target})
+		orders = append(orders, Decision{Action: ActionInstall, Reason: Behind, Version: m.Target})
 	}
 
-	switch v := cmp.Or(m.current(), p.keptMeanwhile(m)); {
+	switch v := cmp.Or(m.currentVersion(), p.interimVersion(m)); {
 	case v == nil:
-	case m.Has.Number == 0: // v is its former version
+	case m.InstalledVersion.Number == 0: // v is its former version
 		if p.mustReinstall(m, v) {
-			orders = append(orders, Decision{Action: Installs, Reason: Behind, Version: v})
+			orders = append(orders, Decision{Action: ActionInstall, Reason: Behind, Version: v})
 		}
 	default:
-		if action, reason := p.decideRepair(m, v); action != Unchanged {
+		if action, reason := p.decideRepair(m, v); action != ActionUnchanged {
 			orders = append(orders, Decision{Action: action, Reason: reason, Version: v})
 		}
 	}
 
 	if m.NeedsNewOrder && m.Latest.Batch != nil {
-		orders = append(orders, Decision{Action: Installs, Reason: Missed, Version: m.Latest})
+		orders = append(orders, Decision{Action: ActionInstall, Reason: Missed, Version: m.Latest})
 	}
 	if v := p.outdatedHotfix(m); v != nil {
-		orders = append(orders, Decision{Action: Installs, Reason: Hotfix, Version: v})
+		orders = append(orders, Decision{Action: ActionInstall, Reason: Hotfix, Version: v})
 	}
 
 	return orders
@@ -165,7 +167,7 @@ func (p *Planner) outdatedHotfix(m MachineState) *history.Revision {
 		return nil
 	}
 
-	v := p.r.RevisionOf(*o)
+	v := p.release.RevisionOf(*o)
 	if !isHotfix(*o, v, m.Machine) || !overridesFreeze(v, m.Machine) {
 		return nil
 	}
@@ -176,28 +178,28 @@ func (p *Planner) outdatedHotfix(m MachineState) *history.Revision {
 	return nil
 }
 
-// keptMeanwhile returns the version that a machine keeps while its update is delayed, either by a window or because the
+// interimVersion returns the version that a machine keeps while its update is delayed, either by a window or because the
 // new version is unhealthy. An urgent repair, such as a new secret, can then reinstall that version instead of waiting
 // for the update. It returns nil if no update is delayed, or if the installed version cannot be installed again.
-func (p *Planner) keptMeanwhile(m MachineState) *history.Revision {
-	isBehind := m.Target != nil && m.Target.Content != nil && p.r.VersionOn(m.Machine).Number < m.Target.Mark().Number
+func (p *Planner) interimVersion(m MachineState) *history.Revision {
+	isBehind := m.Target != nil && m.Target.Content != nil && p.release.VersionOn(m.Machine).Number < m.Target.Mark().Number
 	if !isBehind || !m.Report.SupportsRings {
 		return nil
 	}
 
 	hasWindow := m.Labels[releasestate.WindowLabel] != "" || !m.Target.Content.Work.Window.IsZero()
 	waitsForWindow := hasWindow && !p.Window.DailySet // with --window, the repair would start no earlier than the update
-	isNamed := p.Again != nil && p.Again.NamesMachine(m.Machine)
-	waitsForHealth := p.health[m.Target.Mark().Number].BlocksRollout() && !isNamed
+	isNamed := p.Reinstall != nil && p.Reinstall.ListsByName(m.Machine)
+	waitsForHealth := p.healthByNumber[m.Target.Mark().Number].BlocksRollout() && !isNamed
 	if !waitsForWindow && !waitsForHealth {
 		return nil
 	}
 
-	v := p.r.GoodVersionOn(m.Machine)
+	v := p.release.GoodVersionOn(m.Machine)
 	if v == nil || !v.Selects(m.Machine) { // the version of a former ring must not get the new ring's secret
 		return nil
 	}
-	if checkInstallable(p.r, v) != nil {
+	if checkInstallable(p.release, v) != nil {
 		return nil
 	}
 
@@ -206,27 +208,27 @@ func (p *Planner) keptMeanwhile(m MachineState) *history.Revision {
 
 // checkInstallable returns an error unless a member may sign orders that install a version.
 func checkInstallable(r *history.Release, v *history.Revision) error {
-	if err := cmp.Or(r.CheckUsable(v), r.CheckAfterGaps(v)); err != nil {
+	if err := cmp.Or(r.CheckUsable(v), r.CheckNoLaterGap(v)); err != nil {
 		return err
 	}
-	return r.CheckFiles(v)
+	return r.CheckFilesStored(v)
 }
 
 // decideRepair decides whether a machine must reinstall the version that it already has, or restart that version's
 // health check.
 func (p *Planner) decideRepair(m MachineState, installed *history.Revision) (Action, Reason) {
-	lastRepair := m.RepeatOf(p.r.Name)
+	lastRepair := m.ReinstallOrder(p.release.Name)
 	mayRepair := !releasestate.IsOpen(lastRepair) && !releasestate.HasFailed(lastRepair)
 	switch {
-	case p.Again != nil, p.Failed && releasestate.HasFailed(lastRepair):
-		return Installs, Asked
-	case mayRepair && lacksEntry(p.r, m.Machine): // only the deploy script can install a new secret
-		return Installs, ReplacedEntry
-	case mayRepair && m.Has.CheckStopped:
-		return RenewsCheck, CheckStopped
-	case p.Kept[m.Has.Number] && installed.HasCheck() && m.Report.SupportsRings: // an older agent does not track who wrote a check
-		return RenewsCheck, OtherAuthor
+	case p.Reinstall != nil, p.RetryFailed && releasestate.HasFailed(lastRepair):
+		return ActionInstall, Asked
+	case mayRepair && lacksReplacedEntry(p.release, m.Machine): // only the deploy script can install a new secret
+		return ActionInstall, ReplacedEntry
+	case mayRepair && m.InstalledVersion.CheckStopped:
+		return ActionRenewCheck, CheckStopped
+	case p.AdoptedVersions[m.InstalledVersion.Number] && installed.HasHealthCheck() && m.Report.SupportsRings: // an older agent does not track who wrote a check
+		return ActionRenewCheck, OtherAuthor
 	}
 
-	return Unchanged, ""
+	return ActionUnchanged, ""
 }

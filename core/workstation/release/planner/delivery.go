@@ -16,14 +16,14 @@ type Delivery struct {
 	Content  history.Body // a copy of the version's, with the window and the pacing of these orders
 	Machines []*history.Machine
 	// At most one of the next two fields is set. If neither is, the orders form the batch that publishes the version.
-	CatchesUp bool        // they form a batch of their own, whose failure does not count against the version
-	Continues *wire.Batch // they are added to this batch
-	// Repeats means that the machines already have this version, so the batch's results do not affect its state.
-	Repeats bool
-	// Typed is the selection that the user typed. A machine that it lists by name gets its order even if it is frozen.
-	Typed     history.Selection
-	again     *history.Selection // see Request.Again
-	inherited map[string]bool    // by ID; see Planner.inherits
+	IsCatchUp     bool        // they form a batch of their own, whose failure does not count against the version
+	ExistingBatch *wire.Batch // they are added to this batch
+	// IsReinstall means that the machines already have this version, so the batch's results do not affect its state.
+	IsReinstall bool
+	// UserSelection is the selection that the user typed. A machine that it lists by name gets its order even if it is frozen.
+	UserSelection   history.Selection
+	reinstall       *history.Selection // see SyncRequest.Reinstall
+	inheritsVersion map[string]bool    // by ID; see Planner.inheritsVersion
 
 	Options
 	FromDraft       bool // the command line has the files of the version
@@ -48,7 +48,7 @@ func (d *Delivery) RenewExpiry(now time.Time) {
 // newCatchUp returns a batch that gives a version to machines that lack it.
 func newCatchUp(v *history.Revision, machines []*history.Machine, now time.Time) *Delivery {
 	d := NewDelivery(v, machines)
-	d.CatchesUp = true
+	d.IsCatchUp = true
 	d.RenewExpiry(now)
 	return d
 }
@@ -56,22 +56,22 @@ func newCatchUp(v *history.Revision, machines []*history.Machine, now time.Time)
 // newRound returns orders to add to an existing batch at the plane.
 func newRound(v *history.Revision, machines []*history.Machine, live *wire.Batch, now time.Time) *Delivery {
 	d := NewDelivery(v, machines)
-	d.Continues = live
+	d.ExistingBatch = live
 	d.RenewExpiry(now)
 	return d
 }
 
-// newNotice returns a batch that installs nothing. Its orders tell machines to restart the health check of the version
+// newControlDelivery returns a batch that installs nothing. Its orders tell machines to restart the health check of the version
 // with this mark or, if the mark has no version name, to leave the release.
 //
 // Every order needs a command, so "command" is a placeholder. A machine runs it when it leaves the release. For a
 // health check, it runs only if the plane lied and the machine does not have that version.
-func newNotice(mark wire.ReleaseMark, author, command string, machines []*history.Machine, now time.Time) *Delivery {
+func newControlDelivery(mark wire.ReleaseMark, author, command string, machines []*history.Machine, now time.Time) *Delivery {
 	v := &history.Revision{Signer: author, Content: &history.Body{Work: orderspec.Work{Argv: []wire.Exact{wire.Exact(command)}, InTurn: true, Release: &mark}}}
 	v.Header = history.Header{Release: mark.Name, Number: mark.Number}
 	v.Version = mark.Version
 	d := newCatchUp(v, machines, now)
-	d.Repeats = true
+	d.IsReinstall = true
 	return d
 }
 
@@ -96,12 +96,12 @@ func RoundFor(live *wire.Batch, targets map[string]bool, machines []*history.Mac
 // Action returns what the orders do to their machines.
 func (d *Delivery) Action() Action {
 	switch {
-	case d.Version.Removes():
-		return Leaves
-	case d.Repeats && d.Content.Env[wire.ReinstallEnvVar] == "":
-		return RenewsCheck
+	case d.Version.IsRemoval():
+		return ActionLeave
+	case d.IsReinstall && d.Content.Env[wire.ReinstallEnvVar] == "":
+		return ActionRenewCheck
 	}
-	return Installs
+	return ActionInstall
 }
 
 // IsRunning reports whether a batch can still hand out orders.
@@ -114,23 +114,23 @@ type Options struct {
 	ExpiryChosen, WindowChosen, WithEach bool // see batch.Job
 }
 
-// TakeOptions gives the orders the selection, the times and the options of a command line.
-func (d *Delivery) TakeOptions(draft Publication, typed orderspec.Work) {
+// ApplyOptions gives the orders the selection, the times and the options of a command line.
+func (d *Delivery) ApplyOptions(draft Publication, typed orderspec.Work) {
 	d.Content.Work.NotBefore = typed.NotBefore
 	d.Content.Work.Until = typed.Until
 	d.Content.Work.Lifetime = typed.Lifetime
 	d.Options = draft.Options
-	d.Typed = draft.Machines
+	d.UserSelection = draft.Machines
 }
 
 // Ring returns the description of the version's ring that the plane needs for its releases page.
 func (d *Delivery) Ring() *wire.ReleaseRing {
 	v := d.Version
-	ring := &wire.ReleaseRing{KeepsEarlier: v.Rings && !v.Only, Repeats: d.Repeats}
+	ring := &wire.ReleaseRing{KeepsEarlier: v.Rings && !v.Only, Repeats: d.IsReinstall}
 	if v.Promotes != 0 {
 		ring.Promotion = v.Number
 	}
-	for _, part := range d.Content.Machines.Parts() {
+	for _, part := range d.Content.Machines.Alternatives() {
 		ring.Scopes = append(ring.Scopes, wire.ReleaseScope{Selector: part.Selector, Names: part.Names, Except: part.Except})
 	}
 	return ring

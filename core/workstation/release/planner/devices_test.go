@@ -36,9 +36,9 @@ func (tm *team) swap(c command) error {
 
 func (tm *team) delete(c command) error {
 	m := tm.machine(c.words[0])
-	tm.r.Absent[m.ID] = m.Name
+	tm.r.SuccessorNameByID[m.ID] = m.Name
 	if successor, isReplaced := m.Labels[naming.ReplacedLabel]; isReplaced {
-		tm.r.Absent[m.ID] = successor
+		tm.r.SuccessorNameByID[m.ID] = successor
 	}
 	tm.r.Machines = history.Filter(tm.r.Machines, func(other *history.Machine) bool { return other != m })
 	return nil
@@ -54,9 +54,9 @@ func (tm *team) rename(c command) error {
 		}
 	}
 
-	for id, successor := range tm.r.Absent {
+	for id, successor := range tm.r.SuccessorNameByID {
 		if successor == former {
-			tm.r.Absent[id] = name
+			tm.r.SuccessorNameByID[id] = name
 		}
 	}
 
@@ -90,7 +90,7 @@ func (ref *referee) checkInherited(d *Delivery, m *history.Machine, o wire.Order
 		return old.Labels[naming.ReplacedLabel] == m.Name && old.Installed("till").Number == o.Release.Number
 	}
 	key := fmt.Sprint(m.ID, o.Release.Number)
-	isFirst := d.CatchesUp && m.Installed("till").Number == 0
+	isFirst := d.IsCatchUp && m.Installed("till").Number == 0
 	want := isFirst && (ref.inherited[key] || slices.ContainsFunc(ref.r.Machines, ranIt))
 	ref.inherited[key] = o.Basis.Inherited
 	if o.Basis.Inherited != want && !o.Basis.Urgent { // an urgent order passes anyway
@@ -102,22 +102,22 @@ func (ref *referee) checkInherited(d *Delivery, m *history.Machine, o wire.Order
 func (ref *referee) checkHeldCanBeFreed() {
 	for range len(ref.r.Revisions) + 1 {
 		sum, _ := Summarize(ref.r)
-		if len(sum.Halts) == 0 {
+		if len(sum.HaltedVersions) == 0 {
 			ref.checkHalts()
 			return
 		}
 
-		halt := sum.Halts[0]
+		halt := sum.HaltedVersions[0]
 		line := "publish fix" + fmt.Sprint(len(ref.story))
 		if halt.CanSync {
-			line = "again " + strings.Join(halt.Waiting, " ")
-			for _, name := range halt.Waiting {
+			line = "again " + strings.Join(halt.WaitingMachines, " ")
+			for _, name := range halt.WaitingMachines {
 				ref.askedAgain[name] = true
 			}
 		}
 
 		did := ref.do(line)
-		for _, name := range halt.Waiting {
+		for _, name := range halt.WaitingMachines {
 			if waitsForHealth(ref.machine(name)) || strings.Contains(did, "error") {
 				ref.failf("the printed command should free %s, but does %q", name, did)
 			}

@@ -16,61 +16,61 @@ import (
 
 // Diagnose adds to a summary the problems that show only in the per-machine files, such as a machine that has none.
 // Without it, fleet would suggest a sync that cannot help.
-func Diagnose(r *history.Release, sets Sets, sum *Summary) {
+func Diagnose(r *history.Release, sets EntrySets, sum *Summary) {
 	if sum.Problem != nil {
 		return
 	}
 
-	moves, err := FindMoves(r, Request{}, sets)
+	moves, err := FindMoves(r, SyncRequest{}, sets)
 	if err != nil { // a sync fails in the same way
 		sum.setProblem(err)
 		return
 	}
 
-	p := New(r, Request{})
+	p := New(r, SyncRequest{})
 	p.Moves = moves
-	sum.Outdated = p.outdatedMachines()
+	sum.OutdatedMachines = p.outdatedMachines()
 
 	states, _ := MachineStates(r) // the summary begins with these machines, in this order
 	for i, m := range states {
 		shown := &sum.Machines[i]
 		move := moves[m.ID]
-		canMove := move.Entry.Name != ""
+		canMove := move.NewEntry.Name != ""
 		if canMove {
 			shown.Remedy = cmp.Or(shown.Remedy, RemedySync)
 		}
 
-		if move.Holds && (canMove || !shown.OnItsWay) {
-			shown.ForeignEntry = move.Left
-			shown.Why = "still has the per-machine file " + move.Left
+		if move.HasFormerEntry && (canMove || !shown.OnItsWay) {
+			shown.ForeignEntry = move.FormerName
+			shown.Why = "still has the per-machine file " + move.FormerName
 		}
 
 		needsFrozenVersion := r.InheritedVersion(m.Machine) != "" || (m.frozen && r.FormerVersion(m.Machine).Number != 0)
 		switch {
 		case p.wouldDowngrade(m):
-			shown.Obstacle = errDowngrade(r, m)
+			shown.SyncObstacle = errDowngrade(r, m)
 			shown.Why = "ran the later version " + phrase.Sanitize(r.FormerVersion(m.Machine).Version) + " under its former ID"
-		case needsFrozenVersion && r.FrozenAt(m.Machine) == nil && !shown.OnItsWay:
-			shown.Obstacle = errFrozenEmpty(r, m.Machine)
-		case missesCopy(r, m) && !shown.OnItsWay:
-			shown.Obstacle = fault.Of(tooold.Agent(m.DisplayName(), "to get the per-machine file for its new label or name"))
+		case needsFrozenVersion && r.FrozenVersion(m.Machine) == nil && !shown.OnItsWay:
+			shown.SyncObstacle = errFrozenWithoutVersion(r, m.Machine)
+		case cannotGetNewEntry(r, m) && !shown.OnItsWay:
+			shown.SyncObstacle = fault.Of(tooold.Agent(m.DisplayName(), "to get the per-machine file for its new label or name"))
 		case m.Target == nil, m.Target.Content == nil, shown.Remedy == RemedyEach:
 		case shown.Remedy == RemedySync, shown.Remedy == RemedyFailed, r.HasLossAfter(m.Target): // a restore can lose a per-machine file that was added later
-			shown.Obstacle = fault.Of(obstacle(r, sets, m))
+			shown.SyncObstacle = fault.Of(syncObstacle(r, sets, m))
 		}
 	}
 }
 
-// missesCopy reports whether a machine needs a different per-machine file after a change of name or label, but cannot
+// cannotGetNewEntry reports whether a machine needs a different per-machine file after a change of name or label, but cannot
 // get it because its agent is too old to reinstall the current version.
-func missesCopy(r *history.Release, m MachineState) bool {
+func cannotGetNewEntry(r *history.Release, m MachineState) bool {
 	isCopy := func(v *history.Revision) bool {
-		return v.CopiedFrom != 0 && v.Number > m.Has.Number && v.Selects(m.Machine)
+		return v.CopiedFrom != 0 && v.Number > m.InstalledVersion.Number && v.Selects(m.Machine)
 	}
 	return !m.Report.SupportsRings && m.isUpToDate() && slices.ContainsFunc(r.Revisions, isCopy)
 }
 
-func errFrozenEmpty(r *history.Release, m *history.Machine) *fault.Error {
+func errFrozenWithoutVersion(r *history.Release, m *history.Machine) *fault.Error {
 	return fault.New(fault.Refused, "frozen", "%s is %s, and %s has no good version that it can install while frozen",
 		m.DisplayName(), FrozenEffect(m, r.Name).Reason, r.Name).
 		WithSteps(
@@ -79,13 +79,13 @@ func errFrozenEmpty(r *history.Release, m *history.Machine) *fault.Error {
 		)
 }
 
-// CodeUnjoined is the code of the MachineSummary.Obstacle of a machine that cannot get its per-machine file until it
+// CodeUnjoined is the code of the MachineSummary.SyncObstacle of a machine that cannot get its per-machine file until it
 // joins.
 const CodeUnjoined = "not_joined"
 
-// obstacle returns why a sync cannot give a machine its good version, or nil.
-func obstacle(r *history.Release, sets Sets, m MachineState) error {
-	if err := r.CheckFiles(m.Target); err != nil || (m.Target.Entries == 0 && !m.Target.Content.HasSecretEnv()) {
+// syncObstacle returns why a sync cannot give a machine its good version, or nil.
+func syncObstacle(r *history.Release, sets EntrySets, m MachineState) error {
+	if err := r.CheckFilesStored(m.Target); err != nil || (m.Target.Entries == 0 && !m.Target.Content.HasSecretEnv()) {
 		return err
 	}
 	if _, unconfirmed := m.Labels[naming.UnconfirmedLabel]; unconfirmed {
@@ -108,21 +108,21 @@ func obstacle(r *history.Release, sets Sets, m MachineState) error {
 }
 
 func (p *Planner) outdatedMachines() []string {
-	return history.NamesOf(history.Filter(p.r.Machines, func(m *history.Machine) bool {
+	return history.NamesOf(history.Filter(p.release.Machines, func(m *history.Machine) bool {
 		return slices.ContainsFunc(p.Decide(m), func(d Decision) bool {
-			return d.Action == CancelsOrder || (d.Action == Leaves && canForget(p.r, m))
+			return d.Action == ActionCancelOrder || (d.Action == ActionLeave && canLeaveRelease(p.release, m))
 		})
 	}))
 }
 
-// Unsent is a revision that is stored in the depot, but whose command was interrupted before it submitted the batch. A
+// UnsentRevision is a revision that is stored in the depot, but whose command was interrupted before it submitted the batch. A
 // sync does not send it; the user must repeat that command.
-type Unsent struct {
-	Version string
-	Args    []string // for fleet, to repeat a rollback or a promotion; nil for a publication
+type UnsentRevision struct {
+	Version    string
+	RepeatArgs []string // for fleet, to repeat a rollback or a promotion; nil for a publication
 }
 
-func findUnsent(r *history.Release, machines []MachineState) (list []Unsent) {
+func findUnsent(r *history.Release, machines []MachineState) (list []UnsentRevision) {
 	lacking := map[*history.Revision][]*history.Machine{}
 	for _, m := range machines {
 		if v := m.Latest; isUnsent(v) && v.Content != nil && m.Target != nil && m.LacksVersion(v) {
@@ -135,15 +135,15 @@ func findUnsent(r *history.Release, machines []MachineState) (list []Unsent) {
 			continue
 		}
 
-		unsent := Unsent{Version: v.Version}
-		selection := typable(r, v.Selection(), lacking[v]).Args()
+		unsent := UnsentRevision{Version: v.Version}
+		selection := commandLineSelection(r, v.Selection(), lacking[v]).Args()
 		switch {
 		case v.Promotes != 0:
-			unsent.Args = append([]string{"release", "promote", v.Mark().String()}, selection...)
+			unsent.RepeatArgs = append([]string{"release", "promote", v.Mark().String()}, selection...)
 		case v.IsRollback() && v == r.Latest():
-			unsent.Args = []string{"release", "back", r.Name}
+			unsent.RepeatArgs = []string{"release", "back", r.Name}
 		case v.IsRollback():
-			unsent.Args = append([]string{"release", "back", r.Name}, selection...)
+			unsent.RepeatArgs = append([]string{"release", "back", r.Name}, selection...)
 		}
 
 		list = append(list, unsent)

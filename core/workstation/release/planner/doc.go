@@ -1,5 +1,5 @@
 // Package planner decides which orders each machine needs for a release. Its input is a history.Release, which includes
-// the machines with their signed labels and open orders. It does no I/O, and reads per-machine files through the Sets
+// the machines with their signed labels and open orders. It does no I/O, and reads per-machine files through the EntrySets
 // interface.
 //
 // Package history defines the terms. In short, a version is what machines install, such as app=v2, and a revision is

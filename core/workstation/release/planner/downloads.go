@@ -12,40 +12,42 @@ import (
 )
 
 const (
-	// MinPatched is the smallest archive, in bytes, for which fleet makes patches.
-	MinPatched = 64 << 10
-	maxBases   = 3
+	// MinPatchableSize is the smallest archive, in bytes, for which fleet makes patches.
+	MinPatchableSize = 64 << 10
+	maxPatchBases    = 3
 )
 
-// Holding describes the files that a machine has installed, from which a patch can start.
-type Holding struct {
-	Machine string
-	Number  int64 // of the installed version, or 0
-	// Files is the digest of that version's archive. It is empty if the command cannot read it.
-	Files    string
-	OldAgent bool // it applies no patches
+// InstalledFiles describes the files that a machine has installed, from which a patch can start.
+type InstalledFiles struct {
+	Machine       string
+	VersionNumber int64 // of the installed version, or 0
+	// ArchiveDigest is the digest of that version's archive. It is empty if the command cannot read it.
+	ArchiveDigest     string
+	AgentLacksPatches bool // it applies no patches
 }
 
 // IsUnreadable reports whether the machine could use a patch, if only the command could read its installed files.
-func (m Holding) IsUnreadable() bool { return m.Number != 0 && m.Files == "" && !m.OldAgent }
+func (m InstalledFiles) IsUnreadable() bool {
+	return m.VersionNumber != 0 && m.ArchiveDigest == "" && !m.AgentLacksPatches
+}
 
-// PatchBases chooses the archives to make patches from: up to maxBases of those that the most machines have, preferring
+// PatchBases chooses the archives to make patches from: up to maxPatchBases of those that the most machines have, preferring
 // the later version in a tie. It skips the digests in "covered", which are the target itself and the bases of existing
 // patches.
-func PatchBases(covered []string, machines []Holding) []string {
+func PatchBases(covered []string, machines []InstalledFiles) []string {
 	counts := map[string]int{}
 	latest := map[string]int64{}
 	for _, m := range machines {
-		if m.Files != "" && !slices.Contains(covered, m.Files) && !m.OldAgent {
-			counts[m.Files]++
-			latest[m.Files] = max(latest[m.Files], m.Number)
+		if m.ArchiveDigest != "" && !slices.Contains(covered, m.ArchiveDigest) && !m.AgentLacksPatches {
+			counts[m.ArchiveDigest]++
+			latest[m.ArchiveDigest] = max(latest[m.ArchiveDigest], m.VersionNumber)
 		}
 	}
 
 	bases := slices.SortedFunc(maps.Keys(counts), func(a, b string) int {
 		return cmp.Or(cmp.Compare(counts[b], counts[a]), cmp.Compare(latest[b], latest[a]))
 	})
-	return bases[:min(len(bases), maxBases)]
+	return bases[:min(len(bases), maxPatchBases)]
 }
 
 // SortPatches puts the patch from bases[0] first, because older agents try only the first patch. A patch with no base
@@ -63,42 +65,42 @@ func SortPatches(patches []*depot.ShelfPatch, bases []string) {
 	slices.SortStableFunc(patches, func(a, b *depot.ShelfPatch) int { return cmp.Compare(rank(a), rank(b)) })
 }
 
-// WantsPatchFromNothing reports whether to also store the whole archive as a patch with no base, for machines that no
+// WantsBaselessPatch reports whether to also store the whole archive as a patch with no base, for machines that no
 // other patch fits. Patches use Zstandard, which is about a fifth smaller than the archive's DEFLATE, so this pays off
 // for large archives that compress well.
-func WantsPatchFromNothing(target *depot.ShelfArchive, bases []string, machines []Holding) bool {
+func WantsBaselessPatch(target *depot.ShelfArchive, bases []string, machines []InstalledFiles) bool {
 	const least = 1 << 20
 	useful := append([]string{target.SHA256}, bases...)
-	gains := func(m Holding) bool { return !m.OldAgent && m.whyWhole(useful) != "" }
+	gains := func(m InstalledFiles) bool { return !m.AgentLacksPatches && m.whyFullDownload(useful) != "" }
 	return target.StoredBytes >= least && target.StoredBytes < target.SizeBytes/2 && slices.ContainsFunc(machines, gains)
 }
 
-// whyWhole returns why a machine must download the whole archive, or "" if it need not. "useful" lists the digests of
+// whyFullDownload returns why a machine must download the whole archive, or "" if it need not. "useful" lists the digests of
 // the target and of its patches' bases.
-func (m Holding) whyWhole(useful []string) string {
+func (m InstalledFiles) whyFullDownload(useful []string) string {
 	switch {
-	case m.Number == 0:
+	case m.VersionNumber == 0:
 		return "no earlier version is installed"
-	case m.OldAgent:
+	case m.AgentLacksPatches:
 		return "the agent is too old for patches"
 	case m.IsUnreadable():
 		return "this key cannot read the files of the installed version"
-	case !slices.Contains(useful, m.Files):
+	case !slices.Contains(useful, m.ArchiveDigest):
 		return "there is no patch from the installed version"
 	}
 	return ""
 }
 
-// WholeDownloadNotes returns notes that tell the user which machines must download the whole version, with one note for
+// FullDownloadNotes returns notes that tell the user which machines must download the whole version, with one note for
 // each reason.
-func WholeDownloadNotes(size int64, useful []string, machines []Holding) (notes []string) {
-	if size < MinPatched {
+func FullDownloadNotes(size int64, useful []string, machines []InstalledFiles) (notes []string) {
+	if size < MinPatchableSize {
 		return nil
 	}
 
 	names := map[string][]string{}
 	for _, m := range machines {
-		if why := m.whyWhole(useful); why != "" {
+		if why := m.whyFullDownload(useful); why != "" {
 			names[why] = append(names[why], m.Machine)
 		}
 	}

@@ -9,10 +9,10 @@ import (
 )
 
 // holdingsOf has a machine for each letter, which names its files. "-" has none, and a capital has an old agent.
-func holdingsOf(letters string) (machines []Holding) {
+func holdingsOf(letters string) (machines []InstalledFiles) {
 	for _, letter := range letters {
 		files := strings.ToLower(string(letter))
-		machines = append(machines, Holding{Machine: files, Number: int64(letter), Files: strings.Trim(files, "-"), OldAgent: files != string(letter)})
+		machines = append(machines, InstalledFiles{Machine: files, VersionNumber: int64(letter), ArchiveDigest: strings.Trim(files, "-"), AgentLacksPatches: files != string(letter)})
 	}
 	return machines
 }
@@ -26,8 +26,8 @@ func TestBasesOfPatches(t *testing.T) { // R53
 }
 
 func TestPlanNamesWholeDownloads(t *testing.T) {
-	machines := append(holdingsOf("abcA-"), Holding{Machine: "new"})
-	notes := WholeDownloadNotes(MinPatched, []string{"a"}, machines)
+	machines := append(holdingsOf("abcA-"), InstalledFiles{Machine: "new"})
+	notes := FullDownloadNotes(MinPatchableSize, []string{"a"}, machines)
 	ends := []string{
 		"no earlier version is installed: new",
 		"too old for patches: a",
@@ -44,7 +44,7 @@ func TestPlanNamesWholeDownloads(t *testing.T) {
 		}
 	}
 
-	if notes := WholeDownloadNotes(MinPatched-1, nil, machines); notes != nil {
+	if notes := FullDownloadNotes(MinPatchableSize-1, nil, machines); notes != nil {
 		t.Errorf("a small version has the notes %q", notes)
 	}
 }
@@ -56,7 +56,7 @@ func TestWhenVersionGetsPatchFromNothing(t *testing.T) {
 		want      bool
 	}{{1, "ab", true}, {1, "-", true}, {1, "at", false}, {1, "B", false}, {0, "b", false}, {5, "b", false}} {
 		target := &depot.ShelfArchive{OrderFiles: wire.OrderFiles{SHA256: "t", SizeBytes: 10 << 20}, StoredBytes: c.storedMiB << 20}
-		if got := WantsPatchFromNothing(target, []string{"a"}, holdingsOf(c.machines)); got != c.want {
+		if got := WantsBaselessPatch(target, []string{"a"}, holdingsOf(c.machines)); got != c.want {
 			t.Errorf("%+v: got %v", c, got)
 		}
 	}

@@ -19,20 +19,20 @@ import (
 // EntryChanges collects the names of the per-machine files that a command would change, for its preview.
 type EntryChanges struct {
 	Changed  []string
-	Returned []string // the changed files that would get back an earlier value
+	Reverted []string // the changed files that would get back an earlier value
 }
 
-// Compare adds a per-machine file to c.Changed if its new content, "next", differs from "present". It also adds the
+// AddIfChanged adds a per-machine file to c.Changed if its new content, "next", differs from "present". It also adds the
 // file to c.Returned if an earlier --each had the same content, which may be a leaked secret. A machine's first file is
 // not a change, and earlier files that cannot be read are ignored.
-func (c *EntryChanges) Compare(r *history.Release, sets Sets, present, next NamedEntry) {
+func (c *EntryChanges) AddIfChanged(r *history.Release, sets EntrySets, present, next NamedEntry) {
 	if present.Name == "" || next.Name == "" || orderspec.SameEntry(present.Archive, next.Archive) || slices.Contains(c.Changed, next.Name) {
 		return
 	}
 
 	c.Changed = append(c.Changed, next.Name)
 	wasRetired := func(source *history.Revision) bool {
-		if source.Entries != source.Number || source.Number >= r.OriginOf(present.Source.Entries) {
+		if source.Entries != source.Number || source.Number >= r.OriginalSet(present.Source.Entries) {
 			return false
 		}
 		entries, _ := sets.Entries(source)
@@ -41,40 +41,40 @@ func (c *EntryChanges) Compare(r *history.Release, sets Sets, present, next Name
 		})
 	}
 	if slices.ContainsFunc(r.Revisions, wasRetired) {
-		c.Returned = append(c.Returned, next.Name)
+		c.Reverted = append(c.Reverted, next.Name)
 	}
 }
 
-// Replaces is Compare for --again --each. It reports whether the machine's per-machine file changes. A file named after
+// AddIfReplaced is AddIfChanged for --again --each. It reports whether the machine's per-machine file changes. A file named after
 // a label never replaces one named after the machine.
-func (c *EntryChanges) Replaces(r *history.Release, sets Sets, m MachineState, next NamedEntry) bool {
+func (c *EntryChanges) AddIfReplaced(r *history.Release, sets EntrySets, m MachineState, next NamedEntry) bool {
 	present, _ := entryOf(r, sets, m.Target, m.Machine) // a file that cannot be read counts as changed
 	if present.Name == m.Name && next.Name != m.Name {
 		return false
 	}
-	c.Compare(r, sets, present, next)
+	c.AddIfChanged(r, sets, present, next)
 	return !orderspec.SameEntry(present.Archive, next.Archive)
 }
 
-// Doubt returns a warning if some files would revert to an earlier value, which may be a leaked secret, and otherwise
+// ConfirmWarning returns a warning if some files would revert to an earlier value, which may be a leaked secret, and otherwise
 // "".
-func (c *EntryChanges) Doubt() string {
-	if len(c.Returned) == 0 {
+func (c *EntryChanges) ConfirmWarning() string {
+	if len(c.Reverted) == 0 {
 		return ""
 	}
-	return "these per-machine files would revert to an earlier value: " + strings.Join(nameset.Fold(c.Returned), ", ")
+	return "these per-machine files would revert to an earlier value: " + strings.Join(nameset.Fold(c.Reverted), ", ")
 }
 
 // AddEntryChanges warns about the per-machine files that a new revision would change, including those for machines that
 // do not exist yet.
-func (p *Preview) AddEntryChanges(r *history.Release, sets Sets, d *Delivery) {
+func (p *Preview) AddEntryChanges(r *history.Release, sets EntrySets, d *Delivery) {
 	v := d.Version
 	all := r.Candidates()
 	hasOwnEach := v.Entries == v.Number
 	if checkReadable(all) != nil {
 		last := history.Find(r.Revisions, func(other *history.Revision) bool { return other.Entries == other.Number && other.CopiedFrom == 0 })
 		if hasOwnEach && last != nil && last.NewEntries {
-			p.AddDoubt(fmt.Sprintf("%s replaced per-machine files in %s, and a job cannot verify that --each contains the new ones",
+			p.AddConfirmWarning(fmt.Sprintf("%s replaced per-machine files in %s, and a job cannot verify that --each contains the new ones",
 				r.Rights.PersonOf(last.Signer), r.Name))
 		}
 		return
@@ -85,7 +85,7 @@ func (p *Preview) AddEntryChanges(r *history.Release, sets Sets, d *Delivery) {
 		if before != nil && before.Entries != v.Entries { // the orders report the errors
 			present, _ := readEntry(r, sets, before, name, m)
 			next, _ := readEntry(r, sets, v, name, m)
-			changes.Compare(r, sets, present, next)
+			changes.AddIfChanged(r, sets, present, next)
 		}
 	}
 
@@ -104,13 +104,13 @@ func (p *Preview) AddEntryChanges(r *history.Release, sets Sets, d *Delivery) {
 	if len(changes.Changed) > 0 {
 		p.Warnings = append(p.Warnings, "these per-machine files would change: "+strings.Join(nameset.Fold(changes.Changed), ", "))
 	}
-	p.AddDoubt(changes.Doubt())
+	p.AddConfirmWarning(changes.ConfirmWarning())
 }
 
 // CheckOnlyAdds returns an error if --each would change a machine's existing per-machine file, because that requires
 // --again. "differing" holds the files from the directory that differ from the version's own set. It returns the names
 // of those that match no machine.
-func CheckOnlyAdds(r *history.Release, sets Sets, v *history.Revision, differing map[string][]byte, dir string) (unused []string, _ error) {
+func CheckOnlyAdds(r *history.Release, sets EntrySets, v *history.Revision, differing map[string][]byte, dir string) (unused []string, _ error) {
 	var changed []string
 	for _, name := range slices.SortedFunc(maps.Keys(differing), nameset.Compare) {
 		current, err := EntryNamed(r, sets, v, name)
@@ -118,7 +118,7 @@ func CheckOnlyAdds(r *history.Release, sets Sets, v *history.Revision, differing
 		case err != nil:
 			return nil, err
 		case orderspec.SameEntry(current.Archive, differing[name]):
-		case !r.HasMachineFor(name):
+		case !r.HasMachineForEntry(name):
 			unused = append(unused, name)
 		default:
 			changed = append(changed, name)
@@ -140,7 +140,7 @@ func CheckOnlyAdds(r *history.Release, sets Sets, v *history.Revision, differing
 		again = append(again, "--again", names)
 	}
 
-	return nil, fault.New(fault.Refused, CodeDiffers, "the version has different per-machine files for %s", phrase.JoinNames(changed)).
+	return nil, fault.New(fault.Refused, CodeVersionDiffers, "the version has different per-machine files for %s", phrase.JoinNames(changed)).
 		WithSteps(
 			remedy.Fix("to replace them first", again...).ThenRun(sync...),
 			remedy.Fix("to add only the new files, leave the changed ones out of the directory"),
@@ -155,15 +155,15 @@ func SetsToExtend(r *history.Release) ([]*history.Revision, error) {
 	}
 
 	// Skip held versions. They get no orders anyway, and one in another ring must not block adding files to the rest.
-	usable := slices.DeleteFunc(r.InForce(), func(v *history.Revision) bool { return r.CheckNotHeld(v) != nil })
+	usable := slices.DeleteFunc(r.VersionsInForce(), func(v *history.Revision) bool { return r.CheckNotHeld(v) != nil })
 	versions := slices.DeleteFunc(append([]*history.Revision{r.Latest()}, usable...), func(v *history.Revision) bool { return v.Entries == 0 })
 	if len(versions) == 0 {
 		return nil, ErrNoEntries(r.Latest())
 	}
 
 	for _, v := range versions { // after a rollback, a later set has replaced the version's own
-		for _, source := range r.SetsFor(v, nil) {
-			if source.Entries > v.Entries && !source.NewEntries && r.CheckEntries(source) == nil {
+		for _, source := range r.EntrySetsFor(v, nil) {
+			if source.Entries > v.Entries && !source.NewEntries && r.CheckEntrySigners(source) == nil {
 				versions = append(versions, source)
 			}
 		}
@@ -177,8 +177,8 @@ func SetsToExtend(r *history.Release) ([]*history.Revision, error) {
 // encrypt those files for machines, so a member uses the stand-ins to do that in advance.
 func NextVersionsOfJobs(r *history.Release) (next []*history.Revision) {
 	for _, before := range slices.Compact([]*history.Revision{r.Versions()[0], r.LastGood()}) {
-		if before != nil && before.Entries != 0 && r.CheckEntries(before) == nil {
-			next = append(next, &history.Revision{VersionDoc: history.VersionDoc{Header: history.Header{Number: r.Head() + 1}, SetID: before.SetID}})
+		if before != nil && before.Entries != 0 && r.CheckEntrySigners(before) == nil {
+			next = append(next, &history.Revision{VersionDoc: history.VersionDoc{Header: history.Header{Number: r.LastNumber() + 1}, SetID: before.SetID}})
 		}
 	}
 	return next

@@ -11,63 +11,63 @@ import (
 	"fleet.example/fleet/core/workstation/release/history"
 )
 
-// Query says which per-machine file to look for among the files that were published together with one --each (a "set").
+// EntryQuery says which per-machine file to look for among the files that were published together with one --each (a "set").
 // The file called Name is preferred. Otherwise a file that is named after one of Labels matches, such as site=north.
 // Either field can be empty.
-type Query struct {
+type EntryQuery struct {
 	Name   string
 	Labels map[string]string
 }
 
-// TakeEntry is the callback with which FindEntry looks for a per-machine file in the set of the revision "source". It
+// EntryLookupFunc is the callback with which FindEntry looks for a per-machine file in the set of the revision "source". It
 // must return an error with orderspec.CodeNoEntry if no file matches. FindEntry does not return the file itself, so the
 // callback must remember the last one that it found.
-type TakeEntry func(source *history.Revision, q Query) error
+type EntryLookupFunc func(source *history.Revision, q EntryQuery) error
 
-// setUse says how the search for a machine's per-machine file treats one set.
-type setUse int
+// setAction says how the search for a machine's per-machine file treats one set.
+type setAction int
 
 const (
-	readSet        setUse = iota // take the machine's file if the set has one
-	skipSet                      // continue with the next set
-	skipOutOfReach               // continue too, but if no file is found, report that the signer has no access to the machine
-	supersedeSet                 // take an older set's file, but with this set's number, because the machine refuses a lower one
-	endSearch                    // the machine has no file, because all older ones were replaced
-	stopAtHeldSet                // the machine gets no order
+	readSet        setAction = iota // take the machine's file if the set has one
+	skipSet                         // continue with the next set
+	skipOutOfReach                  // continue too, but if no file is found, report that the signer has no access to the machine
+	supersedeSet                    // take an older set's file, but with this set's number, because the machine refuses a lower one
+	endSearch                       // the machine has no file, because all older ones were replaced
+	stopAtHeldSet                   // the machine gets no order
 )
 
 // entrySearch holds the arguments of one FindEntry call.
 type entrySearch struct {
-	r          *history.Release
+	release    *history.Release
 	installing *history.Revision
 	name       string
-	m          *history.Machine    // nil for a label, or for a future machine
-	sources    []*history.Revision // see history.Release.SetsFor
-	take       TakeEntry
+	machine    *history.Machine    // nil for a label, or for a future machine
+	sources    []*history.Revision // see history.Release.EntrySetsFor
+	lookUp     EntryLookupFunc
 }
 
-// use decides whether the search may take a per-machine file from the set of "source", which is one of s.sources, and
+// actionFor decides whether the search may take a per-machine file from the set of "source", which is one of s.sources, and
 // if not, whether it continues with older sets.
-func (s entrySearch) use(source *history.Revision) setUse {
-	r, m := s.r, s.m
+func (s entrySearch) actionFor(source *history.Revision) setAction {
+	r, m := s.release, s.machine
 	isFallback := source.Entries < s.installing.Entries
 	isPruned := len(r.ObjectsOf(history.KindEntries, source.Entries)) == 0
-	isHeld := r.CheckEntries(source) != nil
-	isRetired := s.isRetired(source) && !s.keepsOwn(source)
+	isHeld := r.CheckEntrySigners(source) != nil
+	isRetired := s.isRetired(source) && !s.keepsOwnEntry(source)
 	isUnusableFallback := isFallback && (isHeld || isPruned)
 
 	isOver := isRetired || isUnusableFallback
 	switch {
 	case m != nil && source.NewEntries && !source.Selects(m):
 		return skipSet
-	case m != nil && !r.Rights.Reaches(source.EntriesBy, m.AudienceKey): // a key with --on must not bring files to other machines
+	case m != nil && !r.Rights.HadAccessTo(source.EntriesBy, m.AudienceKey): // a key with --on must not bring files to other machines
 		return skipOutOfReach
 	case isOver && source.NewEntries && source.CopiedFrom == 0 &&
 		source.Content != nil: // this set replaced a secret that may have leaked, so the older sets are not safe
 		return endSearch
 	case isOver:
 		return skipSet
-	case isHeld && !r.Rights.WasFull(source.EntriesBy): // a removed job must not block the rollback of its version
+	case isHeld && !r.Rights.HadFullAccess(source.EntriesBy): // a removed job must not block the rollback of its version
 		return supersedeSet
 	case isHeld: // a former member may have replaced a leaked secret, so the earlier secret is not safe
 		return stopAtHeldSet
@@ -79,54 +79,54 @@ func (s entrySearch) use(source *history.Revision) setUse {
 // isRetired reports whether a set is obsolete, because a later version in s.sources replaced it with its own --each.
 func (s entrySearch) isRetired(source *history.Revision) bool {
 	return slices.ContainsFunc(s.sources, func(later *history.Revision) bool {
-		owner := cmp.Or(s.r.Revision(later.Entries), later)
+		owner := cmp.Or(s.release.Revision(later.Entries), later)
 		counts := later == s.installing || history.IsGood(later)
-		if later.NewEntries || !counts || !s.r.Retires(owner, source.Entries, s.m) {
+		if later.NewEntries || !counts || !s.release.RetiresSet(owner, source.Entries, s.machine) {
 			return false
 		}
-		return s.r.Rights.WasFull(later.EntriesBy) || s.r.CheckEntries(later) == nil
+		return s.release.Rights.HadFullAccess(later.EntriesBy) || s.release.CheckEntrySigners(later) == nil
 	})
 }
 
-// keepsOwn reports whether a rollback may give the machine its per-machine file from the set of "source", even if a
+// keepsOwnEntry reports whether a rollback may give the machine its per-machine file from the set of "source", even if a
 // later --each has replaced that set. It may if the machine's current file came from that set, because the machine then
 // gets no older secret than it has.
-func (s entrySearch) keepsOwn(source *history.Revision) bool {
-	return s.m != nil && s.installing.IsRollback() && s.m.Installed(s.r.Name).Entry == source.Entries
+func (s entrySearch) keepsOwnEntry(source *history.Revision) bool {
+	return s.machine != nil && s.installing.IsRollback() && s.machine.Installed(s.release.Name).Entry == source.Entries
 }
 
-func (s entrySearch) query(source *history.Revision) Query {
-	if s.m == nil || s.isRetired(source) {
-		return Query{Name: s.name}
+func (s entrySearch) query(source *history.Revision) EntryQuery {
+	if s.machine == nil || s.isRetired(source) {
+		return EntryQuery{Name: s.name}
 	}
-	if s.r.OriginOf(source.Entries) < s.r.OwnEntriesFrom(s.m) {
-		return Query{Labels: s.m.Labels}
+	if s.release.OriginalSet(source.Entries) < s.release.OldestOwnEntrySet(s.machine) {
+		return EntryQuery{Labels: s.machine.Labels}
 	}
-	return Query{s.name, s.m.Labels}
+	return EntryQuery{s.name, s.machine.Labels}
 }
 
-// FindEntry finds a machine's per-machine file for installing v. It calls take() for each set that applies, the newest
+// FindEntry finds a machine's per-machine file for installing v. It calls lookUp() for each set that applies, the newest
 // first, until one has a file. It returns the set number to put in the order, which the machine uses to refuse older
 // files. m is nil if the name is a label, or belongs to no machine yet.
-func FindEntry(r *history.Release, v *history.Revision, name string, m *history.Machine, take TakeEntry) (number int64, missing error) {
-	s := entrySearch{r, v, name, m, r.SetsFor(v, m), take}
+func FindEntry(r *history.Release, v *history.Revision, name string, m *history.Machine, take EntryLookupFunc) (number int64, missing error) {
+	s := entrySearch{r, v, name, m, r.EntrySetsFor(v, m), take}
 	for i, source := range s.sources {
 		if m != nil && source.NewEntries && source.Content != nil && source.Selects(m) {
 			number = max(number, source.Entries) // even if the file comes from an older set, or every sync would send it again
 		}
 
-		switch s.use(source) {
+		switch s.actionFor(source) {
 		case skipSet:
 		case skipOutOfReach:
 			missing = fault.New(fault.NotFound, orderspec.CodeNoEntry,
 				"no order was created because the per-machine files in %s were signed by a key that has no access to the machine", r.Name).
-				WithSteps(againWithEach("to give it a per-machine file", r, name))
+				WithSteps(reinstallWithEachStep("to give it a per-machine file", r, name))
 		case supersedeSet:
 			number = max(number, source.Entries)
 		case endSearch:
 			return 0, cmp.Or(missing, errNoCurrentEntry(r, name))
 		case stopAtHeldSet:
-			return 0, r.CheckEntries(source)
+			return 0, r.CheckEntrySigners(source)
 		case readSet:
 			err := take(source, s.query(source))
 			if err == nil && source.CopiedFrom != 0 {
@@ -142,29 +142,29 @@ func FindEntry(r *history.Release, v *history.Revision, name string, m *history.
 		}
 	}
 
-	return 0, cmp.Or(missing, r.CheckEntries(v), errNoCurrentEntry(r, name))
+	return 0, cmp.Or(missing, r.CheckEntrySigners(v), errNoCurrentEntry(r, name))
 }
 
 func errNoCurrentEntry(r *history.Release, machine string) error {
 	return fault.New(fault.NotFound, orderspec.CodeNoEntry, "no order was created because %s has no current per-machine file for the machine", r.Name).
-		WithSteps(againWithEach("to give it a per-machine file", r, machine))
+		WithSteps(reinstallWithEachStep("to give it a per-machine file", r, machine))
 }
 
-func againWithEach(text string, r *history.Release, machine string) remedy.Step {
+func reinstallWithEachStep(text string, r *history.Release, machine string) remedy.Step {
 	return remedy.Fix(text, "release", "sync", r.Name, "--again", machine, "--each", "DIR").WithPlaceholder()
 }
 
 // preferLaterEntry is called after a file was found in sources[0], a set that was copied for a renamed or relabeled
-// machine (see Planner.Copies). Such a set has a new number but old content, so a set with a lower number can hold a
+// machine (see Planner.EntryCopies). Such a set has a new number but old content, so a set with a lower number can hold a
 // newer secret. preferLaterEntry looks for a file that was published after the original, and takes that one instead.
 // The order keeps the copy's number, because the machine refuses a lower one.
 func (s entrySearch) preferLaterEntry(sources []*history.Revision) error {
 	for _, source := range sources[1:] {
-		isLater := s.r.OriginOf(source.Entries) > sources[0].CopiedFrom
-		if !isLater || s.use(source) != readSet {
+		isLater := s.release.OriginalSet(source.Entries) > sources[0].CopiedFrom
+		if !isLater || s.actionFor(source) != readSet {
 			continue
 		}
-		if err := s.take(source, s.query(source)); fault.CodeOf(err) != orderspec.CodeNoEntry {
+		if err := s.lookUp(source, s.query(source)); fault.CodeOf(err) != orderspec.CodeNoEntry {
 			return err
 		}
 	}
@@ -177,8 +177,8 @@ func (s entrySearch) preferLaterEntry(sources []*history.Revision) error {
 // version.
 func (s entrySearch) preferOwnEntry(sources []*history.Revision) error {
 	for _, source := range sources {
-		if s.use(source) == readSet {
-			err := s.take(source, Query{Name: s.query(source).Name})
+		if s.actionFor(source) == readSet {
+			err := s.lookUp(source, EntryQuery{Name: s.query(source).Name})
 			if code := fault.CodeOf(err); code != orderspec.CodeNoEntry && code != orderspec.CodeWithheld {
 				return err
 			}
@@ -194,22 +194,22 @@ func (s entrySearch) preferOwnEntry(sources []*history.Revision) error {
 // CheckEntryNumber returns an error if "number", the result of FindEntry, is lower than the set number of the
 // per-machine file that the machine already has. The machine would refuse such an order. m can be nil.
 func CheckEntryNumber(r *history.Release, m *history.Machine, number int64) error {
-	if m == nil || number >= entryOn(r, m) {
+	if m == nil || number >= installedEntrySet(r, m) {
 		return nil
 	}
 	return fault.New(fault.Refused, wire.OrderEntryOlder,
 		"no order was created: the depot's per-machine file for %s may be older than the machine's copy", r.Name).
-		WithSteps(againWithEach("to send the file again", r, m.DisplayName()), remedy.Fix("or publish a new version with --each"))
+		WithSteps(reinstallWithEachStep("to send the file again", r, m.DisplayName()), remedy.Fix("or publish a new version with --each"))
 }
 
-// Sets gives the planner access to a release's per-machine files in the depot. They can be large, so it reads only the
+// EntrySets gives the planner access to a release's per-machine files in the depot. They can be large, so it reads only the
 // sets that it needs.
-type Sets interface {
+type EntrySets interface {
 	// Entries returns the files in a revision's set, keyed by machine name or by KEY=VALUE.
 	Entries(source *history.Revision) (map[string]history.Entry, error)
-	// SealedFor returns a function that reports whether the file with a given name in that set was ever encrypted for
+	// EncryptedFor returns a function that reports whether the file with a given name in that set was ever encrypted for
 	// the machine.
-	SealedFor(source *history.Revision, m *history.Machine) (func(name string) bool, error)
+	EncryptedFor(source *history.Revision, m *history.Machine) (func(name string) bool, error)
 }
 
 // NamedEntry is a per-machine file, with its name in the --each directory and the revision whose set holds it. The zero
@@ -221,21 +221,21 @@ type NamedEntry struct {
 }
 
 // entryOf returns the per-machine file that a machine gets when it installs v.
-func entryOf(r *history.Release, sets Sets, v *history.Revision, m *history.Machine) (NamedEntry, error) {
+func entryOf(r *history.Release, sets EntrySets, v *history.Revision, m *history.Machine) (NamedEntry, error) {
 	return readEntry(r, sets, v, m.Name, m)
 }
 
 // EntryNamed is like entryOf, but takes the file's name: a KEY=VALUE label, or the name of a machine that need not
 // exist yet.
-func EntryNamed(r *history.Release, sets Sets, v *history.Revision, name string) (NamedEntry, error) {
+func EntryNamed(r *history.Release, sets EntrySets, v *history.Revision, name string) (NamedEntry, error) {
 	return readEntry(r, sets, v, name, r.MachineNamed(name))
 }
 
-func readEntry(r *history.Release, sets Sets, v *history.Revision, name string, m *history.Machine) (entry NamedEntry, _ error) {
+func readEntry(r *history.Release, sets EntrySets, v *history.Revision, name string, m *history.Machine) (entry NamedEntry, _ error) {
 	if v == nil || v.Entries == 0 {
 		return entry, nil
 	}
-	_, err := FindEntry(r, v, name, m, entry.takeFrom(sets))
+	_, err := FindEntry(r, v, name, m, entry.lookupIn(sets))
 	if err == nil {
 		return entry, nil
 	}
@@ -245,8 +245,8 @@ func readEntry(r *history.Release, sets Sets, v *history.Revision, name string, 
 	return NamedEntry{}, err
 }
 
-func (entry *NamedEntry) takeFrom(sets Sets) TakeEntry {
-	return func(source *history.Revision, q Query) error {
+func (entry *NamedEntry) lookupIn(sets EntrySets) EntryLookupFunc {
+	return func(source *history.Revision, q EntryQuery) error {
 		entries, err := sets.Entries(source)
 		if err != nil {
 			return err

@@ -63,8 +63,8 @@ func TestWhichSecretMachineGets(t *testing.T) { // R53
 		"a removed job blocks no rollback":    {history: piloted, installs: 1, has: 2, signers: by{2: "gone-uploader"}, want: "1 as 2"},
 		"a former member's later set is held": {history: piloted, installs: 1, has: 2, signers: by{2: "gone"}, want: history.CodeHeld},
 	} {
-		r := historytest.WithRings(strings.Split(c.history, ";")...)
-		historytest.EntriesFrom(r, "member", c.signers)
+		r := historytest.NewReleaseWithRings(strings.Split(c.history, ";")...)
+		historytest.AddEntrySets(r, "member", c.signers)
 		if c.copiedFrom != 0 {
 			r.Revision(3).CopiedFrom = c.copiedFrom
 		}
@@ -76,7 +76,7 @@ func TestWhichSecretMachineGets(t *testing.T) { // R53
 		}
 
 		var chosen int64
-		number, err := FindEntry(r, r.Revision(c.installs), "stable", m, func(set *history.Revision, q Query) error {
+		number, err := FindEntry(r, r.Revision(c.installs), "stable", m, func(set *history.Revision, q EntryQuery) error {
 			needsLabel := c.copiedFrom != 0 && q.Labels == nil
 			if needsLabel || slices.Contains(c.lacking, set.Entries) {
 				return fault.New(fault.NotFound, orderspec.CodeNoEntry, "no entry")

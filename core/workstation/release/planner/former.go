@@ -14,8 +14,8 @@ import (
 // wouldDowngrade reports whether catching up would install an earlier version than the device runs. The device has forgotten
 // its version, so it would not refuse. A user can insist by naming it in --again.
 func (p *Planner) wouldDowngrade(m MachineState) bool {
-	isNamed := p.Again != nil && p.Again.NamesMachine(m.Machine)
-	return m.NeedsLastGood && !isNamed && p.r.FormerVersion(m.Machine).Number > m.Target.Mark().Number
+	isNamed := p.Reinstall != nil && p.Reinstall.ListsByName(m.Machine)
+	return m.NeedsLastGood && !isNamed && p.release.FormerVersion(m.Machine).Number > m.Target.Mark().Number
 }
 
 func errDowngrade(r *history.Release, m MachineState) *fault.Error {
@@ -29,11 +29,11 @@ func errDowngrade(r *history.Release, m MachineState) *fault.Error {
 }
 
 // mustReinstall reports whether a device needs an order for its former version, so that its new per-machine file does not
-// wait for a delayed update. "kept" is the result of keptMeanwhile.
+// wait for a delayed update. "kept" is the result of interimVersion.
 func (p *Planner) mustReinstall(m MachineState, kept *history.Revision) bool {
 	last := m.OrderFor(kept)
 	if releasestate.HasFailed(last) {
-		return p.Failed || p.Again != nil
+		return p.RetryFailed || p.Reinstall != nil
 	}
 	return !releasestate.IsOpen(last)
 }

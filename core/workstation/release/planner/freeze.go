@@ -21,17 +21,17 @@ import (
 
 // Unfrozen returns the machines that are not frozen, or that the typed selection lists by name.
 func Unfrozen(r *history.Release, machines []*history.Machine, typed history.Selection) []*history.Machine {
-	return history.Filter(machines, func(m *history.Machine) bool { return !r.IsFrozen(m) || typed.NamesMachine(m) })
+	return history.Filter(machines, func(m *history.Machine) bool { return !r.IsFrozen(m) || typed.ListsByName(m) })
 }
 
 // ChangesVersion reports whether the orders install a different version. Repairs and removals do not, so freezes and
 // window labels do not delay them.
-func (d *Delivery) ChangesVersion() bool { return !d.Repeats && !d.Version.Removes() }
+func (d *Delivery) ChangesVersion() bool { return !d.IsReinstall && !d.Version.IsRemoval() }
 
 // breaksFreeze reports whether installing this version would move a frozen machine off the version that it is frozen
 // at.
 func breaksFreeze(r *history.Release, m *history.Machine, version wire.ReleaseMark) bool {
-	own := r.FrozenAt(m)
+	own := r.FrozenVersion(m)
 	return r.IsFrozen(m) && (own == nil || own.Mark() != version)
 }
 
@@ -42,7 +42,7 @@ func (d *Delivery) breaksFreeze(r *history.Release, m *history.Machine) bool {
 // DropFrozen removes the frozen machines from the delivery, except those that the user selected by name, and returns
 // them. It is called for every batch, so no command can bypass a freeze.
 func (d *Delivery) DropFrozen(r *history.Release) (frozen []*history.Machine) {
-	stays := func(m *history.Machine) bool { return d.breaksFreeze(r, m) && !d.Typed.NamesMachine(m) }
+	stays := func(m *history.Machine) bool { return d.breaksFreeze(r, m) && !d.UserSelection.ListsByName(m) }
 	frozen = history.Filter(d.Machines, stays)
 	d.Machines = slices.DeleteFunc(slices.Clone(d.Machines), stays)
 	return frozen
@@ -57,7 +57,7 @@ func (d *Delivery) RecordFrozen(r *history.Release, frozen []*history.Machine) e
 		return errAllFrozen(v, frozen)
 	}
 	if d.ChangesVersion() {
-		v.Replaces = r.ReplacedOn(d.Machines)
+		v.Replaces = r.FrozenVersionNumbers(d.Machines)
 	}
 
 	for _, m := range d.Machines {
@@ -77,13 +77,13 @@ func (d *Delivery) RecordFrozen(r *history.Release, frozen []*history.Machine) e
 // removals, the initial setup or a device's former version. The caller checks for --window.
 func (d *Delivery) hasLabelWindow(r *history.Release, m *history.Machine) bool {
 	reinstalls := r.FormerVersion(m) == d.Version.Mark()
-	return d.ChangesVersion() && !r.IsSettingUp(m) && !reinstalls
+	return d.ChangesVersion() && !r.IsInitialSetup(m) && !reinstalls
 }
 
-// TakesLabelWindow reports whether a machine's order uses the window from its fleet.window label, if it has one. The
+// UsesLabelWindow reports whether a machine's order uses the window from its fleet.window label, if it has one. The
 // label overrides the window stored in the version, whose publisher may never have seen the label. A --window on this
 // command overrides both.
-func (d *Delivery) TakesLabelWindow(r *history.Release, m *history.Machine) bool {
+func (d *Delivery) UsesLabelWindow(r *history.Release, m *history.Machine) bool {
 	return d.hasLabelWindow(r, m) && !d.WindowChosen
 }
 
@@ -118,9 +118,9 @@ func (d *Delivery) ChooseWindow(r *history.Release, typed orderspec.Window) (not
 	return notes, nil
 }
 
-// AddExceptions warns about the machines whose freeze or window a delivery overrides, and about those whose orders will
+// AddOverrideWarnings warns about the machines whose freeze or window a delivery overrides, and about those whose orders will
 // wait because the version is unhealthy.
-func (p *Preview) AddExceptions(r *history.Release, d *Delivery) {
+func (p *Preview) AddOverrideWarnings(r *history.Release, d *Delivery) {
 	names := func(wanted func(*history.Machine) bool) string {
 		return strings.Join(nameset.Fold(history.NamesOf(history.Filter(d.Machines, wanted))), ", ")
 	}
@@ -132,7 +132,7 @@ func (p *Preview) AddExceptions(r *history.Release, d *Delivery) {
 
 	exempt := names(func(m *history.Machine) bool {
 		passesFreeze := releasestate.Freezes(m.Labels, r.Name) && !r.IsFrozen(m)
-		return d.ChangesVersion() && r.IsSettingUp(m) && (passesFreeze || m.Labels[releasestate.WindowLabel] != "")
+		return d.ChangesVersion() && r.IsInitialSetup(m) && (passesFreeze || m.Labels[releasestate.WindowLabel] != "")
 	})
 	if exempt != "" {
 		p.Warnings = append(p.Warnings, "labels do not delay the initial setup of "+exempt)
@@ -142,27 +142,27 @@ func (p *Preview) AddExceptions(r *history.Release, d *Delivery) {
 		return d.WindowChosen && d.hasLabelWindow(r, m) && releasestate.OverridesWindow(m.Labels, d.Content.Work.Window)
 	})
 	if overridden != "" {
-		p.AddDoubt(fmt.Sprintf("--window overrides %s on %s", releasestate.WindowLabel, overridden))
+		p.AddConfirmWarning(fmt.Sprintf("--window overrides %s on %s", releasestate.WindowLabel, overridden))
 	}
 	if !d.ChangesVersion() || !healthOf(r)[mark.Number].BlocksRollout() {
 		return
 	}
 
 	warning := fmt.Sprintf("warning: %s failed its health check, and no machine passes it", mark)
-	if held := names(func(m *history.Machine) bool { return !d.isUrgent(m) && !d.inherited[m.ID] }); held != "" && r.PlaneHasBases {
+	if held := names(func(m *history.Machine) bool { return !d.isUrgent(m) && !d.inheritsVersion[m.ID] }); held != "" && r.PlaneHasBases {
 		warning += ", so the orders of " + held + " wait; to see what to do, run: fleet overview"
 	}
 
 	p.Warnings = append(p.Warnings, warning)
-	if heirs := names(func(m *history.Machine) bool { return d.inherited[m.ID] }); heirs != "" {
+	if heirs := names(func(m *history.Machine) bool { return d.inheritsVersion[m.ID] }); heirs != "" {
 		p.Warnings = append(p.Warnings, fmt.Sprintf("%s goes to %s despite its health check, because the replaced hardware ran it", mark, heirs))
 	}
 }
 
 // FrozenEffect returns the preview's entry for a machine that gets no order because it is frozen.
 func FrozenEffect(m *history.Machine, release string) Effect {
-	version := cmp.Or(m.Installed(release).Version, m.Labels[releasestate.FrozenAtPrefix+release], phrase.Sanitize(m.Forgotten(release).Version), "no version")
-	return Effect{Action: Skipped, Reason: "frozen at " + version}
+	version := cmp.Or(m.Installed(release).Version, m.Labels[releasestate.FrozenAtPrefix+release], phrase.Sanitize(m.VersionFromFormerID(release).Version), "no version")
+	return Effect{Action: ActionSkip, Reason: "frozen at " + version}
 }
 
 // errAllFrozen returns the error for publishing a version whose machines are all frozen.
@@ -175,9 +175,9 @@ func errAllFrozen(v *history.Revision, machines []*history.Machine) error {
 		)
 }
 
-// pin adjusts the assignment of a frozen machine, so that its target is the version that it is frozen at.
-func pin(r *history.Release, m *history.Machine, a history.Assignment) history.Assignment {
-	v := r.FrozenAt(m)
+// pinToFrozenVersion adjusts the assignment of a frozen machine, so that its target is the version that it is frozen at.
+func pinToFrozenVersion(r *history.Release, m *history.Machine, a history.Assignment) history.Assignment {
+	v := r.FrozenVersion(m)
 	if v == nil {
 		return a
 	}
@@ -190,49 +190,49 @@ func pin(r *history.Release, m *history.Machine, a history.Assignment) history.A
 	return a
 }
 
-// ShownState returns the state for fleet release ls.
-func (s MachineState) ShownState() string {
-	lacksEntry := s.State == releasestate.Behind && s.current() != nil
+// DisplayState returns the state for fleet release ls.
+func (s MachineState) DisplayState() string {
+	lacksEntry := s.State == releasestate.Behind && s.currentVersion() != nil
 	if !s.frozen || s.NeedsLastGood || lacksEntry {
 		return s.State
 	}
-	return s.StateWhileFrozen(s.Has)
+	return s.StateWhileFrozen(s.InstalledVersion)
 }
 
-// isLeftBy reports whether to record rollback.From as taken back (see history.MemberFields.TakesBack). It returns false
+// shouldRecordTakenBack reports whether to record rollback.From as taken back (see history.FullMemberFields.TakesBack). It returns false
 // if all of the rollback's machines are frozen at other versions. They are not running rollback.From, so the rollback
 // says nothing against it.
-func isLeftBy(r *history.Release, rollback Rollback) bool {
-	machines := r.MachinesOf(rollback.For)
+func shouldRecordTakenBack(r *history.Release, rollback Rollback) bool {
+	machines := r.MachinesOf(rollback.Selection)
 	skipped := history.Filter(machines, func(m *history.Machine) bool {
 		return r.IsFrozen(m) && m.Installed(r.Name).Number != rollback.From.Mark().Number
 	})
 	return len(skipped) == 0 || len(skipped) < len(machines)
 }
 
-// doubtFrozenRollback returns a warning if a rollback changes a frozen machine's version, because the machine may have
+// frozenRollbackWarning returns a warning if a rollback changes a frozen machine's version, because the machine may have
 // skipped the version that it would go "back" to.
-func doubtFrozenRollback(r *history.Release, plan *Preview) string {
+func frozenRollbackWarning(r *history.Release, plan *Preview) string {
 	frozen := map[string]bool{}
 	for _, m := range r.Machines {
 		frozen[m.ID] = r.IsFrozen(m)
 	}
 	for _, o := range plan.Outcomes {
-		if frozen[o.ID] && o.Action == Installs && o.From != o.To {
+		if frozen[o.ID] && o.Action == ActionInstall && o.From != o.To {
 			return fmt.Sprintf("%s is frozen and may never have had %s; use --to VERSION to choose another version", o.Name, o.To)
 		}
 	}
 	return ""
 }
 
-// RejoinSteps returns hints for unfrozen machines that still run a hotfix: the commands that move them to the version
+// RejoinRingSteps returns hints for unfrozen machines that still run a hotfix: the commands that move them to the version
 // that the rest of their ring has.
-func RejoinSteps(r *history.Release, machines []MachineState) (steps []remedy.Step) {
+func RejoinRingSteps(r *history.Release, machines []MachineState) (steps []remedy.Step) {
 	type change struct{ from, to *history.Revision }
 	var changes []change
 	names := map[change][]string{}
 
-	rings := slices.DeleteFunc(r.Candidates(), func(v *history.Revision) bool { return v.Content == nil || v.Selection().NamesOnly() })
+	rings := slices.DeleteFunc(r.Candidates(), func(v *history.Revision) bool { return v.Content == nil || v.Selection().HasOnlyExactNames() })
 	for _, m := range machines {
 		c := change{m.Target, rings.Assign(m.Machine).Target}
 		if m.frozen || c.to == nil || !history.IsGood(c.to) || c.from.Version == c.to.Version {

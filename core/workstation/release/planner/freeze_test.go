@@ -111,7 +111,7 @@ func TestWaitingRollbackGetsAnotherWindow(t *testing.T) { // R53
 func TestHintEndsHotfix(t *testing.T) { // R53
 	question := func(tm *team) int {
 		machines, _ := MachineStates(tm.r)
-		return len(RejoinSteps(tm.r, machines))
+		return len(RejoinRingSteps(tm.r, machines))
 	}
 	ask(t, "publish v1; install; publish fix a; install; ", question, stories{
 		"after the freeze":  {"", "1"},
@@ -135,7 +135,7 @@ func TestRollbackOfFrozenMachine(t *testing.T) { // R53
 
 func TestBasisOfOrder(t *testing.T) { // R53
 	question := func(tm *team) []bool {
-		basis := tm.machine("a").WaitingFor("till")[0].Basis
+		basis := tm.machine("a").WaitingOrders("till")[0].Basis
 		return []bool{basis.Urgent, basis.Hotfix}
 	}
 	ask(t, "publish v1; install; ", question, stories{
@@ -167,12 +167,12 @@ func TestRollbackDoubtsOnlyAnotherVersionOnFrozenMachine(t *testing.T) {
 	tm := newTeam()
 	tm.play("publish v1; install; label a fleet.freeze=all")
 	for outcome, doubts := range map[Outcome]bool{
-		{ID: "a", Effect: Effect{Action: Installs, To: "v2"}}:             true,
-		{ID: "b", Effect: Effect{Action: Installs, To: "v2"}}:             false,
-		{ID: "a", Effect: Effect{Action: CancelsOrder, To: "v2"}}:         false,
-		{ID: "a", Effect: Effect{Action: Installs, From: "v1", To: "v1"}}: false,
+		{ID: "a", Effect: Effect{Action: ActionInstall, To: "v2"}}:             true,
+		{ID: "b", Effect: Effect{Action: ActionInstall, To: "v2"}}:             false,
+		{ID: "a", Effect: Effect{Action: ActionCancelOrder, To: "v2"}}:         false,
+		{ID: "a", Effect: Effect{Action: ActionInstall, From: "v1", To: "v1"}}: false,
 	} {
-		if got := (Rollback{From: tm.r.Latest()}).Doubt(tm.r, &Preview{Outcomes: []Outcome{outcome}}); (got != "") != doubts {
+		if got := (Rollback{From: tm.r.Latest()}).ConfirmWarning(tm.r, &Preview{Outcomes: []Outcome{outcome}}); (got != "") != doubts {
 			t.Errorf("%+v: got %q", outcome, got)
 		}
 	}

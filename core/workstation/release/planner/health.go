@@ -33,7 +33,7 @@ func healthOf(r *history.Release) map[int64]releasestate.Health {
 		health.AnyFailing = health.AnyFailing || releasestate.FailsHealthCheck(has)
 		health.AnyPassing = health.AnyPassing || !releasestate.FailsHealthCheck(has)
 		all[has.Number] = health
-		for _, o := range m.WaitingFor(r.Name) {
+		for _, o := range m.WaitingOrders(r.Name) {
 			health := all[o.Release.Number]
 			health.AbandonedFailing = health.AbandonedFailing || slices.Contains(o.WaitsFor, wire.OrderWaitsHealth)
 			all[o.Release.Number] = health
@@ -46,7 +46,7 @@ func healthOf(r *history.Release) map[int64]releasestate.Health {
 // isUrgent reports whether the machine's order runs even if the version is unhealthy, because it is a rollback or the
 // user selected the machine by name. See wire.OrderBasis.Urgent.
 func (d *Delivery) isUrgent(m *history.Machine) bool {
-	return d.Version.IsRollback() || d.Typed.NamesMachine(m) || (d.again != nil && d.again.NamesMachine(m))
+	return d.Version.IsRollback() || d.UserSelection.ListsByName(m) || (d.reinstall != nil && d.reinstall.ListsByName(m))
 }
 
 // replacedVersions maps the name of each replacement machine to the version numbers on the machines that it replaced.
@@ -60,12 +60,12 @@ func replacedVersions(r *history.Release) map[string][]int64 {
 	return numbers
 }
 
-// inherits reports whether m replaces a machine that ran v, and has no version yet. Its order then runs even if v is
+// inheritsVersion reports whether m replaces a machine that ran v, and has no version yet. Its order then runs even if v is
 // unhealthy: it does not spread the version further, and the old hardware may have caused the failure. v can be nil.
 // See wire.OrderBasis.Inherited.
-func (p *Planner) inherits(m *history.Machine, v *history.Revision) bool {
+func (p *Planner) inheritsVersion(m *history.Machine, v *history.Revision) bool {
 	_, isUnconfirmed := m.Labels[naming.UnconfirmedLabel]
-	if !p.r.PlaneHasSwaps || isUnconfirmed || m.Installed(p.r.Name).Number != 0 {
+	if !p.release.PlaneHasSwaps || isUnconfirmed || m.Installed(p.release.Name).Number != 0 {
 		return false
 	}
 	if v == nil || !history.IsGood(v) {
@@ -77,32 +77,32 @@ func (p *Planner) inherits(m *history.Machine, v *history.Revision) bool {
 	}
 
 	ranVersion := func(has wire.MachineRelease) bool { return has.ReleaseMark == v.Mark() }
-	return slices.Contains(p.replaced[m.Name], v.Mark().Number) || slices.ContainsFunc(p.r.Reinstalled[m.ID], ranVersion)
+	return slices.Contains(p.replacedVersionsByName[m.Name], v.Mark().Number) || slices.ContainsFunc(p.release.Reinstalled[m.ID], ranVersion)
 }
 
-// isHeldInVain reports whether the plane is holding an order because its version is unhealthy, although the machine is
-// exempt as a replacement (see inherits). The order lacks that exemption if it was signed before the machine was
+// isHeldDespiteExemption reports whether the plane is holding an order because its version is unhealthy, although the machine is
+// exempt as a replacement (see inheritsVersion). The order lacks that exemption if it was signed before the machine was
 // confirmed, or by an older fleet. A sync then replaces the order.
-func (p *Planner) isHeldInVain(m *history.Machine, o wire.OrderRecord) bool {
+func (p *Planner) isHeldDespiteExemption(m *history.Machine, o wire.OrderRecord) bool {
 	if !slices.Contains(o.WaitsFor, wire.OrderWaitsHealth) || (o.Basis != nil && o.Basis.Inherited) {
 		return false
 	}
-	target := pin(p.r, m, p.all.Assign(m)).Target
-	return p.inherits(m, target) && target.Mark() == *o.Release
+	target := pinToFrozenVersion(p.release, m, p.candidates.Assign(m)).Target
+	return p.inheritsVersion(m, target) && target.Mark() == *o.Release
 }
 
-// Halt describes a version whose orders the plane is holding because it is unhealthy. See releasestate.Health.BlocksRollout.
-type Halt struct {
-	Version string
-	Waiting []string  // the names of the machines
-	Back    *BackHint // nil if there is no rollback
-	CanSync bool      // fleet release sync --again can install the version anyway
+// HaltedVersion describes a version whose orders the plane is holding because it is unhealthy. See releasestate.Health.BlocksRollout.
+type HaltedVersion struct {
+	Version         string
+	WaitingMachines []string      // the names of the machines
+	Rollback        *RollbackHint // nil if there is no rollback
+	CanSync         bool          // fleet release sync --again can install the version anyway
 }
 
-func findHalts(r *history.Release) (halts []Halt) {
+func findHalts(r *history.Release) (halts []HaltedVersion) {
 	waiting := map[*history.Revision][]string{}
 	for _, m := range r.Machines {
-		for _, o := range m.WaitingFor(r.Name) {
+		for _, o := range m.WaitingOrders(r.Name) {
 			if slices.Contains(o.WaitsFor, wire.OrderWaitsHealth) && !slices.Contains(o.WaitsFor, wire.OrderWaitsRelease) && !m.IsRetired() {
 				v := r.RevisionOf(o)
 				waiting[v] = append(waiting[v], m.DisplayName())
@@ -112,7 +112,7 @@ func findHalts(r *history.Release) (halts []Halt) {
 
 	for _, v := range r.Revisions {
 		if names := waiting[v]; names != nil {
-			halts = append(halts, Halt{v.Version, names, cmp.Or(hintBack(r, v), hintBackByName(r, names...)), r.HasRings && history.IsGood(v)})
+			halts = append(halts, HaltedVersion{v.Version, names, cmp.Or(rollbackHintFor(r, v), rollbackHintByName(r, names...)), r.HasRings && history.IsGood(v)})
 		}
 	}
 

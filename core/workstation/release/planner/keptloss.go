@@ -13,27 +13,27 @@ import (
 // After the depot loses a version or per-machine file, for example in a restore, machines may still have it. Once a
 // member accepts the loss, they keep it until they get a later one. This file handles those machines.
 
-// keepsLost reports whether a machine still runs a version that the depot lost, and that is newer than its target.
+// runsLostVersion reports whether a machine still runs a version that the depot lost, and that is newer than its target.
 // "target" can be nil.
-func keepsLost(r *history.Release, m *history.Machine, target *history.Revision) bool {
+func runsLostVersion(r *history.Release, m *history.Machine, target *history.Revision) bool {
 	has := m.Installed(r.Name).Number
-	return r.IsLost(has) && has > r.Floor() && (target == nil || has > target.Mark().Number)
+	return r.IsLost(has) && has > r.FloorNumber() && (target == nil || has > target.Mark().Number)
 }
 
-// keepersOfLost returns the machines that run a lost version, and that no remaining version selects.
-func keepersOfLost(r *history.Release) []*history.Machine {
+// machinesOnLostVersions returns the machines that run a lost version, and that no remaining version selects.
+func machinesOnLostVersions(r *history.Release) []*history.Machine {
 	all := r.Candidates()
 	return history.Filter(r.Machines, func(m *history.Machine) bool {
-		isRemoved := r.Latest() != nil && r.Latest().Removes() && r.Head() > m.Installed(r.Name).Number
-		return keepsLost(r, m, nil) && all.Assign(m).Latest == nil && !isRemoved
+		isRemoved := r.Latest() != nil && r.Latest().IsRemoval() && r.LastNumber() > m.Installed(r.Name).Number
+		return runsLostVersion(r, m, nil) && all.Assign(m).Latest == nil && !isRemoved
 	})
 }
 
-// describeKeeper returns the summary of a machine from keepersOfLost.
-func describeKeeper(r *history.Release, m *history.Machine) MachineSummary {
-	s := MachineState{Machine: m, Has: m.Installed(r.Name), Lost: true}
+// describeLostVersionMachine returns the summary of a machine from machinesOnLostVersions.
+func describeLostVersionMachine(r *history.Release, m *history.Machine) MachineSummary {
+	s := MachineState{Machine: m, InstalledVersion: m.Installed(r.Name), RunsLostVersion: true}
 	s.State = releasestate.Ahead
-	if s.Has.Unhealthy || s.Has.CheckStopped {
+	if s.InstalledVersion.Unhealthy || s.InstalledVersion.CheckStopped {
 		s.State = releasestate.Unhealthy
 	}
 	return s.describe()
@@ -41,7 +41,7 @@ func describeKeeper(r *history.Release, m *history.Machine) MachineSummary {
 
 // CheckNotAllLost returns an error if the depot has lost every version of the release, while machines still run one.
 func CheckNotAllLost(r *history.Release) error {
-	keepers := keepersOfLost(r)
+	keepers := machinesOnLostVersions(r)
 	if r.Exists() || len(keepers) == 0 {
 		return nil
 	}
@@ -54,9 +54,9 @@ func CheckNotAllLost(r *history.Release) error {
 		)
 }
 
-// entryOn returns the number of the set that the machine's per-machine file came from. An old agent does not report it,
+// installedEntrySet returns the number of the set that the machine's per-machine file came from. An old agent does not report it,
 // so if the machine runs a lost version, fleet assumes the worst: that the file came with that version.
-func entryOn(r *history.Release, m *history.Machine) int64 {
+func installedEntrySet(r *history.Release, m *history.Machine) int64 {
 	has := m.Installed(r.Name)
 	if has.Entry == 0 && r.IsLost(has.Number) {
 		return has.Number
@@ -67,7 +67,7 @@ func entryOn(r *history.Release, m *history.Machine) int64 {
 // needsLostEach reports whether the machine got its per-machine file with a lost version, and v has no per-machine
 // files, so that v would run without the secret. v can be nil.
 func needsLostEach(r *history.Release, m *history.Machine, v *history.Revision) bool {
-	return (v == nil || v.Entries == 0) && keepsLost(r, m, nil) && r.IsLost(m.Installed(r.Name).Entry)
+	return (v == nil || v.Entries == 0) && runsLostVersion(r, m, nil) && r.IsLost(m.Installed(r.Name).Entry)
 }
 
 // checkEachNotLost returns an error if a new version would have inherited per-machine files that the depot has lost.
@@ -85,23 +85,23 @@ func checkEachNotLost(r *history.Release, v *history.Revision, machines []*histo
 // hasLostEntry reports whether the depot lost the machine's current per-machine file, and has no newer one. Machines
 // refuse older files, so it would get no order for the next version.
 func hasLostEntry(r *history.Release, m MachineState) bool {
-	if m.Target == nil || m.Target.Entries == 0 || !r.IsLost(entryOn(r, m.Machine)) {
+	if m.Target == nil || m.Target.Entries == 0 || !r.IsLost(installedEntrySet(r, m.Machine)) {
 		return false
 	}
-	return history.Find(r.SetsFor(m.Target, m.Machine), func(v *history.Revision) bool {
-		return v.Entries > entryOn(r, m.Machine) && (!v.NewEntries || v.Selects(m.Machine))
+	return history.Find(r.EntrySetsFor(m.Target, m.Machine), func(v *history.Revision) bool {
+		return v.Entries > installedEntrySet(r, m.Machine) && (!v.NewEntries || v.Selects(m.Machine))
 	}) == nil
 }
 
 // mayLackPromotion reports whether the depot may have lost a promotion to this machine. The sign is that the machine
 // runs a newer version than it should have, and that a member accepted the loss of revisions from after that version.
 func mayLackPromotion(r *history.Release, m MachineState) bool {
-	v := r.Revision(m.Has.Number)
+	v := r.Revision(m.InstalledVersion.Number)
 	if v == nil || m.Target == nil || v.Number <= m.Target.Mark().Number {
 		return false
 	}
-	isLater := func(s history.Span) bool { return s.First > v.Number }
-	return slices.ContainsFunc(r.LostSpans(), isLater) && v == r.LastNamed(v.Version) && v.TakesBack == 0 && checkPromotable(r, v) == nil
+	isLater := func(s history.RevisionRange) bool { return s.First > v.Number }
+	return slices.ContainsFunc(r.LostRanges(), isLater) && v == r.LatestVersionNamed(v.Version) && v.TakesBack == 0 && checkPromotable(r, v) == nil
 }
 
 // lostVersionOf returns a placeholder for a machine's lost version, from which a rollback can start.
@@ -110,12 +110,12 @@ func lostVersionOf(r *history.Release, m *history.Machine) *history.Revision {
 	return &history.Revision{VersionDoc: history.VersionDoc{Header: history.Header{Release: r.Name, Number: has.Number}, Version: phrase.Sanitize(has.Version)}}
 }
 
-// hasLostBack reports whether the machine was probably rolled back from "target" by a rollback that the depot has since
+// hasLostRollback reports whether the machine was probably rolled back from "target" by a rollback that the depot has since
 // lost. The sign is that the machine runs a lost revision that is newer than "target", but has the name of an earlier
 // good version. "target" can be nil.
-func hasLostBack(r *history.Release, m *history.Machine, target *history.Revision) bool {
+func hasLostRollback(r *history.Release, m *history.Machine, target *history.Revision) bool {
 	name := m.Installed(r.Name).Version
-	if target == nil || target.TakesBack != 0 || target.Version == name || !keepsLost(r, m, target) {
+	if target == nil || target.TakesBack != 0 || target.Version == name || !runsLostVersion(r, m, target) {
 		return false
 	}
 	return history.Find(r.Versions(), func(v *history.Revision) bool {
@@ -123,20 +123,20 @@ func hasLostBack(r *history.Release, m *history.Machine, target *history.Revisio
 	}) != nil
 }
 
-// LostBack describes a rollback that the depot has lost. Until someone repeats it, other machines get the version that
+// LostRollback describes a rollback that the depot has lost. Until someone repeats it, other machines get the version that
 // was rolled back.
-type LostBack struct {
-	From     string
-	Machines []string    // the machines that were rolled back
-	Repeats  []*BackHint // for the whole ring, and for these machines alone, because the selection is lost too
+type LostRollback struct {
+	From        string
+	Machines    []string        // the machines that were rolled back
+	RepeatHints []*RollbackHint // for the whole ring, and for these machines alone, because the selection is lost too
 }
 
-// findLostBack returns the first lost rollback that nobody has repeated, or nil.
-func findLostBack(r *history.Release, machines []MachineState) *LostBack {
+// findLostRollback returns the first lost rollback that nobody has repeated, or nil.
+func findLostRollback(r *history.Release, machines []MachineState) *LostRollback {
 	var from *history.Revision
 	var names []string
 	for _, m := range machines {
-		if hasLostBack(r, m.Machine, m.Target) && !releasestate.IsOpen(m.Order) && (from == nil || from == m.Target) {
+		if hasLostRollback(r, m.Machine, m.Target) && !releasestate.IsOpen(m.Order) && (from == nil || from == m.Target) {
 			from = m.Target
 			names = append(names, m.DisplayName())
 		}
@@ -146,34 +146,34 @@ func findLostBack(r *history.Release, machines []MachineState) *LostBack {
 		return nil
 	}
 
-	lost := &LostBack{From: from.Version, Machines: names}
-	ring := hintBack(r, from)
+	lost := &LostRollback{From: from.Version, Machines: names}
+	ring := rollbackHintFor(r, from)
 	if ring != nil {
-		lost.Repeats = append(lost.Repeats, ring)
+		lost.RepeatHints = append(lost.RepeatHints, ring)
 	}
 
-	if named := hintBackByName(r, names...); named != nil && (ring == nil || !slices.Equal(ring.Machines, names)) {
-		lost.Repeats = append(lost.Repeats, named)
+	if named := rollbackHintByName(r, names...); named != nil && (ring == nil || !slices.Equal(ring.Machines, names)) {
+		lost.RepeatHints = append(lost.RepeatHints, named)
 	}
 
 	return lost
 }
 
-// hintBackByName returns the command that rolls back the named machines, or nil if one command cannot do that.
-func hintBackByName(r *history.Release, names ...string) *BackHint {
+// rollbackHintByName returns the command that rolls back the named machines, or nil if one command cannot do that.
+func rollbackHintByName(r *history.Release, names ...string) *RollbackHint {
 	rollback, err := chooseRollback(r, &history.Selection{Names: names})
 	if err != nil {
 		return nil
 	}
-	return &BackHint{From: rollback.From.Version, To: rollback.To.Version, Machines: rollback.For.Names, Args: append([]string{r.Name}, rollback.For.Names...),
-		hasEmpty: hasEmpty(r, r.MachinesOf(rollback.For))}
+	return &RollbackHint{From: rollback.From.Version, To: rollback.To.Version, Machines: rollback.Selection.Names, Args: append([]string{r.Name}, rollback.Selection.Names...),
+		hasMachineWithoutVersion: hasMachineWithoutVersion(r, r.MachinesOf(rollback.Selection))}
 }
 
-// hintBackFromLost returns the command that rolls back machines that share a lost version, or nil if there is no other
+// rollbackHintFromLost returns the command that rolls back machines that share a lost version, or nil if there is no other
 // version to go back to.
-func hintBackFromLost(r *history.Release, machines ...*history.Machine) *BackHint {
+func rollbackHintFromLost(r *history.Release, machines ...*history.Machine) *RollbackHint {
 	has := machines[0].Installed(r.Name)
-	back := hintBackByName(r, history.NamesOf(machines)...)
+	back := rollbackHintByName(r, history.NamesOf(machines)...)
 	if back == nil || back.To == has.Version {
 		return nil
 	}
@@ -187,10 +187,10 @@ func hintBackFromLost(r *history.Release, machines ...*history.Machine) *BackHin
 // returns to, as when the user repeats a lost rollback.
 func checkLatestNotLost(r *history.Release, rollback Rollback) error {
 	all := r.Candidates()
-	returning, _ := rollback.For.Choose(r.Machines) // SetBody has parsed each part
+	returning, _ := rollback.Selection.Select(r.Machines) // SetBody has parsed each part
 	for _, m := range r.Machines {
 		has := m.Installed(r.Name)
-		if !keepsLost(r, m, all.Assign(m).Target) || has.Version == rollback.To.Version {
+		if !runsLostVersion(r, m, all.Assign(m).Target) || has.Version == rollback.To.Version {
 			continue
 		}
 		if has.Number < rollback.From.Number && !slices.Contains(returning, m) {
@@ -199,7 +199,7 @@ func checkLatestNotLost(r *history.Release, rollback Rollback) error {
 
 		same := history.Filter(r.Machines, func(other *history.Machine) bool { return other.Installed(r.Name).Number == has.Number })
 		first := remedy.Fix("to replace the lost version, publish a new version for " + phrase.JoinNames(history.NamesOf(same)))
-		if back := hintBackFromLost(r, same...); back != nil {
+		if back := rollbackHintFromLost(r, same...); back != nil {
 			first = back.Step("to")
 		}
 
@@ -211,10 +211,10 @@ func checkLatestNotLost(r *history.Release, rollback Rollback) error {
 	return nil
 }
 
-// checkNoKeeper returns an error if one of these machines cannot be rolled back, because it runs a lost version and no
+// checkNoneOnLostVersion returns an error if one of these machines cannot be rolled back, because it runs a lost version and no
 // other version selects it.
-func checkNoKeeper(r *history.Release, machines []*history.Machine) error {
-	for _, m := range keepersOfLost(r) {
+func checkNoneOnLostVersion(r *history.Release, machines []*history.Machine) error {
+	for _, m := range machinesOnLostVersions(r) {
 		if slices.Contains(machines, m) {
 			return fault.New(fault.Refused, history.CodeMissing, "version %s is missing from the depot, and no other version targets %s",
 				phrase.Sanitize(m.Installed(r.Name).String()), m.DisplayName()).

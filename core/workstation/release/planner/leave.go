@@ -9,14 +9,14 @@ import (
 	"fleet.example/fleet/core/workstation/release/history"
 )
 
-// memberships returns the versions that decide which machines belong to the release. A machine that none of them
+// membershipVersions returns the versions that decide which machines belong to the release. A machine that none of them
 // selects must leave it. If fleet cannot be sure of those versions, because the release has a gap or is unreadable, it
 // returns nil, and no machine leaves. The same applies to a team that is not upgraded.
-func memberships(r *history.Release) history.Candidates {
+func membershipVersions(r *history.Release) history.Candidates {
 	if !r.HasRings || !r.IsComplete() || checkReadable(r.Candidates()) != nil {
 		return nil
 	}
-	if floor := r.Revision(r.Floor()); floor != nil && (!history.IsGood(floor) || r.TrustOf(floor.Signer) != history.Full) {
+	if floor := r.Revision(r.FloorNumber()); floor != nil && (!history.IsGood(floor) || r.TrustOf(floor.Signer) != history.TrustFull) {
 		return r.Versions() // ignore the floor, because only a current member's good revision may remove machines
 	}
 	return r.Candidates()
@@ -25,17 +25,19 @@ func memberships(r *history.Release) history.Candidates {
 // knowsMembership reports whether fleet can be sure which versions select a machine. If not, it must not take the machine
 // out of the release.
 func (p *Planner) knowsMembership(m *history.Machine) bool {
-	if len(p.memberships) == 0 || m.IsRetired() {
+	if len(p.membershipVersions) == 0 || m.IsRetired() {
 		return false
 	}
-	if other := p.AtPlane[m.ID]; other != nil && p.all.Assign(other) != p.all.Assign(m) {
+	if other := p.PlaneMachines[m.ID]; other != nil && p.candidates.Assign(other) != p.candidates.Assign(m) {
 		return false // a colleague may have changed its name or labels, and this workstation is out of date
 	}
-	known := cmp.Or(p.memberships.Assign(m).Target, p.r.Revision(m.Installed(p.r.Name).Number)) // only a gap after this version matters
-	return p.r.CheckAfterGaps(known) == nil
+	known := cmp.Or(p.membershipVersions.Assign(m).Target, p.release.Revision(m.Installed(p.release.Name).Number)) // only a gap after this version matters
+	return p.release.CheckNoLaterGap(known) == nil
 }
 
-func (p *Planner) belongs(m *history.Machine) bool { return p.memberships.Assign(m).Latest != nil }
+func (p *Planner) belongsToRelease(m *history.Machine) bool {
+	return p.membershipVersions.Assign(m).Latest != nil
+}
 
 // isUnselected reports whether a waiting order contradicts the current selections. Either it installs a version that no
 // longer selects the machine, or it removes the release from a machine that is selected again.
@@ -44,38 +46,38 @@ func (p *Planner) isUnselected(m *history.Machine, o wire.OrderRecord) bool {
 	case !p.knowsMembership(m):
 		return false
 	case o.Release.IsRemoval():
-		return p.belongs(m) && o.Release.Number == m.Installed(p.r.Name).Number
+		return p.belongsToRelease(m) && o.Release.Number == m.Installed(p.release.Name).Number
 	}
 	selects := func(v *history.Revision) bool { return v.Mark() == *o.Release && v.Selects(m) }
-	return !p.belongs(m) || !slices.ContainsFunc(p.r.Revisions, selects)
+	return !p.belongsToRelease(m) || !slices.ContainsFunc(p.release.Revisions, selects)
 }
 
-// mustForget reports whether a machine needs an order to leave the release: it has a version installed, no version
+// mustLeaveRelease reports whether a machine needs an order to leave the release: it has a version installed, no version
 // selects it any more, and it has no such order yet.
-func (p *Planner) mustForget(m *history.Machine) bool {
-	if m.Installed(p.r.Name).Number == 0 || p.belongs(m) || !p.knowsMembership(m) || keepsLost(p.r, m, nil) {
+func (p *Planner) mustLeaveRelease(m *history.Machine) bool {
+	if m.Installed(p.release.Name).Number == 0 || p.belongsToRelease(m) || !p.knowsMembership(m) || runsLostVersion(p.release, m, nil) {
 		return false
 	}
-	if isLeftBehind(p.r, m, p.FormerName) { // fleet rename warns instead
+	if isDroppedByRename(p.release, m, p.FormerName) { // fleet rename warns instead
 		return false
 	}
 	return !slices.ContainsFunc(slices.Concat(m.Report.Orders, m.Report.RepeatOrders), func(o wire.OrderRecord) bool {
-		removes := history.IsOrderOf(o, p.r.Name) && o.Release.IsRemoval()
-		return removes && (releasestate.IsOpen(&o) || (releasestate.HasFailed(&o) && !p.Failed))
+		removes := history.IsOrderOf(o, p.release.Name) && o.Release.IsRemoval()
+		return removes && (releasestate.IsOpen(&o) || (releasestate.HasFailed(&o) && !p.RetryFailed))
 	})
 }
 
-func canForget(r *history.Release, m *history.Machine) bool {
+func canLeaveRelease(r *history.Release, m *history.Machine) bool {
 	return m.Report.SupportsRings && r.PlaneHasRings
 }
 
-// Displaced returns the IDs of the machines that a good version with --only takes out of the release. v can be nil.
-func Displaced(r *history.Release, v *history.Revision) map[string]bool {
+// ExcludedByOnly returns the IDs of the machines that a good version with --only takes out of the release. v can be nil.
+func ExcludedByOnly(r *history.Release, v *history.Revision) map[string]bool {
 	ids := map[string]bool{}
 	if v == nil || !v.Only || !history.IsGood(v) {
 		return ids
 	}
-	for _, m := range New(r, Request{}).Affected() {
+	for _, m := range New(r, SyncRequest{}).MachinesToCrossCheck() {
 		if r.Candidates().Assign(m).Latest == nil {
 			ids[m.ID] = true
 		}

@@ -21,34 +21,34 @@ type Summary struct {
 	For    history.Selection `json:"for"`
 	// Rings has the versions that machines should have, the latest first. A machine counts for the first one that selects it.
 	Rings []Ring `json:"rings"`
-	// Unselected counts the machines that keep a lost version, and are in no ring.
-	Unselected Counts `json:"-"`
+	// UnselectedCounts counts the machines that keep a lost version, and are in no ring.
+	UnselectedCounts Counts `json:"-"`
 	// BackTo is the version to which fleet release back would return. It is empty if that command would refuse.
 	BackTo string `json:"back_to,omitempty"`
-	// BackArgs holds the arguments of the fleet release back command that helps the first machine with RemedyBack. It
+	// RollbackArgs holds the arguments of the fleet release back command that helps the first machine with RemedyBack. It
 	// is nil if no rollback is possible.
-	BackArgs []string `json:"-"`
-	// LostBack is set if the depot lost a rollback, which a member should repeat.
-	LostBack *LostBack `json:"-"`
-	// LostEach names the machines whose next version must be published with --each, because the depot lost their
+	RollbackArgs []string `json:"-"`
+	// LostRollback is set if the depot lost a rollback, which a member should repeat.
+	LostRollback *LostRollback `json:"-"`
+	// MachinesWithLostEntry names the machines whose next version must be published with --each, because the depot lost their
 	// per-machine files.
-	LostEach []string `json:"-"`
-	// Outdated names the machines for which a sync would cancel an order, or remove the release.
-	Outdated []string `json:"-"`
-	// Halts lists the versions whose orders the plane is holding, because their health check fails on every machine
+	MachinesWithLostEntry []string `json:"-"`
+	// OutdatedMachines names the machines for which a sync would cancel an order, or remove the release.
+	OutdatedMachines []string `json:"-"`
+	// HaltedVersions lists the versions whose orders the plane is holding, because their health check fails on every machine
 	// that has them.
-	Halts []Halt `json:"-"`
+	HaltedVersions []HaltedVersion `json:"-"`
 	// Ambiguities lists the names that could mean either of two machines.
 	Ambiguities []Ambiguity `json:"-"`
-	// Unsent lists the versions that were stored, but whose batch never reached the plane.
-	Unsent []Unsent `json:"-"`
+	// UnsentRevisions lists the versions that were stored, but whose batch never reached the plane.
+	UnsentRevisions []UnsentRevision `json:"-"`
 	// Problem says why fleet cannot create orders for the release, such as a gap or a held version.
 	Problem      *wire.ErrorDetail `json:"problem,omitempty"`
 	ProblemSteps []remedy.Step     `json:"-"`
-	// Held says why a version in force is held. It is set even if Problem reports something else.
-	Held     string           `json:"-"`
-	Counts   Counts           `json:"counts"`
-	Machines []MachineSummary `json:"machines"`
+	// HeldReason says why a version in force is held. It is set even if Problem reports something else.
+	HeldReason string           `json:"-"`
+	Counts     Counts           `json:"counts"`
+	Machines   []MachineSummary `json:"machines"`
 }
 
 // Ring is a version with the machines that should have it.
@@ -122,15 +122,15 @@ type MachineSummary struct {
 	// ForeignEntry is set if the machine still has the per-machine file for a name or KEY=VALUE label that it no longer
 	// has. It holds that name or label.
 	ForeignEntry string `json:"foreign_entry,omitempty"`
-	// Obstacle says why Remedy would fail. Only Diagnose sets it.
-	Obstacle *fault.Error `json:"-"`
+	// SyncObstacle says why Remedy would fail. Only Diagnose sets it.
+	SyncObstacle *fault.Error `json:"-"`
 	// FailsCheck means that the health check of the installed version is failing, whatever State says.
 	FailsCheck bool `json:"-"`
-	// Windowed is the machine's pending order, if it is waiting for its window.
-	Windowed *wire.OrderRecord `json:"-"`
-	// Back is the command that rolls back the version whose health check fails on the machine. It is nil if the check
+	// OrderAwaitingWindow is the machine's pending order, if it is waiting for its window.
+	OrderAwaitingWindow *wire.OrderRecord `json:"-"`
+	// Rollback is the command that rolls back the version whose health check fails on the machine. It is nil if the check
 	// passes, or no rollback is possible.
-	Back *BackHint `json:"-"`
+	Rollback *RollbackHint `json:"-"`
 	wire.MachineRef
 }
 
@@ -143,8 +143,8 @@ const (
 	RemedyBack   = "back"   // fleet release back
 )
 
-// Lacking returns the names of the machines that are missing their good version, and have no pending order.
-func (s Summary) Lacking() (names []string) {
+// MachinesBehind returns the names of the machines that are missing their good version, and have no pending order.
+func (s Summary) MachinesBehind() (names []string) {
 	for _, m := range s.Machines {
 		if m.Target != "" && m.State == releasestate.Behind && !m.OnItsWay {
 			names = append(names, m.Name)
@@ -165,10 +165,10 @@ func Summarize(r *history.Release) (Summary, error) {
 		problem = cmp.Or(problem, err)
 	}
 
-	for _, m := range keepersOfLost(r) {
-		described := describeKeeper(r, m)
+	for _, m := range machinesOnLostVersions(r) {
+		described := describeLostVersionMachine(r, m)
 		sum.Counts.add(described.State)
-		sum.Unselected.add(described.State)
+		sum.UnselectedCounts.add(described.State)
 		sum.Machines = append(sum.Machines, described)
 	}
 
@@ -180,7 +180,7 @@ func Summarize(r *history.Release) (Summary, error) {
 }
 
 func (s *Summary) setProblem(err error) {
-	s.Problem = new(DetailOf(err))
+	s.Problem = new(ErrorDetailOf(err))
 	s.ProblemSteps = fault.Of(err).Steps()
 }
 
@@ -202,54 +202,54 @@ func addRings(r *history.Release, sum *Summary) (problem error) {
 		sum.BackTo = back.To.Version
 	}
 
-	sum.LostBack = findLostBack(r, machines)
-	p := New(r, Request{})
-	sum.Outdated = p.outdatedMachines()
-	sum.Halts = findHalts(r)
+	sum.LostRollback = findLostRollback(r, machines)
+	p := New(r, SyncRequest{})
+	sum.OutdatedMachines = p.outdatedMachines()
+	sum.HaltedVersions = findHalts(r)
 	for _, a := range findAmbiguities(r) {
 		a.Steps = resolutionSteps(r, a)
 		sum.Ambiguities = append(sum.Ambiguities, a)
 	}
 
-	sum.Unsent = findUnsent(r, machines)
+	sum.UnsentRevisions = findUnsent(r, machines)
 	counts := map[*history.Revision]*Counts{}
-	for _, v := range r.InForce() {
+	for _, v := range r.VersionsInForce() {
 		counts[v] = new(Counts)
 	}
 
-	backHints := map[*history.Revision]*BackHint{}
+	backHints := map[*history.Revision]*RollbackHint{}
 	for _, m := range machines {
 		ring := cmp.Or(m.Target, m.Latest)
 		if counts[ring] == nil {
 			counts[ring] = new(Counts)
 		}
 
-		problem = cmp.Or(problem, r.CheckAfterGaps(ring))
-		counts[ring].add(m.ShownState())
-		sum.Counts.add(m.ShownState())
+		problem = cmp.Or(problem, r.CheckNoLaterGap(ring))
+		counts[ring].add(m.DisplayState())
+		sum.Counts.add(m.DisplayState())
 		described := m.describe()
 		described.Remedy = p.remedyFor(m)
 		described.MayLackPromotion = mayLackPromotion(r, m)
-		if m.Lost && needsLostEach(r, m.Machine, m.Target) && !described.OnItsWay {
-			sum.LostEach = append(sum.LostEach, m.DisplayName())
+		if m.RunsLostVersion && needsLostEach(r, m.Machine, m.Target) && !described.OnItsWay {
+			sum.MachinesWithLostEntry = append(sum.MachinesWithLostEntry, m.DisplayName())
 		}
 
-		if m.failsAtTarget() {
+		if m.failsCheckAtTarget() {
 			if _, known := backHints[ring]; !known {
-				backHints[ring] = hintBack(r, ring)
+				backHints[ring] = rollbackHintFor(r, ring)
 			}
-			described.Back = backHints[ring]
-		} else if m.Lost && m.State == releasestate.Unhealthy {
-			described.Back = hintBackFromLost(r, m.Machine)
+			described.Rollback = backHints[ring]
+		} else if m.RunsLostVersion && m.State == releasestate.Unhealthy {
+			described.Rollback = rollbackHintFromLost(r, m.Machine)
 		}
 
 		sum.Machines = append(sum.Machines, described)
 	}
 
 	if i := slices.IndexFunc(sum.Machines, func(m MachineSummary) bool { return m.Remedy == RemedyBack }); i >= 0 {
-		sum.BackArgs = rollbackArgs(r, sum.Machines[i].Name)
+		sum.RollbackArgs = rollbackArgs(r, sum.Machines[i].Name)
 		if sum.BackTo != "" && sum.Latest.State != history.Good && sum.Latest.State != history.Unproven && sum.Machines[i].State == releasestate.Failed {
-			sum.BackArgs = []string{r.Name} // one command for all machines of the bad version
+			sum.RollbackArgs = []string{r.Name} // one command for all machines of the bad version
 		}
 	}
 
@@ -263,7 +263,7 @@ func addRings(r *history.Release, sum *Summary) (problem error) {
 				continue // later versions have all its machines, so it blocks nothing
 			}
 			if code == history.CodeHeld {
-				sum.Held = cmp.Or(sum.Held, err.Error())
+				sum.HeldReason = cmp.Or(sum.HeldReason, err.Error())
 			}
 		}
 
@@ -278,21 +278,21 @@ func addRings(r *history.Release, sum *Summary) (problem error) {
 // remedyFor returns MachineSummary.Remedy. It runs the same code as a sync, so that fleet never suggests a sync that
 // would do nothing.
 func (p *Planner) remedyFor(m MachineState) string {
-	r := p.r
+	r := p.release
 	decisions := p.Decide(m.Machine)
-	getsOrder := len(decisions) > 0 && decisions[0].Version != nil // a machine whose order must be cancelled first is in Summary.Outdated
+	getsOrder := len(decisions) > 0 && decisions[0].Version != nil // a machine whose order must be cancelled first is in Summary.OutdatedMachines
 	switch {
-	case !getsOrder && (releasestate.IsOpen(m.Order) || m.ShownState() == releasestate.Frozen):
+	case !getsOrder && (releasestate.IsOpen(m.Order) || m.DisplayState() == releasestate.Frozen):
 		return ""
 	case hasLostEntry(r, m):
 		return RemedyEach
 	case getsOrder:
 		return RemedySync
-	case len(p.withFailed().ordersFor(m)) > 0:
+	case len(p.withRetryFailed().ordersFor(m)) > 0:
 		return RemedyFailed
-	case m.State == releasestate.Current, m.State == releasestate.Behind, m.Target == nil, m.Lost && m.State != releasestate.Failed:
+	case m.State == releasestate.Current, m.State == releasestate.Behind, m.Target == nil, m.RunsLostVersion && m.State != releasestate.Failed:
 		return ""
-	case m.State == releasestate.Ahead && m.Has.Version == m.Target.Version: // a former pilot that has gone back
+	case m.State == releasestate.Ahead && m.InstalledVersion.Version == m.Target.Version: // a former pilot that has gone back
 		return ""
 	case m.State == releasestate.Unhealthy && r.HasRings && m.Report.SupportsRings:
 		return RemedyAgain
@@ -319,23 +319,23 @@ func (s MachineState) describe() MachineSummary {
 		ID:       s.ID,
 		Name:     s.DisplayName(),
 		Presence: s.Report.Presence,
-		State:    s.ShownState(),
-		Version:  s.Has.Version,
+		State:    s.DisplayState(),
+		Version:  s.InstalledVersion.Version,
 		OnItsWay: releasestate.IsOpen(s.Order),
-		Why:      s.why(),
+		Why:      s.explain(),
 	}
 
-	sum.Lost = s.Lost
+	sum.Lost = s.RunsLostVersion
 	sum.FailsCheck = s.failsCheck()
 	next := s.Order
-	if repair := s.RepeatOf(s.Has.Name); releasestate.IsOpen(repair) {
+	if repair := s.ReinstallOrder(s.InstalledVersion.Name); releasestate.IsOpen(repair) {
 		next = repair
 	}
 	if releasestate.IsOpen(next) && slices.Contains(next.WaitsFor, wire.OrderOutsideWindow) {
-		sum.Windowed = next
+		sum.OrderAwaitingWindow = next
 	}
 
-	sum.CheckStopped = s.Has.CheckStopped
+	sum.CheckStopped = s.InstalledVersion.CheckStopped
 	sum.MachineRef = wire.NewMachineRef(s.ID, s.Name)
 	if s.Target != nil && s.Target.State == history.Good {
 		sum.Target = s.Target.Version
@@ -391,7 +391,7 @@ func ConcernsOf(list []Summary, err error) *Concerns {
 	for _, r := range list {
 		if r.Problem != nil {
 			found.Stopped = append(found.Stopped, r.Name)
-		} else if names := r.Lacking(); names != nil {
+		} else if names := r.MachinesBehind(); names != nil {
 			found.Behind[r.Name] = names
 		}
 	}

@@ -16,24 +16,24 @@ import (
 // The copy that is encrypted for a machine is stored under the file's name, so commands stop finding it once the
 // machine no longer has that name or label. The leftover copy is also how any later command detects the move.
 
-// Move describes a machine that no longer has the name or label for which it got its per-machine file.
-type Move struct {
-	Left  string     // that former name or label
-	Holds bool       // the machine has installed a version with the former file
-	Entry NamedEntry // the file for its current name or labels; empty if there is none
+// EntryMove describes a machine that no longer has the name or label for which it got its per-machine file.
+type EntryMove struct {
+	FormerName     string     // that former name or label
+	HasFormerEntry bool       // the machine has installed a version with the former file
+	NewEntry       NamedEntry // the file for its current name or labels; empty if there is none
 }
 
-func (m Move) isStranded() bool { return m.Left != "" && m.Entry.Name == "" }
+func (m EntryMove) lacksNewEntry() bool { return m.FormerName != "" && m.NewEntry.Name == "" }
 
 // isRename reports whether the move was caused by a rename, and not by a label change.
-func (m Move) isRename(machine *history.Machine) bool {
-	return m.Left != "" && (!orderspec.IsLabelEntry(m.Left) || machine.HasLabel(m.Left))
+func (m EntryMove) isRename(machine *history.Machine) bool {
+	return m.FormerName != "" && (!orderspec.IsLabelEntry(m.FormerName) || machine.HasLabel(m.FormerName))
 }
 
 // FindMoves returns, by ID, the request's machines that no longer have the name or label for which they got their
 // per-machine file.
-func FindMoves(r *history.Release, req Request, sets Sets) (map[string]Move, error) {
-	moves := map[string]Move{}
+func FindMoves(r *history.Release, req SyncRequest, sets EntrySets) (map[string]EntryMove, error) {
+	moves := map[string]EntryMove{}
 	if !r.HasRings || !r.IsComplete() {
 		return moves, nil
 	}
@@ -41,14 +41,14 @@ func FindMoves(r *history.Release, req Request, sets Sets) (map[string]Move, err
 	machines, err := MachineStates(r)
 	all := r.Candidates()
 	for _, m := range machines {
-		if !req.Concerns(m.Machine) {
+		if !req.AppliesTo(m.Machine) {
 			continue
 		}
 		move, err := findMove(r, sets, m, all.Assign(m.Machine))
 		if err != nil && fault.CodeOf(err) != history.CodeMissing { // the orders that need the lost files report the error
 			return nil, err
 		}
-		if move.Left != "" {
+		if move.FormerName != "" {
 			moves[m.ID] = move
 		}
 	}
@@ -59,35 +59,35 @@ func FindMoves(r *history.Release, req Request, sets Sets) (map[string]Move, err
 // findMove detects whether a machine was renamed or relabeled since it got its per-machine file, and finds the file
 // that it needs now. "unfrozen" is the machine's assignment ignoring any freeze, because even a frozen machine must get
 // the latest file.
-func findMove(r *history.Release, sets Sets, m MachineState, unfrozen history.Assignment) (move Move, err error) {
+func findMove(r *history.Release, sets EntrySets, m MachineState, unfrozen history.Assignment) (move EntryMove, err error) {
 	var next []*history.Revision
 	if unfrozen.Latest.State == history.Unproven {
 		next = append(next, unfrozen.Latest)
 	}
 
 	next = slices.DeleteFunc(append(next, unfrozen.Target), func(v *history.Revision) bool { return v == nil || r.CheckNotHeld(v) != nil })
-	versions := append([]*history.Revision{r.Revision(m.Has.Number)}, next...)
-	for _, o := range m.WaitingFor(r.Name) {
+	versions := append([]*history.Revision{r.Revision(m.InstalledVersion.Number)}, next...)
+	for _, o := range m.WaitingOrders(r.Name) {
 		if v := r.RevisionOf(o); v != nil && hasEntryByName(o) && r.CheckNotHeld(v) == nil && !slices.Contains(versions, v) {
 			versions = append(versions, v)
 		}
 	}
 
 	for i, v := range versions {
-		if move.Left, err = formerEntry(r, sets, v, m.Machine); err != nil {
+		if move.FormerName, err = formerEntry(r, sets, v, m.Machine); err != nil {
 			return move, err
 		}
-		if move.Left != "" {
-			move.Holds = i == 0
+		if move.FormerName != "" {
+			move.HasFormerEntry = i == 0
 			break
 		}
 	}
 
 	for _, v := range next {
-		if move.Left == "" || move.Entry.Name != "" {
+		if move.FormerName == "" || move.NewEntry.Name != "" {
 			break
 		}
-		if move.Entry, err = entryOf(r, sets, v, m.Machine); err != nil && fault.CodeOf(err) != orderspec.CodeEntryAmbiguous {
+		if move.NewEntry, err = entryOf(r, sets, v, m.Machine); err != nil && fault.CodeOf(err) != orderspec.CodeEntryAmbiguous {
 			return move, err
 		}
 	}
@@ -101,26 +101,26 @@ func findMove(r *history.Release, sets Sets, m MachineState, unfrozen history.As
 // The search stops at a copy for the current name, because trying every name for every machine takes quadratic time.
 // That has one cost: if a machine is renamed, a version is published before the next sync, and the machine is renamed
 // back, the second rename goes unnoticed until the next order.
-func formerEntry(r *history.Release, sets Sets, v *history.Revision, m *history.Machine) (string, error) {
+func formerEntry(r *history.Release, sets EntrySets, v *history.Revision, m *history.Machine) (string, error) {
 	if v == nil || v.Entries == 0 {
 		return "", nil
 	}
 
 	has := m.Installed(r.Name)
-	isNew := has.Number == 0 && len(m.WaitingFor(r.Name)) == 0
-	for _, source := range r.SetsFor(v, m) {
+	isNew := has.Number == 0 && len(m.WaitingOrders(r.Name)) == 0
+	for _, source := range r.EntrySetsFor(v, m) {
 		if has.Number == v.Mark().Number && !source.NewEntries && source.Entries > max(has.Entry, v.Entries) {
 			continue // the machine has not installed this set
 		}
 
 		isReplacement := source.NewEntries && source.Content != nil
 		replaces := isReplacement && source.Selects(m)
-		isForOthers := isReplacement && !replaces && source.Selection().NamesOnly()
+		isForOthers := isReplacement && !replaces && source.Selection().HasOnlyExactNames()
 		if isForOthers && !usesSet(r, m, source.Entries) {
 			continue // saves reading a set for other machines
 		}
 
-		isSealed, err := sets.SealedFor(source, m)
+		isSealed, err := sets.EncryptedFor(source, m)
 		if err != nil || isSealed(m.Name) {
 			return "", err
 		}
@@ -159,33 +159,33 @@ func hasEntryByName(o wire.OrderRecord) bool {
 // usesSet reports whether a machine has, or is waiting for, a per-machine file from the set with this number.
 func usesSet(r *history.Release, m *history.Machine, number int64) bool {
 	brings := func(o wire.OrderRecord) bool { return o.Basis != nil && o.Basis.Entry == number }
-	return m.Installed(r.Name).Entry == number || slices.ContainsFunc(m.WaitingFor(r.Name), brings)
+	return m.Installed(r.Name).Entry == number || slices.ContainsFunc(m.WaitingOrders(r.Name), brings)
 }
 
-// Replacement is the content of a revision that installs no new version, and only changes some machines' per-machine
+// EntryReplacement is the content of a revision that installs no new version, and only changes some machines' per-machine
 // files.
-type Replacement struct {
-	Like       *history.Revision // supplies the version's name and the EachName
+type EntryReplacement struct {
+	Template   *history.Revision // supplies the version's name and the EachName
 	Machines   history.Selection
 	Archives   map[string][]byte
-	CopiedFrom int64 // see history.MemberFields
+	CopiedFrom int64 // see history.FullMemberFields
 }
 
-// Copies returns the revisions to store so that renamed or relabeled machines get the per-machine files for their new
+// EntryCopies returns the revisions to store so that renamed or relabeled machines get the per-machine files for their new
 // names or labels. The depot already has those files, but they must be copied into a new set. A machine reports only
 // the number of its file's set, and refuses a lower number. Without a new number, fleet could not tell whether the
 // machine has switched files.
-func (p *Planner) Copies() (copies []Replacement) {
-	r := p.r
+func (p *Planner) EntryCopies() (copies []EntryReplacement) {
+	r := p.release
 	for _, m := range r.Machines {
-		entry := p.Moves[m.ID].Entry
+		entry := p.Moves[m.ID].NewEntry
 		if entry.Name == "" || p.isDisputed(m) {
 			continue
 		}
-		i := slices.IndexFunc(copies, func(c Replacement) bool { return c.Like.SetID == entry.Source.SetID })
+		i := slices.IndexFunc(copies, func(c EntryReplacement) bool { return c.Template.SetID == entry.Source.SetID })
 		if i < 0 {
 			i = len(copies)
-			copies = append(copies, Replacement{Like: entry.Source, Archives: map[string][]byte{}, CopiedFrom: r.OriginOf(entry.Source.Entries)})
+			copies = append(copies, EntryReplacement{Template: entry.Source, Archives: map[string][]byte{}, CopiedFrom: r.OriginalSet(entry.Source.Entries)})
 		}
 		copies[i].Machines.Names = append(copies[i].Machines.Names, m.Name)
 		copies[i].Archives[entry.Name] = entry.Archive
@@ -196,30 +196,30 @@ func (p *Planner) Copies() (copies []Replacement) {
 
 // Body returns the body for the new revision that stores these files. Such a revision runs nothing, but every body
 // needs a command, so it gets a placeholder.
-func (c Replacement) Body() *history.Body {
+func (c EntryReplacement) Body() *history.Body {
 	return &history.Body{Work: orderspec.Work{Argv: []wire.Exact{"true"}}, Machines: c.Machines}
 }
 
-// Complete turns v, a new revision that was created from Body, into one that only changes per-machine files. The files
+// FillRevision turns v, a new revision that was created from Body, into one that only changes per-machine files. The files
 // form a new set with v's number. v is good immediately, because it has no batch whose results could prove it.
-func (c Replacement) Complete(r *history.Release, v *history.Revision) {
+func (c EntryReplacement) FillRevision(r *history.Release, v *history.Revision) {
 	v.NewEntries = true
 	v.CopiedFrom = c.CopiedFrom
 	v.State = history.Good
-	v.SetID = history.SetID{Entries: v.Number, EachName: c.Like.EachName, EntriesBy: v.Signer}
+	v.SetID = history.SetID{Entries: v.Number, EachName: c.Template.EachName, EntriesBy: v.Signer}
 	v.OwnFrom = map[string]int64{}
 	for _, m := range history.Filter(r.Machines, v.Selects) {
-		v.OwnFrom[m.ID] = r.OwnEntriesFrom(m)
+		v.OwnFrom[m.ID] = r.OldestOwnEntrySet(m)
 	}
 }
 
-// Replace returns the new per-machine files that fleet release sync --again --each stores for these machines.
+// NewEntryReplacement returns the new per-machine files that fleet release sync --again --each stores for these machines.
 //
 // A file named after a label, such as site=north, also goes to machines that get the label later. It does not go to
 // machines that have the label now but that the user did not select. "partial" lists the labels for which such machines
 // keep the old file.
-func Replace(r *history.Release, machines []MachineState, archives map[string][]byte) (c Replacement, partial []string) {
-	c = Replacement{Like: machines[0].Target, Archives: archives}
+func NewEntryReplacement(r *history.Release, machines []MachineState, archives map[string][]byte) (c EntryReplacement, partial []string) {
+	c = EntryReplacement{Template: machines[0].Target, Archives: archives}
 	for _, m := range machines {
 		c.Machines.Names = append(c.Machines.Names, m.Name)
 	}
@@ -247,9 +247,9 @@ func Replace(r *history.Release, machines []MachineState, archives map[string][]
 	return c, partial
 }
 
-// lacksEntry reports whether the machine needs to reinstall its version, because a member has since replaced its
+// lacksReplacedEntry reports whether the machine needs to reinstall its version, because a member has since replaced its
 // per-machine file.
-func lacksEntry(r *history.Release, m *history.Machine) bool {
+func lacksReplacedEntry(r *history.Release, m *history.Machine) bool {
 	has := m.Installed(r.Name)
 	installed := r.Revision(has.Number)
 	return m.Report.SupportsRings && installed != nil && installed.Entries != 0 && hasReplacement(r, m, max(has.Entry, installed.Entries))

@@ -135,7 +135,7 @@ func TestAgainSaysWhoseEntryChanges(t *testing.T) { // R53
 		machines, _ := MachineStates(tm.r)
 		for _, name := range []string{"site=x", "c"} {
 			next := NamedEntry{Name: name, Archive: archivesOf("c:new")["c"]}
-			replaces = append(replaces, new(EntryChanges).Replaces(tm.r, tm, machines[2], next))
+			replaces = append(replaces, new(EntryChanges).AddIfReplaced(tm.r, tm, machines[2], next))
 		}
 		return replaces
 	}
@@ -157,9 +157,9 @@ func TestWhichEntriesVersionInherits(t *testing.T) { // R53
 
 func TestWhoHasMoved(t *testing.T) { // R53
 	question := func(tm *team) (left []string) {
-		moves, _ := FindMoves(tm.r, Request{}, tm)
+		moves, _ := FindMoves(tm.r, SyncRequest{}, tm)
 		for _, move := range moves {
-			left = append(left, move.Left, secretOf(move.Entry))
+			left = append(left, move.FormerName, secretOf(move.NewEntry))
 		}
 		return left
 	}

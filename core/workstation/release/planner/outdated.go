@@ -19,8 +19,8 @@ import (
 
 // whyOutdated returns the reason to cancel a waiting order, or "" if the order still applies.
 func (p *Planner) whyOutdated(m *history.Machine, o wire.OrderRecord) Reason {
-	v := p.r.RevisionOf(o)
-	changesVersion := o.Release.Number != m.Installed(p.r.Name).Number
+	v := p.release.RevisionOf(o)
+	changesVersion := o.Release.Number != m.Installed(p.release.Name).Number
 	hasEntry := o.Basis != nil && o.Basis.Entry != 0
 	switch {
 	case p.isUnselected(m, o):
@@ -29,21 +29,21 @@ func (p *Planner) whyOutdated(m *history.Machine, o wire.OrderRecord) Reason {
 		return ""
 	case v != nil && v.State == history.Cancelled, changesVersion && p.awaitsUnsentRollback(m):
 		return VersionCancelled
-	case changesVersion && breaksFreeze(p.r, m, *o.Release) && !isHotfix(o, v, m):
+	case changesVersion && breaksFreeze(p.release, m, *o.Release) && !isHotfix(o, v, m):
 		return Frozen
 	case p.hasForeignEntry(m, o):
 		return ForeignEntry
-	case p.Again != nil:
+	case p.Reinstall != nil:
 		return Asked
-	case hasEntry && hasReplacement(p.r, m, o.Basis.Entry), hasEntry && changesVersion && p.hasRetiredEntry(m, o):
+	case hasEntry && hasReplacement(p.release, m, o.Basis.Entry), hasEntry && changesVersion && p.hasRetiredEntry(m, o):
 		return ReplacedEntry
-	case changesVersion && !p.r.IsSettingUp(m) && p.hasOtherWindow(m, o, v):
+	case changesVersion && !p.release.IsInitialSetup(m) && p.hasOtherWindow(m, o, v):
 		return OtherWindow
 	case p.hasOtherAuthor(o):
 		return OtherAuthor
 	case releasestate.IsHeldAsOutdated(o):
 		return HeldByPlane
-	case p.isHeldInVain(m, o):
+	case p.isHeldDespiteExemption(m, o):
 		return Inherited
 	}
 
@@ -74,12 +74,12 @@ func overridesFreeze(v *history.Revision, m *history.Machine) bool {
 		return false
 	}
 	byOlderProgram := v.Overrides == nil && len(v.Replaces) > 0
-	return slices.Contains(v.Overrides, m.ID) || (byOlderProgram && v.TypedSelection().NamesMachine(m))
+	return slices.Contains(v.Overrides, m.ID) || (byOlderProgram && v.TypedSelection().ListsByName(m))
 }
 
 func (p *Planner) hasForeignEntry(m *history.Machine, o wire.OrderRecord) bool {
 	if o.Basis == nil {
-		return p.Moves[m.ID].Left != ""
+		return p.Moves[m.ID].FormerName != ""
 	}
 	if hasEntryByName(o) {
 		return o.Basis.EntryName != m.Name
@@ -105,11 +105,11 @@ func (p *Planner) hasOtherWindow(m *history.Machine, o wire.OrderRecord, v *hist
 
 // hasOtherAuthor reports whether a member has become the author of an order's version since the order was signed.
 func (p *Planner) hasOtherAuthor(o wire.OrderRecord) bool {
-	if !history.IsOrderOf(o, p.r.Name) {
+	if !history.IsOrderOf(o, p.release.Name) {
 		return false
 	}
-	v := p.r.RevisionOf(o)
-	return p.Kept[o.Release.Number] || (v != nil && o.Basis != nil && o.Basis.Author != history.SignerTag(v.AuthorKey()))
+	v := p.release.RevisionOf(o)
+	return p.AdoptedVersions[o.Release.Number] || (v != nil && o.Basis != nil && o.Basis.Author != history.SignerTag(v.AuthorKey()))
 }
 
 // Basis returns the facts that the plane stores with a machine's order, so that a later sync can tell if the order is
@@ -117,43 +117,43 @@ func (p *Planner) hasOtherAuthor(o wire.OrderRecord) bool {
 func (d *Delivery) Basis(r *history.Release, m *history.Machine) *wire.OrderBasis {
 	return &wire.OrderBasis{
 		Urgent:      d.isUrgent(m),
-		Inherited:   d.inherited[m.ID],
+		Inherited:   d.inheritsVersion[m.ID],
 		Hotfix:      d.breaksFreeze(r, m),
-		SetUp:       r.IsSettingUp(m),
+		SetUp:       r.IsInitialSetup(m),
 		WindowLabel: m.Labels[releasestate.WindowLabel],
 		OwnWindow:   d.WindowChosen,
 		Author:      history.SignerTag(d.Version.AuthorKey()),
 	}
 }
 
-// Affected returns the machines from which a sync would take something away: a waiting order, a per-machine file or the
-// release. The caller fetches the plane's view of them into AtPlane, so that Decide can skip disputed ones.
-func (p *Planner) Affected() []*history.Machine {
-	return history.Filter(p.r.Machines, func(m *history.Machine) bool {
+// MachinesToCrossCheck returns the machines from which a sync would take something away: a waiting order, a per-machine file or the
+// release. The caller fetches the plane's view of them into PlaneMachines, so that Decide can skip disputed ones.
+func (p *Planner) MachinesToCrossCheck() []*history.Machine {
+	return history.Filter(p.release.Machines, func(m *history.Machine) bool {
 		outdated := func(o wire.OrderRecord) bool { return p.whyOutdated(m, o) != "" }
-		return p.Concerns(m) && (p.Moves[m.ID].Left != "" || p.mustForget(m) || slices.ContainsFunc(m.WaitingFor(p.r.Name), outdated))
+		return p.AppliesTo(m) && (p.Moves[m.ID].FormerName != "" || p.mustLeaveRelease(m) || slices.ContainsFunc(m.WaitingOrders(p.release.Name), outdated))
 	})
 }
 
 // isDisputed reports whether the plane and the team directory disagree about a name or label that affects a machine's
 // orders. A colleague may have made a change that this workstation has not received yet, and a sync must not undo it.
 func (p *Planner) isDisputed(m *history.Machine) bool {
-	other := p.AtPlane[m.ID]
+	other := p.PlaneMachines[m.ID]
 	if other == nil {
 		return false
 	}
-	if slices.ContainsFunc(m.WaitingFor(p.r.Name), releasestate.IsHeldAsOutdated) && p.disputesHold(m, other) {
+	if slices.ContainsFunc(m.WaitingOrders(p.release.Name), releasestate.IsHeldAsOutdated) && p.isHeldByDispute(m, other) {
 		return true
 	}
 
 	hasFormerName := func(o wire.OrderRecord) bool { return hasEntryByName(o) && o.Basis.EntryName != m.Name }
-	isRenamed := p.Moves[m.ID].isRename(m) || slices.ContainsFunc(m.WaitingFor(p.r.Name), hasFormerName)
+	isRenamed := p.Moves[m.ID].isRename(m) || slices.ContainsFunc(m.WaitingOrders(p.release.Name), hasFormerName)
 	if isRenamed && other.Name != m.Name {
 		return true
 	}
 
-	labels := []string{releasestate.FreezeLabel, releasestate.WindowLabel, p.Moves[m.ID].Left}
-	for _, o := range m.WaitingFor(p.r.Name) {
+	labels := []string{releasestate.FreezeLabel, releasestate.WindowLabel, p.Moves[m.ID].FormerName}
+	for _, o := range m.WaitingOrders(p.release.Name) {
 		if o.Basis != nil && !hasEntryByName(o) {
 			labels = append(labels, o.Basis.EntryName)
 		}
@@ -165,27 +165,27 @@ func (p *Planner) isDisputed(m *history.Machine) bool {
 	})
 }
 
-// disputesHold reports whether the plane may be holding a machine's order because of a new name or label that this
+// isHeldByDispute reports whether the plane may be holding a machine's order because of a new name or label that this
 // workstation has not received yet. Replacing the order would not help: the plane would hold the new one too, or it
 // would undo a colleague's change.
-func (p *Planner) disputesHold(m, atPlane *history.Machine) bool {
-	inherited := releasestate.FrozenAtPrefix + p.r.Name
-	return atPlane.Name != m.Name || atPlane.Labels[inherited] != m.Labels[inherited] || p.all.Assign(atPlane) != p.all.Assign(m)
+func (p *Planner) isHeldByDispute(m, atPlane *history.Machine) bool {
+	inherited := releasestate.FrozenAtPrefix + p.release.Name
+	return atPlane.Name != m.Name || atPlane.Labels[inherited] != m.Labels[inherited] || p.candidates.Assign(atPlane) != p.candidates.Assign(m)
 }
 
 // hasRetiredEntry reports whether a waiting order for an earlier version carries a per-machine file that the machine's
 // target version has since replaced.
 func (p *Planner) hasRetiredEntry(m *history.Machine, o wire.OrderRecord) bool {
-	target := p.all.Assign(m).Target
-	if target == nil || o.Release.Number >= target.Mark().Number || !m.LacksVersion(target) || p.r.IsFrozen(m) {
+	target := p.candidates.Assign(m).Target
+	if target == nil || o.Release.Number >= target.Mark().Number || !m.LacksVersion(target) || p.release.IsFrozen(m) {
 		return false
 	}
-	return p.r.Retires(cmp.Or(p.r.Revision(target.Entries), target), o.Basis.Entry, m)
+	return p.release.RetiresSet(cmp.Or(p.release.Revision(target.Entries), target), o.Basis.Entry, m)
 }
 
 // awaitsUnsentRollback reports whether the machine's latest revision is a rollback whose command was interrupted before
 // it submitted the orders.
 func (p *Planner) awaitsUnsentRollback(m *history.Machine) bool {
-	v := p.all.Assign(m).Latest
-	return v != nil && v.IsRollback() && isUnsent(v) && !p.r.IsFrozen(m)
+	v := p.candidates.Assign(m).Latest
+	return v != nil && v.IsRollback() && isUnsent(v) && !p.release.IsFrozen(m)
 }

@@ -81,7 +81,7 @@ func (ref *referee) trackHealth() map[int64]releasestate.Health {
 }
 
 func waitsForHealth(m *history.Machine) bool {
-	return slices.ContainsFunc(m.WaitingFor("till"), func(o wire.OrderRecord) bool { return slices.Contains(o.WaitsFor, wire.OrderWaitsHealth) })
+	return slices.ContainsFunc(m.WaitingOrders("till"), func(o wire.OrderRecord) bool { return slices.Contains(o.WaitsFor, wire.OrderWaitsHealth) })
 }
 
 // claim lets a machine run its order, unless the plane holds it for the version's health.
@@ -95,7 +95,7 @@ func (ref *referee) claim(verb, name string) {
 func (ref *referee) checkHalts() {
 	sum, _ := Summarize(ref.r)
 	for _, m := range ref.r.Machines {
-		named := slices.ContainsFunc(sum.Halts, func(h Halt) bool { return slices.Contains(h.Waiting, m.Name) })
+		named := slices.ContainsFunc(sum.HaltedVersions, func(h HaltedVersion) bool { return slices.Contains(h.WaitingMachines, m.Name) })
 		if held := waitsForHealth(m); held != named {
 			ref.failf("the order of %s is held: %v, but listed as held: %v", m.Name, held, named)
 		}
@@ -117,7 +117,7 @@ func (ref *referee) checkClaim(m *history.Machine, o wire.OrderRecord) {
 
 func (ref *referee) checkNothingHeld() {
 	for _, m := range ref.r.Machines {
-		if slices.ContainsFunc(m.WaitingFor("till"), releasestate.IsHeldAsOutdated) {
+		if slices.ContainsFunc(m.WaitingOrders("till"), releasestate.IsHeldAsOutdated) {
 			ref.failf("the plane still holds an order of %s after a sync", m.Name)
 		}
 	}

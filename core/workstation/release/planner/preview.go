@@ -13,16 +13,16 @@ import (
 
 // Preview is what a command shows before it acts: the outcome for each machine of the release, and any warnings.
 type Preview struct {
-	Version  wire.ReleaseMark  // a sync's plan has only the name
-	For      history.Selection // of the revision that the plan stores, if any
-	Restores wire.ReleaseMark  // the earlier version that a rollback publishes again, if any
-	Outcomes []Outcome
-	Warnings []string
+	Version         wire.ReleaseMark  // a sync's plan has only the name
+	Selection       history.Selection // of the revision that the plan stores, if any
+	RestoredVersion wire.ReleaseMark  // the earlier version that a rollback publishes again, if any
+	Outcomes        []Outcome
+	Warnings        []string
 	// Hints has commands that the user may want to run next.
 	Hints []remedy.Step
-	// Doubts lists reasons why the plan may not be what the user meant. In a terminal, the command then asks for
+	// ConfirmWarnings lists reasons why the plan may not be what the user meant. In a terminal, the command then asks for
 	// confirmation. In a script, it only warns.
-	Doubts []string
+	ConfirmWarnings []string
 }
 
 // Action is what a plan does to a machine.
@@ -30,16 +30,16 @@ type Action string
 
 // Values of Action. The first three create orders.
 const (
-	Installs     Action = "install"
-	RenewsCheck  Action = "check"  // only the health check starts again
-	Leaves       Action = "remove" // the machine forgets the release
-	CancelsOrder Action = "cancel" // a waiting order is cancelled
-	Unchanged    Action = "unchanged"
-	Skipped      Action = "skipped" // the machine should get an order, and cannot
+	ActionInstall     Action = "install"
+	ActionRenewCheck  Action = "check"  // only the health check starts again
+	ActionLeave       Action = "remove" // the machine forgets the release
+	ActionCancelOrder Action = "cancel" // a waiting order is cancelled
+	ActionUnchanged   Action = "unchanged"
+	ActionSkip        Action = "skipped" // the machine should get an order, and cannot
 )
 
-// actions lists the actions in the order in which a preview shows them.
-var actions = []Action{Installs, RenewsCheck, Leaves, CancelsOrder, Unchanged, Skipped}
+// actionOrder lists the actions in the order in which a preview shows them.
+var actionOrder = []Action{ActionInstall, ActionRenewCheck, ActionLeave, ActionCancelOrder, ActionUnchanged, ActionSkip}
 
 // Effect is an action, with the versions before and after it.
 type Effect struct {
@@ -53,9 +53,9 @@ type Effect struct {
 // Outcome is an effect on one machine. A machine with two orders has two outcomes.
 type Outcome struct {
 	Effect
-	ID, Name string
-	Outside  bool  // the machine belongs to the release, but the command does not select it
-	Err      error // set if skipping the machine makes the command fail
+	ID, Name    string
+	NotSelected bool  // the machine belongs to the release, but the command does not select it
+	Err         error // set if skipping the machine makes the command fail
 }
 
 // Change is one effect with the names of all its machines.
@@ -79,13 +79,13 @@ func (p *Preview) Changes() []Change {
 	}
 
 	slices.SortStableFunc(changes, func(x, y Change) int {
-		return cmp.Or(cmp.Compare(slices.Index(actions, x.Action), slices.Index(actions, y.Action)), nameset.Compare(y.From, x.From))
+		return cmp.Or(cmp.Compare(slices.Index(actionOrder, x.Action), slices.Index(actionOrder, y.Action)), nameset.Compare(y.From, x.From))
 	})
 	return changes
 }
 
-// Has reports whether the plan has one of these actions.
-func (p *Preview) Has(wanted ...Action) bool {
+// HasAction reports whether the plan has one of these actions.
+func (p *Preview) HasAction(wanted ...Action) bool {
 	return slices.ContainsFunc(p.Outcomes, func(o Outcome) bool { return slices.Contains(wanted, o.Action) })
 }
 
@@ -99,12 +99,12 @@ func (p *Preview) Add(m *history.Machine, o Outcome) {
 // AddCancellations adds an outcome for each of these waiting orders.
 func (p *Preview) AddCancellations(m *history.Machine, orders []wire.OrderRecord) {
 	for _, o := range orders {
-		p.Add(m, Outcome{Effect: Effect{Action: CancelsOrder, To: o.Release.Version}})
+		p.Add(m, Outcome{Effect: Effect{Action: ActionCancelOrder, To: o.Release.Version}})
 	}
 }
 
-// Unlisted returns the machines that have no outcome yet.
-func (p *Preview) Unlisted(machines []*history.Machine) []*history.Machine {
+// MachinesWithoutOutcome returns the machines that have no outcome yet.
+func (p *Preview) MachinesWithoutOutcome(machines []*history.Machine) []*history.Machine {
 	listed := map[string]bool{}
 	for _, o := range p.Outcomes {
 		listed[o.ID] = true
@@ -114,32 +114,32 @@ func (p *Preview) Unlisted(machines []*history.Machine) []*history.Machine {
 
 // AddUnchanged adds those of the selected machines that have no outcome yet.
 func (p *Preview) AddUnchanged(selected []*history.Machine) {
-	for _, m := range p.Unlisted(selected) {
-		p.Add(m, Outcome{Effect: p.unchanged(m)})
+	for _, m := range p.MachinesWithoutOutcome(selected) {
+		p.Add(m, Outcome{Effect: p.unchangedEffect(m)})
 	}
 }
 
-// AddOthers adds the rest of the release's machines.
-func (p *Preview) AddOthers(r *history.Release) {
-	for _, m := range p.Unlisted(releaseMachines(r)) {
-		p.Add(m, Outcome{Effect: p.unchanged(m), Outside: true})
+// AddUnselected adds the rest of the release's machines.
+func (p *Preview) AddUnselected(r *history.Release) {
+	for _, m := range p.MachinesWithoutOutcome(releaseMachines(r)) {
+		p.Add(m, Outcome{Effect: p.unchangedEffect(m), NotSelected: true})
 	}
 }
 
-func (p *Preview) unchanged(m *history.Machine) Effect {
+func (p *Preview) unchangedEffect(m *history.Machine) Effect {
 	for _, o := range m.Report.Orders {
 		if history.IsOrderOf(o, p.Version.Name) && releasestate.IsOpen(&o) {
-			return Effect{Action: Unchanged, Reason: "already has an order for " + cmp.Or(o.Release.Version, "the removal")}
+			return Effect{Action: ActionUnchanged, Reason: "already has an order for " + cmp.Or(o.Release.Version, "the removal")}
 		}
 	}
 
 	switch has := m.Installed(p.Version.Name).Version; has {
 	case "":
-		return Effect{Action: Unchanged, Reason: "has no version"}
+		return Effect{Action: ActionUnchanged, Reason: "has no version"}
 	case p.Version.Version:
-		return Effect{Action: Unchanged}
+		return Effect{Action: ActionUnchanged}
 	default:
-		return Effect{Action: Unchanged, Reason: "keeps " + has}
+		return Effect{Action: ActionUnchanged, Reason: "keeps " + has}
 	}
 }
 
@@ -156,9 +156,9 @@ func releaseMachines(r *history.Release) []*history.Machine {
 	})
 }
 
-// AddDoubt adds to Doubts, unless the text is empty.
-func (p *Preview) AddDoubt(text string) {
+// AddConfirmWarning adds to ConfirmWarnings, unless the text is empty.
+func (p *Preview) AddConfirmWarning(text string) {
 	if text != "" {
-		p.Doubts = append(p.Doubts, text)
+		p.ConfirmWarnings = append(p.ConfirmWarnings, text)
 	}
 }

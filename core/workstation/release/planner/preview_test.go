@@ -10,8 +10,8 @@ import (
 
 func TestSyncAccountsForMachine(t *testing.T) { // R53
 	question := func(tm *team) (lines []string) {
-		p := New(tm.r, Request{Only: map[string]bool{"a": true}})
-		p.Moves, _ = FindMoves(tm.r, p.Request, tm)
+		p := New(tm.r, SyncRequest{OnlyMachines: map[string]bool{"a": true}})
+		p.Moves, _ = FindMoves(tm.r, p.SyncRequest, tm)
 		plan, _ := p.Sync()
 
 		preview := &Preview{Version: wire.ReleaseMark{Name: "till"}}
@@ -23,7 +23,7 @@ func TestSyncAccountsForMachine(t *testing.T) { // R53
 			preview.Add(d.Machines[0], Outcome{Effect: Effect{Action: d.Action()}})
 		}
 
-		p.ExplainRest(preview, plan)
+		p.CompletePreview(preview, plan)
 		for _, change := range preview.Changes() {
 			lines = append(lines, string(change.Action)+":"+change.Reason)
 		}
@@ -56,7 +56,7 @@ func TestWhoBelongsToRelease(t *testing.T) { // R53
 func TestWhoLacksOrder(t *testing.T) { // R53
 	question := func(tm *team) []string {
 		sum, _ := Summarize(tm.r)
-		return sum.Lacking()
+		return sum.MachinesBehind()
 	}
 	ask(t, "publish v1; ", question, stories{
 		"no good version":  {"expired", "[]"},
@@ -65,7 +65,7 @@ func TestWhoLacksOrder(t *testing.T) { // R53
 }
 
 func TestOnlyDisplacesOtherMachines(t *testing.T) { // R53
-	question := func(tm *team) int { return len(Displaced(tm.r, tm.r.Revision(2))) }
+	question := func(tm *team) int { return len(ExcludedByOnly(tm.r, tm.r.Revision(2))) }
 	ask(t, "publish v1; install; ", question, stories{
 		"no such version": {"", "0"},
 		"a good version":  {"publish v2 a --only; install", "2"},
@@ -87,9 +87,9 @@ func TestPlaneLearnsWhetherEarlierVersionsStay(t *testing.T) { // R53
 
 func TestMachineLeavesOnlyIfPlaneAgrees(t *testing.T) { // R53
 	question := func(tm *team) string {
-		p := New(tm.r, Request{Only: map[string]bool{"a": true}})
-		p.AtPlane = map[string]*history.Machine{"a": tm.machine("b")}
-		return historytest.NamesOf(p.Affected())
+		p := New(tm.r, SyncRequest{OnlyMachines: map[string]bool{"a": true}})
+		p.PlaneMachines = map[string]*history.Machine{"a": tm.machine("b")}
+		return historytest.NamesOf(p.MachinesToCrossCheck())
 	}
 	ask(t, "publish v1; install; ", question, stories{
 		"it has the old label": {"label a role-", ""},

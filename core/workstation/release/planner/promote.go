@@ -18,15 +18,15 @@ import (
 
 // Promotion describes what fleet release promote does: it extends a good version to more machines.
 type Promotion struct {
-	Version *history.Revision
-	For     history.Selection
-	// Done means that the version already covers this selection, so there is nothing to do.
-	Done bool
+	Version   *history.Revision
+	Selection history.Selection
+	// AlreadyCovered means that the version already covers this selection, so there is nothing to do.
+	AlreadyCovered bool
 
-	Machines []*history.Machine // those that get an order
-	Warnings []string
-	Typed    history.Selection // see Delivery.Typed
-	Doubt    string            // see Preview.Doubts
+	Machines       []*history.Machine // those that get an order
+	Warnings       []string
+	UserSelection  history.Selection // see Delivery.UserSelection
+	ConfirmWarning string            // see Preview.ConfirmWarnings
 }
 
 // ChoosePromotion decides which machines fleet release promote gives a version to. If "typed" is nil, it uses the
@@ -46,65 +46,65 @@ func ChoosePromotion(r *history.Release, version string, typed *history.Selectio
 	}
 
 	var own, earlier []history.Selection
-	for _, other := range r.InForce() {
+	for _, other := range r.VersionsInForce() {
 		switch {
-		case other.Unreadable != nil:
-			return p, other.Unreadable
+		case other.UnreadableErr != nil:
+			return p, other.UnreadableErr
 		case other.Mark().Number < v.Number:
-			earlier = append(earlier, other.Selection().Parts()...)
+			earlier = append(earlier, other.Selection().Alternatives()...)
 		case other.Mark() == v.Mark() && history.IsGood(other):
-			own = append(own, other.Selection().Parts()...)
+			own = append(own, other.Selection().Alternatives()...)
 		}
 	}
 
 	p.Version = v
 	switch {
 	case typed != nil:
-		if _, err := typed.ChooseTyped(r.Machines); err != nil {
+		if _, err := typed.SelectStrict(r.Machines); err != nil {
 			return p, err
 		}
-		p.For = *typed
-		p.Typed = *typed
+		p.Selection = *typed
+		p.UserSelection = *typed
 	case len(earlier) > 0:
-		p.For = history.AnyOf(earlier)
+		p.Selection = history.AnyOf(earlier)
 	case len(own) > 0:
-		p.For = history.AnyOf(own)
+		p.Selection = history.AnyOf(own)
 	default:
 		return p, fault.New(fault.Refused, wire.OrderReplaced, "every machine already has a target version newer than %s", v.Mark()).
 			WithSteps(remedy.Inspect("", "release", "ls", r.Name))
 	}
 
 	resolvesName := typed != nil && isAmbiguous(r, v)
-	p.Done = p.For.IsCoveredBy(own) && !resolvesName
-	matches, err := p.For.Matcher()
-	if err != nil || p.Done {
+	p.AlreadyCovered = p.Selection.IsCoveredBy(own) && !resolvesName
+	matches, err := p.Selection.Matcher()
+	if err != nil || p.AlreadyCovered {
 		return p, err
 	}
 
-	selected := history.Filter(r.Machines, r.WithinReach(v, matches))
+	selected := history.Filter(r.Machines, r.LimitToAuthorAccess(v, matches))
 	for _, other := range r.Candidates() {
 		waits := func(m *history.Machine) bool {
 			return releasestate.IsOpen(m.OrderFor(v)) && m.OrderFor(v).Batch == other.BatchID()
 		}
-		if other.Base == v && other.State == history.Unproven && slices.ContainsFunc(selected, waits) {
+		if other.PromotedVersion == v && other.State == history.Unproven && slices.ContainsFunc(selected, waits) {
 			return p, fault.New(fault.NotYet, "not_yet", "a promotion of %s is in progress", v.Mark()).
 				WithSteps(remedy.Inspect("", "order", "wait", other.Submitter+":"+other.BatchID()))
 		}
 	}
 
-	warnings, err := judgePilots(r, v)
+	warnings, err := checkPilotHealth(r, v)
 	if err != nil {
 		return p, err
 	}
 
-	p.Machines = r.Lacking(v, selected)
+	p.Machines = r.MachinesLacking(v, selected)
 	if len(p.Machines) == 0 {
-		return p, checkNotOvertaken(r, v, selected)
+		return p, checkNotSuperseded(r, v, selected)
 	}
 
 	p.Warnings = warnings
-	if rings := describeRings(r, Unfrozen(r, p.Machines, p.Typed)); typed == nil && len(rings) > 1 {
-		p.Doubt = fmt.Sprintf("without a selection, %s would go to %d rings: %s", v.Mark(), len(rings), strings.Join(rings, "; "))
+	if rings := describeRings(r, Unfrozen(r, p.Machines, p.UserSelection)); typed == nil && len(rings) > 1 {
+		p.ConfirmWarning = fmt.Sprintf("without a selection, %s would go to %d rings: %s", v.Mark(), len(rings), strings.Join(rings, "; "))
 	}
 
 	return p, nil
@@ -132,9 +132,9 @@ func describeRings(r *history.Release, machines []*history.Machine) (rings []str
 	return rings
 }
 
-// judgePilots checks a version's health before it is promoted. It returns an error if the plane would hold the new
+// checkPilotHealth checks a version's health before it is promoted. It returns an error if the plane would hold the new
 // orders because the version is unhealthy everywhere, and a warning if the health check fails on only some machines.
-func judgePilots(r *history.Release, v *history.Revision) (warnings []string, _ error) {
+func checkPilotHealth(r *history.Release, v *history.Revision) (warnings []string, _ error) {
 	failing := history.NamesOf(history.Filter(r.Machines, func(m *history.Machine) bool {
 		has := m.Installed(r.Name)
 		return !m.IsRetired() && has.Number == v.Number && releasestate.FailsHealthCheck(has)
@@ -162,9 +162,9 @@ func judgePilots(r *history.Release, v *history.Revision) (warnings []string, _ 
 		)
 }
 
-// checkNotOvertaken is called for a promotion that would create no orders. It returns an error if the reason is that a
+// checkNotSuperseded is called for a promotion that would create no orders. It returns an error if the reason is that a
 // newly selected machine should have a later version, because the promotion would then never reach that machine.
-func checkNotOvertaken(r *history.Release, v *history.Revision, machines []*history.Machine) error {
+func checkNotSuperseded(r *history.Release, v *history.Revision, machines []*history.Machine) error {
 	all := r.Candidates()
 	for _, m := range machines {
 		if target := all.Assign(m).Target; target != nil && target.Mark().Number > v.Number && !v.Selects(m) {
@@ -177,7 +177,7 @@ func checkNotOvertaken(r *history.Release, v *history.Revision, machines []*hist
 }
 
 func checkPromotable(r *history.Release, v *history.Revision) error {
-	if err := cmp.Or(r.CheckUsable(v), r.CheckAfterGaps(v)); err != nil {
+	if err := cmp.Or(r.CheckUsable(v), r.CheckNoLaterGap(v)); err != nil {
 		return err
 	}
 
@@ -185,12 +185,12 @@ func checkPromotable(r *history.Release, v *history.Revision) error {
 	switch {
 	case v.State != history.Good:
 		why = history.DescribeState(v.State)
-	case v.Number < r.Floor():
+	case v.Number < r.FloorNumber():
 		why = "was superseded by a later version"
-	case !slices.Contains(r.InForce(), v) && history.Find(r.Revisions, func(later *history.Revision) bool { return later.TakesBack == v.Number }) != nil:
+	case !slices.Contains(r.VersionsInForce(), v) && history.Find(r.Revisions, func(later *history.Revision) bool { return later.TakesBack == v.Number }) != nil:
 		why = "was rolled back"
 	default:
-		return r.CheckFiles(v)
+		return r.CheckFilesStored(v)
 	}
 
 	return fault.New(fault.Refused, "version_not_good", "cannot promote %s, because it %s", v.Mark(), why).WithSteps(remedy.Inspect("", "release", "ls", r.Name))
@@ -215,22 +215,22 @@ func (p Promotion) Body(r *history.Release, opts PromoteOptions) (*history.Body,
 	if !opts.Window.ExpiresSet {
 		work.Work.Lifetime = history.OrderLifetime
 	}
-	work.Machines = p.For
-	work.Pacing = opts.Pacing(len(Unfrozen(r, p.Machines, p.Typed)), work.Work.Phases != nil)
+	work.Machines = p.Selection
+	work.Pacing = opts.Pacing(len(Unfrozen(r, p.Machines, p.UserSelection)), work.Work.Phases != nil)
 	return work, err
 }
 
-// Complete turns v, a new revision that was created from Body, into the promotion, by linking it to the promoted
+// FillRevision turns v, a new revision that was created from Body, into the promotion, by linking it to the promoted
 // version and that version's files. It returns the orders to send.
-func (p Promotion) Complete(r *history.Release, v *history.Revision, opts PromoteOptions) *Delivery {
-	v.Base = p.Version
+func (p Promotion) FillRevision(r *history.Release, v *history.Revision, opts PromoteOptions) *Delivery {
+	v.PromotedVersion = p.Version
 	v.Promotes = p.Version.Number
 	v.Files = p.Version.Files
 	v.SetID = p.Version.SetID
-	v.NoOrders = len(Unfrozen(r, p.Machines, p.Typed)) == 0
+	v.NoOrders = len(Unfrozen(r, p.Machines, p.UserSelection)) == 0
 	v.Content.Work.Release = new(v.Mark())
 	d := NewDelivery(v, p.Machines)
-	d.Typed = p.Typed
+	d.UserSelection = p.UserSelection
 	d.Options = Options{ExpiryChosen: opts.Window.ExpiresSet, WindowChosen: opts.Window.DailySet, WithEach: opts.WithEach}
 	return d
 }

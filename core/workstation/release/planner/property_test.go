@@ -74,7 +74,7 @@ func (ref *referee) step() {
 	case 0:
 		ref.do("publish " + version + ref.pick("", "", " --window=any", " --cut"))
 	case 1:
-		ref.do("publish " + version + ref.each(ref.r.Head()+1, ref.pick("a b c", "site=x site=y", "a site=x site=z", "site=x site=y site=z")))
+		ref.do("publish " + version + ref.each(ref.r.LastNumber()+1, ref.pick("a b c", "site=x site=y", "a site=x site=z", "site=x site=y site=z")))
 	case 2:
 		ref.named[name+version] = true
 		ref.do("publish " + version + " " + name)
@@ -186,7 +186,7 @@ func (ref *referee) checkSync() {
 	ref.checkNothingHeld()
 	ref.checkHalts()
 	for _, m := range ref.r.Machines {
-		for _, o := range m.WaitingFor("till") {
+		for _, o := range m.WaitingOrders("till") {
 			ref.checkSecret(m, o)
 			ref.checkFreeze(m, o)
 			ref.checkWindow(m, o)
@@ -201,15 +201,15 @@ func (ref *referee) checkSync() {
 		}
 	}
 
-	head := ref.r.Head()
-	if did := ref.play("sync"); changeInLog.MatchString(did) || ref.r.Head() != head {
+	head := ref.r.LastNumber()
+	if did := ref.play("sync"); changeInLog.MatchString(did) || ref.r.LastNumber() != head {
 		ref.failf("a second sync does %q", did)
 	}
 
 	attention = ref.play("ls")
 	for _, m := range ref.inService() {
 		name := ref.installed[m.ID].Name
-		if name != "" && name != m.Name && !m.HasLabel(name) && len(m.WaitingFor("till")) == 0 && !strings.Contains(attention, m.Name+":") {
+		if name != "" && name != m.Name && !m.HasLabel(name) && len(m.WaitingOrders("till")) == 0 && !strings.Contains(attention, m.Name+":") {
 			ref.failf("%s keeps the secret of %s in silence", m.Name, name)
 		}
 	}

@@ -17,46 +17,46 @@ import (
 
 // Publication holds the arguments of fleet run --release, apart from the command and files.
 type Publication struct {
-	Version   string
-	Machines  history.Selection
-	Only      bool   // machines outside the selection leave the release
-	AcceptGap bool   // publish although the depot lacks a version
-	Scope     []byte // see history.VersionDoc; only Repeated needs it
+	Version          string
+	Machines         history.Selection
+	RemoveUnselected bool   // machines outside the selection leave the release
+	AcceptGap        bool   // publish although the depot lacks a version
+	Scope            []byte // see history.VersionDoc; only FindRepeated needs it
 	Options
 }
 
-// CodeDiffers is the code of the error for publishing an existing version name with different content.
-const CodeDiffers = "version_differs"
+// CodeVersionDiffers is the code of the error for publishing an existing version name with different content.
+const CodeVersionDiffers = "version_differs"
 
-// AddDropped adds the machines that will leave the release once the new version is good. Call it if the version retires
+// AddLeavingMachines adds the machines that will leave the release once the new version is good. Call it if the version retires
 // all earlier ones: with --only, or in a team that is not upgraded.
-func AddDropped(r *history.Release, plan *Preview, draft Publication) {
-	dropped := plan.Unlisted(releaseMachines(r))
+func AddLeavingMachines(r *history.Release, plan *Preview, draft Publication) {
+	dropped := plan.MachinesWithoutOutcome(releaseMachines(r))
 	if len(dropped) == 0 {
 		return
 	}
 
 	for _, m := range dropped {
-		plan.Add(m, Outcome{Effect: Effect{Action: Leaves, Reason: "once " + draft.Version + " is good"}, Outside: true})
+		plan.Add(m, Outcome{Effect: Effect{Action: ActionLeave, Reason: "once " + draft.Version + " is good"}, NotSelected: true})
 	}
 
 	plan.Warnings = append(plan.Warnings, fmt.Sprintf("once %s is good, these machines will leave %s: %s",
 		draft.Version, r.Name, phrase.JoinNames(history.NamesOf(dropped))))
-	if !draft.Only {
+	if !draft.RemoveUnselected {
 		plan.Warnings = append(plan.Warnings,
 			"to publish versions that keep the other machines in the release, an administrator must first run: fleet team upgrade")
 	}
 }
 
-// takenBackBy returns the key that rolled back the version with this name. It returns "" if nobody did, or if a member
+// rolledBackBy returns the key that rolled back the version with this name. It returns "" if nobody did, or if a member
 // has published or promoted the version again since.
-func takenBackBy(r *history.Release, version string) string {
+func rolledBackBy(r *history.Release, version string) string {
 	for _, v := range r.Revisions {
 		left := r.Revision(v.TakesBack)
 		switch {
 		case v.Version == version && v.IsAborted():
 			return v.Verdict.Signer
-		case v.Version == version && !v.NewEntries && r.Rights.WasFull(v.Signer):
+		case v.Version == version && !v.NewEntries && r.Rights.HadFullAccess(v.Signer):
 			return ""
 		case left != nil && left.Version == version:
 			return v.Signer
@@ -70,12 +70,12 @@ func takenBackBy(r *history.Release, version string) string {
 // exception is a rollback that aborted a rollout, which publishes the name again for only a few machines.
 // findPublication then returns the original revision, if other machines still have it.
 func findPublication(r *history.Release, name string) *history.Revision {
-	last := r.LastNamed(name)
+	last := r.LatestVersionNamed(name)
 	if last == nil || last.Aborts == 0 {
 		return last
 	}
-	if v := history.Find(r.InForce(), func(v *history.Revision) bool { return v.Version == name && v.Aborts == 0 }); v != nil {
-		return cmp.Or(v.Base, v)
+	if v := history.Find(r.VersionsInForce(), func(v *history.Revision) bool { return v.Version == name && v.Aborts == 0 }); v != nil {
+		return cmp.Or(v.PromotedVersion, v)
 	}
 	return last
 }
@@ -98,7 +98,7 @@ func inheritEntries(r *history.Release, v *history.Revision) error {
 		return fault.Usagef("--file and the per-machine files of %s both use the base name %s", r.Name, string(v.EachName))
 	}
 
-	return r.CheckEntries(before)
+	return r.CheckEntrySigners(before)
 }
 
 // ErrNoEntries returns the error for a command that needs per-machine files, if the version has none.
@@ -106,21 +106,21 @@ func ErrNoEntries(v *history.Revision) error {
 	return fault.Usagef("%s has no per-machine files", v.Mark()).WithSteps(remedy.Fix("publish a new version with --each"))
 }
 
-// Repeated handles publishing a version name that already exists. It returns the existing revision if the command only
+// FindRepeated handles publishing a version name that already exists. It returns the existing revision if the command only
 // has to send that revision's missing orders, nil if it must store a new revision, and an error if the content differs.
-func (draft Publication) Repeated(r *history.Release, work *history.Body) (*history.Revision, error) {
+func (draft Publication) FindRepeated(r *history.Release, work *history.Body) (*history.Revision, error) {
 	earlier := draft.earlierPublication(r)
-	if err := draft.checkSame(earlier, work); err != nil || !draft.repeats(r, earlier) {
+	if err := draft.checkSameContent(earlier, work); err != nil || !draft.repeats(r, earlier) {
 		return nil, err
 	}
 	return earlier, nil
 }
 
-// Complete turns v, a new revision with the draft's command, into a version. It records where the version's files and
+// FillRevision turns v, a new revision with the draft's command, into a version. It records where the version's files and
 // per-machine files are stored, and which gaps it accepts. It returns the orders to send.
-func (draft Publication) Complete(r *history.Release, v *history.Revision, machines []*history.Machine) (d *Delivery, err error) {
+func (draft Publication) FillRevision(r *history.Release, v *history.Revision, machines []*history.Machine) (d *Delivery, err error) {
 	work := v.Content.Work
-	v.Only = draft.Only && r.HasRings
+	v.Only = draft.RemoveUnselected && r.HasRings
 	for _, g := range r.OpenGaps() {
 		v.Lost = append(v.Lost, g.Number)
 	}
@@ -136,14 +136,14 @@ func (draft Publication) Complete(r *history.Release, v *history.Revision, machi
 	}
 
 	d = NewDelivery(v, machines)
-	d.TakeOptions(draft, work)
+	d.ApplyOptions(draft, work)
 	d.FromDraft = true
 	return d, cmp.Or(err, checkEachNotLost(r, v, machines))
 }
 
-// Choose returns the machines that a draft selects, limited to those that the publishing key has access to.
-func (draft Publication) Choose(r *history.Release, own teamlist.Key) ([]*history.Machine, error) {
-	machines, err := draft.Machines.ChooseTyped(r.Machines)
+// SelectMachines returns the machines that a draft selects, limited to those that the publishing key has access to.
+func (draft Publication) SelectMachines(r *history.Release, own teamlist.Key) ([]*history.Machine, error) {
+	machines, err := draft.Machines.SelectStrict(r.Machines)
 	if err != nil {
 		return nil, err
 	}
@@ -154,9 +154,9 @@ func (draft Publication) Choose(r *history.Release, own teamlist.Key) ([]*histor
 	return machines, nil
 }
 
-// CheckOnly returns an error if a limited key uses --only, because a job must not take machines out of the release.
-func (draft Publication) CheckOnly(own teamlist.Key) error {
-	if !draft.Only {
+// CheckMayUseOnly returns an error if a limited key uses --only, because a job must not take machines out of the release.
+func (draft Publication) CheckMayUseOnly(own teamlist.Key) error {
+	if !draft.RemoveUnselected {
 		return nil
 	}
 	return history.RequireFull(own, "--only")
@@ -168,20 +168,20 @@ func (draft Publication) CheckGaps(r *history.Release, own teamlist.Key) error {
 	if missing != nil && draft.AcceptGap {
 		missing = history.RequireFull(own, "--accept-gap")
 	}
-	if missing != nil && !history.IsFull(own.Signer) && r.HasRings {
-		return r.AskMember(missing)
+	if missing != nil && !history.HasFullAccess(own.Signer) && r.HasRings {
+		return r.WithAskMemberHint(missing)
 	}
 	return missing
 }
 
-// CheckMayBringBack returns an error if a job publishes a version that a member rolled back. Otherwise, rerunning a CI
+// CheckMayRepublish returns an error if a job publishes a version that a member rolled back. Otherwise, rerunning a CI
 // job would undo the rollback.
-func (draft Publication) CheckMayBringBack(r *history.Release, own teamlist.Key) error {
+func (draft Publication) CheckMayRepublish(r *history.Release, own teamlist.Key) error {
 	version := draft.Version
-	if history.IsFull(own.Signer) {
+	if history.HasFullAccess(own.Signer) {
 		return nil
 	}
-	member := takenBackBy(r, version)
+	member := rolledBackBy(r, version)
 	if member == "" {
 		return nil
 	}
@@ -206,12 +206,12 @@ func (draft Publication) repeats(r *history.Release, v *history.Revision) bool {
 	if !r.IsComplete() || !canRepeat(r, v) {
 		return false
 	}
-	return !v.Rings || ((v.Only || !draft.Only) && bytes.Equal(v.Scope, draft.Scope))
+	return !v.Rings || ((v.Only || !draft.RemoveUnselected) && bytes.Equal(v.Scope, draft.Scope))
 }
 
-// checkSame returns an error unless a draft has the same command, files and options as v, the existing version with its
+// checkSameContent returns an error unless a draft has the same command, files and options as v, the existing version with its
 // name. Only the window may differ, and only if the draft selects other machines.
-func (draft Publication) checkSame(v *history.Revision, work *history.Body) error {
+func (draft Publication) checkSameContent(v *history.Revision, work *history.Body) error {
 	digest, err := work.Digest(v)
 	same := bytes.Equal(digest, v.Digest)
 	if !same && v.Rings && !bytes.Equal(v.Scope, draft.Scope) {
@@ -219,7 +219,7 @@ func (draft Publication) checkSame(v *history.Revision, work *history.Body) erro
 		same = bytes.Equal(digest, v.Digest) || bytes.Equal(digest, v.DigestWithoutWindow)
 	}
 	if err == nil && (!same || (work.Work.Each != "" && v.Entries == 0)) {
-		return fault.New(fault.Refused, CodeDiffers,
+		return fault.New(fault.Refused, CodeVersionDiffers,
 			"%s was already published with different scripts, files, options or machines, and versions cannot be changed", v.Mark()).
 			WithSteps(remedy.Fix("publish this as a new version"))
 	}

@@ -12,7 +12,7 @@ import (
 )
 
 func TestRightsToPublish(t *testing.T) { // R53
-	only, accept := Publication{Only: true}, Publication{AcceptGap: true}
+	only, accept := Publication{RemoveUnselected: true}, Publication{AcceptGap: true}
 	for name, test := range map[string]struct {
 		key          string
 		draft        Publication
@@ -39,7 +39,7 @@ func TestRightsToPublish(t *testing.T) { // R53
 
 			tm.r.HasRings = !test.noRings
 			key, _ := teamlist.FindKey(tm.r.Rights.Keys, test.key)
-			err := cmp.Or(test.draft.CheckOnly(key), test.draft.CheckGaps(tm.r, key))
+			err := cmp.Or(test.draft.CheckMayUseOnly(key), test.draft.CheckGaps(tm.r, key))
 			got := cmp.Or(fault.Of(err), new(fault.Error))
 			if got.Code != test.code || strings.Contains(got.Hint, "a member with full access (") != test.asksMember {
 				t.Errorf("got %q with the hint %q", got.Code, got.Hint)

@@ -9,9 +9,9 @@ import (
 // describeDelivery returns "NUMBER BATCH: MACHINES".
 func describeDelivery(d *Delivery) string {
 	kind := "first"
-	if d.CatchesUp {
+	if d.IsCatchUp {
 		kind = "catch-up"
-	} else if d.Continues != nil {
+	} else if d.ExistingBatch != nil {
 		kind = "round"
 	}
 	return fmt.Sprintf("%d %s: %s", d.Version.Number, kind, historytest.NamesOf(d.Machines))

@@ -11,23 +11,23 @@ import (
 // CheckRemovable returns an error if fleet release rm has nothing to remove. Unlike CheckExists, it accepts a release
 // whose removal is unfinished, or that the depot lost while machines still run it.
 func CheckRemovable(r *history.Release) error {
-	if removal := r.Latest(); removal != nil && (len(r.Revisions) > 1 || len(StillToRemoveFrom(r, removal)) > 0) {
+	if removal := r.Latest(); removal != nil && (len(r.Revisions) > 1 || len(MachinesNeedingRemoval(r, removal)) > 0) {
 		return nil
 	}
-	if slices.ContainsFunc(r.Machines, func(m *history.Machine) bool { return keepsLost(r, m, nil) }) {
+	if slices.ContainsFunc(r.Machines, func(m *history.Machine) bool { return runsLostVersion(r, m, nil) }) {
 		return nil
 	}
 	return r.CheckExists()
 }
 
-// StillToRemoveFrom returns the machines that need an order for a release's removal: they have the release or an open
+// MachinesNeedingRemoval returns the machines that need an order for a release's removal: they have the release or an open
 // order for it, and no removal is pending for them.
-func StillToRemoveFrom(r *history.Release, removal *history.Revision) []*history.Machine {
+func MachinesNeedingRemoval(r *history.Release, removal *history.Revision) []*history.Machine {
 	waits := func(o wire.OrderRecord) bool {
 		return history.IsOrderOf(o, r.Name) && releasestate.IsOpen(&o)
 	}
 	return history.Filter(r.Machines, func(m *history.Machine) bool {
 		concerned := m.Installed(r.Name).Version != "" || slices.ContainsFunc(m.Report.Orders, waits)
-		return concerned && !m.NeverJoins() && !releasestate.IsOpen(m.OrderFor(removal))
+		return concerned && !m.IsAdmissionExpired() && !releasestate.IsOpen(m.OrderFor(removal))
 	})
 }

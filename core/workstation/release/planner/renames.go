@@ -7,20 +7,20 @@ import (
 	"fleet.example/fleet/core/workstation/release/history"
 )
 
-// isLeftBehind reports whether a rename dropped a machine out of its installed version. That happens if the version
+// isDroppedByRename reports whether a rename dropped a machine out of its installed version. That happens if the version
 // lists the former name without the machine's ID, as older programs publish it.
-func isLeftBehind(r *history.Release, m *history.Machine, former string) bool {
+func isDroppedByRename(r *history.Release, m *history.Machine, former string) bool {
 	namesFormer := func(part history.Selection) bool { return slices.Contains(part.Names, former) }
 	return slices.ContainsFunc(r.Versions(), func(v *history.Revision) bool {
 		isInstalled := v.Content != nil && v.Mark().Number == m.Installed(r.Name).Number
-		return isInstalled && !v.Selects(m) && slices.ContainsFunc(v.Selection().Parts(), namesFormer)
+		return isInstalled && !v.Selects(m) && slices.ContainsFunc(v.Selection().Alternatives(), namesFormer)
 	})
 }
 
 // RenameWarning returns a warning if a sync could remove the release from a machine that was just renamed, and
 // otherwise "".
 func RenameWarning(r *history.Release, m *history.Machine, former string) string {
-	if isLeftBehind(r, m, former) {
+	if isDroppedByRename(r, m, former) {
 		return fmt.Sprintf(
 			"warning: %s was published for the name %s, so the next fleet release sync removes it from %s; to keep it, publish it again for the new name",
 			r.Name, former, m.Name)

@@ -49,7 +49,7 @@ func TestRenameWarnsInsteadOfRemovingRelease(t *testing.T) { // R53
 		t.Errorf("got the warning %q", warning)
 	}
 
-	if decisions := New(tm.r, Request{FormerName: "a"}).Decide(m); len(decisions) > 0 {
+	if decisions := New(tm.r, SyncRequest{FormerName: "a"}).Decide(m); len(decisions) > 0 {
 		t.Errorf("the rename decides %v", decisions)
 	}
 	if did := tm.play("sync"); did != "x leaves" {

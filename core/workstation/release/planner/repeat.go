@@ -16,10 +16,10 @@ import (
 // Repetition is what fleet does if a user publishes the current version again, for example by rerunning a CI job.
 type Repetition struct {
 	*Delivery // for the machines that lack the version; there may be none
-	// Waiting lists the machines that already have an open order in the version's batch. The command waits for them too, or it
-	// would report success before they have run. Waiting is empty if the missing orders form a batch of their own, because a
+	// MachinesWithOpenOrders lists the machines that already have an open order in the version's batch. The command waits for them too, or it
+	// would report success before they have run. It is empty if the missing orders form a batch of their own, because a
 	// command can wait for only one batch.
-	Waiting []*history.Machine
+	MachinesWithOpenOrders []*history.Machine
 }
 
 // canRepeat reports whether publishing v again can reuse its revision, instead of storing a new one. A version that is
@@ -31,8 +31,8 @@ func canRepeat(r *history.Release, v *history.Revision) bool {
 	}
 	lastOfRing := history.Find(r.Versions(), func(other *history.Revision) bool { return bytes.Equal(other.Scope, v.Scope) && !other.IsAborted() })
 	leadsItsRing := v.Rings && v == lastOfRing
-	isInForce := v.State == history.Good && slices.Contains(r.InForce(), v)
-	return leadsItsRing && isInForce && r.CheckAfterGaps(v) == nil
+	isInForce := v.State == history.Good && slices.Contains(r.VersionsInForce(), v)
+	return leadsItsRing && isInForce && r.CheckNoLaterGap(v) == nil
 }
 
 // PlanRepetition returns the orders that are missing for a version that is published again. The draft must have the
@@ -48,13 +48,13 @@ func PlanRepetition(
 	v := *given
 	// A job cannot decrypt the stored version. The job's command line has the same command and files, so use those
 	// instead.
-	isJob := errors.Is(v.Unreadable, history.ErrNoTeamKey)
+	isJob := errors.Is(v.UnreadableErr, history.ErrNoTeamKey)
 
 	var err error
 	if isJob {
 		work.Work.Release, work.Work.Each = new(v.Mark()), v.EachName
 		v.Content = work
-		err = r.CheckEntries(&v)
+		err = r.CheckEntrySigners(&v)
 	} else {
 		err = r.CheckNotHeld(&v)
 	}
@@ -63,18 +63,18 @@ func PlanRepetition(
 	}
 
 	var repeat Repetition
-	lacking := r.Lacking(given, machines)
+	lacking := r.MachinesLacking(given, machines)
 	if v.State == history.Good {
 		repeat.Delivery = newCatchUp(&v, lacking, now)
 	} else {
 		repeat.Delivery = newRound(&v, lacking, v.Batch, now)
 	}
 
-	repeat.TakeOptions(draft, work.Work)
+	repeat.ApplyOptions(draft, work.Work)
 	repeat.FromDraft = isJob
 	repeat.UploadsOwnFiles = isJob
-	if len(Unfrozen(r, lacking, draft.Machines)) == 0 || !repeat.CatchesUp { // a command can wait for only one batch
-		repeat.Waiting = history.Filter(machines, func(m *history.Machine) bool {
+	if len(Unfrozen(r, lacking, draft.Machines)) == 0 || !repeat.IsCatchUp { // a command can wait for only one batch
+		repeat.MachinesWithOpenOrders = history.Filter(machines, func(m *history.Machine) bool {
 			return releasestate.IsOpen(m.OrderFor(&v)) && m.OrderFor(&v).Batch == v.BatchID()
 		})
 	}
@@ -86,7 +86,7 @@ func PlanRepetition(
 // another window.
 func (repeat Repetition) WindowWarnings() []string {
 	v := repeat.Version
-	unchanged := history.Filter(repeat.Waiting, func(m *history.Machine) bool {
+	unchanged := history.Filter(repeat.MachinesWithOpenOrders, func(m *history.Machine) bool {
 		o := m.OrderFor(v)
 		return o.ClaimedAt == nil && o.Window != v.Content.Work.Window
 	})

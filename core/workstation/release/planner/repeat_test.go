@@ -24,7 +24,7 @@ func TestVersionThatIsGivenAgainAddsOnlyWhatIsMissing(t *testing.T) { // R53
 		"a job gives it":         {version: "v2 good job", asJob: true, want: "2 catch-up: behind failed"},
 		"its publisher has left": {version: "v2 good gone", code: history.CodeHeld},
 	} {
-		r := historytest.Plain("v1 good", c.version)
+		r := historytest.NewRelease("v1 good", c.version)
 		historytest.AddMachine(r, "current", 2)
 		historytest.AddMachine(r, "waiting", 1, "2 waiting")
 		historytest.AddMachine(r, "catching-up", 1, "2 waiting").Report.Orders[0].Batch = "another"
@@ -36,7 +36,7 @@ func TestVersionThatIsGivenAgainAddsOnlyWhatIsMissing(t *testing.T) { // R53
 		typed := *r.Latest().Content
 		typed.Work.Release = nil
 		if c.asJob {
-			r.Latest().Content, r.Latest().Unreadable = nil, history.ErrNoTeamKey
+			r.Latest().Content, r.Latest().UnreadableErr = nil, history.ErrNoTeamKey
 		}
 
 		window := orderspec.Work{NotBefore: historytest.Now.Add(time.Hour), Until: historytest.Now.Add(2 * time.Hour), Lifetime: time.Minute}
@@ -50,8 +50,8 @@ func TestVersionThatIsGivenAgainAddsOnlyWhatIsMissing(t *testing.T) { // R53
 			continue
 		}
 
-		if describeDelivery(got.Delivery) != c.want || historytest.NamesOf(got.Waiting) != c.waits {
-			t.Errorf("%s: got %q, and waits for %q", name, describeDelivery(got.Delivery), historytest.NamesOf(got.Waiting))
+		if describeDelivery(got.Delivery) != c.want || historytest.NamesOf(got.MachinesWithOpenOrders) != c.waits {
+			t.Errorf("%s: got %q, and waits for %q", name, describeDelivery(got.Delivery), historytest.NamesOf(got.MachinesWithOpenOrders))
 		}
 		if got.UploadsOwnFiles != c.asJob || got.FromDraft != c.asJob {
 			t.Errorf("%s: uploads files: %v; has them: %v", name, got.UploadsOwnFiles, got.FromDraft)
@@ -72,8 +72,8 @@ func TestOnlyLatestVersionThatCanBeProvedKeepsItsNumber(t *testing.T) {
 		versions       string
 		hasBatch, want bool
 	}{{"v1 good", false, true}, {"v1 unproven", true, true}, {"v1 unproven", false, false}, {"v1 good,v2 good", true, false}} {
-		r := historytest.Plain(strings.Split(c.versions, ",")...)
-		v := r.LastNamed("v1")
+		r := historytest.NewRelease(strings.Split(c.versions, ",")...)
+		v := r.LatestVersionNamed("v1")
 		if !c.hasBatch {
 			v.Batch = nil
 		}
@@ -89,7 +89,7 @@ func TestRetryOrdersOnlyMachinesThatLackVersion(t *testing.T) {
 		addNew     bool
 		want, code string
 	}{{3, false, "3 round: failed", ""}, {3, true, "3 round: failed new", ""}, {2, false, "2 round: failed waiting", ""}, {1, false, "", wire.OrderReplaced}} {
-		r := historytest.Plain("v1 good", "v2 good", "v3 failed")
+		r := historytest.NewRelease("v1 good", "v2 good", "v3 failed")
 		historytest.AddMachine(r, "failed", 1, "3 refused")
 		historytest.AddMachine(r, "fixed", 3)
 		historytest.AddMachine(r, "waiting", 1, "3 waiting")
@@ -99,7 +99,7 @@ func TestRetryOrdersOnlyMachinesThatLackVersion(t *testing.T) {
 		v := r.Revision(c.number)
 		v.Batch.About = &wire.BatchAbout{Release: new(v.Mark())}
 		repeats := map[string]bool{"failed": true, "fixed": true, "waiting": true, "left": false}
-		d, err := PlanRetry(r, v.Batch, repeats, RetryOptions{New: c.addNew, Window: new(orderspec.Window)}, historytest.Now)
+		d, err := PlanRetry(r, v.Batch, repeats, RetryOptions{AddNewMachines: c.addNew, Window: new(orderspec.Window)}, historytest.Now)
 		if historytest.CodeOf(err) != c.code || err == nil && describeDelivery(d) != c.want {
 			t.Errorf("%+v: got %+v, %v", c, d, err)
 		}
@@ -111,7 +111,7 @@ func TestOnlyNewMachinesJoinRunningRound(t *testing.T) {
 		state, machine string
 		want           int
 	}{{wire.BatchActive, "new", 1}, {wire.BatchPaused, "new", 1}, {wire.BatchActive, "member", 2}, {wire.BatchFailed, "new", 2}} {
-		r := historytest.Plain()
+		r := historytest.NewRelease()
 		historytest.AddMachine(r, c.machine, 0)
 		if got := RoundFor(&wire.Batch{State: c.state, Round: 1}, map[string]bool{"member": true}, r.Machines); got != c.want {
 			t.Errorf("%+v: got the round %d", c, got)
@@ -151,13 +151,13 @@ func TestVersionNeverChanges(t *testing.T) { // R53
 		repeats     bool
 	}{
 		"the same":           {"role=kiosk", "", func(*orderspec.Work) {}, true},
-		"first entries":      {"role=kiosk", CodeDiffers, func(w *orderspec.Work) { w.Each = "each" }, false},
-		"no window":          {"role=kiosk", CodeDiffers, func(w *orderspec.Work) { w.Window = "" }, false},
+		"first entries":      {"role=kiosk", CodeVersionDiffers, func(w *orderspec.Work) { w.Each = "each" }, false},
+		"no window":          {"role=kiosk", CodeVersionDiffers, func(w *orderspec.Work) { w.Window = "" }, false},
 		"for other machines": {"a", "", func(w *orderspec.Work) { w.Window = "" }, false},
 	} {
 		work := *v.Content
 		c.change(&work.Work)
-		got, err := Publication{Version: "v1", Scope: []byte(c.scope)}.Repeated(tm.r, &work)
+		got, err := Publication{Version: "v1", Scope: []byte(c.scope)}.FindRepeated(tm.r, &work)
 		if historytest.CodeOf(err) != c.code || (got == v) != c.repeats {
 			t.Errorf("%s: got %v, %v", name, got != nil, err)
 		}

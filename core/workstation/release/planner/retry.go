@@ -15,9 +15,9 @@ import (
 
 // RetryOptions says what a retry repeats, and when.
 type RetryOptions struct {
-	New      bool // also order the selected machines that are not in the batch
-	WithEach bool
-	Window   *orderspec.Window
+	AddNewMachines bool // also order the selected machines that are not in the batch
+	WithEach       bool
+	Window         *orderspec.Window
 }
 
 // PlanRetry returns the orders for retrying a release's batch. "repeats" has an element for each machine in the batch,
@@ -47,18 +47,18 @@ func PlanRetry(r *history.Release, live *wire.Batch, repeats map[string]bool, op
 
 	v := history.Find(r.Revisions, func(v *history.Revision) bool { return v.Mark() == mark && strings.HasPrefix(live.ID, v.BatchID()) })
 	concerns := func(m MachineState) bool { return m.Latest == v || m.Target == v }
-	if v == nil || (v != r.Latest() && !slices.ContainsFunc(s, concerns) && !slices.Contains(r.InForce(), v)) {
+	if v == nil || (v != r.Latest() && !slices.ContainsFunc(s, concerns) && !slices.Contains(r.VersionsInForce(), v)) {
 		return nil, fault.New(fault.Refused, wire.OrderReplaced, "this batch's version was superseded by %s", r.Mark()).
 			WithSteps(remedy.Fix("", "release", "sync", "--failed", r.Name))
 	}
 
-	if err := cmp.Or(r.CheckNotHeld(v), r.CheckAfterGaps(v)); err != nil {
+	if err := cmp.Or(r.CheckNotHeld(v), r.CheckNoLaterGap(v)); err != nil {
 		return nil, err
 	}
 
-	machines := history.Filter(r.Lacking(v, r.Machines), func(m *history.Machine) bool {
+	machines := history.Filter(r.MachinesLacking(v, r.Machines), func(m *history.Machine) bool {
 		repeat, inBatch := repeats[m.ID]
-		return (repeat || (!inBatch && opts.New)) && v.Selects(m)
+		return (repeat || (!inBatch && opts.AddNewMachines)) && v.Selects(m)
 	})
 
 	d := newRound(v, machines, live, now)

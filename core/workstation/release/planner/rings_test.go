@@ -25,7 +25,7 @@ func TestMachineGetsLatestGoodVersionThatSelectsIt(t *testing.T) { // R53
 		"v4 good role=kiosk old;v5 good ring=beta old;v6 good ring=beta":              "v6 pilot",
 		"v4 good role=kiosk old;v5 good ring=beta":                                    "v4 stable, v5 pilot",
 	} {
-		plan, err := New(historytest.WithRings(strings.Split(revisions, ";")...), Request{}).Sync()
+		plan, err := New(historytest.NewReleaseWithRings(strings.Split(revisions, ";")...), SyncRequest{}).Sync()
 		var got []string
 		for _, d := range plan.Deliveries {
 			got = append(got, d.Version.Version+" "+historytest.NamesOf(d.Machines))
@@ -53,7 +53,7 @@ func TestRollbackConcernsOneRing(t *testing.T) { // R53
 		{"", "role=kiosk", "usage"},
 		{"", "site=north", wire.CodeNotFound},
 	} {
-		r := historytest.WithRings(strings.Split(historytest.StableAndBeta+c.later, ";")...)
+		r := historytest.NewReleaseWithRings(strings.Split(historytest.StableAndBeta+c.later, ";")...)
 		var typed *history.Selection
 		if c.selector != "" {
 			typed = &history.Selection{Selector: c.selector}
@@ -62,7 +62,7 @@ func TestRollbackConcernsOneRing(t *testing.T) { // R53
 		rollback, err := ChooseRollback(r, typed)
 		got := historytest.CodeOf(err)
 		if err == nil {
-			machines, _ := rollback.For.Choose(r.Machines)
+			machines, _ := rollback.Selection.Select(r.Machines)
 			got = rollback.To.Version + " " + historytest.NamesOf(machines)
 		}
 
@@ -74,7 +74,7 @@ func TestRollbackConcernsOneRing(t *testing.T) { // R53
 
 func TestEachHiddenRevisionShows(t *testing.T) { // R53
 	for hidden := int64(1); hidden <= 4; hidden++ {
-		r := historytest.WithRings("v4 good role=kiosk", "v5 good ring=beta", "v4 good site=north entries",
+		r := historytest.NewReleaseWithRings("v4 good role=kiosk", "v5 good ring=beta", "v4 good site=north entries",
 			"v5 failed role=kiosk promotion", "v6 failed role=kiosk")
 		r.Revisions = slices.DeleteFunc(r.Revisions, func(v *history.Revision) bool { return v.Number == hidden })
 
@@ -116,28 +116,28 @@ func TestOnlyMemberTakesMachinesOutOfRelease(t *testing.T) { // R53
 		leaves bool
 	}{
 		"a member":            {"only", func(*history.Release) {}, true},
-		"a job without rings": {"old", func(r *history.Release) { historytest.WithKey(r, job) }, false},
+		"a job without rings": {"old", func(r *history.Release) { historytest.SetJobKey(r, job) }, false},
 		"a narrowed member": {"only", func(r *history.Release) {
-			historytest.WithKey(r, job, teamlist.Key{Signer: wire.Signer{Fingerprint: "job"}})
+			historytest.SetJobKey(r, job, teamlist.Key{Signer: wire.Signer{Fingerprint: "job"}})
 		}, false},
 		"an unsigned cancel": {"only", func(r *history.Release) {
-			r.Latest().VersionStatus = history.VersionStatus{State: history.Undecided, Proved: true}
+			r.Latest().VersionStatus = history.VersionStatus{State: history.Undecided, CanariesSucceeded: true}
 		}, false},
 	} {
-		r := historytest.WithRings("v4 good role=kiosk old", "v5 good ring=beta "+c.kind)
+		r := historytest.NewReleaseWithRings("v4 good role=kiosk old", "v5 good ring=beta "+c.kind)
 		c.change(r)
 		if r.Candidates().Assign(r.Machines[0]).Target != nil {
 			t.Errorf("%s: the ended version is back", name)
 		}
 		r.Machines[0].Report.HasReleases = []wire.MachineRelease{{ReleaseMark: r.Revision(1).Mark()}}
-		if got := len(New(r, Request{}).Affected()) > 0; got != c.leaves {
+		if got := len(New(r, SyncRequest{}).MachinesToCrossCheck()) > 0; got != c.leaves {
 			t.Errorf("%s: the machine leaves: %v", name, got)
 		}
 	}
 }
 
 func TestPromotionThatReachesNobodyIsRefused(t *testing.T) {
-	r := historytest.WithRings("v4 good role=kiosk", "v5 good ring=beta", "hotfix good site=north")
+	r := historytest.NewReleaseWithRings("v4 good role=kiosk", "v5 good ring=beta", "hotfix good site=north")
 	r.Machines[1].Report.HasReleases = []wire.MachineRelease{{ReleaseMark: r.Revision(2).Mark()}}
 	if _, err := ChoosePromotion(r, "v5", nil); historytest.CodeOf(err) != wire.OrderReplaced {
 		t.Errorf(`ChoosePromotion(r, "v5", nil): got %v, want code wire.OrderReplaced`, err)

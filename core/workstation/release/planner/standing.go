@@ -12,17 +12,17 @@ import (
 	"fleet.example/fleet/core/workstation/release/history"
 )
 
-// position lets MachineState embed releasestate.MachineStatus, whose name would clash with the embedded history.Machine.
-type position = releasestate.MachineStatus
+// baseState lets MachineState embed releasestate.MachineStatus, whose name would clash with the embedded history.Machine.
+type baseState = releasestate.MachineStatus
 
 // MachineState is the state of one machine in one release.
 type MachineState struct {
 	*history.Machine
-	position
+	baseState
 	history.Assignment
-	Has    wire.MachineRelease
-	Lost   bool // see keepsLost
-	frozen bool
+	InstalledVersion wire.MachineRelease
+	RunsLostVersion  bool // see runsLostVersion
+	frozen           bool
 }
 
 // MachineStates returns the state of the machines that the release selects. The release must have a version.
@@ -56,14 +56,14 @@ func MachineStates(r *history.Release) (machines []MachineState, _ error) {
 }
 
 func stateOf(r *history.Release, m *history.Machine, a history.Assignment) MachineState {
-	a = pin(r, m, a)
+	a = pinToFrozenVersion(r, m, a)
 	has := m.Installed(r.Name)
 	versions := releasestate.Release{Latest: a.Latest.Mark(), LatestOnTrial: a.Latest.State == history.Unproven}
 	if a.Target != nil {
 		versions.LastGood = new(a.Target.Mark())
 	}
 
-	lost := keepsLost(r, m, a.Target)
+	lost := runsLostVersion(r, m, a.Target)
 	if lost {
 		versions.LastGood = &has.ReleaseMark
 		if has.Number > versions.Latest.Number {
@@ -74,12 +74,12 @@ func stateOf(r *history.Release, m *history.Machine, a history.Assignment) Machi
 	s := MachineState{m, versions.StatusOf(has, m.Report.Orders), a, has, lost, r.IsFrozen(m)}
 	s.NeedsNewOrder = s.NeedsNewOrder || s.wasDeferred()
 	if s.frozen {
-		s.NeedsLastGood = s.NeedsLastGood && r.FrozenAt(m) != nil // only a machine with a new ID can be missing the version that it is frozen at
+		s.NeedsLastGood = s.NeedsLastGood && r.FrozenVersion(m) != nil // only a machine with a new ID can be missing the version that it is frozen at
 		s.NeedsNewOrder = false
 	}
 
 	installed := r.Revision(has.Number)
-	repeat := m.RepeatOf(r.Name)
+	repeat := m.ReinstallOrder(r.Name)
 	switch {
 	case s.State == releasestate.Ahead && installed != nil && (installed.State == history.Failed || installed.State == history.Cancelled):
 		s.State = releasestate.Failed
@@ -93,7 +93,7 @@ func stateOf(r *history.Release, m *history.Machine, a history.Assignment) Machi
 		s.Order = repeat
 	}
 
-	if s.isUpToDate() && lacksEntry(r, m) {
+	if s.isUpToDate() && lacksReplacedEntry(r, m) {
 		s.State = releasestate.Behind
 	}
 
@@ -107,8 +107,8 @@ func (s MachineState) isUpToDate() bool {
 // checkReadable returns an error if one of the versions cannot be decrypted because this workstation does not have the
 // team key.
 func checkReadable(versions history.Candidates) error {
-	if v := history.Find(versions, func(v *history.Revision) bool { return errors.Is(v.Unreadable, history.ErrNoTeamKey) }); v != nil {
-		return v.Unreadable
+	if v := history.Find(versions, func(v *history.Revision) bool { return errors.Is(v.UnreadableErr, history.ErrNoTeamKey) }); v != nil {
+		return v.UnreadableErr
 	}
 	return nil
 }
@@ -119,36 +119,36 @@ func (s MachineState) wasDeferred() bool {
 	return s.Latest.State == history.Unproven && slices.Contains(s.Latest.Deferred, s.ID) && s.LacksVersion(s.Latest) && s.OrderFor(s.Latest) == nil
 }
 
-// current returns the machine's installed version if that is its target, or the unproven version that it is trying.
+// currentVersion returns the machine's installed version if that is its target, or the unproven version that it is trying.
 // Otherwise it returns nil.
-func (s MachineState) current() *history.Revision {
+func (s MachineState) currentVersion() *history.Revision {
 	switch {
-	case s.Target != nil && s.Has.Number == s.Target.Mark().Number:
+	case s.Target != nil && s.InstalledVersion.Number == s.Target.Mark().Number:
 		return s.Target
-	case s.Latest.State == history.Unproven && s.Has.Number == s.Latest.Mark().Number:
+	case s.Latest.State == history.Unproven && s.InstalledVersion.Number == s.Latest.Mark().Number:
 		return s.Latest
 	}
 	return nil
 }
 
-// why explains a state in a few words.
-func (s MachineState) why() string {
+// explain explains a state in a few words.
+func (s MachineState) explain() string {
 	switch {
 	case s.Order != nil && s.Order.Code == "" && s.Order.Exit != nil:
 		return fmt.Sprintf("%s ended with exit code %d", phrase.Sanitize(s.Order.Release.Version), *s.Order.Exit)
 	case s.Order != nil:
 		return phrase.Sanitize(s.Order.Release.Version) + " " + phrase.OrderState(*s.Order)
-	case s.ShownState() == releasestate.Frozen:
+	case s.DisplayState() == releasestate.Frozen:
 		return ""
 	case s.State == releasestate.Failed:
-		return "has " + phrase.Sanitize(s.Has.Version) + ", which is not good"
-	case s.Lost && !s.Has.CheckStopped:
+		return "has " + phrase.Sanitize(s.InstalledVersion.Version) + ", which is not good"
+	case s.RunsLostVersion && !s.InstalledVersion.CheckStopped:
 		return "keeps a version that the depot has lost"
 	case s.State == releasestate.Ahead:
 		return "should have " + cmp.Or(s.Target, s.Latest).Version
-	case s.Has.CheckStopped:
+	case s.InstalledVersion.CheckStopped:
 		return "its health check has stopped"
-	case s.State == releasestate.Behind && s.current() != nil:
+	case s.State == releasestate.Behind && s.currentVersion() != nil:
 		return "is missing its new per-machine file"
 	case s.State == releasestate.Behind:
 		return "no order on its way"

@@ -20,13 +20,13 @@ import (
 type SyncPlan struct {
 	Cancellations []Cancellation
 	Deliveries    []*Delivery
-	Concerned     []MachineState     // the machines of the release that the request is for
-	Missed        []Miss             // the machines that cannot get their orders
+	Machines      []MachineState     // the machines of the release that the request is for
+	Missed        []MissedMachine    // the machines that cannot get their orders
 	CannotLeave   []*history.Machine // their agents or the plane are too old
-	NoGood        bool               // some machines are concerned, and there is no version that they could get
+	NoGoodVersion bool               // some machines are concerned, and there is no version that they could get
 }
 
-// Cancellation is a Decision with the action CancelsOrder.
+// Cancellation is a Decision with the action ActionCancelOrder.
 type Cancellation struct {
 	Decision
 	Machine *history.Machine
@@ -48,9 +48,9 @@ type batchKey struct {
 	kind    batchKind
 }
 
-func (d Decision) batch() batchKey {
+func (d Decision) batchKey() batchKey {
 	switch {
-	case d.Action == RenewsCheck:
+	case d.Action == ActionRenewCheck:
 		return batchKey{d.Version, checkBatch}
 	case d.Reason == Asked, d.Reason == ReplacedEntry:
 		return batchKey{d.Version, repairBatch}
@@ -63,28 +63,28 @@ func (d Decision) batch() batchKey {
 // Sync plans a sync of all the request's machines. If it returns an error, the plan still holds the part that can be
 // done.
 func (p *Planner) Sync() (plan SyncPlan, _ error) {
-	r := p.r
+	r := p.release
 	batches := map[batchKey][]*history.Machine{}
 	leaving := map[int64][]*history.Machine{}
-	for _, m := range history.Filter(r.Machines, p.Concerns) {
+	for _, m := range history.Filter(r.Machines, p.AppliesTo) {
 		for _, d := range p.Decide(m) {
 			switch {
-			case d.Action == Skipped:
-				plan.miss(m, fault.New(fault.Refused, "label_disputed", "nothing was changed because %s", d.Reason).
+			case d.Action == ActionSkip:
+				plan.addMissed(m, fault.New(fault.Refused, "label_disputed", "nothing was changed because %s", d.Reason).
 					WithSteps(remedy.Fix(phrase.PullHint), remedy.Inspect("if they still differ", "overview")))
-			case d.Action == CancelsOrder:
+			case d.Action == ActionCancelOrder:
 				plan.Cancellations = append(plan.Cancellations, Cancellation{d, m})
-			case d.Action == Leaves && !canForget(r, m):
+			case d.Action == ActionLeave && !canLeaveRelease(r, m):
 				plan.CannotLeave = append(plan.CannotLeave, m)
-			case d.Action == Leaves:
+			case d.Action == ActionLeave:
 				number := m.Installed(r.Name).Number
 				leaving[number] = append(leaving[number], m)
-			case d.batch().kind == repairBatch && !m.Report.SupportsRings:
-				plan.miss(m, tooold.Agent(m.DisplayName(), "for --again"))
-			case d.batch().kind == repairBatch && p.Moves[m.ID].isStranded(): // it has no current file, and a repair could send it an obsolete one
-				plan.miss(m, errNoCurrentEntry(r, m.DisplayName()))
+			case d.batchKey().kind == repairBatch && !m.Report.SupportsRings:
+				plan.addMissed(m, tooold.Agent(m.DisplayName(), "for --again"))
+			case d.batchKey().kind == repairBatch && p.Moves[m.ID].lacksNewEntry(): // it has no current file, and a repair could send it an obsolete one
+				plan.addMissed(m, errNoCurrentEntry(r, m.DisplayName()))
 			default:
-				batches[d.batch()] = append(batches[d.batch()], m)
+				batches[d.batchKey()] = append(batches[d.batchKey()], m)
 			}
 		}
 	}
@@ -93,7 +93,7 @@ func (p *Planner) Sync() (plan SyncPlan, _ error) {
 		return plan, err
 	}
 	if !r.Exists() {
-		return planRemoval(r, p.Request, r.Rights.Now)
+		return planRemoval(r, p.SyncRequest, r.Rights.Now)
 	}
 
 	machines, err := MachineStates(r)
@@ -101,33 +101,33 @@ func (p *Planner) Sync() (plan SyncPlan, _ error) {
 		return plan, err
 	}
 
-	plan.Concerned = slices.DeleteFunc(machines, func(m MachineState) bool { return !p.Concerns(m.Machine) })
-	for _, m := range plan.Concerned {
+	plan.Machines = slices.DeleteFunc(machines, func(m MachineState) bool { return !p.AppliesTo(m.Machine) })
+	for _, m := range plan.Machines {
 		if p.wouldDowngrade(m) {
-			plan.miss(m.Machine, errDowngrade(r, m))
+			plan.addMissed(m.Machine, errDowngrade(r, m))
 		}
 	}
 
 	hasTarget := func(m MachineState) bool { return m.Target != nil }
-	plan.NoGood = len(plan.Concerned) > 0 && len(batches) == 0 && !slices.ContainsFunc(plan.Concerned, hasTarget)
+	plan.NoGoodVersion = len(plan.Machines) > 0 && len(batches) == 0 && !slices.ContainsFunc(plan.Machines, hasTarget)
 
 	// An order to leave the release carries the number of the installed version, not a new one, so that the machine can
 	// accept that version again if it rejoins.
 	for _, number := range slices.Sorted(maps.Keys(leaving)) {
-		plan.Deliveries = append(plan.Deliveries, newNotice(wire.ReleaseMark{Name: r.Name, Number: number}, "", "true", leaving[number], r.Rights.Now))
+		plan.Deliveries = append(plan.Deliveries, newControlDelivery(wire.ReleaseMark{Name: r.Name, Number: number}, "", "true", leaving[number], r.Rights.Now))
 	}
 
 	err = p.addBatches(&plan, batches)
 	return plan, err
 }
 
-func (plan *SyncPlan) miss(m *history.Machine, why error) {
-	plan.Missed = append(plan.Missed, Miss{m.DisplayName(), DetailOf(why), wire.NewMachineRef(m.ID, m.Name)})
+func (plan *SyncPlan) addMissed(m *history.Machine, why error) {
+	plan.Missed = append(plan.Missed, MissedMachine{m.DisplayName(), ErrorDetailOf(why), wire.NewMachineRef(m.ID, m.Name)})
 }
 
-// typedWindow returns the window of the orders for v that are being replaced, so that the new orders keep it. The
+// replacedOrdersWindow returns the window of the orders for v that are being replaced, so that the new orders keep it. The
 // --window of a rollback or a retry is stored only in its orders, not in the version.
-func typedWindow(v *history.Revision, machines []*history.Machine) (window wire.DailyWindow) {
+func replacedOrdersWindow(v *history.Revision, machines []*history.Machine) (window wire.DailyWindow) {
 	for _, m := range machines {
 		o := m.OrderFor(v)
 		isReplaced := releasestate.IsOpen(o) || releasestate.IsOutdated(o)
@@ -142,14 +142,14 @@ func typedWindow(v *history.Revision, machines []*history.Machine) (window wire.
 // If machines need such a version, it returns the error for the latest one.
 func (p *Planner) addBatches(plan *SyncPlan, batches map[batchKey][]*history.Machine) (err error) {
 	targets := map[*history.Revision]bool{}
-	for _, m := range plan.Concerned {
+	for _, m := range plan.Machines {
 		targets[cmp.Or(m.Target, m.Latest)] = true
 	}
 
-	for _, v := range slices.Backward(p.all) {
-		unusable := cmp.Or(p.r.CheckUsable(v), p.r.CheckAfterGaps(v))
+	for _, v := range slices.Backward(p.candidates) {
+		unusable := cmp.Or(p.release.CheckUsable(v), p.release.CheckNoLaterGap(v))
 		if len(batches[batchKey{v, catchUpBatch}])+len(batches[batchKey{v, repairBatch}]) > 0 {
-			unusable = checkInstallable(p.r, v)
+			unusable = checkInstallable(p.release, v)
 		}
 
 		for kind := range batchKinds {
@@ -159,14 +159,14 @@ func (p *Planner) addBatches(plan *SyncPlan, batches map[batchKey][]*history.Mac
 			}
 
 			if len(group) > 0 && unusable == nil {
-				d := batchKey{v, kind}.delivery(group, p.r.Rights.Now)
-				d.Content.Work.Window = cmp.Or(d.Content.Work.Window, typedWindow(v, group))
+				d := batchKey{v, kind}.delivery(group, p.release.Rights.Now)
+				d.Content.Work.Window = cmp.Or(d.Content.Work.Window, replacedOrdersWindow(v, group))
 				d.WithEach = p.WithEach
-				d.Typed = v.TypedSelection() // Decide gives a frozen machine only its hotfix
-				d.again = p.Again
-				d.inherited = map[string]bool{}
+				d.UserSelection = v.TypedSelection() // Decide gives a frozen machine only its hotfix
+				d.reinstall = p.Reinstall
+				d.inheritsVersion = map[string]bool{}
 				for _, m := range group {
-					d.inherited[m.ID] = kind == catchUpBatch && p.inherits(m, v)
+					d.inheritsVersion[m.ID] = kind == catchUpBatch && p.inheritsVersion(m, v)
 				}
 				plan.Deliveries = append(plan.Deliveries, d)
 			}
@@ -182,13 +182,13 @@ func (key batchKey) delivery(machines []*history.Machine, now time.Time) *Delive
 	case roundBatch:
 		return newRound(v, machines, v.Batch, now)
 	case checkBatch:
-		return newNotice(v.Mark(), v.AuthorKey(), "false", machines, now)
+		return newControlDelivery(v.Mark(), v.AuthorKey(), "false", machines, now)
 	}
 
 	d := newCatchUp(v, machines, now)
 	d.dropPacingIfNoneJoined()
 	if key.kind == repairBatch {
-		d.Repeats = true
+		d.IsReinstall = true
 		d.Content.Env = map[string]wire.Exact{wire.ReinstallEnvVar: "1"}
 		maps.Copy(d.Content.Env, v.Content.Env)
 	}
@@ -196,54 +196,54 @@ func (key batchKey) delivery(machines []*history.Machine, now time.Time) *Delive
 	return d
 }
 
-// TakesWindow reports whether the --window of a sync applies to one of its batches. The flag is used only with --again,
+// WindowAppliesTo reports whether the --window of a sync applies to one of its batches. The flag is used only with --again,
 // and then applies to every batch, with one exception. If the sync also repairs machines, orders that continue the
 // rollout of an unproven version keep their own window, because the user chose --window for the repair.
-func (plan SyncPlan) TakesWindow(d *Delivery) bool {
-	repairs := slices.ContainsFunc(plan.Deliveries, func(d *Delivery) bool { return d.Repeats })
-	return d.again != nil && (!repairs || d.Continues == nil)
+func (plan SyncPlan) WindowAppliesTo(d *Delivery) bool {
+	repairs := slices.ContainsFunc(plan.Deliveries, func(d *Delivery) bool { return d.IsReinstall })
+	return d.reinstall != nil && (!repairs || d.ExistingBatch == nil)
 }
 
-// WindowDoubts returns the Preview.Doubts that the request's --window would cause, so that a command can ask the user
+// WindowConfirmWarnings returns the Preview.ConfirmWarnings that the request's --window would cause, so that a command can ask the user
 // before it stores anything.
-func (p *Planner) WindowDoubts() []string {
+func (p *Planner) WindowConfirmWarnings() []string {
 	var preview Preview
 	plan, _ := p.Sync() // the real plan reports all errors
 	for _, d := range plan.Deliveries {
-		if plan.TakesWindow(d) {
-			d.ChooseWindow(p.r, p.Window)
-			preview.AddExceptions(p.r, d)
+		if plan.WindowAppliesTo(d) {
+			d.ChooseWindow(p.release, p.Window)
+			preview.AddOverrideWarnings(p.release, d)
 		}
 	}
-	return preview.Doubts
+	return preview.ConfirmWarnings
 }
 
-// ExplainRest completes the preview of a sync. It adds the machines that get no order, with the reason, and names the
+// CompletePreview completes the preview of a sync. It adds the machines that get no order, with the reason, and names the
 // new per-machine file of each machine that has moved.
-func (p *Planner) ExplainRest(preview *Preview, plan SyncPlan) {
-	for _, v := range findUnsent(p.r, plan.Concerned) {
-		if v.Args != nil {
-			preview.Hints = append(preview.Hints, remedy.Fix("no machine has an order for "+p.r.Name+"="+v.Version+"; to repeat the command", v.Args...))
+func (p *Planner) CompletePreview(preview *Preview, plan SyncPlan) {
+	for _, v := range findUnsent(p.release, plan.Machines) {
+		if v.RepeatArgs != nil {
+			preview.Hints = append(preview.Hints, remedy.Fix("no machine has an order for "+p.release.Name+"="+v.Version+"; to repeat the command", v.RepeatArgs...))
 		}
 	}
 
-	for _, a := range findAmbiguities(p.r) {
-		if slices.ContainsFunc(a.clash.Machines, p.Concerns) {
-			preview.Hints = append(preview.Hints, remedy.Inspect(a.Problem+"; to settle it, see", "release", "ls", p.r.Name))
+	for _, a := range findAmbiguities(p.release) {
+		if slices.ContainsFunc(a.clash.Machines, p.AppliesTo) {
+			preview.Hints = append(preview.Hints, remedy.Inspect(a.Problem+"; to settle it, see", "release", "ls", p.release.Name))
 		}
 	}
 
 	listed := map[string]bool{}
 	for i, o := range preview.Outcomes {
 		listed[o.ID] = true
-		if name := p.Moves[o.ID].Entry.Name; name != "" && o.Action == Installs {
+		if name := p.Moves[o.ID].NewEntry.Name; name != "" && o.Action == ActionInstall {
 			preview.Outcomes[i].Reason = strings.TrimSuffix("with the per-machine file "+name+", "+o.Reason, ", ")
 		}
 	}
 
-	for _, m := range plan.Concerned {
+	for _, m := range plan.Machines {
 		if !listed[m.ID] {
-			preview.Add(m.Machine, Outcome{Effect: cmp.Or(p.whySkipped(m), preview.unchanged(m.Machine))})
+			preview.Add(m.Machine, Outcome{Effect: cmp.Or(p.whySkipped(m), preview.unchangedEffect(m.Machine))})
 		}
 	}
 }
@@ -252,44 +252,44 @@ func (p *Planner) ExplainRest(preview *Preview, plan SyncPlan) {
 func (p *Planner) whySkipped(m MachineState) Effect {
 	switch {
 	case len(p.ordersFor(m)) > 0:
-		return Effect{Action: Skipped, Reason: "an error prevents creating its order"}
+		return Effect{Action: ActionSkip, Reason: "an error prevents creating its order"}
 	case p.wouldDowngrade(m):
-		return Effect{Action: Skipped, Reason: "ran a later version under its former ID"}
-	case p.Moves[m.ID].Holds:
-		return Effect{Action: Skipped, Reason: "still has the per-machine file " + p.Moves[m.ID].Left}
-	case m.ShownState() == releasestate.Frozen:
-		return FrozenEffect(m.Machine, p.r.Name)
-	case len(p.withFailed().ordersFor(m)) > 0:
-		return Effect{Action: Skipped, Reason: "its order failed and is retried only by fleet release sync --failed"}
+		return Effect{Action: ActionSkip, Reason: "ran a later version under its former ID"}
+	case p.Moves[m.ID].HasFormerEntry:
+		return Effect{Action: ActionSkip, Reason: "still has the per-machine file " + p.Moves[m.ID].FormerName}
+	case m.DisplayState() == releasestate.Frozen:
+		return FrozenEffect(m.Machine, p.release.Name)
+	case len(p.withRetryFailed().ordersFor(m)) > 0:
+		return Effect{Action: ActionSkip, Reason: "its order failed and is retried only by fleet release sync --failed"}
 	}
 
 	return Effect{}
 }
 
-func (p *Planner) withFailed() *Planner {
+func (p *Planner) withRetryFailed() *Planner {
 	other := *p
-	other.Failed = true
+	other.RetryFailed = true
 	return &other
 }
 
-// Miss is a machine that needed an order but did not get one, with the reason.
-type Miss struct {
+// MissedMachine is a machine that needed an order but did not get one, with the reason.
+type MissedMachine struct {
 	Machine string           `json:"machine"`
 	Error   wire.ErrorDetail `json:"error"`
 	wire.MachineRef
 }
 
-// DetailOf converts an error to the form used in JSON output.
-func DetailOf(err error) wire.ErrorDetail {
+// ErrorDetailOf converts an error to the form used in JSON output.
+func ErrorDetailOf(err error) wire.ErrorDetail {
 	f := fault.Of(err)
 	return wire.ErrorDetail{Code: f.Code, Message: f.Msg, Hint: f.Hint}
 }
 
 // planRemoval is Planner.Sync for a release that was removed.
-func planRemoval(r *history.Release, opts Request, now time.Time) (plan SyncPlan, _ error) {
+func planRemoval(r *history.Release, opts SyncRequest, now time.Time) (plan SyncPlan, _ error) {
 	v := r.Latest()
-	machines := history.Filter(StillToRemoveFrom(r, v), func(m *history.Machine) bool {
-		return opts.Concerns(m) && (opts.Failed || !releasestate.HasFailed(m.OrderFor(v)))
+	machines := history.Filter(MachinesNeedingRemoval(r, v), func(m *history.Machine) bool {
+		return opts.AppliesTo(m) && (opts.RetryFailed || !releasestate.HasFailed(m.OrderFor(v)))
 	})
 	if len(machines) == 0 {
 		return plan, nil

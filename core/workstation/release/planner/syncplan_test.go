@@ -16,7 +16,7 @@ func TestSyncGivesEachMachineItsVersion(t *testing.T) { // R53
 		versions string
 		has      int64
 		order    string
-		opts     Request
+		opts     SyncRequest
 		want     string
 		code     string
 	}{
@@ -26,7 +26,7 @@ func TestSyncGivesEachMachineItsVersion(t *testing.T) { // R53
 		"an order is on its way":          {versions: "v1 good", order: "1 waiting"},
 		"the order has expired":           {versions: "v1 good", order: "1 expired", want: "1 catch-up: kiosk"},
 		"the order has failed":            {versions: "v1 good", order: "1 refused"},
-		"with --failed":                   {versions: "v1 good", order: "1 refused", opts: Request{Failed: true}, want: "1 catch-up: kiosk"},
+		"with --failed":                   {versions: "v1 good", order: "1 refused", opts: SyncRequest{RetryFailed: true}, want: "1 catch-up: kiosk"},
 		"the latest version has failed":   {versions: "v1 good,v2 failed", want: "1 catch-up: kiosk"},
 		"no version is good":              {versions: "v1 unproven"},
 		"an unproven one has expired":     {versions: "v1 good,v2 unproven", has: 1, order: "2 expired", want: "2 round: kiosk"},
@@ -34,18 +34,18 @@ func TestSyncGivesEachMachineItsVersion(t *testing.T) { // R53
 		"the publisher is gone":           {versions: "v1 good,v2 good gone", code: history.CodeHeld},
 		"a stranger has a later version":  {versions: "v1 good,v2 unproven stranger", want: "1 catch-up: kiosk"},
 		"the latest version is undecided": {versions: "v1 good,v2 undecided", code: history.CodeUndecided},
-		"for other machines":              {versions: "v1 good", opts: Request{Only: map[string]bool{"till-2": true}}},
+		"for other machines":              {versions: "v1 good", opts: SyncRequest{OnlyMachines: map[string]bool{"till-2": true}}},
 		"a removal":                       {versions: "v1 good,- good", has: 1, want: "2 catch-up: kiosk"},
 		"a removal of a waiting order":    {versions: "v1 good,- good", order: "1 waiting", want: "2 catch-up: kiosk"},
 		"a removal on its way":            {versions: "v1 good,- good", has: 1, order: "2 waiting"},
 		"a removal has failed":            {versions: "v1 good,- good", has: 1, order: "2 refused"},
-		"a removal with --failed":         {versions: "v1 good,- good", has: 1, order: "2 refused", opts: Request{Failed: true}, want: "2 catch-up: kiosk"},
-		"a removal for other machines":    {versions: "v1 good,- good", has: 1, opts: Request{Only: map[string]bool{}}},
-		"--again after a failure":         {versions: "v1 good", order: "1 refused", opts: Request{Again: new(history.Selection)}, want: "1 catch-up: kiosk"},
+		"a removal with --failed":         {versions: "v1 good,- good", has: 1, order: "2 refused", opts: SyncRequest{RetryFailed: true}, want: "2 catch-up: kiosk"},
+		"a removal for other machines":    {versions: "v1 good,- good", has: 1, opts: SyncRequest{OnlyMachines: map[string]bool{}}},
+		"--again after a failure":         {versions: "v1 good", order: "1 refused", opts: SyncRequest{Reinstall: new(history.Selection)}, want: "1 catch-up: kiosk"},
 		"an installed version is held":    {versions: "v1 good gone", has: 1, code: history.CodeHeld},
 		"no version counts":               {versions: "v1 good stranger"},
 	} {
-		r := historytest.Plain(strings.Split(c.versions, ",")...)
+		r := historytest.NewRelease(strings.Split(c.versions, ",")...)
 		historytest.AddMachine(r, "kiosk", c.has, c.order)
 		historytest.AddMachine(r, "outside", 0)
 		historytest.AddMachine(r, "unused", 0).Report.Admission = &wire.ReleaseAdmission{Expired: true}
@@ -62,10 +62,10 @@ func TestSyncGivesEachMachineItsVersion(t *testing.T) { // R53
 }
 
 func TestOrdersForAdmissionsLastAndNeedNoCanary(t *testing.T) {
-	r := historytest.Plain("v1 good")
+	r := historytest.NewRelease("v1 good")
 	historytest.AddMachine(r, "spare", 0).Report.Admission = &wire.ReleaseAdmission{ExpiresAt: wire.Time{Time: historytest.Now.AddDate(0, 0, 20)}}
 	for _, canaries := range []int{0, 1} {
-		plan, err := New(r, Request{}).Sync()
+		plan, err := New(r, SyncRequest{}).Sync()
 		if err != nil {
 			t.Fatal(err)
 		}
@@ -77,22 +77,22 @@ func TestOrdersForAdmissionsLastAndNeedNoCanary(t *testing.T) {
 }
 
 func TestWhenMachineRepeatsItsVersion(t *testing.T) { // R53
-	again := Request{Again: new(history.Selection)}
-	kept := Request{Kept: map[int64]bool{1: true}}
+	again := SyncRequest{Reinstall: new(history.Selection)}
+	kept := SyncRequest{AdoptedVersions: map[int64]bool{1: true}}
 	for name, c := range map[string]struct {
 		newEntry, checkStopped, noCheck, oldAgent bool
 		repeat                                    string // the state of its last repeated order
-		opts                                      Request
+		opts                                      SyncRequest
 		want                                      string
 	}{
 		"nothing has changed":            {},
-		"--failed without a failure":     {opts: Request{Failed: true}},
+		"--failed without a failure":     {opts: SyncRequest{RetryFailed: true}},
 		"--again":                        {opts: again, want: "install"},
 		"--again on an old agent":        {opts: again, oldAgent: true, want: "missed"},
 		"a new entry":                    {newEntry: true, want: "install"},
 		"the new entry is on its way":    {newEntry: true, repeat: wire.OrderWaiting},
 		"the new entry has failed":       {newEntry: true, repeat: wire.OrderRefused},
-		"--failed after a failed repair": {repeat: wire.OrderRefused, opts: Request{Failed: true}, want: "install"},
+		"--failed after a failed repair": {repeat: wire.OrderRefused, opts: SyncRequest{RetryFailed: true}, want: "install"},
 		"a stopped check":                {checkStopped: true, want: "check"},
 		"the check is on its way":        {checkStopped: true, repeat: wire.OrderWaiting},
 		"the order for the check failed": {checkStopped: true, repeat: wire.OrderRefused},
@@ -105,7 +105,7 @@ func TestWhenMachineRepeatsItsVersion(t *testing.T) { // R53
 			revisions = append(revisions, "v1 good ring=beta entries")
 		}
 
-		r := historytest.WithRings(revisions...)
+		r := historytest.NewReleaseWithRings(revisions...)
 		v := r.Revision(1)
 		v.Content.Work.Phases = new(wire.OrderPhases)
 		if !c.noCheck {
@@ -133,24 +133,26 @@ func TestWhenMachineRepeatsItsVersion(t *testing.T) { // R53
 func TestRepairDoesNotWaitForWindowOfUpdate(t *testing.T) { // R53
 	const repairsFirst, onlyUpdates = "1 catch-up: pilot, 2 catch-up: pilot", "2 catch-up: pilot"
 	for name, c := range map[string]struct {
-		change func(*history.Release, *history.Machine, *Request)
+		change func(*history.Release, *history.Machine, *SyncRequest)
 		want   string
 	}{
-		"the update waits":       {func(*history.Release, *history.Machine, *Request) {}, repairsFirst},
-		"it does not wait":       {func(_ *history.Release, m *history.Machine, _ *Request) { delete(m.Labels, releasestate.WindowLabel) }, onlyUpdates},
-		"--window":               {func(_ *history.Release, _ *history.Machine, s *Request) { s.Window.DailySet = true }, onlyUpdates},
-		"nothing needs a repair": {func(_ *history.Release, _ *history.Machine, s *Request) { s.Again = nil }, onlyUpdates},
-		"an old agent":           {func(_ *history.Release, m *history.Machine, _ *Request) { m.Report.SupportsRings = false }, onlyUpdates},
-		"it has left its ring":   {func(_ *history.Release, m *history.Machine, _ *Request) { delete(m.Labels, "ring") }, onlyUpdates},
-		"its version has failed": {func(r *history.Release, _ *history.Machine, _ *Request) { r.Revision(1).State = history.Failed }, onlyUpdates},
-		"its version is held":    {func(r *history.Release, _ *history.Machine, _ *Request) { r.Revision(1).VouchedBy = "gone" }, onlyUpdates},
+		"the update waits": {func(*history.Release, *history.Machine, *SyncRequest) {}, repairsFirst},
+		"it does not wait": {func(_ *history.Release, m *history.Machine, _ *SyncRequest) {
+			delete(m.Labels, releasestate.WindowLabel)
+		}, onlyUpdates},
+		"--window":               {func(_ *history.Release, _ *history.Machine, s *SyncRequest) { s.Window.DailySet = true }, onlyUpdates},
+		"nothing needs a repair": {func(_ *history.Release, _ *history.Machine, s *SyncRequest) { s.Reinstall = nil }, onlyUpdates},
+		"an old agent":           {func(_ *history.Release, m *history.Machine, _ *SyncRequest) { m.Report.SupportsRings = false }, onlyUpdates},
+		"it has left its ring":   {func(_ *history.Release, m *history.Machine, _ *SyncRequest) { delete(m.Labels, "ring") }, onlyUpdates},
+		"its version has failed": {func(r *history.Release, _ *history.Machine, _ *SyncRequest) { r.Revision(1).State = history.Failed }, onlyUpdates},
+		"its version is held":    {func(r *history.Release, _ *history.Machine, _ *SyncRequest) { r.Revision(1).VouchedBy = "gone" }, onlyUpdates},
 	} {
-		r := historytest.WithRings("v1 good ring=beta", "v2 good role=kiosk")
+		r := historytest.NewReleaseWithRings("v1 good ring=beta", "v2 good role=kiosk")
 		m := r.MachineNamed("pilot")
 		m.Labels[releasestate.WindowLabel] = "sun"
 		m.Report.SupportsRings = true
 		m.Report.HasReleases = []wire.MachineRelease{{ReleaseMark: r.Revision(1).Mark()}}
-		opts := Request{Again: new(history.Selection), Only: map[string]bool{m.ID: true}}
+		opts := SyncRequest{Reinstall: new(history.Selection), OnlyMachines: map[string]bool{m.ID: true}}
 		c.change(r, m, &opts)
 
 		plan, err := New(r, opts).Sync()
@@ -167,23 +169,23 @@ func TestRepairDoesNotWaitForWindowOfUpdate(t *testing.T) { // R53
 func TestSyncSaysWhenNoVersionIsGood(t *testing.T) {
 	for name, c := range map[string]struct {
 		version, order string
-		opts           Request
+		opts           SyncRequest
 		forgotten      bool
 		want           bool
 	}{
 		"unproven":                    {version: "v1 unproven", want: true},
-		"for other machines":          {version: "v1 unproven", opts: Request{Only: map[string]bool{}}},
+		"for other machines":          {version: "v1 unproven", opts: SyncRequest{OnlyMachines: map[string]bool{}}},
 		"an expired order is renewed": {version: "v1 unproven", order: "1 expired"},
 		"the plane lacks its batch":   {version: "v1 unproven", order: "1 expired", forgotten: true, want: true},
 		"good":                        {version: "v1 good", order: "1 waiting"},
 	} {
-		r := historytest.Plain(c.version)
+		r := historytest.NewRelease(c.version)
 		historytest.AddMachine(r, "kiosk", 0, c.order)
 		if c.forgotten {
 			r.Latest().Batch = nil
 		}
-		if plan, _ := New(r, c.opts).Sync(); plan.NoGood != c.want {
-			t.Errorf("%s: got %v", name, plan.NoGood)
+		if plan, _ := New(r, c.opts).Sync(); plan.NoGoodVersion != c.want {
+			t.Errorf("%s: got %v", name, plan.NoGoodVersion)
 		}
 	}
 }

@@ -36,7 +36,7 @@ func newTeam() *team {
 	tm := &team{r: r, entries: map[int64]map[string]history.Entry{}, sealed: map[string]bool{}, secrets: map[string]NamedEntry{}}
 	tm.installed = map[string]NamedEntry{}
 	tm.signed = map[*history.Revision]history.Selection{}
-	r.Absent = map[string]string{}
+	r.SuccessorNameByID = map[string]string{}
 	for _, name := range []string{"a", "b", "c"} {
 		tm.machine(name)
 	}
@@ -65,7 +65,7 @@ func (tm *team) Entries(source *history.Revision) (map[string]history.Entry, err
 	return tm.entries[source.Entries], nil
 }
 
-func (tm *team) SealedFor(source *history.Revision, m *history.Machine) (func(string) bool, error) {
+func (tm *team) EncryptedFor(source *history.Revision, m *history.Machine) (func(string) bool, error) {
 	return func(name string) bool { return tm.sealed[sealedKey(source, m, name)] }, nil
 }
 
@@ -108,12 +108,12 @@ func (tm *team) storeSet(v *history.Revision, archives map[string][]byte) {
 	for name, archive := range archives {
 		tm.entries[v.Entries][name] = history.Entry{Archive: archive}
 	}
-	tm.r.Objects = append(tm.r.Objects, history.Object{Kind: history.KindEntries, Number: v.Entries, Signer: history.SignerTag(v.Signer)})
+	tm.r.Objects = append(tm.r.Objects, history.Object{Kind: history.KindEntries, Number: v.Entries, SignerTag: history.SignerTag(v.Signer)})
 }
 
-func (tm *team) storeReplacement(c Replacement) {
-	v := tm.newRevision(c.Like.Version, c.Body())
-	c.Complete(tm.r, v)
+func (tm *team) storeReplacement(c EntryReplacement) {
+	v := tm.newRevision(c.Template.Version, c.Body())
+	c.FillRevision(tm.r, v)
 	tm.storeSet(v, c.Archives)
 	tm.r.Revisions = slices.Insert(tm.r.Revisions, 0, v)
 }
@@ -127,7 +127,7 @@ func (tm *team) storeAndSend(d *Delivery, c command) error {
 
 	var preview Preview
 	preview.AddEntryChanges(tm.r, tm, d)
-	tm.log = slices.Concat(tm.log, preview.Warnings, preview.Doubts)
+	tm.log = slices.Concat(tm.log, preview.Warnings, preview.ConfirmWarnings)
 	tm.r.Revisions = slices.Insert(tm.r.Revisions, 0, v)
 
 	v.State = history.Unproven
@@ -135,7 +135,7 @@ func (tm *team) storeAndSend(d *Delivery, c command) error {
 	case !v.HasBatch():
 		v.State = history.Good
 	case !c.has("cut"):
-		v.Batch = &wire.Batch{ID: v.BatchID(), About: v.Selection().About(v.Mark())}
+		v.Batch = &wire.Batch{ID: v.BatchID(), About: v.Selection().BatchAbout(v.Mark())}
 		tm.send(d)
 	}
 
@@ -147,22 +147,22 @@ func (tm *team) send(d *Delivery) {
 	r, v := tm.r, d.Version
 	d.DropFrozen(r)
 	var preview Preview
-	preview.AddExceptions(r, d)
-	tm.log = slices.Concat(tm.log, preview.Warnings, preview.Doubts)
+	preview.AddOverrideWarnings(r, d)
+	tm.log = slices.Concat(tm.log, preview.Warnings, preview.ConfirmWarnings)
 
 	for _, m := range d.Machines {
 		o := wire.OrderRecord{State: wire.OrderWaiting, Release: new(v.Mark()), Window: d.Content.Work.Window, Basis: d.Basis(r, m)}
 		o.Batch = v.BatchID()
-		if d.CatchesUp {
+		if d.IsCatchUp {
 			o.Batch += fmt.Sprint("-", len(tm.secrets))
 		}
 
 		o.ID = o.Batch
-		if d.Continues != nil {
+		if d.ExistingBatch != nil {
 			o.ID += fmt.Sprint(".r", len(tm.secrets))
 		}
 
-		if label, _ := releasestate.Window(m.Labels); d.TakesLabelWindow(r, m) {
+		if label, _ := releasestate.Window(m.Labels); d.UsesLabelWindow(r, m) {
 			o.Window = cmp.Or(label, o.Window)
 		}
 
@@ -190,7 +190,7 @@ func (tm *team) seal(v *history.Revision, m *history.Machine, basis *wire.OrderB
 	if v.Entries == 0 {
 		return entry, nil
 	}
-	basis.Entry, err = FindEntry(tm.r, v, m.Name, m, entry.takeFrom(tm))
+	basis.Entry, err = FindEntry(tm.r, v, m.Name, m, entry.lookupIn(tm))
 	if err := cmp.Or(err, CheckEntryNumber(tm.r, m, basis.Entry)); err != nil {
 		return entry, err
 	}
@@ -209,13 +209,13 @@ func eachOrder(m *history.Machine, change func(*wire.OrderRecord)) {
 
 func cancel(m *history.Machine, orders ...wire.OrderRecord) {
 	for _, o := range orders {
-		*m = *m.WithOutdated(func(other wire.OrderRecord) bool { return other.ID == o.ID })
+		*m = *m.WithOutdatedCancelled(func(other wire.OrderRecord) bool { return other.ID == o.ID })
 	}
 }
 
 // finish ends the waiting order with the highest number. One result decides about an unproven version.
 func (tm *team) finish(m *history.Machine, exit int) {
-	waiting := m.WaitingFor(tm.r.Name)
+	waiting := m.WaitingOrders(tm.r.Name)
 	if len(waiting) == 0 {
 		return
 	}

@@ -28,7 +28,7 @@ func TestLastGoodAndRollback(t *testing.T) { // R53
 		{"v1 good gone,v2 good", 0, 2, 0, history.CodeHeld},
 		{"v1 good,- good,v2 unproven", 0, 0, 0, wire.CodeNotFound},
 	} {
-		r := historytest.Plain(strings.Split(c.versions, ",")...)
+		r := historytest.NewRelease(strings.Split(c.versions, ",")...)
 		r.Latest().TakesBack = c.takesBack
 		rollback, err := ChooseRollback(r, nil)
 		back := rollback.To

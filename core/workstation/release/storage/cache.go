@@ -38,47 +38,47 @@ type cachedDocument struct {
 	Signer string    `json:"signer"`
 	At     time.Time `json:"at"` // as in the listing; zero if this command has written the document
 
-	isFresh bool // just downloaded and verified, as opposed to read from the cache file, which may be corrupt
+	justDownloaded bool // just downloaded and verified, as opposed to read from the cache file, which may be corrupt
 }
 
-// Memory holds what one command has already read and verified, so that reading a release a second time is cheap.
-type Memory struct {
-	cached   map[string]documentCache // by release
-	versions map[history.Object]history.SignedDoc[history.VersionDoc]
-	verdicts map[history.Object]history.SignedDoc[history.VerdictDoc]
-	indexes  map[history.Object]history.SignedDoc[history.IndexDoc]
-	proven   map[history.SignedResult]bool
-	// isFreshJob is true for a job that has never read a release. It probably runs in a disposable container, so fleet
+// ReadCache holds what one command has already read and verified, so that reading a release a second time is cheap.
+type ReadCache struct {
+	cacheByRelease   map[string]documentCache // by release
+	versions         map[history.Object]history.SignedDoc[history.VersionDoc]
+	verdicts         map[history.Object]history.SignedDoc[history.VerdictDoc]
+	indexes          map[history.Object]history.SignedDoc[history.IndexDoc]
+	isResultVerified map[history.SignedResult]bool
+	// isFirstJobRun is true for a job that has never read a release. It probably runs in a disposable container, so fleet
 	// does not write a cache for it.
-	isFreshJob bool
+	isFirstJobRun bool
 }
 
-func newMemory(client *batch.Client) Memory {
-	known, _, _ := ReadNumbers(client) // Shelf.Read reports the error
-	return Memory{
-		cached:     map[string]documentCache{},
-		versions:   map[history.Object]history.SignedDoc[history.VersionDoc]{},
-		verdicts:   map[history.Object]history.SignedDoc[history.VerdictDoc]{},
-		indexes:    map[history.Object]history.SignedDoc[history.IndexDoc]{},
-		proven:     map[history.SignedResult]bool{},
-		isFreshJob: client.Dirs.Job != nil && len(known) == 0,
+func newReadCache(client *batch.Client) ReadCache {
+	known, _, _ := ReadSeenRevisions(client) // Shelf.Read reports the error
+	return ReadCache{
+		cacheByRelease:   map[string]documentCache{},
+		versions:         map[history.Object]history.SignedDoc[history.VersionDoc]{},
+		verdicts:         map[history.Object]history.SignedDoc[history.VerdictDoc]{},
+		indexes:          map[history.Object]history.SignedDoc[history.IndexDoc]{},
+		isResultVerified: map[history.SignedResult]bool{},
+		isFirstJobRun:    client.Dirs.Job != nil && len(known) == 0,
 	}
 }
 
-// standsFor reports whether the cached copy can be used for an object that the depot lists: its size and time match the
+// matchesListing reports whether the cached copy can be used for an object that the depot lists: its size and time match the
 // listing, and its content matches the digest in the name.
-func (d cachedDocument) standsFor(o history.Object, listed depot.ShelfItem) bool {
+func (d cachedDocument) matchesListing(o history.Object, listed depot.ShelfItem) bool {
 	isListed := int64(len(d.File)) == listed.Size && (d.At.IsZero() || d.At.Equal(listed.At))
-	return isListed && (d.isFresh || history.Header{Kind: o.Kind, Release: o.Release, Number: o.Number}.ObjectOf(d.File, d.Signer) == o)
+	return isListed && (d.justDownloaded || history.Header{Kind: o.Kind, Release: o.Release, Number: o.Number}.ObjectOf(d.File, d.Signer) == o)
 }
 
 func isCacheable(o history.Object) bool {
 	return o.Kind == history.KindVersion || o.Kind == history.KindVerdict || o.Kind == history.KindIndex
 }
 
-// match splits the listed objects into those with a usable cached copy, and those that must be downloaded. If the depot
+// splitCached splits the listed objects into those with a usable cached copy, and those that must be downloaded. If the depot
 // has a new index, it discards all copies.
-func (c documentCache) match(objects []history.Object, listing map[string]depot.ShelfItem) (valid documentCache, lacking []history.Object) {
+func (c documentCache) splitCached(objects []history.Object, listing map[string]depot.ShelfItem) (valid documentCache, lacking []history.Object) {
 	for _, o := range objects {
 		if _, known := c[o.Name]; o.Kind == history.KindIndex && !known {
 			c = nil
@@ -87,7 +87,7 @@ func (c documentCache) match(objects []history.Object, listing map[string]depot.
 
 	valid = documentCache{}
 	for _, o := range objects {
-		if d, known := c[o.Name]; known && d.standsFor(o, listing[o.Name]) {
+		if d, known := c[o.Name]; known && d.matchesListing(o, listing[o.Name]) {
 			d.At = listing[o.Name].At
 			valid[o.Name] = d
 		} else if isCacheable(o) {
@@ -98,15 +98,15 @@ func (c documentCache) match(objects []history.Object, listing map[string]depot.
 	return valid, lacking
 }
 
-// fetch loads the releases' listed documents into s.cached, downloading those that are not cached in a single call.
-func (s *Shelf) fetch(ctx context.Context, releases []*history.Release) error {
+// loadDocuments loads the releases' listed documents into s.cacheByRelease, downloading those that are not cached in a single call.
+func (s *Shelf) loadDocuments(ctx context.Context, releases []*history.Release) error {
 	var lacking []history.Object
 	for _, r := range releases {
 		before := s.loadCache(r.Name)
-		valid, rest := before.match(r.Objects, s.listing)
-		s.cached[r.Name] = valid
+		valid, rest := before.splitCached(r.Objects, s.listing)
+		s.cacheByRelease[r.Name] = valid
 		lacking = append(lacking, rest...)
-		if changes := len(rest) > 0 || len(valid) < len(before); changes && !s.isFreshJob {
+		if changes := len(rest) > 0 || len(valid) < len(before); changes && !s.isFirstJobRun {
 			defer s.saveCache(r.Name) // even after a failure, so that the next command need not download everything again
 		}
 	}
@@ -114,9 +114,9 @@ func (s *Shelf) fetch(ctx context.Context, releases []*history.Release) error {
 	return s.download(ctx, lacking, func(o history.Object, file teamlist.File) error {
 		signer, err := file.Signer()
 		if err == nil {
-			s.cached[o.Release][o.Name] = cachedDocument{File: file, Signer: signer, At: s.listing[o.Name].At, isFresh: true}
+			s.cacheByRelease[o.Release][o.Name] = cachedDocument{File: file, Signer: signer, At: s.listing[o.Name].At, justDownloaded: true}
 		} else if o.Kind == history.KindIndex { // remember it, or match would take it for a new index and empty the cache every time
-			s.cached[o.Release][o.Name] = cachedDocument{}
+			s.cacheByRelease[o.Release][o.Name] = cachedDocument{}
 		}
 		return err
 	})
@@ -127,17 +127,17 @@ func (s *Shelf) download(ctx context.Context, objects []history.Object, accept f
 	err := depot.ReadMany(ctx, s.Store, namesOfObjects(objects), func(item depot.ShelfItem, file []byte) {
 		o, _ := history.ParseObject(item.Name) // it is one of the objects
 		if err := accept(o, file); err != nil {
-			s.noteInvalid(o, err)
+			s.warnInvalid(o, err)
 		}
 	})
-	return localstate.DepotFault(err)
+	return localstate.WrapDepotError(err)
 }
 
 // cachedDocuments returns the parsed documents for objects that fetch has loaded. It remembers them in "parsed", so
 // that each is parsed only once.
 func cachedDocuments[T history.Document](s *Shelf, objects []history.Object, parsed map[history.Object]history.SignedDoc[T]) (docs []history.SignedDoc[T]) {
 	for _, o := range objects {
-		cached, exists := s.cached[o.Release][o.Name]
+		cached, exists := s.cacheByRelease[o.Release][o.Name]
 		if !exists || cached.Signer == "" {
 			continue
 		}
@@ -145,7 +145,7 @@ func cachedDocuments[T history.Document](s *Shelf, objects []history.Object, par
 		if _, known := parsed[o]; !known {
 			doc, err := parseDocument[T](s.Team.Chain.Identity, o, cached.File, cached.Signer)
 			if err != nil {
-				s.noteInvalid(o, err)
+				s.warnInvalid(o, err)
 				continue
 			}
 			parsed[o] = doc
@@ -158,13 +158,13 @@ func cachedDocuments[T history.Document](s *Shelf, objects []history.Object, par
 }
 
 func cachePath(client *batch.Client, release string) (string, error) {
-	state, err := client.Dirs.TeamState(client.Plane.Team().List.Team)
+	state, err := client.Dirs.TeamStateDir(client.Plane.Team().List.Team)
 	return filepath.Join(state, cacheDir, release+".json"), err
 }
 
 // loadCache returns nil if the cache is missing, damaged or too large.
 func (s *Shelf) loadCache(release string) documentCache {
-	cache, loaded := s.cached[release]
+	cache, loaded := s.cacheByRelease[release]
 	if loaded || s.Client.SkipsCache {
 		return cache
 	}
@@ -195,11 +195,11 @@ func readJSON[T documentCache | excerpt](path string, limit int64, into *T) bool
 // otherwise its cache file.
 func (s *Shelf) saveCache(release string) {
 	if e := s.excerpts[release]; e != nil {
-		e.Documents = s.cached[release]
+		e.Documents = s.cacheByRelease[release]
 		saveJSON(s.Client, release+excerptSuffix, e)
 		return
 	}
-	saveJSON(s.Client, release, s.cached[release])
+	saveJSON(s.Client, release, s.cacheByRelease[release])
 }
 
 // saveJSON atomically replaces a cache file, and only logs a failure. It takes no lock, because if two commands race,

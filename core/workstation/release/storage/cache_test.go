@@ -29,7 +29,7 @@ func TestCacheNeverAddsToWhatDepotLists(t *testing.T) { // R53
 		"damaged copy":      {cachedDocument{File: []byte("ohe"), Signer: "key", At: at}, []history.Object{version}, 0, 1},
 		"other signer":      {cachedDocument{File: []byte("one"), Signer: "other", At: at}, []history.Object{version}, 0, 1},
 	} {
-		valid, lacking := documentCache{version.Name: c.cached}.match(c.listed, listing)
+		valid, lacking := documentCache{version.Name: c.cached}.splitCached(c.listed, listing)
 		if len(valid) != c.valid || len(lacking) != c.lacking {
 			t.Errorf("%s: %d copies count, and %d documents are downloaded", name, len(valid), len(lacking))
 		}

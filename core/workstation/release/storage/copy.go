@@ -20,8 +20,8 @@ import (
 	"fleet.example/fleet/core/workstation/release/history"
 )
 
-// copiesAtOnce limits the objects that a Copy holds in memory.
-const copiesAtOnce = 8
+// maxConcurrentCopies limits the objects that a Copy holds in memory.
+const maxConcurrentCopies = 8
 
 // Copy copies a team's releases and batch records to another depot. It only adds objects, so it is safe to interrupt
 // and repeat. It stores a version after its files, so an unfinished copy shows as a gap. Readers verify the objects, as
@@ -34,31 +34,31 @@ type Copy struct {
 	FreeBytes func() int64
 	// RecordExpiry returns when a batch record expires, which a listing does not say.
 	RecordExpiry func(item depot.ShelfItem, file []byte) time.Time
-	// Progress is called after each object, but never concurrently. The sizes are in bytes.
-	Progress func(copied, total int64)
+	// OnProgress is called after each object, but never concurrently. The sizes are in bytes.
+	OnProgress func(copied, total int64)
 }
 
-// Copied is the result of a Copy, including a failed one.
-type Copied struct {
-	Listed     bool     // the source has listed its objects
-	Releases   []string // the releases that the copy completed
-	Unfinished []string // the releases that the destination may still be missing
+// CopyResult is the result of a Copy, including a failed one.
+type CopyResult struct {
+	SourceListed bool     // the source has listed its objects
+	Completed    []string // the releases that the copy completed
+	Unfinished   []string // the releases that the destination may still be missing
 }
 
-// copying is the state of one Copy.Run.
-type copying struct {
+// copyRun is the state of one Copy.Run.
+type copyRun struct {
 	Copy
 	reservation depot.Reservation
 
-	mu            sync.Mutex
-	left          map[string]int // the number of objects to copy, by release
-	copied, total int64
+	mu                      sync.Mutex
+	pendingByRelease        map[string]int // the number of objects to copy, by release
+	copiedBytes, totalBytes int64
 }
 
-// stages are groups of objects, each of which must be stored before the next.
-type stages [][]depot.ShelfItem
+// copyStages are groups of objects, each of which must be stored before the next.
+type copyStages [][]depot.ShelfItem
 
-func (s stages) with(stage int, item depot.ShelfItem) stages {
+func (s copyStages) add(stage int, item depot.ShelfItem) copyStages {
 	for len(s) <= stage {
 		s = append(s, nil)
 	}
@@ -68,23 +68,23 @@ func (s stages) with(stage int, item depot.ShelfItem) stages {
 
 // Run copies the objects that the destination is missing. If a release fails, Run continues with the others, and returns
 // the first error.
-func (c Copy) Run(ctx context.Context) (Copied, error) {
+func (c Copy) Run(ctx context.Context) (CopyResult, error) {
 	items, err := c.From.List(ctx, "")
 	if err != nil {
-		return Copied{}, fmt.Errorf("cannot read the previous depot: %w", err)
+		return CopyResult{}, fmt.Errorf("cannot read the previous depot: %w", err)
 	}
 
 	present, err := c.To.List(ctx, "")
-	run := &copying{Copy: c, left: map[string]int{}}
-	releases, records := run.plan(items, present)
+	run := &copyRun{Copy: c, pendingByRelease: map[string]int{}}
+	releases, records := run.planMissing(items, present)
 	if err == nil {
 		err = run.copyAll(ctx, releases, records)
 	}
 
-	result := Copied{Listed: true}
-	for _, release := range slices.Sorted(maps.Keys(run.left)) {
-		if run.left[release] == 0 {
-			result.Releases = append(result.Releases, release)
+	result := CopyResult{SourceListed: true}
+	for _, release := range slices.Sorted(maps.Keys(run.pendingByRelease)) {
+		if run.pendingByRelease[release] == 0 {
+			result.Completed = append(result.Completed, release)
 		} else {
 			result.Unfinished = append(result.Unfinished, release)
 		}
@@ -93,15 +93,15 @@ func (c Copy) Run(ctx context.Context) (Copied, error) {
 	return result, err
 }
 
-// plan returns the missing objects. It skips temporary patches.
-func (c *copying) plan(items, present []depot.ShelfItem) (releases map[string]stages, records stages) {
+// planMissing returns the missing objects. It skips temporary patches.
+func (c *copyRun) planMissing(items, present []depot.ShelfItem) (releases map[string]copyStages, records copyStages) {
 	isPresent := map[string]bool{}
 	for _, item := range present {
 		isPresent[item.Name] = true
 	}
 
 	const parts, versions = 0, 1
-	releases = map[string]stages{}
+	releases = map[string]copyStages{}
 	earlier := map[string]int{}
 	slices.SortStableFunc(items, func(a, b depot.ShelfItem) int { return a.At.Compare(b.At) })
 
@@ -111,27 +111,27 @@ func (c *copying) plan(items, present []depot.ShelfItem) (releases map[string]st
 		case isPresent[item.Name]:
 			continue
 		case strings.HasPrefix(item.Name, depot.ShelfRecords): // a batch's oldest record counts, so keep their sequence
-			records = records.with(earlier[depot.ShelfDir(item.Name)], item)
+			records = records.add(earlier[depot.ShelfDir(item.Name)], item)
 			earlier[depot.ShelfDir(item.Name)]++
 		case !inRelease:
 			continue
 		case o.Kind == history.KindVersion:
-			releases[o.Release] = releases[o.Release].with(versions, item)
+			releases[o.Release] = releases[o.Release].add(versions, item)
 		default:
-			releases[o.Release] = releases[o.Release].with(parts, item)
+			releases[o.Release] = releases[o.Release].add(parts, item)
 		}
 
-		c.total += item.Size
+		c.totalBytes += item.Size
 		if inRelease {
-			c.left[o.Release]++
+			c.pendingByRelease[o.Release]++
 		}
 	}
 
 	return releases, records
 }
 
-func (c *copying) copyAll(ctx context.Context, releases map[string]stages, records stages) (err error) {
-	if c.total == 0 {
+func (c *copyRun) copyAll(ctx context.Context, releases map[string]copyStages, records copyStages) (err error) {
+	if c.totalBytes == 0 {
 		return nil
 	}
 	if c.reservation, err = c.Reserve(); err != nil {
@@ -151,7 +151,7 @@ func (c *copying) copyAll(ctx context.Context, releases map[string]stages, recor
 }
 
 // copyRelease refuses a release that does not fit, because nothing would prune the files of a partial copy.
-func (c *copying) copyRelease(ctx context.Context, name string, objects stages) error {
+func (c *copyRun) copyRelease(ctx context.Context, name string, objects copyStages) error {
 	var size int64
 	for _, item := range slices.Concat(objects...) {
 		size += depot.QuotaCost(item.Size)
@@ -166,15 +166,15 @@ func (c *copying) copyRelease(ctx context.Context, name string, objects stages) 
 	return c.copyStages(ctx, objects)
 }
 
-func (c *copying) copyStages(ctx context.Context, objects stages) error {
+func (c *copyRun) copyStages(ctx context.Context, objects copyStages) error {
 	for _, stage := range objects {
 		group, ctx := errgroup.WithContext(ctx)
-		group.SetLimit(copiesAtOnce)
+		group.SetLimit(maxConcurrentCopies)
 		for _, item := range stage {
 			group.Go(func() error {
 				err := c.copyObject(ctx, item)
 				if err == nil {
-					c.count(item)
+					c.recordProgress(item)
 				}
 				return err
 			})
@@ -187,7 +187,7 @@ func (c *copying) copyStages(ctx context.Context, objects stages) error {
 	return nil
 }
 
-func (c *copying) copyObject(ctx context.Context, item depot.ShelfItem) error {
+func (c *copyRun) copyObject(ctx context.Context, item depot.ShelfItem) error {
 	data, err := c.From.Get(ctx, item.Name)
 	if errors.Is(err, depot.ErrMissing) { // it was pruned or expired after the listing
 		return nil
@@ -207,13 +207,13 @@ func (c *copying) copyObject(ctx context.Context, item depot.ShelfItem) error {
 	return c.To.Put(ctx, c.reservation, item.Name, data, until)
 }
 
-func (c *copying) count(item depot.ShelfItem) {
+func (c *copyRun) recordProgress(item depot.ShelfItem) {
 	c.mu.Lock()
 	defer c.mu.Unlock()
 
 	if o, inRelease := history.ParseObject(item.Name); inRelease {
-		c.left[o.Release]--
+		c.pendingByRelease[o.Release]--
 	}
-	c.copied += item.Size
-	c.Progress(c.copied, c.total)
+	c.copiedBytes += item.Size
+	c.OnProgress(c.copiedBytes, c.totalBytes)
 }

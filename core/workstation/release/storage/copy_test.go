@@ -59,7 +59,7 @@ func TestCopyContinuesAndSkipsTemporaryObjects(t *testing.T) { // R53
 		Reserve:      func() (depot.Reservation, error) { return nil, nil },
 		FreeBytes:    func() int64 { return math.MaxInt64 },
 		RecordExpiry: func(item depot.ShelfItem, _ []byte) time.Time { return from.until[item.Name] },
-		Progress:     func(_, _ int64) {},
+		OnProgress:   func(_, _ int64) {},
 	}
 
 	got, err := c.Run(t.Context())
@@ -68,7 +68,7 @@ func TestCopyContinuesAndSkipsTemporaryObjects(t *testing.T) { // R53
 	}
 
 	to.refused = ""
-	if got, err = c.Run(t.Context()); err != nil || !slices.Equal(got.Releases, []string{"till"}) {
+	if got, err = c.Run(t.Context()); err != nil || !slices.Equal(got.Completed, []string{"till"}) {
 		t.Fatalf("got %+v, %v; want till to be copied", got, err)
 	}
 	if !maps.Equal(to.until, want) || to.puts != len(want) {
@@ -92,13 +92,13 @@ func TestOneReleaseDoesNotBlockCopyOfOthers(t *testing.T) { // R53
 				"releases/app/version.1.a.b": {}, "releases/app/files.1.0": {}, "releases/app/files.1.1": {},
 				"releases/till/version.1.a.b": {}, "releases/till/files.1.0": {},
 			}},
-			To:        to,
-			Reserve:   func() (depot.Reservation, error) { return nil, nil },
-			FreeBytes: func() int64 { return c.free },
-			Progress:  func(_, _ int64) {},
+			To:         to,
+			Reserve:    func() (depot.Reservation, error) { return nil, nil },
+			FreeBytes:  func() int64 { return c.free },
+			OnProgress: func(_, _ int64) {},
 		}.Run(t.Context())
 
-		if err == nil || !strings.Contains(err.Error(), c.wantError) || !slices.Equal(got.Releases, []string{"till"}) || to.puts != c.wantPuts {
+		if err == nil || !strings.Contains(err.Error(), c.wantError) || !slices.Equal(got.Completed, []string{"till"}) || to.puts != c.wantPuts {
 			t.Errorf("%s: got %+v and %v after %d uploads, want only till to be copied", name, got, err, to.puts)
 		}
 	}

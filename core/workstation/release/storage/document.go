@@ -27,7 +27,7 @@ func OpenDocument[T history.Document](team teamlist.Digest, o history.Object, fi
 func parseDocument[T history.Document](team teamlist.Digest, o history.Object, file teamlist.File, signer string) (history.SignedDoc[T], error) {
 	s := history.SignedDoc[T]{Signer: signer}
 	want := history.Header{Kind: history.KindPrefix + o.Kind, Team: team, Release: o.Release, Number: o.Number}
-	if json.Unmarshal(file.Text(), &s.Doc) != nil || s.Doc.Head() != want || want.ObjectOf(file, s.Signer) != o {
+	if json.Unmarshal(file.Text(), &s.Doc) != nil || s.Doc.DocHeader() != want || want.ObjectOf(file, s.Signer) != o {
 		return s, errMalformed
 	}
 	return s, nil

@@ -50,7 +50,7 @@ func TestDocumentCountsOnlyUnderItsOwnName(t *testing.T) { // R53
 		"release": strings.Replace(own.Name, "/till/", "/other/", 1),
 		"number":  strings.Replace(own.Name, ".7.", ".8.", 1),
 		"kind":    strings.Replace(own.Name, history.KindVersion, history.KindVerdict, 1),
-		"signer":  strings.Replace(own.Name, own.Signer, history.SignerTag("SHA256:other"), 1),
+		"signer":  strings.Replace(own.Name, own.SignerTag, history.SignerTag("SHA256:other"), 1),
 	} {
 		moved, _ := history.ParseObject(name)
 		if _, err := OpenDocument[history.VersionDoc](testTeam, moved, file); err == nil {

@@ -29,17 +29,17 @@ type EntrySet struct {
 	now     time.Time
 	history.SetID
 
-	ByName map[string]history.Entry   // by the name of the machine, or by KEY=VALUE; nil until they are read
-	copies map[string]*wire.OrderEach // by copyTag; nil until they are read
-	recent map[string]*wire.OrderEach // see history.CopiesDoc.IsRecent
-	// The next two fields hold what Store has yet to write to the depot.
-	Added     map[string]history.Entry
-	newCopies map[string]*wire.OrderEach
+	ByName       map[string]history.Entry   // by the name of the machine, or by KEY=VALUE; nil until they are read
+	copiesByTag  map[string]*wire.OrderEach // by copyTag; nil until they are read
+	recentCopies map[string]*wire.OrderEach // see history.CopiesDoc.IsRecent
+	// The next two fields hold what UploadNew has yet to write to the depot.
+	NewEntries map[string]history.Entry
+	newCopies  map[string]*wire.OrderEach
 }
 
 // NewEntrySet returns a handle to a set. It reads nothing yet.
 func NewEntrySet(s *Shelf, r *history.Release, id history.SetID, now time.Time) *EntrySet {
-	return &EntrySet{shelf: s, release: r, now: now, SetID: id, Added: map[string]history.Entry{}, newCopies: map[string]*wire.OrderEach{}}
+	return &EntrySet{shelf: s, release: r, now: now, SetID: id, NewEntries: map[string]history.Entry{}, newCopies: map[string]*wire.OrderEach{}}
 }
 
 // copyTag returns the key under which a machine's copy of a per-machine file is stored. It is a hash, so it reveals
@@ -54,13 +54,13 @@ func copyTag(audienceKey order.AudienceKey, name string) string {
 // caller still verifies the signatures.
 func (s *EntrySet) acceptedObjects(kind string) []history.Object {
 	return slices.DeleteFunc(s.release.ObjectsOf(kind, s.Entries), func(o history.Object) bool {
-		return !s.release.AcceptsEntries(s.SetID, s.release.Rights.SignerOf(o))
+		return !s.release.TrustsEntriesFrom(s.SetID, s.release.Rights.SignerOf(o))
 	})
 }
 
 // ReadCopies downloads the copies that are encrypted for individual machines, unless it already has.
 func (s *EntrySet) ReadCopies(ctx context.Context) error {
-	if s.copies != nil {
+	if s.copiesByTag != nil {
 		return nil
 	}
 
@@ -69,15 +69,15 @@ func (s *EntrySet) ReadCopies(ctx context.Context) error {
 		return err
 	}
 
-	s.copies = map[string]*wire.OrderEach{}
-	s.recent = map[string]*wire.OrderEach{}
+	s.copiesByTag = map[string]*wire.OrderEach{}
+	s.recentCopies = map[string]*wire.OrderEach{}
 	for _, d := range docs {
-		if !s.release.AcceptsEntries(s.SetID, d.Signer) {
+		if !s.release.TrustsEntriesFrom(s.SetID, d.Signer) {
 			continue
 		}
-		maps.Copy(s.copies, d.Doc.Copies)
+		maps.Copy(s.copiesByTag, d.Doc.Copies)
 		if d.Doc.IsRecent(s.now) {
-			maps.Copy(s.recent, d.Doc.Copies)
+			maps.Copy(s.recentCopies, d.Doc.Copies)
 		}
 	}
 
@@ -103,7 +103,7 @@ func (s *EntrySet) ReadEntries(ctx context.Context) error {
 	slices.SortFunc(docs, func(x, y history.SignedDoc[history.EntriesDoc]) int { return y.Doc.At.Compare(x.Doc.At) })
 	entries := map[string]history.Entry{}
 	for _, d := range docs {
-		if !s.release.AcceptsEntries(s.SetID, d.Signer) {
+		if !s.release.TrustsEntriesFrom(s.SetID, d.Signer) {
 			continue
 		}
 		part, err := unseal[map[string]history.Entry](s.shelf, d.Doc.Sealed)
@@ -120,9 +120,9 @@ func (s *EntrySet) ReadEntries(ctx context.Context) error {
 // maxEntriesBytes limits the total size of the per-machine files in one set.
 const maxEntriesBytes = 64 << 20
 
-// NoteUnknown tells the user about new per-machine files that match no machine, because they may be stray or misnamed.
-func (s *EntrySet) NoteUnknown() {
-	unknown := maps.Clone(s.Added)
+// WarnUnmatched tells the user about new per-machine files that match no machine, because they may be stray or misnamed.
+func (s *EntrySet) WarnUnmatched() {
+	unknown := maps.Clone(s.NewEntries)
 	for _, m := range s.release.Machines {
 		delete(unknown, m.Name)
 		for key, value := range m.Labels {
@@ -151,7 +151,7 @@ func (s *EntrySet) AddMissing(ctx context.Context, dir batch.EachDir) (changed m
 	changed = map[string][]byte{}
 	for _, file := range files {
 		name := file.Name()
-		if !orderspec.IsEntryName(name) || (orderspec.IsStray(name) && s.release.MachineNamed(name) == nil) {
+		if !orderspec.IsEntryName(name) || (orderspec.IsIgnoredName(name) && s.release.MachineNamed(name) == nil) {
 			continue
 		}
 
@@ -162,7 +162,7 @@ func (s *EntrySet) AddMissing(ctx context.Context, dir batch.EachDir) (changed m
 		}
 
 		archive, err := dir.Archive(name, s.EachName)
-		if err != nil && !s.release.HasMachineFor(name) {
+		if err != nil && !s.release.HasMachineForEntry(name) {
 			s.shelf.Client.Progress.Notef("fleet: skipping %s, which is not a valid machine name: %s", name, err)
 			continue
 		}
@@ -176,7 +176,7 @@ func (s *EntrySet) AddMissing(ctx context.Context, dir batch.EachDir) (changed m
 
 		if known, has := s.ByName[name]; !has {
 			s.ByName[name] = history.Entry{Archive: archive, Digest: rand.Text()}
-			s.Added[name] = s.ByName[name]
+			s.NewEntries[name] = s.ByName[name]
 		} else if !orderspec.SameEntry(known.Archive, archive) {
 			changed[name] = archive
 		}
@@ -186,19 +186,19 @@ func (s *EntrySet) AddMissing(ctx context.Context, dir batch.EachDir) (changed m
 }
 
 // SealedEntry returns a machine's per-machine file, encrypted for that machine, and the file's name. If the depot has
-// no such copy, it makes one, which the next call of Store uploads.
+// no such copy, it makes one, which the next call of UploadNew uploads.
 func (s *EntrySet) SealedEntry(ctx context.Context, to batch.EachReceiver) (each *wire.OrderEach, name string, err error) {
 	if err := s.ReadCopies(ctx); err != nil {
 		return nil, "", err
 	}
 
 	name, chosen, err := s.release.ChooseCopy(history.CopySearch{
-		Set:      s.SetID,
-		Name:     to.Name,
-		Labels:   to.Labels,
-		Unjoined: to.Unjoined,
-		Stored:   func(name string) history.Copy { return s.storedCopy(to, name) },
-		Entries: func() (map[string]history.Entry, error) {
+		Set:         s.SetID,
+		Name:        to.Name,
+		Labels:      to.Labels,
+		UnjoinedErr: to.UnjoinedErr,
+		StoredCopy:  func(name string) history.CopyKind { return s.storedCopy(to, name) },
+		LoadEntries: func() (map[string]history.Entry, error) {
 			err := s.ReadEntries(ctx)
 			return s.ByName, err
 		},
@@ -207,10 +207,10 @@ func (s *EntrySet) SealedEntry(ctx context.Context, to batch.EachReceiver) (each
 	switch {
 	case err != nil:
 		return nil, "", err
-	case chosen == history.OwnCopy:
-		return s.copies[copyTag(to.AudienceKey, name)], name, nil
+	case chosen == history.CurrentKeyCopy:
+		return s.copiesByTag[copyTag(to.AudienceKey, name)], name, nil
 	case chosen == history.AdmissionCopy:
-		return s.recent[copyTag(to.OneTime, name)], name, nil
+		return s.recentCopies[copyTag(to.OneTimeKey, name)], name, nil
 	}
 
 	each, err = s.sealCopy(to.AudienceKey, name)
@@ -224,21 +224,21 @@ func (s *EntrySet) sealCopy(audienceKey order.AudienceKey, name string) (*wire.O
 		return nil, err
 	}
 	tag := copyTag(audienceKey, name)
-	s.copies[tag] = each
+	s.copiesByTag[tag] = each
 	s.newCopies[tag] = each
 	return each, nil
 }
 
 // storedCopy reports what kind of copy of the named file the depot has for a machine.
-func (s *EntrySet) storedCopy(to batch.EachReceiver, name string) history.Copy {
+func (s *EntrySet) storedCopy(to batch.EachReceiver, name string) history.CopyKind {
 	fits := func(each *wire.OrderEach) bool { return each != nil && each.Name == s.EachName }
-	if fits(s.copies[copyTag(to.AudienceKey, name)]) {
-		return history.OwnCopy
+	if fits(s.copiesByTag[copyTag(to.AudienceKey, name)]) {
+		return history.CurrentKeyCopy
 	}
-	switch tag := copyTag(to.OneTime, name); {
-	case fits(s.recent[tag]):
+	switch tag := copyTag(to.OneTimeKey, name); {
+	case fits(s.recentCopies[tag]):
 		return history.AdmissionCopy
-	case fits(s.copies[tag]):
+	case fits(s.copiesByTag[tag]):
 		return history.ExpiredCopy
 	}
 	return history.NoCopy
@@ -250,22 +250,22 @@ func (s *EntrySet) IsSealedFor(to batch.EachReceiver, name string) bool {
 	return s.storedCopy(to, name) != history.NoCopy
 }
 
-// Store uploads the per-machine files and copies that were added since the last call.
-func (s *EntrySet) Store(ctx context.Context) error {
-	if len(s.Added) > 0 {
+// UploadNew uploads the per-machine files and copies that were added since the last call.
+func (s *EntrySet) UploadNew(ctx context.Context) error {
+	if len(s.NewEntries) > 0 {
 		if err := s.shelf.CheckMaySeal(ctx); err != nil {
 			return err
 		}
 	}
 
 	r := s.release
-	for _, part := range inParts(s.Added, func(e history.Entry) int { return len(e.Archive) }) {
+	for _, part := range splitBySize(s.NewEntries, func(e history.Entry) int { return len(e.Archive) }) {
 		sealed, err := Seal(s.shelf, part)
 		if err != nil {
 			return err
 		}
 		if err := WriteDocument(ctx, s.shelf, r, history.EntriesDoc{
-			Header: s.shelf.Header(history.KindEntries, r.Name, s.Entries),
+			Header: s.shelf.NewHeader(history.KindEntries, r.Name, s.Entries),
 			At:     time.Now().UTC(),
 			Sealed: sealed,
 		}, "the per-machine files of "+r.Name); err != nil {
@@ -273,10 +273,10 @@ func (s *EntrySet) Store(ctx context.Context) error {
 		}
 	}
 
-	clear(s.Added)
-	for _, part := range inParts(s.newCopies, func(e *wire.OrderEach) int { return len(e.Sealed) }) {
+	clear(s.NewEntries)
+	for _, part := range splitBySize(s.newCopies, func(e *wire.OrderEach) int { return len(e.Sealed) }) {
 		if err := WriteDocument(ctx, s.shelf, r, history.CopiesDoc{
-			Header: s.shelf.Header(history.KindCopies, r.Name, s.Entries),
+			Header: s.shelf.NewHeader(history.KindCopies, r.Name, s.Entries),
 			At:     time.Now().UTC(),
 			Copies: part,
 		}, "the machines' copies of the per-machine files of "+r.Name); err != nil {
@@ -288,11 +288,11 @@ func (s *EntrySet) Store(ctx context.Context) error {
 	return nil
 }
 
-// partBytes is the size at which Store starts a new document. It leaves enough room for the content to be
+// partBytes is the size at which UploadNew starts a new document. It leaves enough room for the content to be
 // base64-encoded twice and still fit in a depot object.
 const partBytes = 3 << 20
 
-func inParts[T history.Entry | *wire.OrderEach](all map[string]T, size func(T) int) (parts []map[string]T) {
+func splitBySize[T history.Entry | *wire.OrderEach](all map[string]T, size func(T) int) (parts []map[string]T) {
 	budget := 0
 	for key, value := range all {
 		if budget <= 0 {

@@ -60,7 +60,7 @@ func TestJobPassesOnEntryOfAdmissionFor24Days(t *testing.T) { // R53
 	}
 
 	memberSeals := func(audienceKey order.AudienceKey, digest string) {
-		h := s.Header(history.KindCopies, r.Name, set.Entries)
+		h := s.NewHeader(history.KindCopies, r.Name, set.Entries)
 		memberWrites(h, history.CopiesDoc{
 			Header: h,
 			At:     now,
@@ -68,7 +68,7 @@ func TestJobPassesOnEntryOfAdmissionFor24Days(t *testing.T) { // R53
 		})
 	}
 
-	kiosk := batch.EachReceiver{Name: "kiosk", AudienceKey: order.AudienceKey{Audience: "own"}, OneTime: order.AudienceKey{Audience: "admission"}}
+	kiosk := batch.EachReceiver{Name: "kiosk", AudienceKey: order.AudienceKey{Audience: "own"}, OneTimeKey: order.AudienceKey{Audience: "admission"}}
 	jobGets := func(want string) {
 		t.Helper()
 		each, _, err := NewEntrySet(s, r, set, now).SealedEntry(t.Context(), kiosk)
@@ -83,11 +83,11 @@ func TestJobPassesOnEntryOfAdmissionFor24Days(t *testing.T) { // R53
 
 	entries, err := Seal(s, map[string]history.Entry{"kiosk": {Archive: []byte("secret")}})
 	must(err)
-	h := s.Header(history.KindEntries, r.Name, set.Entries)
+	h := s.NewHeader(history.KindEntries, r.Name, set.Entries)
 	memberWrites(h, history.EntriesDoc{Header: h, At: now, Sealed: entries})
 	jobGets("no per-machine file in till")
 
-	memberSeals(kiosk.OneTime, "copy for the one-time key")
+	memberSeals(kiosk.OneTimeKey, "copy for the one-time key")
 	now = sealedAt.Add(24*24*time.Hour - time.Second)
 	jobGets("copy for the one-time key")
 	now = now.Add(time.Second)

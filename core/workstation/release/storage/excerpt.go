@@ -36,7 +36,7 @@ type excerpt struct {
 	Head      int64         `json:"head"`    // the excerpt skips the revisions up to this number,
 	Kept      []int64       `json:"kept"`    // except for these
 	Missing   []int64       `json:"missing"` // the result of missingNumbers for the whole release
-	Digest    string        `json:"digest"`  // see Shelf.digestFor
+	Digest    string        `json:"digest"`  // see Shelf.excerptDigest
 	Usable    []int64       `json:"usable"`  // the kept revisions that were good and not held
 	Documents documentCache `json:"documents"`
 
@@ -56,7 +56,7 @@ func isUsable(r *history.Release, v *history.Revision) bool {
 func missingNumbers(r *history.Release) (numbers []int64) {
 	for _, m := range r.Machines {
 		has := m.Installed(r.Name)
-		numbers = append(numbers, has.Number, has.Entry, m.Forgotten(r.Name).Number)
+		numbers = append(numbers, has.Number, has.Entry, m.VersionFromFormerID(r.Name).Number)
 		for _, o := range m.Report.Orders {
 			if history.IsOrderOf(o, r.Name) && releasestate.IsOpen(&o) {
 				numbers = append(numbers, o.Release.Number)
@@ -67,22 +67,22 @@ func missingNumbers(r *history.Release) (numbers []int64) {
 	return slices.DeleteFunc(slices.Compact(numbers), func(number int64) bool { return number == 0 || r.Revision(number) != nil })
 }
 
-// fits reports whether the excerpt is still valid for a release that was just read with it. It is not if there is a
+// isValidFor reports whether the excerpt is still valid for a release that was just read with it. It is not if there is a
 // gap, a machine needs a skipped revision, or a kept version is no longer usable.
-func (e *excerpt) fits(r *history.Release) bool {
+func (e *excerpt) isValidFor(r *history.Release) bool {
 	needsMore := slices.ContainsFunc(missingNumbers(r), func(number int64) bool { return !slices.Contains(e.Missing, number) })
 	lostGood := slices.ContainsFunc(e.Usable, func(number int64) bool { return !isUsable(r, r.Revision(number)) })
 	return len(r.Gaps) == 0 && !needsMore && !lostGood
 }
 
-// explains reports whether a gap is only a revision that the excerpt skips. e can be nil.
-func (e *excerpt) explains(gap history.Gap) bool {
+// explainsGap reports whether a gap is only a revision that the excerpt skips. e can be nil.
+func (e *excerpt) explainsGap(gap history.Gap) bool {
 	return e != nil && slices.ContainsFunc(e.skipped, func(o history.Object) bool { return o.Kind == history.KindVersion && o.Number == gap.Number })
 }
 
-// digestFor hashes the team's keys and directory revision, and the depot's listing of the skipped objects. If the
+// excerptDigest hashes the team's keys and directory revision, and the depot's listing of the skipped objects. If the
 // result changes, the excerpt is discarded.
-func (s *Shelf) digestFor(r *history.Release, skipped []history.Object) string {
+func (s *Shelf) excerptDigest(r *history.Release, skipped []history.Object) string {
 	h := sha256.New()
 	keys, _ := json.Marshal(r.Rights.Keys) // cannot fail
 	fmt.Fprintln(h, s.Team.Chain.Pin, s.Team.Revision, string(keys))
@@ -103,7 +103,7 @@ func (s *Shelf) digestFor(r *history.Release, skipped []history.Object) string {
 func (s *Shelf) ReadForListing(ctx context.Context, names []string) ([]*history.Release, error) {
 	s.excerpts = map[string]*excerpt{}
 	releases, err := s.Read(ctx, names)
-	isMisfit := func(r *history.Release) bool { return s.excerpts[r.Name] != nil && !s.excerpts[r.Name].fits(r) }
+	isMisfit := func(r *history.Release) bool { return s.excerpts[r.Name] != nil && !s.excerpts[r.Name].isValidFor(r) }
 	if err == nil && slices.ContainsFunc(releases, isMisfit) {
 		for _, r := range releases {
 			if isMisfit(r) {
@@ -111,7 +111,7 @@ func (s *Shelf) ReadForListing(ctx context.Context, names []string) ([]*history.
 			}
 		}
 		s.excerpts = nil
-		s.Memory = newMemory(s.Client)
+		s.ReadCache = newReadCache(s.Client)
 		releases, err = s.Read(ctx, names)
 	}
 
@@ -145,13 +145,13 @@ func (s *Shelf) applyExcerpt(r *history.Release) {
 		}
 	}
 
-	if e.Digest != s.digestFor(r, e.skipped) {
+	if e.Digest != s.excerptDigest(r, e.skipped) {
 		s.removeExcerpt(r.Name)
 		return
 	}
 
 	r.Objects = kept
-	s.cached[r.Name] = e.Documents
+	s.cacheByRelease[r.Name] = e.Documents
 	s.excerpts[r.Name] = e
 }
 
@@ -162,13 +162,13 @@ func (s *Shelf) updateExcerpt(r *history.Release) {
 		return
 	}
 
-	stays, allowed := r.PlanPruning(history.MostGood, true)
+	stays, allowed := r.PlanPruning(history.MaxGoodKept, true)
 	if !allowed || !stays.NeedsIndex {
 		return
 	}
 
-	e := &excerpt{Head: r.Head(), Missing: missingNumbers(r), Documents: maps.Clone(s.cached[r.Name])}
-	for _, v := range stays.Documents {
+	e := &excerpt{Head: r.LastNumber(), Missing: missingNumbers(r), Documents: maps.Clone(s.cacheByRelease[r.Name])}
+	for _, v := range stays.KeepDocuments {
 		e.Kept = append(e.Kept, v.Number)
 		if isUsable(r, v) {
 			e.Usable = append(e.Usable, v.Number)
@@ -187,7 +187,7 @@ func (s *Shelf) updateExcerpt(r *history.Release) {
 	}
 
 	slices.SortFunc(e.skipped, func(a, b history.Object) int { return strings.Compare(a.Name, b.Name) }) // as in a listing
-	e.Digest = s.digestFor(r, e.skipped)
+	e.Digest = s.excerptDigest(r, e.skipped)
 	saveJSON(s.Client, r.Name+excerptSuffix, e)
 }
 

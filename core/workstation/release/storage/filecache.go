@@ -19,7 +19,7 @@ import (
 
 const (
 	fileCacheDir      = "release-files" // in fleet's cache directory
-	maxFileCache      = 1 << 30         // bytes
+	maxFileCacheBytes = 1 << 30         // bytes
 	fileCacheLifetime = 90 * 24 * time.Hour
 )
 
@@ -50,7 +50,7 @@ func (c fileCache) Get(ctx context.Context, name string) ([]byte, error) {
 	}
 	data, err := c.Shelf.Get(ctx, name)
 	if err == nil {
-		c.keep(name, data)
+		c.storeLocally(name, data)
 	}
 	return data, err
 }
@@ -58,16 +58,16 @@ func (c fileCache) Get(ctx context.Context, name string) ([]byte, error) {
 func (c fileCache) Put(ctx context.Context, reservation depot.Reservation, name string, data []byte, until time.Time) error {
 	err := c.Shelf.Put(ctx, reservation, name, data, until)
 	if err == nil {
-		c.keep(name, data)
+		c.storeLocally(name, data)
 	}
 	return err
 }
 
-func (c fileCache) keep(name string, data []byte) {
+func (c fileCache) storeLocally(name string, data []byte) {
 	if os.WriteFile(c.path(name), data, 0o600) != nil {
 		os.Remove(c.path(name))
 	}
-	c.trim(maxFileCache)
+	c.trim(maxFileCacheBytes)
 }
 
 // trim removes the least recently used copies until the cache fits in "limit" bytes, and any that were not used for

@@ -17,7 +17,7 @@ func (s *Shelf) SealFilesForJobs(r *history.Release, v *history.Revision) ([]byt
 	if err != nil { // this only costs the next version its patch
 		s.Client.Progress.Notef("fleet: warning: cannot share the files of %s with jobs that have --allow-patches: %v", v.Mark(), err)
 	}
-	if r.TrustOf(v.Signer) != history.Full { // the publishing job can read its own files, with the depot key from its invitation
+	if r.TrustOf(v.Signer) != history.TrustFull { // the publishing job can read its own files, with the depot key from its invitation
 		readers = append(readers, s.Client.Depot.Key.PublicKey())
 	}
 	if len(readers) == 0 {
@@ -46,7 +46,7 @@ func (s *Shelf) ReadableFiles(r *history.Release, v *history.Revision) *depot.Sh
 // UploadedFiles returns the files that this job's key uploaded for a version, if the depot still has all of them.
 func (s *Shelf) UploadedFiles(r *history.Release, v *history.Revision) *depot.ShelfArchive {
 	uploader := r.Revision(v.Files)
-	own, err := s.OwnKey(r)
+	own, err := s.SigningKey(r)
 	if err != nil || uploader == nil || uploader.Signer != own.Fingerprint {
 		return nil
 	}

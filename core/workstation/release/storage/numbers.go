@@ -10,40 +10,40 @@ import (
 	"fleet.example/fleet/core/workstation/release/history"
 )
 
-// numbersFile, in the team's local state, records the latest revision number that this workstation has seen of each
+// seenRevisionsFile, in the team's local state, records the latest revision number that this workstation has seen of each
 // release. It lets fleet notice if the depot later loses that revision.
-const numbersFile = "releases.json"
+const seenRevisionsFile = "releases.json"
 
-// ReadNumbers returns the content and the path of numbersFile.
-func ReadNumbers(client *batch.Client) (numbers map[string]int64, path string, err error) {
-	state, err := client.Dirs.TeamState(client.Plane.Team().List.Team)
+// ReadSeenRevisions returns the content and the path of seenRevisionsFile.
+func ReadSeenRevisions(client *batch.Client) (numbers map[string]int64, path string, err error) {
+	state, err := client.Dirs.TeamStateDir(client.Plane.Team().List.Team)
 	if err != nil {
 		return nil, "", err
 	}
 	numbers = map[string]int64{}
-	path = filepath.Join(state, numbersFile)
+	path = filepath.Join(state, seenRevisionsFile)
 	err = durable.ReadJSON(path, &numbers)
 	return numbers, path, err
 }
 
-// RememberNumbers saves the releases' latest revision numbers in numbersFile. It only logs a failure, because the plane
+// SaveSeenRevisions saves the releases' latest revision numbers in seenRevisionsFile. It only logs a failure, because the plane
 // and the machines also know those numbers.
-func RememberNumbers(client *batch.Client, releases ...*history.Release) {
-	if err := writeNumbers(client, releases); err != nil {
+func SaveSeenRevisions(client *batch.Client, releases ...*history.Release) {
+	if err := writeSeenRevisions(client, releases); err != nil {
 		client.Progress.Verbosef("cannot save the release numbers: %v", err)
 	}
 }
 
-func writeNumbers(client *batch.Client, releases []*history.Release) error {
-	before, path, err := ReadNumbers(client)
+func writeSeenRevisions(client *batch.Client, releases []*history.Release) error {
+	before, path, err := ReadSeenRevisions(client)
 	if err != nil {
 		return err
 	}
 
 	numbers := maps.Clone(before)
 	for _, r := range releases {
-		if r.Head() != 0 {
-			numbers[r.Name] = r.NumberToRemember(numbers[r.Name])
+		if r.LastNumber() != 0 {
+			numbers[r.Name] = r.HighestSeenNumber(numbers[r.Name])
 		}
 	}
 

@@ -20,12 +20,12 @@ import (
 // and not just being published (invariant 4 of package release).
 func (s *Shelf) Read(ctx context.Context, names []string) ([]*history.Release, error) {
 	client := s.Client
-	accepted, err := client.Plane.Lists().InForce()
+	accepted, err := client.Plane.MemberLists().InForce()
 	if err != nil {
 		return nil, err
 	}
 
-	remembered, _, err := ReadNumbers(client)
+	remembered, _, err := ReadSeenRevisions(client)
 	if err != nil {
 		return nil, err
 	}
@@ -40,7 +40,7 @@ func (s *Shelf) Read(ctx context.Context, names []string) ([]*history.Release, e
 		return nil, err
 	}
 
-	absent, err := readAbsent(client, machines)
+	absent, err := readAbsentMachines(client, machines)
 	if err != nil {
 		return nil, err
 	}
@@ -52,9 +52,9 @@ func (s *Shelf) Read(ctx context.Context, names []string) ([]*history.Release, e
 
 	now := time.Now()
 	seen := history.VersionMentions(remembered, machines, report, now)
-	objects = slices.DeleteFunc(objects, func(o history.Object) bool { return history.IsAhead(o.Number, now) })
+	objects = slices.DeleteFunc(objects, func(o history.Object) bool { return history.IsFutureNumber(o.Number, now) })
 	if len(names) == 0 {
-		names = namesIn(objects, seen)
+		names = releaseNames(objects, seen)
 	}
 
 	keys := history.NewRights(accepted.Keys, client.Plane.Team().List.Former, history.ListedKeys(accepted), now)
@@ -64,20 +64,20 @@ func (s *Shelf) Read(ctx context.Context, names []string) ([]*history.Release, e
 		r.PlaneHasBases = report.SupportsBases
 		r.PlaneHasSwaps = report.SupportsSwaps
 		r.LeftFailing = report.LeftFailing[name]
-		r.Absent = absent
+		r.SuccessorNameByID = absent
 		r.Reinstalled = client.Reinstalled
 		r.AddObjects(objects)
 		s.applyExcerpt(r)
 		releases = append(releases, r)
 	}
 
-	if err := s.fetch(ctx, releases); err != nil {
+	if err := s.loadDocuments(ctx, releases); err != nil {
 		return nil, err
 	}
 
 	for _, r := range releases {
 		s.openVersions(r)
-		r.Gaps = slices.DeleteFunc(r.FindGaps(seen, report), s.excerpts[r.Name].explains)
+		r.Gaps = slices.DeleteFunc(r.FindGaps(seen, report), s.excerpts[r.Name].explainsGap)
 	}
 
 	if err := judgeReleases(ctx, s, releases); err != nil {
@@ -88,11 +88,11 @@ func (s *Shelf) Read(ctx context.Context, names []string) ([]*history.Release, e
 		r.ResolveClashes()
 	}
 
-	slices.SortStableFunc(releases, func(x, y *history.Release) int { return cmp.Compare(x.First(), y.First()) })
+	slices.SortStableFunc(releases, func(x, y *history.Release) int { return cmp.Compare(x.FirstNumber(), y.FirstNumber()) })
 	return releases, nil
 }
 
-func namesIn(objects []history.Object, seen []history.VersionMention) []string {
+func releaseNames(objects []history.Object, seen []history.VersionMention) []string {
 	names := map[string]bool{}
 	for _, o := range objects {
 		names[o.Release] = true
@@ -107,7 +107,7 @@ func namesIn(objects []history.Object, seen []history.VersionMention) []string {
 // that are not in the directory.
 func readMachines(p *localstate.Plane, report wire.ReleaseReport) (machines []*history.Machine, _ error) {
 	for _, row := range report.Machines {
-		entry, err := p.Entries().Get(row.ID)
+		entry, err := p.TeamEntries().Get(row.ID)
 		if err != nil {
 			return nil, err
 		}
@@ -115,7 +115,7 @@ func readMachines(p *localstate.Plane, report wire.ReleaseReport) (machines []*h
 			continue
 		}
 
-		audienceKey, err := p.Machines().AudienceKey(row.ID)
+		audienceKey, err := p.MachineKeys().AudienceKey(row.ID)
 		if err != nil {
 			return nil, err
 		}
@@ -128,11 +128,11 @@ func readMachines(p *localstate.Plane, report wire.ReleaseReport) (machines []*h
 	return slices.CompactFunc(machines, func(x, y *history.Machine) bool { return x.ID == y.ID }), nil
 }
 
-// readAbsent builds history.Release.Absent from the team's deleted machines, and those in the directory that the plane
+// readAbsentMachines builds history.Release.SuccessorNameByID from the team's deleted machines, and those in the directory that the plane
 // did not list.
-func readAbsent(client *batch.Client, listed []*history.Machine) (map[string]string, error) {
+func readAbsentMachines(client *batch.Client, listed []*history.Machine) (map[string]string, error) {
 	absent, deletedErr := client.Dirs.SuccessorNames(client.Plane.Team())
-	entries, err := client.Plane.Entries().All()
+	entries, err := client.Plane.TeamEntries().All()
 	for _, e := range entries {
 		absent[e.ID] = cmp.Or(e.Labels[naming.ReplacedLabel], e.Name)
 	}
@@ -155,27 +155,27 @@ func (s *Shelf) openVersions(r *history.Release) {
 		r.AddRevision(doc)
 	}
 
-	r.DropFalseRemovals()
+	r.DropForgedRemovals()
 	for _, doc := range verdicts {
 		r.AddVerdict(doc)
 	}
-	s.openBodies(r)
+	s.decryptBodies(r)
 }
 
-// openBodies decrypts the bodies of the revisions. A job cannot decrypt any, so to save time it tries only the latest
+// decryptBodies decrypts the bodies of the revisions. A job cannot decrypt any, so to save time it tries only the latest
 // ones, which still tells it whether they are corrupt.
-func (s *Shelf) openBodies(r *history.Release) {
+func (s *Shelf) decryptBodies(r *history.Release) {
 	var noKey error
 	if len(r.Revisions) > history.KeptRevisions && s.hasNoKeys() {
 		noKey = s.noKeyError()
 	}
 
 	for i, v := range slices.Backward(r.Revisions) { // a promotion needs the body of its version
-		v.Base = r.Revision(v.Promotes)
+		v.PromotedVersion = r.Revision(v.Promotes)
 		if noKey != nil && i >= history.KeptRevisions {
-			v.Unreadable = noKey
+			v.UnreadableErr = noKey
 		} else if opened, err := unseal[history.Body](s, v.Body); err != nil {
-			v.Unreadable = err
+			v.UnreadableErr = err
 		} else {
 			r.SetBody(v, opened)
 		}

@@ -16,29 +16,29 @@ import (
 	"fleet.example/fleet/core/workstation/release/history"
 )
 
-// QuestionsAtOnce limits the concurrent requests to the plane.
-const QuestionsAtOnce = 16
+// MaxConcurrentRequests limits the concurrent requests to the plane.
+const MaxConcurrentRequests = 16
 
 // evidenceReader collects the evidence about versions. It is safe for concurrent use.
 type evidenceReader struct {
-	client  *batch.Client
-	claimed map[*history.Revision]history.Results
-	batches map[wire.BatchName]*wire.Batch // see planeclient.Client.LookUpBatches
+	client         *batch.Client
+	claimedResults map[*history.Revision]history.Results
+	batches        map[wire.BatchName]*wire.Batch // see planeclient.Client.LookUpBatches
 
-	verifying sync.Mutex // guards proven, and the client, which can learn a machine's key
-	proven    map[history.SignedResult]bool
+	mu               sync.Mutex // guards proven, and the client, which can learn a machine's key
+	isResultVerified map[history.SignedResult]bool
 }
 
 // judgeReleases sets the state of each revision, in two passes. The first uses only the stored verdicts, which shows
 // which batches are needed, so that one request can fetch them all from the plane. The second adds the plane's
 // evidence.
 func judgeReleases(ctx context.Context, s *Shelf, releases []*history.Release) (err error) {
-	e := &evidenceReader{client: s.Client, proven: s.proven, claimed: map[*history.Revision]history.Results{}}
+	e := &evidenceReader{client: s.Client, isResultVerified: s.isResultVerified, claimedResults: map[*history.Revision]history.Results{}}
 	var names []wire.BatchName
 	for _, r := range releases {
 		for _, v := range r.Revisions {
-			e.claimed[v] = e.verifyClaim(ctx, v)
-			v.VersionStatus = r.Judge(v, history.Evidence{Claimed: e.claimed[v]})
+			e.claimedResults[v] = e.verifyClaim(ctx, v)
+			v.VersionStatus = r.DecideStatus(v, history.Evidence{JobResults: e.claimedResults[v]})
 		}
 		for v := range r.EachUnresolved {
 			names = append(names, v.BatchName())
@@ -50,7 +50,7 @@ func judgeReleases(ctx context.Context, s *Shelf, releases []*history.Release) (
 	}
 
 	group, ctx := errgroup.WithContext(ctx)
-	group.SetLimit(QuestionsAtOnce)
+	group.SetLimit(MaxConcurrentRequests)
 	for _, r := range releases {
 		group.Go(func() error { return e.judgeWithPlane(ctx, r) })
 	}
@@ -60,13 +60,13 @@ func judgeReleases(ctx context.Context, s *Shelf, releases []*history.Release) (
 
 func (e *evidenceReader) judgeWithPlane(ctx context.Context, r *history.Release) error {
 	for v := range r.EachUnresolved {
-		found := history.Evidence{Claimed: e.claimed[v]}
-		if err := e.read(ctx, r, v, &found); err != nil {
+		found := history.Evidence{JobResults: e.claimedResults[v]}
+		if err := e.collectEvidence(ctx, r, v, &found); err != nil {
 			return err
 		}
-		v.VersionStatus = r.Judge(v, found)
+		v.VersionStatus = r.DecideStatus(v, found)
 	}
-	r.JudgePromotions()
+	r.PropagateStateToPromotions()
 	return nil
 }
 
@@ -84,17 +84,17 @@ func (e *evidenceReader) batchOf(ctx context.Context, v *history.Revision) (*wir
 
 // verifyClaim returns the results in a job's verdict that machines of the team have signed for this version.
 func (e *evidenceReader) verifyClaim(ctx context.Context, v *history.Revision) (verified history.Results) {
-	if v.Claim == nil {
+	if v.JobVerdict == nil {
 		return nil
 	}
 
-	doc := v.Claim.Doc
-	proving := v.ProvingOrders(doc.Round)
+	doc := v.JobVerdict.Doc
+	proving := v.ProvingOrderIDs(doc.Round)
 	for _, result := range doc.Results[:min(len(doc.Results), history.MaxResults)] {
 		if slices.Contains(proving, result.Order) && e.isSignedByTeam(ctx, result) {
 			verified.Add(result)
 		}
-		if doc.State == history.Good && verified.Successes() >= v.ProofsNeeded() { // the spare results change nothing
+		if doc.State == history.Good && verified.Successes() >= v.SuccessesNeeded() { // the spare results change nothing
 			break
 		}
 	}
@@ -102,53 +102,53 @@ func (e *evidenceReader) verifyClaim(ctx context.Context, v *history.Revision) (
 	return verified
 }
 
-var errEnough = errors.New("enough rows are read")
+var errEnoughProofs = errors.New("enough rows are read")
 
-// spareProofs is how many more successes a verdict stores than it needs. A result can no longer be verified once its
+// extraProofs is how many more successes a verdict stores than it needs. A result can no longer be verified once its
 // machine is deleted.
-const spareProofs = 3
+const extraProofs = 3
 
-// read adds a version's batch to "found". If the state is still unproven or undecided, it also reads the batch's orders
+// collectEvidence adds a version's batch to "found". If the state is still unproven or undecided, it also reads the batch's orders
 // and verifies their results, until it has enough.
-func (e *evidenceReader) read(ctx context.Context, r *history.Release, v *history.Revision, found *history.Evidence) error {
+func (e *evidenceReader) collectEvidence(ctx context.Context, r *history.Release, v *history.Revision, found *history.Evidence) error {
 	live, err := e.batchOf(ctx, v)
 	if err != nil || live == nil {
 		return err
 	}
 
 	found.Batch = live
-	if state := r.Judge(v, *found).State; (state != history.Unproven && state != history.Undecided) || live.Counts.Succeeded+live.Counts.Failed == 0 {
+	if state := r.DecideStatus(v, *found).State; (state != history.Unproven && state != history.Undecided) || live.Counts.Succeeded+live.Counts.Failed == 0 {
 		return nil
 	}
 
-	proving := v.ProvingOrders(live.Round)
+	proving := v.ProvingOrderIDs(live.Round)
 	err = e.client.Results.EachOrder(ctx, wire.OrderFilter{Batch: live.ID, Submitter: live.Submitter}, func(o wire.OrderRecord, _ int) error {
-		found.Failure = found.Failure || (o.Failed() && !releasestate.HasExpired(&o))
+		found.PlaneReportsFailure = found.PlaneReportsFailure || (o.Failed() && !releasestate.HasExpired(&o))
 		if !slices.Contains(proving, o.ID) {
 			return nil
 		}
 
-		found.Orders++
-		found.Success = found.Success || o.Succeeded()
-		hasProofs := found.Signed.Successes() >= v.ProofsNeeded()+spareProofs
+		found.ProvingOrderCount++
+		found.PlaneReportsSuccess = found.PlaneReportsSuccess || o.Succeeded()
+		hasProofs := found.SignedResults.Successes() >= v.SuccessesNeeded()+extraProofs
 		if hasProofs && live.State != wire.BatchFailed {
-			return errEnough
+			return errEnoughProofs
 		}
 
 		neededSuccess := o.Succeeded() && o.IsFinal() && !hasProofs
-		neededFailure := o.Failed() && found.Signed.Failures() < max(v.FailureLimit(), 1)
+		neededFailure := o.Failed() && found.SignedResults.Failures() < max(v.FailureLimit(), 1)
 		isNews := neededSuccess || neededFailure
 		if !isNews || o.Exit == nil {
 			return nil
 		}
 
 		if result := (history.SignedResult{Machine: o.Machine, Order: o.ID, Exit: *o.Exit, Proof: o.Proof}); e.isSignedByTeam(ctx, result) {
-			found.Signed.Add(result)
+			found.SignedResults.Add(result)
 		}
 
 		return nil
 	})
-	if errors.Is(err, errEnough) {
+	if errors.Is(err, errEnoughProofs) {
 		return nil
 	}
 
@@ -158,12 +158,12 @@ func (e *evidenceReader) read(ctx context.Context, r *history.Release, v *histor
 // isSignedByTeam reports whether a result is signed by one of the team's machines. It is false if this workstation does
 // not know that machine's key.
 func (e *evidenceReader) isSignedByTeam(ctx context.Context, result history.SignedResult) bool {
-	e.verifying.Lock()
-	defer e.verifying.Unlock()
-	if !e.proven[result] {
-		e.proven[result] = e.verifyResult(ctx, result)
+	e.mu.Lock()
+	defer e.mu.Unlock()
+	if !e.isResultVerified[result] {
+		e.isResultVerified[result] = e.verifyResult(ctx, result)
 	}
-	return e.proven[result]
+	return e.isResultVerified[result]
 }
 
 func (e *evidenceReader) verifyResult(ctx context.Context, result history.SignedResult) bool {
@@ -172,13 +172,13 @@ func (e *evidenceReader) verifyResult(ctx context.Context, result history.Signed
 		return false
 	}
 
-	if entry, _ := p.Entries().Get(result.Machine); entry.ID == "" {
+	if entry, _ := p.TeamEntries().Get(result.Machine); entry.ID == "" {
 		return false
 	}
 
-	key, err := p.Machines().Key(result.Machine)
-	if err == nil && key == "" && e.client.OpenAdmitted(ctx, result.Machine) == nil { // it may have joined since, and left its keys at the plane
-		key, err = p.Machines().Key(result.Machine)
+	key, err := p.MachineKeys().SigningKey(result.Machine)
+	if err == nil && key == "" && e.client.LearnAdmittedKey(ctx, result.Machine) == nil { // it may have joined since, and left its keys at the plane
+		key, err = p.MachineKeys().SigningKey(result.Machine)
 	}
 
 	return err == nil && key != "" && order.Result{Machine: result.Machine, Order: result.Order, Exit: result.Exit}.SignedBy(key, result.Proof)

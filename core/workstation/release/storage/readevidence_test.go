@@ -49,7 +49,7 @@ func readerOf(t *testing.T, entries string, o wire.OrderRecord) *evidenceReader 
 	t.Cleanup(func() { client.Close() })
 
 	finder := &batch.Finder{Plane: p, Client: client, Results: batch.NewResults(p, client)}
-	return &evidenceReader{client: &batch.Client{Finder: finder}, proven: map[history.SignedResult]bool{}}
+	return &evidenceReader{client: &batch.Client{Finder: finder}, isResultVerified: map[history.SignedResult]bool{}}
 }
 
 func TestOnlyResultsSignedByTeamMachinesCount(t *testing.T) { // R53
@@ -71,26 +71,26 @@ func TestOnlyResultsSignedByTeamMachinesCount(t *testing.T) { // R53
 		"outside the team": {"{}", key.Public(), key, "", 0},
 		"other order":      {inTeam, key.Public(), key, "x", 0},
 	} {
-		r := historytest.Plain("v1 unproven")
+		r := historytest.NewRelease("v1 unproven")
 		v := r.Latest()
-		o := wire.OrderRecord{Machine: machine, ID: v.ProvingOrders(0)[0] + c.idSuffix, State: wire.OrderDone, Exit: new(0)}
+		o := wire.OrderRecord{Machine: machine, ID: v.ProvingOrderIDs(0)[0] + c.idSuffix, State: wire.OrderDone, Exit: new(0)}
 		if c.signer != nil {
 			o.Proof, _ = order.Result{Machine: machine, Order: o.ID}.Prove(c.signer, order.Ticket{})
 		}
 
 		e := readerOf(t, c.entries, o)
-		if err := e.client.Plane.Machines().KeepKey(machine, c.known); err != nil {
+		if err := e.client.Plane.MachineKeys().SaveSigningKey(machine, c.known); err != nil {
 			t.Fatal(err)
 		}
 
 		e.batches = map[wire.BatchName]*wire.Batch{v.BatchName(): {ID: v.BatchID(), State: wire.BatchDone, Counts: wire.BatchCounts{Succeeded: 1}}}
 		var found history.Evidence
-		if err := e.read(t.Context(), r, v, &found); err != nil || len(found.Signed) != c.want {
-			t.Errorf("%s: got %d results from the plane, error %v; want %d", name, len(found.Signed), err, c.want)
+		if err := e.collectEvidence(t.Context(), r, v, &found); err != nil || len(found.SignedResults) != c.want {
+			t.Errorf("%s: got %d results from the plane, error %v; want %d", name, len(found.SignedResults), err, c.want)
 		}
 
 		claimed := []history.SignedResult{{Machine: machine, Order: o.ID, Proof: o.Proof}}
-		v.Claim = &history.SignedVerdict{Doc: history.VerdictDoc{State: history.Good, Results: claimed}}
+		v.JobVerdict = &history.SignedVerdict{Doc: history.VerdictDoc{State: history.Good, Results: claimed}}
 		if got := e.verifyClaim(t.Context(), v); len(got) != c.want {
 			t.Errorf("%s: got %d results from a job's verdict, want %d", name, len(got), c.want)
 		}

@@ -52,7 +52,7 @@ func TestRequireFullRejectsLimitedAndForeignKeys(t *testing.T) { // R53
 		"foreign":     {Fingerprint: "other"},
 	} {
 		r := &history.Release{Name: "till", Rights: history.Rights{Keys: []teamlist.Key{{Signer: listed}}}}
-		if err := s.RequireFull(r, "promotion"); (err == nil) != (name == "full") {
+		if err := s.RequireFullKey(r, "promotion"); (err == nil) != (name == "full") {
 			t.Errorf("%s: got %v", name, err)
 		}
 	}
@@ -62,11 +62,11 @@ func TestNoPerMachineFileIsAddedWhileListIsInDoubt(t *testing.T) { // R46
 	p := statetest.InTeam(t)
 	p.Team().Chain.Withheld = true
 	set := &EntrySet{shelf: &Shelf{Team: p.Team(), Client: &batch.Client{Finder: &batch.Finder{Plane: p}}}, release: new(history.Release)}
-	if err := set.Store(t.Context()); err != nil {
+	if err := set.UploadNew(t.Context()); err != nil {
 		t.Fatal(err)
 	}
-	set.Added = map[string]history.Entry{"web": {}}
-	if err := set.Store(t.Context()); fault.CodeOf(err) != fault.CodeOf(localstate.TeamUndecided(p.Team())) {
+	set.NewEntries = map[string]history.Entry{"web": {}}
+	if err := set.UploadNew(t.Context()); fault.CodeOf(err) != fault.CodeOf(localstate.TeamUndecidedError(p.Team())) {
 		t.Errorf("got %v", err)
 	}
 }

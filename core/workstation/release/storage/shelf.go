@@ -34,7 +34,7 @@ type Shelf struct {
 	listing map[string]depot.ShelfItem // from the last call of List
 	// excerpts holds the excerpts in use, by release. It is nil if the command reads all documents.
 	excerpts map[string]*excerpt
-	Memory
+	ReadCache
 
 	noKeyWarning sync.Once
 }
@@ -42,7 +42,7 @@ type Shelf struct {
 // NewShelf returns the shelf of the client's team. It contacts nothing.
 func NewShelf(client *batch.Client) *Shelf {
 	team := client.Plane.Team()
-	return &Shelf{Store: client.Depot.Shelf(string(team.Chain.Identity)), Team: team, Client: client, Memory: newMemory(client)}
+	return &Shelf{Store: client.Depot.Shelf(string(team.Chain.Identity)), Team: team, Client: client, ReadCache: newReadCache(client)}
 }
 
 // List lists the release objects in the depot, skipping names that it does not recognize. If exactly one release is
@@ -63,7 +63,7 @@ func (s *Shelf) List(ctx context.Context, releases ...string) (objects []history
 		}
 	}
 
-	return objects, localstate.DepotFault(err)
+	return objects, localstate.WrapDepotError(err)
 }
 
 // readDocuments reads and verifies objects, without the cache. It skips objects that were just removed, and warns about invalid objects.
@@ -86,7 +86,7 @@ func readDocuments[T history.Document](ctx context.Context, s *Shelf, objects []
 	return docs, err
 }
 
-func (s *Shelf) noteInvalid(o history.Object, why error) {
+func (s *Shelf) warnInvalid(o history.Object, why error) {
 	s.Client.Progress.Notef("fleet: ignoring %s in the depot: %s", o.Name, why)
 }
 
@@ -97,8 +97,8 @@ func namesOfObjects(objects []history.Object) (names []string) {
 	return names
 }
 
-// Header returns the header for a new document.
-func (s *Shelf) Header(kind, release string, number int64) history.Header {
+// NewHeader returns the header for a new document.
+func (s *Shelf) NewHeader(kind, release string, number int64) history.Header {
 	return history.Header{Kind: history.KindPrefix + kind, Team: s.Team.Chain.Identity, Release: release, Number: number}
 }
 
@@ -109,23 +109,23 @@ func WriteDocument[T history.Document](ctx context.Context, s *Shelf, r *history
 	if err != nil {
 		return err
 	}
-	return s.WriteText(ctx, r, doc.Head(), append(text, '\n'), what)
+	return s.WriteEncoded(ctx, r, doc.DocHeader(), append(text, '\n'), what)
 }
 
-// WriteText is WriteDocument for a document that is encoded already.
-func (s *Shelf) WriteText(ctx context.Context, r *history.Release, h history.Header, text []byte, what string) error {
+// WriteEncoded is WriteDocument for a document that is encoded already.
+func (s *Shelf) WriteEncoded(ctx context.Context, r *history.Release, h history.Header, text []byte, what string) error {
 	reservation, err := s.Reserve(ctx)
 	if err != nil {
 		return err
 	}
 
-	own, err := s.OwnKey(r)
+	own, err := s.SigningKey(r)
 	if err != nil {
 		return err
 	}
 
 	key := s.Client.Key
-	if touch, _ := key.NeedsTouch(); touch { // OwnKey has reported the error
+	if touch, _ := key.NeedsTouch(); touch { // SigningKey has reported the error
 		s.Client.Progress.Notef("touch your security key to sign %s", what)
 	}
 
@@ -141,11 +141,11 @@ func (s *Shelf) WriteText(ctx context.Context, r *history.Release, h history.Hea
 	}
 
 	if err := store.Put(ctx, reservation, o.Name, file, time.Time{}); err != nil {
-		return localstate.DepotFault(fmt.Errorf("cannot store %s: %w", what, err))
+		return localstate.WrapDepotError(fmt.Errorf("cannot store %s: %w", what, err))
 	}
 
 	r.Objects = append(r.Objects, o)
-	if cache := s.cached[r.Name]; cache != nil && isCacheable(o) {
+	if cache := s.cacheByRelease[r.Name]; cache != nil && isCacheable(o) {
 		cache[o.Name] = cachedDocument{File: file, Signer: own.Fingerprint}
 	}
 
@@ -164,7 +164,7 @@ func (s *Shelf) Remove(ctx context.Context, r *history.Release, objects []histor
 	}
 
 	if err := depot.DeleteMany(ctx, s.Store, reservation, namesOfObjects(objects)); err != nil {
-		return localstate.DepotFault(err)
+		return localstate.WrapDepotError(err)
 	}
 
 	removed := map[history.Object]bool{}
@@ -179,14 +179,14 @@ func (s *Shelf) Remove(ctx context.Context, r *history.Release, objects []histor
 // Reserve returns a reservation for writing to the depot. The command's batches share it, unless they need a later expiry.
 func (s *Shelf) Reserve(ctx context.Context) (depot.Reservation, error) {
 	reservation, err := s.Client.ReserveForFiles(ctx, time.Now().Add(history.OrderLifetime))
-	return reservation, localstate.DepotFault(err)
+	return reservation, localstate.WrapDepotError(err)
 }
 
-// OwnKey returns the key that signs for this command, with its rights.
-func (s *Shelf) OwnKey(r *history.Release) (teamlist.Key, error) {
+// SigningKey returns the key that signs for this command, with its rights.
+func (s *Shelf) SigningKey(r *history.Release) (teamlist.Key, error) {
 	public, err := s.Client.Key.PublicKey()
 	if err != nil && s.Client.DryRun { // a dry run needs no key, and then shows what a full member would do
-		if i := slices.IndexFunc(r.Rights.Keys, func(key teamlist.Key) bool { return r.TrustOf(key.Fingerprint) == history.Full }); i >= 0 {
+		if i := slices.IndexFunc(r.Rights.Keys, func(key teamlist.Key) bool { return r.TrustOf(key.Fingerprint) == history.TrustFull }); i >= 0 {
 			s.noKeyWarning.Do(func() {
 				s.Client.Progress.Notef("fleet: warning: without --dry-run, this command needs a key: %s", fault.Of(err).Msg)
 			})
@@ -210,9 +210,9 @@ func (s *Shelf) OwnKey(r *history.Release) (teamlist.Key, error) {
 	return key, nil
 }
 
-// RequireFull returns an error unless the command's key has all rights.
-func (s *Shelf) RequireFull(r *history.Release, what string) error {
-	key, err := s.OwnKey(r)
+// RequireFullKey returns an error unless the command's key has all rights.
+func (s *Shelf) RequireFullKey(r *history.Release, what string) error {
+	key, err := s.SigningKey(r)
 	if err != nil {
 		return err
 	}
@@ -222,7 +222,7 @@ func (s *Shelf) RequireFull(r *history.Release, what string) error {
 // CheckMaySeal returns an error if this workstation's member list is out of date. Seal would then encrypt with a team
 // key that a removed member may still have.
 func (s *Shelf) CheckMaySeal(ctx context.Context) error {
-	return s.Client.Plane.Lists().CheckLatestOfTeam(ctx, s.Client.Client, s.Client.Depot)
+	return s.Client.Plane.MemberLists().CheckLatestOfTeam(ctx, s.Client.Client, s.Client.Depot)
 }
 
 // Seal encrypts a value with the team key, and also for the members' workstations that have not received that key.
@@ -245,27 +245,27 @@ func unseal[T history.Body | map[string]history.Entry](s *Shelf, sealed []byte) 
 	return value, nil
 }
 
-// isReader reports whether this is a member's workstation, as opposed to a job.
-func (s *Shelf) isReader() bool {
-	return slices.Contains(s.Team.Readers(), s.Client.Depot.Key.PublicKey())
+// isMemberWorkstation reports whether this is a member's workstation, as opposed to a job.
+func (s *Shelf) isMemberWorkstation() bool {
+	return slices.Contains(s.Team.WorkstationAgeKeys(), s.Client.Depot.Key.PublicKey())
 }
 
 // hasNoKeys reports whether this workstation or job cannot decrypt anything from Seal.
 func (s *Shelf) hasNoKeys() bool {
 	teamKeys, err := s.Client.Dirs.TeamKeys(s.Team)
-	return err == nil && len(teamKeys) == 0 && !s.isReader()
+	return err == nil && len(teamKeys) == 0 && !s.isMemberWorkstation()
 }
 
 func (s *Shelf) noKeyError() error {
 	steps := remedy.FromText(cmp.Or(s.Client.Depot.KeyAdvice, phrase.PullHint))
-	if !s.isReader() {
+	if !s.isMemberWorkstation() {
 		steps = append(steps, remedy.Inspect("jobs never receive that key; a job can see the machines' versions with", "release", "ls"))
 	}
 	return fault.New(fault.Refused, "no_team_key", "%w", history.ErrNoTeamKey).WithSteps(steps...)
 }
 
-// ScopeOf returns the digest of a selection, for VersionDoc.Scope.
-func (s *Shelf) ScopeOf(r *history.Release, machines history.Selection) []byte {
+// ScopeDigest returns the digest of a selection, for VersionDoc.Scope.
+func (s *Shelf) ScopeDigest(r *history.Release, machines history.Selection) []byte {
 	text, _ := json.Marshal(machines) // cannot fail
 	return orderspec.SlowDigest(fmt.Appendf(nil, "fleet ring %s %s", s.Team.Chain.Identity, r.Name), text)
 }

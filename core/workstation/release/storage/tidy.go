@@ -19,7 +19,7 @@ func (s *Shelf) CleanUp(ctx context.Context, r *history.Release, usage *depot.Us
 	err := s.WriteVerdicts(ctx, r)
 	switch {
 	case depot.IsFull(err):
-		if err := s.RemoveUnneeded(ctx, r, history.FewestGood); err != nil {
+		if err := s.RemoveUnneeded(ctx, r, history.MinGoodKept); err != nil {
 			return err
 		}
 		return s.WriteVerdicts(ctx, r)
@@ -27,17 +27,17 @@ func (s *Shelf) CleanUp(ctx context.Context, r *history.Release, usage *depot.Us
 		return err
 	}
 
-	return s.RemoveUnneeded(ctx, r, r.GoodToKeep(usage))
+	return s.RemoveUnneeded(ctx, r, r.GoodVersionsToKeep(usage))
 }
 
 // RemoveUnneeded prunes a release, and keeps the files of this many good versions. A job removes only its own objects.
 func (s *Shelf) RemoveUnneeded(ctx context.Context, r *history.Release, good int) error {
-	own, err := s.OwnKey(r)
+	own, err := s.SigningKey(r)
 	if err != nil {
 		return err
 	}
 
-	isMember := history.IsFull(own.Signer)
+	isMember := history.HasFullAccess(own.Signer)
 	stays, allowed := r.PlanPruning(good, isMember)
 	if !allowed {
 		return nil
@@ -45,16 +45,16 @@ func (s *Shelf) RemoveUnneeded(ctx context.Context, r *history.Release, good int
 
 	var oldIndexes []history.Object
 	if stays.NeedsIndex {
-		oldIndexes, err = s.writeIndex(ctx, r, stays.Documents)
+		oldIndexes, err = s.writeIndex(ctx, r, stays.KeepDocuments)
 	}
 	if depot.IsFull(err) { // only removing documents needs an index, so still remove the files
-		stays.Documents = r.Revisions
+		stays.KeepDocuments = r.Revisions
 		oldIndexes = nil
 	} else if err != nil {
 		return err
 	}
 
-	unneeded := r.Unneeded(stays.WithFiles, stays.Documents)
+	unneeded := r.PrunableObjects(stays.KeepFiles, stays.KeepDocuments)
 	if !isMember {
 		unneeded = slices.DeleteFunc(unneeded, func(o history.Object) bool { return !r.IsWrittenBy(o, own.Fingerprint) })
 	}
@@ -77,7 +77,7 @@ func (s *Shelf) PruneIfDue(ctx context.Context, r *history.Release) {
 	}
 	err := s.WriteVerdicts(ctx, r)
 	if err == nil {
-		err = s.RemoveUnneeded(ctx, r, history.MostGood)
+		err = s.RemoveUnneeded(ctx, r, history.MaxGoodKept)
 	}
 	if err != nil {
 		s.Client.Progress.Verbosef("cannot remove the old documents of %s: %v", r.Name, err)
@@ -86,11 +86,11 @@ func (s *Shelf) PruneIfDue(ctx context.Context, r *history.Release) {
 
 // writeIndex records which revisions stay. It returns the earlier indexes, which the caller can remove.
 func (s *Shelf) writeIndex(ctx context.Context, r *history.Release, revisions []*history.Revision) (replaced []history.Object, _ error) {
-	index := history.IndexDoc{Header: s.Header(history.KindIndex, r.Name, r.Head()), Lost: r.LostSpans()}
+	index := history.IndexDoc{Header: s.NewHeader(history.KindIndex, r.Name, r.LastNumber()), Lost: r.LostRanges()}
 	for _, v := range revisions {
 		index.Kept = append(index.Kept, v.Number)
 		index.Kept = append(index.Kept, slices.DeleteFunc(slices.Clone(v.Lost),
-			r.WasRemoved)...) // keep these as gaps, so that a rollback cannot skip a lost version unnoticed
+			r.WasPrunedOrLost)...) // keep these as gaps, so that a rollback cannot skip a lost version unnoticed
 	}
 	replaced = slices.DeleteFunc(r.ObjectsOf(history.KindIndex, 0), func(o history.Object) bool { return o.Number >= index.Number })
 	return replaced, WriteDocument(ctx, s, r, index, "the index of "+r.Name)

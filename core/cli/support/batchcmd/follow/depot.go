@@ -56,8 +56,8 @@ func NewDepot(d *localstate.Depot, f *batch.Finder) *Depot {
 	if d == nil {
 		return nil
 	}
-	return &Depot{Storage: d, Key: d.Key, KeyAdvice: d.KeyAdvice, Plane: f.Results, AudienceKey: f.Plane.Machines().AudienceKey, Signer: f.Store.OrderSigner,
-		OneTimeKeys: f.Plane.Admissions().OneTimeKeys, StoreAdmittedKeys: f.OpenAdmitted, SkippedMachines: map[string]bool{}}
+	return &Depot{Storage: d, Key: d.Key, KeyAdvice: d.KeyAdvice, Plane: f.Results, AudienceKey: f.Plane.MachineKeys().AudienceKey, Signer: f.Store.ResultSigningKey,
+		OneTimeKeys: f.Plane.Admissions().OneTimeKeys, StoreAdmittedKeys: f.LearnAdmittedKey, SkippedMachines: map[string]bool{}}
 }
 
 const (

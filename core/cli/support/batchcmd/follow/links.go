@@ -97,7 +97,7 @@ func (l *Links) connect(ctx context.Context, one *fanout.MachineCall) (agent *re
 	}
 
 	if err = l.checkWorthTrying(one); err == nil {
-		agent, err = l.via.OpenAgentFor(sudo.Quietly(ctx), one)
+		agent, err = l.via.OpenAgentFor(sudo.WithoutPrompts(ctx), one)
 	}
 	if err == nil {
 		err = awaitReady(ctx, agent, l.needsSSH(one))
@@ -139,10 +139,10 @@ func (l *Links) checkWorthTrying(one *fanout.MachineCall) error {
 		return fault.New(fault.Unreachable, wire.CodeAuthFailed, "a limited key cannot log in over SSH")
 	case one.Link.UsesSudo() && p.Links().RefusedWithin(*one.Link, loginRefusalWindow):
 		return fault.New(fault.Unreachable, wire.CodeSudoPassword, "sudo failed during your last SSH login").
-			WithSteps(remedy.Fix("to log in", "sessions", one.Label()))
+			WithSteps(remedy.Fix("to log in", "sessions", one.DisplayName()))
 	case p.Links().RefusedWithin(*one.Link, loginRefusalWindow):
 		return fault.New(fault.Unreachable, wire.CodeAuthFailed, "your last SSH login was refused").
-			WithSteps(remedy.Fix("to try again", "sessions", one.Label()))
+			WithSteps(remedy.Fix("to try again", "sessions", one.DisplayName()))
 	}
 
 	return nil
@@ -242,7 +242,7 @@ func (l *Links) print(ctx context.Context, one *fanout.MachineCall, order string
 	}
 
 	exit, at, err := agent.Attach(ctx, session.ID, from, agentclient.Attachment{
-		Machine:          command.Quote(one.Label()),
+		Machine:          command.Quote(one.DisplayName()),
 		Stdout:           countedStdout{one},
 		Stderr:           one.Err,
 		IsTerminal:       command.IsTerminal(one.Stdout),

@@ -28,7 +28,7 @@ func (s *watchRun) giveUpOutput(m *watchedOrder, err error) {
 	case errors.Is(err, ErrNotUploaded):
 		m.missingOutput = &wire.MissingOutput{Code: "not_uploaded", Message: err.Error(), Hint: again}
 	default:
-		f := fault.Of(localstate.DepotFault(err))
+		f := fault.Of(localstate.WrapDepotError(err))
 		m.missingOutput = &wire.MissingOutput{Code: f.Code, Message: err.Error(), Hint: again}
 	}
 }
@@ -41,7 +41,7 @@ func (s *watchRun) noteUnreachableOutput(m batch.Target) {
 	switch {
 	case s.Report.OmitsSuccesses(), !s.isFirstNote("output stays"):
 	case s.singleMachine:
-		s.notef("fleet: the output remains on %s, which is not reachable over SSH%s", m.Label(), advice)
+		s.notef("fleet: the output remains on %s, which is not reachable over SSH%s", m.DisplayName(), advice)
 	default:
 		s.notef("fleet: the output remains on machines that are not reachable over SSH, such as %s%s", s.Report.Label(m.Machine), advice)
 	}

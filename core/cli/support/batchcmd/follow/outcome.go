@@ -20,7 +20,7 @@ func ExitCode(o wire.OrderRecord) (int, error) {
 		return *o.Exit, nil
 	}
 	if o.MayHaveRun() {
-		return 0, batch.MayHaveRun(o)
+		return 0, batch.MayHaveRunError(o)
 	}
 	if o.Code == wire.OrderUnsigned {
 		return 0, unsignedError(o)

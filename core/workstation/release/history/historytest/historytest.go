@@ -14,17 +14,17 @@ import (
 	"fleet.example/fleet/core/workstation/release/history"
 )
 
-// AfterLoss returns a release whose machine "pilot" has the lost version v9. A member has accepted the loss up to 20.
-func AfterLoss(revisions ...string) (r *history.Release, pilot *history.Machine) {
-	r = WithRings(revisions...)
+// ReleaseAfterLoss returns a release whose machine "pilot" has the lost version v9. A member has accepted the loss up to 20.
+func ReleaseAfterLoss(revisions ...string) (r *history.Release, pilot *history.Machine) {
+	r = NewReleaseWithRings(revisions...)
 	pilot = r.MachineNamed("pilot")
 	pilot.Report.HasReleases = []wire.MachineRelease{{ReleaseMark: wire.ReleaseMark{Name: r.Name, Version: "v9", Number: 9}}}
 	r.Indexes = []history.IndexDoc{r.IndexWithoutGaps(history.Header{Number: 20}, 0)}
 	return r, pilot
 }
 
-// EntriesFrom stores each set of entries with the usual signer, or with the signer for its number. "-" leaves the set out.
-func EntriesFrom(r *history.Release, usual string, signers map[int64]string) {
+// AddEntrySets stores each set of entries with the usual signer, or with the signer for its number. "-" leaves the set out.
+func AddEntrySets(r *history.Release, usual string, signers map[int64]string) {
 	for _, v := range r.Revisions {
 		if v.Entries == 0 {
 			continue
@@ -34,7 +34,7 @@ func EntriesFrom(r *history.Release, usual string, signers map[int64]string) {
 			v.EntriesBy = usual
 			continue
 		}
-		r.Objects = append(r.Objects, history.Object{Kind: history.KindEntries, Number: v.Entries, Signer: history.SignerTag(v.EntriesBy)})
+		r.Objects = append(r.Objects, history.Object{Kind: history.KindEntries, Number: v.Entries, SignerTag: history.SignerTag(v.EntriesBy)})
 	}
 }
 
@@ -69,9 +69,9 @@ func LimitedKey(name string, limits wire.SignerLimits) teamlist.Key {
 	return teamlist.Key{Signer: wire.Signer{Fingerprint: name, Comment: name, OrdersOnly: true, Limits: &limits}}
 }
 
-// Plain returns the release "till". Each version is "NAME STATE [SIGNER]", the earliest first and with the number 1.
+// NewRelease returns the release "till". Each version is "NAME STATE [SIGNER]", the earliest first and with the number 1.
 // The name "-" is a removal. The plane has the batches of all.
-func Plain(versions ...string) *history.Release {
+func NewRelease(versions ...string) *history.Release {
 	r := &history.Release{Name: "till", Rights: Rights}
 	for i, text := range versions {
 		words := append(strings.Fields(text), "member")
@@ -139,7 +139,7 @@ func NumberOf(v *history.Revision) int64 {
 	return v.Number
 }
 
-// WithRings builds a test release named "till" for an upgraded team. It has three machines with nothing installed: "stable",
+// NewReleaseWithRings builds a test release named "till" for an upgraded team. It has three machines with nothing installed: "stable",
 // "pilot" and "office".
 //
 // Each argument describes one revision, oldest first, and the revisions are numbered from 1. The form is "NAME STATE SELECTOR
@@ -149,7 +149,7 @@ func NumberOf(v *history.Revision) int64 {
 //   - promotion: promotes the latest revision with the same NAME
 //   - entries: only replaces per-machine files
 //   - each: a version that has per-machine files
-func WithRings(revisions ...string) *history.Release {
+func NewReleaseWithRings(revisions ...string) *history.Release {
 	r := &history.Release{Name: "till", Rights: Rights, HasRings: true, PlaneHasRings: true}
 	for i, text := range revisions {
 		words := append(strings.Fields(text), "")
@@ -164,7 +164,7 @@ func WithRings(revisions ...string) *history.Release {
 
 		doc.Only, doc.NewEntries = kind == "only", kind == "entries"
 		if kind == "promotion" {
-			doc.Promotes = r.LastNamed(doc.Version).Number
+			doc.Promotes = r.LatestVersionNamed(doc.Version).Number
 		}
 		if kind == "entries" || kind == "each" {
 			doc.Entries = doc.Number
@@ -172,12 +172,12 @@ func WithRings(revisions ...string) *history.Release {
 
 		r.AddRevision(history.SignedDoc[history.VersionDoc]{Doc: doc, Signer: "member"})
 		v := r.Revisions[0]
-		v.Base = r.Revision(v.Promotes)
+		v.PromotedVersion = r.Revision(v.Promotes)
 		v.VersionStatus = history.VersionStatus{State: words[1], Batch: &wire.Batch{ID: v.BatchID()}}
 		r.SetBody(v, history.Body{Work: orderspec.Work{Argv: []wire.Exact{"deploy"}}, Machines: history.Selection{Selector: words[2]}})
 	}
 
-	r.JudgePromotions()
+	r.PropagateStateToPromotions()
 	AddMachine(r, "stable", 0).Labels = map[string]string{"role": "kiosk", "site": "north"}
 	AddMachine(r, "pilot", 0).Labels = map[string]string{"role": "kiosk", "ring": "beta"}
 	AddMachine(r, "office", 0).Labels = map[string]string{"site": "north"}
@@ -187,17 +187,17 @@ func WithRings(revisions ...string) *history.Release {
 // StableAndBeta has the revisions of two rings, with semicolons between them.
 const StableAndBeta = "v4 good role=kiosk;v5 good ring=beta"
 
-// WithKey adds rights to the key "job", which has signed the latest revision.
-func WithKey(r *history.Release, now teamlist.Key, before ...teamlist.Key) {
+// SetJobKey adds rights to the key "job", which has signed the latest revision.
+func SetJobKey(r *history.Release, now teamlist.Key, before ...teamlist.Key) {
 	r.Rights = history.NewRights([]teamlist.Key{Rights.Keys[0], now}, nil, before, Now)
 	r.Latest().Signer = "job"
 	r.SetBody(r.Latest(), *r.Latest().Content)
 }
 
-// AsJob makes the release look as it does to a job, which does not have the team key.
-func AsJob(r *history.Release) {
+// ViewAsJob makes the release look as it does to a job, which does not have the team key.
+func ViewAsJob(r *history.Release) {
 	for _, v := range r.Revisions {
-		v.Content, v.Unreadable = nil, history.ErrNoTeamKey
+		v.Content, v.UnreadableErr = nil, history.ErrNoTeamKey
 		v.Selects = func(*history.Machine) bool { return true }
 	}
 }
@@ -213,8 +213,8 @@ func SignedByLocalJob(numbers ...int64) func(*history.Release) {
 	}
 }
 
-// Exits returns one result for each exit code, each from a different machine.
-func Exits(codes ...int) (all history.Results) {
+// ResultsWithExitCodes returns one result for each exit code, each from a different machine.
+func ResultsWithExitCodes(codes ...int) (all history.Results) {
 	for i, code := range codes {
 		all.Add(history.SignedResult{Machine: strconv.Itoa(i), Exit: code})
 	}
